@@ -60,9 +60,6 @@ pub enum ProposeError {
     /// Not applied, because the command exceeds the size limit. Do not retry.
     #[error("a command of {bytes} bytes exceeds the limit of {max}")]
     TooLarge { bytes: usize, max: usize },
-    /// Not applied, because the log is still positional and the command has no such form.
-    #[error("the command needs level 9; run `riftmesh cluster upgrade`")]
-    LevelTooLow,
     /// Possibly applied: the deadline passed or leadership was lost after the command entered the log. Retry with the
     /// same origin to learn the outcome.
     #[error("outcome unknown: {0}")]

@@ -183,9 +183,7 @@ mod tests {
             body: Body::cancel(JobId(index)),
         };
         let batch = Batch::new(Millis(index), vec![command]);
-        let bytes = batch
-            .to_bytes(riftmesh_statemachine::Form::Positional)
-            .unwrap();
+        let bytes = batch.to_bytes();
         let payload = EntryPayload::Normal(Payload(bytes.into()));
         encode(&Entry {
             log_id: LogId::new(Vote::new(3, 7).leader_id, index),

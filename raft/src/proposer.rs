@@ -14,7 +14,7 @@ use openraft::impls::ProgressResponder;
 use riftmesh_base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, ENTRIES_IN_FLIGHT_MAX};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Clock, LogIndex, Millis, Term};
-use riftmesh_statemachine::{Batch, Command, Form, Reply};
+use riftmesh_statemachine::{Batch, Command, Reply, form};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
@@ -42,7 +42,6 @@ const ABANDONED: u8 = 2;
 
 /// Commands that go into one entry, in their order.
 struct Ticket {
-    form: Form,
     commands: usize,
     bytes: Vec<u8>,
     stage: Arc<AtomicU8>,
@@ -55,7 +54,6 @@ struct Ticket {
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Ticket>,
     room: Arc<Semaphore>,
-    applier: Applier,
 }
 
 impl Proposer {
@@ -64,7 +62,7 @@ impl Proposer {
         let (queue, tickets) = mpsc::channel(QUEUE_MAX);
         let packer = Packer {
             core,
-            applier: applier.clone(),
+            applier,
             clock,
             cluster_clock: ClusterClock::default(),
             in_flight: Arc::new(Semaphore::new(ENTRIES_MAX)),
@@ -77,7 +75,6 @@ impl Proposer {
         Self {
             queue,
             room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
-            applier,
         }
     }
 
@@ -85,14 +82,11 @@ impl Proposer {
     pub async fn propose(&self, commands: &[Command], deadline: Duration) -> Outcome {
         assert!(commands.len() <= BATCH_COMMANDS_MAX);
         let until = Instant::now() + deadline;
-        let form = self.applier.read(|_, state| state.form());
-        let mut encoded = commands
-            .iter()
-            .map(|command| command.to_bytes(form).ok_or(ProposeError::LevelTooLow));
+        let mut encoded = commands.iter().map(form::encode);
         // Most proposals have one command, whose bytes need no copy.
-        let mut bytes = encoded.next().transpose()?.unwrap_or_default();
+        let mut bytes = encoded.next().unwrap_or_default();
         for more in encoded {
-            bytes.extend(more?);
+            bytes.extend(more);
         }
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge {
@@ -110,7 +104,6 @@ impl Proposer {
         let stage = Arc::new(AtomicU8::new(QUEUED));
         let (reply, wait) = oneshot::channel();
         let ticket = Ticket {
-            form,
             commands: commands.len(),
             bytes,
             stage: Arc::clone(&stage),
@@ -263,37 +256,28 @@ impl Packer {
         metrics.state.is_leader().then_some(term)
     }
 
-    /// Returns the cluster time, and true if the state supports wall-clock dates in entries.
-    fn cluster_time(&mut self) -> (Millis, bool) {
+    fn cluster_time(&mut self) -> Millis {
         let leading = self.leading_term();
-        let (replicated, has_dates) = self
-            .applier
-            .read(|_, state| (state.now(), state.has_dates()));
-        let now = self
-            .cluster_clock
-            .turn(leading, self.clock.now(), replicated);
-        (now, has_dates)
+        let replicated = self.applier.read(|_, state| state.now());
+        self.cluster_clock
+            .turn(leading, self.clock.now(), replicated)
     }
 
     /// Passes an entry to openraft and spawns a task that delivers the outcome to the callers.
     async fn send(&mut self, pending: PendingBatch, permit: OwnedSemaphorePermit) {
-        let mut tickets: Vec<Ticket> = pending.tickets.into_iter().filter(claim).collect();
-        let Some(form) = tickets.last().map(|ticket| ticket.form) else {
+        let tickets: Vec<Ticket> = pending.tickets.into_iter().filter(claim).collect();
+        if tickets.is_empty() {
             return;
-        };
-        // An entry has one form. The forms differ only around the upgrade to level 9, and those callers try again.
-        let others = tickets.extract_if(.., |ticket| ticket.form != form);
-        let retry_after = RETRY_AFTER;
-        fail(others.collect(), &ProposeError::Overloaded { retry_after });
-        let commands = tickets.iter().map(|ticket| &ticket.bytes[..]);
-        let (now, has_dates) = self.cluster_time();
-        let payload = pack(
-            form,
-            now,
-            has_dates.then(wall_clock),
+        }
+        let mut bytes = Batch::head(
+            self.cluster_time(),
+            Some(wall_clock()),
             commands_in(&tickets),
-            commands,
         );
+        for ticket in &tickets {
+            bytes.extend_from_slice(&ticket.bytes);
+        }
+        let payload = Payload(bytes.into());
         let (responder, outcome) = ProgressResponder::complete_only();
         let sent = self.core.client_write_ff(payload, Some(responder)).await;
         let finished = Arc::clone(&self.finished);
@@ -314,19 +298,6 @@ impl Packer {
 
 fn commands_in(tickets: &[Ticket]) -> usize {
     tickets.iter().map(|ticket| ticket.commands).sum()
-}
-
-/// Builds an encoded batch from already encoded commands.
-fn pack<'a>(
-    form: Form,
-    now: Millis,
-    date: Option<Millis>,
-    count: usize,
-    commands: impl Iterator<Item = &'a [u8]>,
-) -> Payload {
-    let mut bytes = Batch::head(form, now, date, count);
-    commands.for_each(|command| bytes.extend_from_slice(command));
-    Payload(bytes.into())
 }
 
 fn deliver(tickets: Vec<Ticket>, outcome: Result<(u64, Replies), ClientWriteError<TypeConfig>>) {
@@ -358,45 +329,4 @@ fn fail(tickets: Vec<Ticket>, error: &ProposeError) {
 fn answer(ticket: Ticket, outcome: Outcome) {
     // Fails when the caller has gone.
     drop(ticket.reply.send(outcome));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use riftmesh_base::JobId;
-    use riftmesh_statemachine::Body;
-
-    /// Concatenating separately encoded commands gives the same bytes as encoding the batch.
-    #[test]
-    fn a_packed_entry_is_a_batch() {
-        let command = |job| Command {
-            origin: None,
-            body: Body::cancel(JobId(job)),
-        };
-        let cases =
-            [Form::Positional, Form::Tagged].map(|form| [0, 1, 3, 200].map(|count| (form, count)));
-        for (form, count) in cases.into_iter().flatten() {
-            let commands: Vec<Command> = (0..count).map(command).collect();
-            let encoded: Vec<Vec<u8>> = commands
-                .iter()
-                .map(|one| one.to_bytes(form).unwrap())
-                .collect();
-            for date in [None, Some(Millis(1_800_000_000_000))] {
-                let packed = pack(
-                    form,
-                    Millis(1_234),
-                    date,
-                    encoded.len(),
-                    encoded.iter().map(Vec::as_slice),
-                );
-                let commands = commands.clone();
-                let batch = Batch {
-                    date,
-                    ..Batch::new(Millis(1_234), commands)
-                };
-                assert_eq!(Batch::from_bytes(&packed.0).as_ref(), Ok(&batch));
-                assert_eq!(*packed.0, *batch.to_bytes(form).unwrap());
-            }
-        }
-    }
 }

@@ -21,7 +21,7 @@ pub enum Change {
         index: LogIndex,
         /// The entry's cluster time.
         at: Millis,
-        /// The leader's wall-clock time for the entry. `None` below level 8.
+        /// The leader's wall-clock time for the entry. The first release wrote none.
         date: Option<Millis>,
         effects: Arc<[Effect]>,
     },

@@ -134,8 +134,6 @@ impl Appended {
     }
 }
 
-/// Returns the rejection message for a malformed request. It must not start with `malformed raft request: `, after
-/// which da96ae3 would send no more run headers.
 pub(crate) fn malformed_message(reason: impl std::fmt::Display) -> String {
     format!("the raft request is malformed: {reason}")
 }

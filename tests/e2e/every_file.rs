@@ -9,9 +9,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use riftmesh_api::orders::Order;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId, Role};
+use riftmesh_base::{BlobHash, ConfigurationName, FencingToken, Millis, NodeId, Role};
 use riftmesh_node::client::{NodeClient, VoterDirectory};
-use riftmesh_node::gossip::metadata::TAGGED_PROTOCOL;
+use riftmesh_node::protocol::exchange::{Exchange, Room};
+use riftmesh_node::protocol::{Request, Response};
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::files::FileClass;
 use riftmesh_statemachine::job::{self, JobKind, JobSpec, ModelRecord, SegmentRecord, TaskGrant};
@@ -257,10 +258,6 @@ impl VoterDirectory for OneVoter {
     fn voters(&self) -> Vec<Target> {
         vec![self.0]
     }
-
-    fn protocol_of(&self, _: NodeId) -> Option<u16> {
-        Some(TAGGED_PROTOCOL)
-    }
 }
 
 /// A voter without room and a small store. The test proposes what the learning loop's workers would.
@@ -394,14 +391,24 @@ impl Site {
         }) else {
             panic!("no session");
         };
-        let claim = Body::Claim {
-            session,
+        let room = Room {
             kinds: vec![kind],
-            jobs_max: 1,
+            slots: 1,
+            cuda: false,
             ahead: Default::default(),
         };
-        let claim = self.peer.as_ref().unwrap().claim(claim, DEADLINE);
-        self.runtime.block_on(claim).unwrap().remove(0).grant
+        let exchange = Request::Exchange(Exchange {
+            session,
+            endings: Vec::new(),
+            room: Some(room),
+            seen: FencingToken(0),
+            extra_wait: Millis(0),
+        });
+        let answer = self.peer.as_ref().unwrap().ask_leader(exchange, DEADLINE);
+        match self.runtime.block_on(answer) {
+            Ok(Response::Exchanged(mut answer)) => answer.jobs.remove(0).grant,
+            other => panic!("{other:?}"),
+        }
     }
 
     fn games(&self, name: &str) -> Vec<u8> {

@@ -47,7 +47,7 @@ fn every_node_reports_metadata_of_all_members() {
         assert_eq!(member["version"], env!("RIFTMESH_VERSION"));
         assert_eq!(
             member["protocols"],
-            serde_json::json!({"oldest": 4, "newest": 5})
+            serde_json::json!({"oldest": 5, "newest": 5})
         );
         assert!(member["told_ms"].is_u64(), "{member}");
     };

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io::BufRead;
 
 use riftmesh::answers::{self, Envelope};
-use riftmesh::client::{AskError, Asker, CallFailure};
+use riftmesh::client::{ApiClient, AskError, CallFailure};
 use riftmesh::history;
 use riftmesh::orders::{self, Order, OrderAnswer, OrderId, OrderMark, OrderRequest};
 use riftmesh_statemachine::reply::Refusal;
@@ -32,14 +32,14 @@ macro_rules! variants {
 
 #[test]
 fn client_methods_keep_their_signatures() {
-    has_type::<fn(&[String]) -> Asker>(Asker::new);
-    has_type::<fn(&Asker, &str) -> Answered<Value>>(Asker::get);
-    has_type::<fn(&Asker, &str, &Value) -> Answered<Value>>(Asker::post);
-    has_type::<fn(&Asker, &str, &[u8]) -> Answered<Value>>(Asker::upload);
-    has_type::<fn(&Asker, &Order) -> OrderId>(Asker::new_id);
-    has_type::<fn(&Asker, OrderId, &Order) -> Answered<OrderAnswer>>(Asker::order);
-    has_type::<fn(&Asker, &str, u64) -> Result<Vec<u8>, AskError>>(Asker::download);
-    has_type(|client: &Asker| -> Result<Box<dyn BufRead>, AskError> {
+    has_type::<fn(&[String]) -> ApiClient>(ApiClient::new);
+    has_type::<fn(&ApiClient, &str) -> Answered<Value>>(ApiClient::get);
+    has_type::<fn(&ApiClient, &str, &Value) -> Answered<Value>>(ApiClient::post);
+    has_type::<fn(&ApiClient, &str, &[u8]) -> Answered<Value>>(ApiClient::upload);
+    has_type::<fn(&ApiClient, &Order) -> OrderId>(ApiClient::new_id);
+    has_type::<fn(&ApiClient, OrderId, &Order) -> Answered<OrderAnswer>>(ApiClient::order);
+    has_type::<fn(&ApiClient, &str, u64) -> Result<Vec<u8>, AskError>>(ApiClient::download);
+    has_type(|client: &ApiClient| -> Result<Box<dyn BufRead>, AskError> {
         Ok(Box::new(client.stream("/v1/events")?))
     });
 }
@@ -124,7 +124,7 @@ fn enums_keep_their_variants() {
         answers::MeshLine: Seen Gap;
         answers::MeshHappening: Joined Returned Suspected Recovered Died Left Moved Forgotten;
         answers::EventLine: Applied Gap;
-        answers::ReadWish: Newest Linearizable Bounded Stale;
+        answers::ReadConsistency: Newest Linearizable Bounded Stale;
         history::HistoryPlace: After Batch Within;
         orders::Order: CancelJob RetryJob TakeJobBack JudgeModel RejectModel RollBackModel WriteSetting Lock
             RaiseLevel SetTenant CreateToken RevokeToken RevokeCertificate DrainNode UndrainNode ForgetNode

@@ -8,22 +8,9 @@ use crate::harness::{LOOPBACK, SEGMENTS_VOTER, Sandbox, free_address};
 /// The released help of these commands mentioned these flags only in examples of other commands.
 const ONLY_MENTIONED: &[(&str, &str)] = &[
     ("backup restore", "--seeds"),
-    ("lock acquire", "--lock --token"),
-    ("lock release", "--by --for --lock --token"),
-    ("mesh timing", "--pause-tolerance"),
-    ("node run", "--out"),
-    ("node undrain", "--wait --within"),
-    (
-        "raft add-learner",
-        "--bootstrap-expect --credential --dir --listen --name --seeds",
-    ),
-    (
-        "raft add-voter",
-        "--bootstrap-expect --credential --dir --listen --name --seeds",
-    ),
-    ("recover", "--dir --listen"),
-    ("snapshot restore", "--credential --name --seeds"),
-    ("transfer", "--parent"),
+    ("raft add-learner", "--seeds"),
+    ("raft add-voter", "--seeds"),
+    ("snapshot restore", "--seeds"),
 ];
 
 fn is_only_mentioned(command: &str, flag: &str) -> bool {
@@ -47,13 +34,8 @@ fn every_released_command_accepts_its_flags() {
     let sandbox = Sandbox::with(&[]);
     assert!(!accepts(&sandbox, "status", "--no-such-flag"));
     assert!(!accepts(&sandbox, "job no-such-command", "--help"));
-    let releases = [
-        include_str!("data/commands.txt"),
-        include_str!("data/da96ae3/commands.txt"),
-        include_str!("data/47a9616/commands.txt"),
-    ];
     let mut released_flags = BTreeSet::new();
-    for line in releases.into_iter().flat_map(str::lines) {
+    for line in include_str!("data/47a9616/commands.txt").lines() {
         let (command, flags) = line
             .strip_prefix("riftmesh")
             .unwrap()

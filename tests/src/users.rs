@@ -85,11 +85,7 @@ impl Users {
                 Some(Err(ProposeError::NotLeader { hint })) => {
                     target = hint.map(|hint| hint.node.0)
                 }
-                Some(Err(
-                    ProposeError::Unknown(_)
-                    | ProposeError::TooLarge { .. }
-                    | ProposeError::LevelTooLow,
-                )) => return None,
+                Some(Err(ProposeError::Unknown(_) | ProposeError::TooLarge { .. })) => return None,
                 Some(Err(ProposeError::Overloaded { .. } | ProposeError::Stopped(_))) | None => {}
             }
             sleep(Duration::from_millis(20)).await;

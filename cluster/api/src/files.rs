@@ -26,7 +26,7 @@ pub struct RiskAnswer {
     pub needed_copies: u64,
     /// The files of these nodes that no other store has yet, and that one is about to copy.
     pub copying: u64,
-    /// False below level 9, where only networks are copied.
+    /// Always true.
     pub copies_games: bool,
     /// The nodes that store copies.
     pub stores: Vec<StoreAnswer>,
@@ -123,7 +123,7 @@ pub struct StoreAnswer {
     pub files: u64,
     /// Their size.
     pub bytes: u64,
-    /// The bytes that it can use, or `None` below level 9.
+    /// The bytes that it can use.
     pub budget: Option<u64>,
 }
 

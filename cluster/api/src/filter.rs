@@ -61,14 +61,14 @@ impl ListFilter {
     /// Looks up the node and the date.
     ///
     /// # Errors
-    /// Fails if no node has the name, or if the cluster records no dates.
+    /// Fails if no node has the name.
     pub fn resolve(&self, state: &State) -> Result<ResolvedFilter, String> {
         let nodes = self.node.as_deref().map(|node| nodes_called(state, node));
         let since = self.since.map(|date| cluster_time(state, date));
         Ok(ResolvedFilter {
             given: self.clone(),
             nodes: nodes.transpose()?,
-            since: since.transpose()?.unwrap_or_default(),
+            since: since.unwrap_or_default(),
         })
     }
 }
@@ -121,13 +121,7 @@ fn nodes_called(state: &State, name: &str) -> Result<Vec<NodeId>, String> {
 }
 
 /// Returns the first cluster time whose date is not before `date`.
-fn cluster_time(state: &State, date: Millis) -> Result<Millis, String> {
-    if !state.has_dates() {
-        return Err(
-            "`since` needs dates, which this cluster records after `riftmesh cluster upgrade`"
-                .to_owned(),
-        );
-    }
+fn cluster_time(state: &State, date: Millis) -> Millis {
     let (mut low, mut high) = (0, state.now().0 + 1);
     while low < high {
         let middle = u64::midpoint(low, high);
@@ -136,5 +130,5 @@ fn cluster_time(state: &State, date: Millis) -> Result<Millis, String> {
             false => high = middle,
         }
     }
-    Ok(Millis(low))
+    Millis(low)
 }

@@ -1,7 +1,4 @@
 //! The problems that a cluster reports about itself, their silences, and the webhook that tells of them.
-//!
-//! Released programs may match [`ProblemCode`] exhaustively, so it gains no variant. [`ProblemKind`] has all codes, and
-//! each type that holds a code exists for both.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,13 +12,6 @@ pub const WEBHOOK_SETTING: &str = "notify.webhook";
 
 /// The prefix of the settings that hold silences.
 pub const SILENCE_PREFIX: &str = "health.silence.";
-
-/// A [`ProblemEntry`] with a released code.
-pub type Problem = ProblemEntry<ProblemCode>;
-/// A [`SilenceEntry`] with a released code.
-pub type SilenceAnswer = SilenceEntry<ProblemCode>;
-/// A [`Silence`] with a released code.
-pub type ProblemSilence = Silence<ProblemCode>;
 
 /// The rank of a problem, from least to most urgent.
 #[derive(
@@ -49,29 +39,19 @@ impl Severity {
 }
 
 macro_rules! problem_codes {
-    (released { $($released:tt)* } added { $($added:tt)* }) => {
-        problem_codes! {
-            /// The kind of a problem, as far as da96ae3 knows it.
-            ProblemCode { $($released)* }
-        }
-        problem_codes! {
-            /// The kind of a problem. Names are stable, so alerts and scripts can rely on them.
-            #[non_exhaustive]
-            #[schemars(rename = "ProblemCode")]
-            ProblemKind { $($released)* $($added)* }
-        }
-    };
-    ($(#[$meta:meta])* $type:ident { $(#[doc = $doc:literal] $code:ident = $name:literal, $severity:ident;)* }) => {
+    ($(#[doc = $doc:literal] $code:ident = $name:literal, $severity:ident;)*) => {
+        /// The kind of a problem. Names are stable, so alerts and scripts can rely on them.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-        $(#[$meta])*
-        pub enum $type {
+        #[non_exhaustive]
+        #[schemars(rename = "ProblemCode")]
+        pub enum ProblemKind {
             $(#[doc = $doc] #[serde(rename = $name)] $code,)*
             /// A code that only a newer build knows.
             #[serde(other, rename = "unknown")]
             Unknown,
         }
 
-        impl $type {
+        impl ProblemKind {
             /// The codes that have a name.
             pub const ALL: [Self; [$($name),*].len()] = [$(Self::$code),*];
 
@@ -92,13 +72,13 @@ macro_rules! problem_codes {
             }
         }
 
-        impl fmt::Display for $type {
+        impl fmt::Display for ProblemKind {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.pad(self.name())
             }
         }
 
-        impl FromStr for $type {
+        impl FromStr for ProblemKind {
             type Err = String;
 
             fn from_str(text: &str) -> Result<Self, String> {
@@ -109,7 +89,7 @@ macro_rules! problem_codes {
     };
 }
 
-problem_codes! { released {
+problem_codes! {
     /// No quorum of voters can be confirmed.
     NoQuorum = "no-quorum", Critical;
     /// Raft has stopped on the answering voter.
@@ -166,7 +146,6 @@ problem_codes! { released {
     WorkerGone = "worker-gone", Note;
     /// Workers of a cluster of an older build have an operator's rights.
     WorkersMayOrder = "workers-may-order", Note;
-} added {
     /// No running node has a champion or a file of a task. With a lower severity, some other file.
     DataLost = "data-lost", Critical;
     /// Files have too few copies.
@@ -181,14 +160,14 @@ problem_codes! { released {
     BlobsUnreadable = "blobs-unreadable", Warning;
     /// A tenant's jobs and results fill its room, so that its next jobs are refused.
     ResultsFull = "results-full", Warning;
-} }
+}
 
 /// Something that is wrong, identified by its code and subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Problem")]
-pub struct ProblemEntry<C = ProblemKind> {
+pub struct ProblemEntry {
     /// The kind of problem.
-    pub code: C,
+    pub code: ProblemKind,
     /// The rank of the problem.
     pub severity: Severity,
     /// The name of the affected node, job, configuration or setting, or `cluster`.
@@ -202,10 +181,10 @@ pub struct ProblemEntry<C = ProblemKind> {
     /// The time since then.
     pub age_ms: u64,
     /// The silence that covers the problem, if any.
-    pub silenced: Option<SilenceEntry<C>>,
+    pub silenced: Option<SilenceEntry>,
 }
 
-impl<C> ProblemEntry<C> {
+impl ProblemEntry {
     /// True if the problem degrades the cluster: it is neither a note nor silenced.
     pub fn needs_attention(&self) -> bool {
         self.severity > Severity::Note && self.silenced.is_none()
@@ -215,10 +194,10 @@ impl<C> ProblemEntry<C> {
 /// A silence that has not ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "SilenceAnswer")]
-pub struct SilenceEntry<C = ProblemKind> {
+pub struct SilenceEntry {
     /// The silence as it was given.
     #[serde(flatten)]
-    pub silence: Silence<C>,
+    pub silence: Silence,
     /// The name of its author.
     pub by: String,
     /// The cluster time until it ends.
@@ -229,9 +208,9 @@ pub struct SilenceEntry<C = ProblemKind> {
 /// [`Silence::key`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ProblemSilence")]
-pub struct Silence<C = ProblemKind> {
+pub struct Silence {
     /// The code of the silenced problems.
-    pub code: C,
+    pub code: ProblemKind,
     /// Their subject, or `None` for all subjects.
     pub subject: Option<String>,
     /// The reason, for other operators.
@@ -240,20 +219,15 @@ pub struct Silence<C = ProblemKind> {
     pub for_ms: u64,
 }
 
-impl ProblemSilence {
-    /// The prefix of the settings that hold silences.
-    pub const PREFIX: &str = SILENCE_PREFIX;
-}
-
-impl<C: fmt::Display + PartialEq> Silence<C> {
+impl Silence {
     /// Returns the setting for a silence. The subject is hashed, because keys allow fewer characters than names.
-    pub fn key(code: C, subject: Option<&str>) -> String {
+    pub fn key(code: ProblemKind, subject: Option<&str>) -> String {
         let hash = subject.map(|subject| format!(".{}", BlobHash::of(subject.as_bytes()).short()));
         format!("{SILENCE_PREFIX}{code}{}", hash.unwrap_or_default())
     }
 
     /// True if the silence applies to this problem.
-    pub fn covers(&self, code: C, subject: &str) -> bool {
+    pub fn covers(&self, code: ProblemKind, subject: &str) -> bool {
         self.code == code && self.subject.as_ref().is_none_or(|own| own == subject)
     }
 }
@@ -279,11 +253,11 @@ mod tests {
 
     #[test]
     fn codes_of_newer_builds_are_read_but_cannot_be_typed() {
-        let read = |name: &str| serde_json::from_value::<ProblemCode>(name.into()).unwrap();
-        for code in ProblemCode::ALL {
+        let read = |name: &str| serde_json::from_value::<ProblemKind>(name.into()).unwrap();
+        for code in ProblemKind::ALL {
             assert_eq!((read(code.name()), code.name().parse()), (code, Ok(code)));
         }
-        assert_eq!(read("too-hot"), ProblemCode::Unknown);
-        assert!("unknown".parse::<ProblemCode>().is_err());
+        assert_eq!(read("too-hot"), ProblemKind::Unknown);
+        assert!("unknown".parse::<ProblemKind>().is_err());
     }
 }

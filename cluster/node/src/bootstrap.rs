@@ -10,7 +10,7 @@ use riftmesh_raft::{BootstrapDecision, RaftNode, SeedFact, decide_bootstrap};
 use riftmesh_transport::link::{Lane, SharedLink, Target};
 use tokio::time::{Instant, sleep};
 
-use super::protocol::call::EncodedCall;
+use super::protocol::call;
 use super::protocol::{Request, Response};
 use crate::config::NodeConfig;
 use crate::config::hosts::{HostList, SHORT_TTL};
@@ -137,21 +137,18 @@ pub async fn join(
 }
 
 async fn ask_all(raft: &RaftNode, link: &SharedLink, known: &Introductions) {
-    // A seed is only an address, so its protocol is not known, and such a peer is never too old.
-    let Ok(call) = EncodedCall::new(&Request::Introduce, None) else {
-        return;
-    };
+    let request = call::encode(&Request::Introduce);
     let own = known.own_addresses().clone();
     let seeds = known.hosts.fresh(SHORT_TTL).await.into_iter();
     let others: Vec<_> = seeds.filter(|seed| !own.contains(seed)).collect();
     let calls = others.iter().map(|seed| {
         let target = Target::any_node_at(*seed);
-        link.call(target, Lane::Client, call.bytes.clone(), CALL)
+        link.call(target, Lane::Client, request.clone(), CALL)
     });
     let answers = futures::future::join_all(calls).await;
     for (seed, answer) in others.into_iter().zip(answers) {
         let Ok(answer) = answer else { continue };
-        match call.response(&answer) {
+        match call::decode_response(&answer) {
             // The seed is this node. It may not know all of its own addresses, for example with `--listen 0.0.0.0`.
             Ok(Response::Introduction(fact))
                 if fact.node == known.node && raft.answers_at(seed).await =>

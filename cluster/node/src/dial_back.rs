@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::config::NodeConfig;
 use crate::config::hosts::SHORT_TTL;
 use crate::config::reach::NodeAddresses;
-use crate::protocol::call::EncodedCall;
+use crate::protocol::call;
 use crate::protocol::{Request, Response};
 
 /// The file in the data directory that exists while the last finding was that the node needs a relay.
@@ -112,16 +112,11 @@ async fn is_reached(
     .ok()?;
     let ask = async |seed: &SocketAddr| {
         let (address, nonce) = (own.address, rand::random());
-        let call = EncodedCall::new(&Request::DialBack { address, nonce }, None).ok()?;
+        let request = call::encode(&Request::DialBack { address, nonce });
         let answer = link
-            .call(
-                Target::any_node_at(*seed),
-                Lane::Client,
-                call.bytes.clone(),
-                CALL_MAX,
-            )
+            .call(Target::any_node_at(*seed), Lane::Client, request, CALL_MAX)
             .await;
-        (call.response(&answer.ok()?).ok()? == Response::DialledBack).then(|| packet(nonce))
+        (call::decode_response(&answer.ok()?).ok()? == Response::DialledBack).then(|| packet(nonce))
     };
     let mut awaited: BTreeSet<_> = join_all(seeds.iter().map(ask))
         .await

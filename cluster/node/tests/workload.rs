@@ -56,10 +56,7 @@ impl Planner for SubmitOnce {
             (0..JOBS).map(|number| job(number).into()).collect(),
         );
         Box::pin(async move {
-            if self
-                .0
-                .read(|_, state| state.has_level_9() && state.job_record(JobId(1)).is_none())
-            {
+            if self.0.read(|_, state| state.job_record(JobId(1)).is_none()) {
                 proposer.propose(Body::SubmitTasks { owner, jobs }).await;
             }
         })

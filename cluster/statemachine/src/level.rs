@@ -11,18 +11,20 @@
 //!   workers are fields instead of labels. One [table](crate::files) lists all files, and a node that leaves or is
 //!   drained costs its jobs no loss.
 //! - Level 10 is that of this build, and may change until a release has it.
+//!
+//! A cluster runs at level 9 or later. The earlier levels are only replayed, and a leader that finds one raises it.
 
 use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
 use crate::cluster::roster::Role;
-use crate::command::{Batch, BatchError, Body, Loss};
+use crate::command::{Batch, BatchError, Body};
 use crate::effect::Effect;
-use crate::form::Form;
+
 use crate::legacy::level8::stride::Stride;
 use crate::legacy::{level7, level8};
-use crate::note::{JobEvent, Note};
+
 use crate::queue::job::Output;
 use crate::reply::Reply;
 
@@ -31,73 +33,22 @@ use crate::state::{ApplyContext, State};
 /// The highest level that this build knows.
 pub const LEVEL: u32 = 10;
 
-/// The level of the first release, which every build supports.
+/// The lowest level at which a cluster serves requests.
+pub const OLDEST_RUNNING_LEVEL: u32 = 9;
+
+/// The level of the first release.
 pub const BASE_LEVEL: u32 = 7;
 
 impl Body {
-    /// Returns the closest command that a cluster at `level` accepts. A time limit or a named task has no such form
-    /// and is kept, so that the command is refused.
+    /// Leaves out the counts of openings below level 10, so that a worker can report its matches during a rollout.
     #[must_use]
     pub fn at_level(mut self, level: u32) -> Self {
-        if let (Self::OpenSession { offer, .. }, ..9) = (&mut self, level)
-            && offer.abilities.tasks.is_empty()
-        {
-            offer.move_abilities_to_labels();
-        }
         if let (Self::Complete { outputs, .. }, ..10) = (&mut self, level) {
             for output in outputs {
                 if let Output::Match(result) = output {
                     result.openings.0.clear();
                 }
             }
-        }
-        if let (Self::Complete { processor, .. }, ..9) = (&mut self, level) {
-            *processor = None;
-        }
-        if level < 9
-            && let Self::ReplayDiffered {
-                job,
-                token,
-                difference,
-            } = self
-        {
-            let error = level8::replay_error(difference);
-            return Self::Fail {
-                job,
-                token,
-                error,
-                retry: true,
-            };
-        }
-        if level > BASE_LEVEL {
-            return self;
-        }
-        match &mut self {
-            Self::Submit(submission) => {
-                for job in &mut submission.jobs {
-                    job.purpose = None;
-                }
-            }
-            Self::Release { reason, .. } | Self::ExpireSession { reason, .. }
-                if reason.is_return() =>
-            {
-                *reason = Loss::Process;
-            }
-            Self::RejectModel { reason, .. } | Self::Rollback { reason, .. } => {
-                if let Some(value) = reason.value() {
-                    *reason = Note::Text(level7::model_reason(value));
-                }
-            }
-            &mut Self::TimedOut { job, token } => {
-                let error = level7::job_event(&JobEvent::TimedOut);
-                return Self::Fail {
-                    job,
-                    token,
-                    error,
-                    retry: true,
-                };
-            }
-            _ => {}
         }
         self
     }
@@ -141,18 +92,6 @@ impl State {
     /// Returns true if the cluster has the behaviour of level 10, which no released build knows.
     pub fn has_level_10(&self) -> bool {
         self.level.0 >= 10
-    }
-
-    pub fn form(&self) -> Form {
-        match self.has_level_9() {
-            true => Form::Tagged,
-            false => Form::Positional,
-        }
-    }
-
-    /// Returns true if entries have dates, which older builds cannot read.
-    pub fn has_dates(&self) -> bool {
-        self.has_level_8()
     }
 
     /// Checks that this build can apply a batch. If not, the node must stop before this entry.

@@ -50,7 +50,7 @@ pub use queue::{
 pub use bounds::Bounds;
 pub use command::{Batch, Body, Command, Loss, Origin, Sequence};
 pub use effect::Effect;
-pub use form::Form;
+
 pub use invariants::Violation;
 pub use queue::job::lifecycle::{check_job, check_name};
 pub use queue::tenants::check_label;

@@ -8,18 +8,15 @@ use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 use riftmesh_base::{BlobHash, DecodeError, codec, decode, encode};
 use serde::{Deserialize, Serialize};
 
-use crate::form::Form;
 use crate::invariants::Violation;
 use crate::legacy::level8;
 use crate::level::LEVEL;
-use crate::state::{SECTIONS, Section, State};
+use crate::state::{ReadSection, SECTIONS, State};
 
 const MAGIC: [u8; 4] = *b"RMst";
 /// The newest format version. Its sections are tagged, so they can gain fields without a new version.
 const VERSION: u16 = 7;
-/// The version that a cluster at level 8 writes.
-const LEVEL_8_VERSION: u16 = 6;
-/// The version that a cluster below level 8 writes, so that voters of older builds can read it.
+/// The version that level 7 wrote. Level 8 wrote version 6.
 const BASE_VERSION: u16 = 5;
 /// The number of [`SECTIONS`] that every snapshot has. The later ones need version 6 and are written only if they are
 /// not empty. Adding one needs no new version: a build that lacks it reads snapshots without it, and names it in the
@@ -60,13 +57,7 @@ pub enum RestoreError {
 impl State {
     /// Encodes a snapshot. Equal states give equal bytes.
     pub fn snapshot(&self) -> Vec<u8> {
-        let version = match self.level() {
-            9.. => VERSION,
-            8 => LEVEL_8_VERSION,
-            _ => BASE_VERSION,
-        };
-        let known = sections_of(version);
-        let (base, optional) = known.split_at(BASE_SECTIONS);
+        let (base, optional) = SECTIONS.split_at(BASE_SECTIONS);
         let used = optional.iter().filter(|section| !(section.is_empty)(self));
         let written = base.iter().chain(used);
         let (mut headers, mut snapshot) = (Vec::new(), Vec::new());
@@ -79,7 +70,7 @@ impl State {
             });
             snapshot = concatenate(snapshot, bytes);
         }
-        concatenate(codec::seal(MAGIC, version, &encode(&headers)), snapshot)
+        concatenate(codec::seal(MAGIC, VERSION, &encode(&headers)), snapshot)
     }
 
     /// Decodes a snapshot: checks every hash, rebuilds the indexes and validates the result. After an error, fetch it
@@ -95,30 +86,29 @@ impl State {
         let headers: Vec<SectionHeader> = decode(header).map_err(RestoreError::Header)?;
 
         let (headers, later) = headers.split_at(headers.len().min(BASE_SECTIONS));
-        let known = sections_of(version);
+        let known = match version {
+            VERSION => SECTIONS.iter().map(|it| (it.name, it.decode)).collect(),
+            _ => level8::sections(),
+        };
         let named = headers.iter().map(|header| header.name.as_str());
-        let has_base = named.eq(known[..BASE_SECTIONS].iter().map(|section| section.name));
+        let has_base = named.eq(known[..BASE_SECTIONS].iter().map(|(name, _)| *name));
         if !has_base || (version == BASE_VERSION && !later.is_empty()) {
             return Err(RestoreError::Sections(format!(
                 "{} found, {BASE_SECTIONS} expected in version {version}",
                 headers.len() + later.len(),
             )));
         }
-        let form = match version {
-            ..=LEVEL_8_VERSION => Form::Positional,
-            _ => Form::Tagged,
-        };
         let mut state = Self::new();
         let mut known = known.into_iter();
         for header in headers.iter().chain(later) {
-            let section = known.find(|section| section.name == header.name);
+            let section = known.find(|(name, _)| *name == header.name);
             let section = section.ok_or_else(|| {
                 RestoreError::Sections(format!(
                     "`{}` is unknown to this build, or not in its place; upgrade it",
                     header.name
                 ))
             })?;
-            rest = state.read_section(section, form, header, rest)?;
+            rest = state.read_section(section, header, rest)?;
         }
         if !rest.is_empty() {
             let left = format!("{} bytes left over behind the last one", rest.len());
@@ -144,12 +134,11 @@ impl State {
     /// Reads a section from the start of `bytes`, and returns the bytes behind it.
     fn read_section<'a>(
         &mut self,
-        section: &Section,
-        form: Form,
+        (name, read): (&'static str, ReadSection),
         header: &SectionHeader,
         bytes: &'a [u8],
     ) -> Result<&'a [u8], RestoreError> {
-        let (name, length) = (section.name, header.bytes);
+        let length = header.bytes;
         let split = usize::try_from(length)
             .ok()
             .and_then(|length| bytes.split_at_checked(length));
@@ -159,7 +148,7 @@ impl State {
         if BlobHash::of(own) != header.hash {
             return Err(RestoreError::Hash(name));
         }
-        (section.decode)(self, form, own).map_err(|error| RestoreError::Section {
+        read(self, own).map_err(|error| RestoreError::Section {
             section: name,
             error,
         })?;
@@ -175,13 +164,6 @@ fn concatenate(mut first: Vec<u8>, mut second: Vec<u8>) -> Vec<u8> {
     }
     first.append(&mut second);
     first
-}
-
-fn sections_of(version: u16) -> Vec<&'static Section> {
-    match version {
-        VERSION => SECTIONS.iter().collect(),
-        _ => level8::sections(),
-    }
 }
 
 /// Opens a sealed record of any of `versions`. Returns its version, its payload and the bytes that follow it.

@@ -15,7 +15,7 @@ use crate::cluster::trust::keys::KeyTable;
 use crate::cluster::trust::table::Trust;
 use crate::effect::Effect;
 use crate::files::FileTable;
-use crate::form::Form;
+use crate::form;
 use crate::learning::configuration::Configurations;
 use crate::learning::curves::Curves;
 use crate::learning::models::pairs::MatchIds;
@@ -47,8 +47,9 @@ macro_rules! tables {
         pub(crate) const SECTIONS: &[Section] = &[$(Section {
             name: $name,
             is_empty: |state| *state.$field == <$table>::default(),
-            encode: |state| state.form().encode(&state.$field),
-            decode: |state, form, bytes| form.decode(bytes).map(|table| state.$field = table),
+            encode: |state| form::encode(&state.$field),
+            decode: |state, bytes| form::decode(bytes).map(|table| state.$field = table),
+            decode_positional: |state, bytes| riftmesh_base::decode(bytes).map(|table| state.$field = table),
         }),*];
     };
 }
@@ -87,8 +88,12 @@ pub(crate) struct Section {
     pub name: &'static str,
     pub is_empty: fn(&State) -> bool,
     pub encode: fn(&State) -> Vec<u8>,
-    pub decode: fn(&mut State, Form, &[u8]) -> Result<(), DecodeError>,
+    pub decode: ReadSection,
+    /// Reads the table as levels 7 and 8 stored it.
+    pub decode_positional: ReadSection,
 }
+
+pub(crate) type ReadSection = fn(&mut State, &[u8]) -> Result<(), DecodeError>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {

@@ -190,39 +190,25 @@ fn golden_bytes() {
     ];
     let record = change(DataVerb::Record(Box::new(sample)));
     let head: &[u8] = b"\x23\x07hex8_2p";
+    let read = |tail: &[&[u8]]| positional(&[head, &tail.concat()].concat());
     assert_eq!(
-        positional(import(1, NODES[0])),
-        [head, &[0], &[1; 32], &[100, 2, 30, 0, 1]].concat()
+        read(&[&[0], &[1; 32], &[100, 2, 30, 0, 1]]),
+        import(1, NODES[0])
     );
-    assert_eq!(
-        positional(merge(&[1])),
-        [head, &[1, 1], &[1; 32], &[9; 32], &[120, 1]].concat()
-    );
-    assert_eq!(
-        positional(record.clone()),
-        [head, &[2], &sample_bytes].concat()
-    );
-    let mut state = cluster(8);
-    apply(&mut state, import(1, NODES[0]));
-    apply(&mut state, record);
-    assert!(
-        state
-            .snapshot()
-            .ends_with(&[&b"\x01\x07hex8_2p\x01\xf8\x55\x02\x1e"[..], &sample_bytes].concat())
-    );
+    assert_eq!(read(&[&[1, 1], &[1; 32], &[9; 32], &[120, 1]]), merge(&[1]));
+    assert_eq!(read(&[&[2], &sample_bytes]), record);
 }
 
 fn open(state: &mut State, kinds: &[JobKind], gpus: usize) {
-    let body = opening(kinds, gpus, Vec::new()).at_level(state.level());
-    apply(state, body);
+    apply(state, opening(Abilities::new(kinds, gpus), gpus > 0, ""));
 }
 
-fn opening(kinds: &[JobKind], gpus: usize, labels: Vec<String>) -> Body {
+fn opening(abilities: Abilities, cuda: bool, labels: &str) -> Body {
     let offer = Offer {
         gpu_memory_mib: 100,
-        labels,
-        abilities: Abilities::new(kinds, gpus),
-        ..Offer::plain(8, gpus > 0)
+        labels: labels.split_whitespace().map(str::to_owned).collect(),
+        abilities,
+        ..Offer::plain(8, cuda)
     };
     Body::OpenSession {
         node: NODES[0],
@@ -258,7 +244,10 @@ fn each_gpu_gets_a_job_from_level_8_on() {
             ..Terms::default()
         };
         let mut state = cluster(7);
-        open(&mut state, &JobKind::ALL, 3);
+        apply(
+            &mut state,
+            opening(Abilities::default(), true, "riftmesh.gpus=3"),
+        );
         assert_eq!(
             granted(&mut state, 6, DeviceNeed::Cuda, terms.clone()),
             before
@@ -270,7 +259,7 @@ fn each_gpu_gets_a_job_from_level_8_on() {
 
 #[test]
 fn a_kind_that_no_worker_takes_is_reported() {
-    let mut state = cluster(8);
+    let mut state = cluster(9);
     open(&mut state, &[JobKind::Train, JobKind::Evaluate], 0);
     assert_eq!(granted(&mut state, 1, DeviceNeed::Any, Terms::default()), 0);
     assert!(state.stranded().is_some());
@@ -285,7 +274,7 @@ fn sessions_imply_labels_for_their_node_and_device() {
         (&own, 1, 1),
         (&other, 0, 0),
     ] {
-        let mut state = cluster(8);
+        let mut state = cluster(9);
         open(&mut state, &JobKind::ALL, gpus);
         let terms = Terms {
             labels: vec![label.to_owned()],
@@ -299,24 +288,18 @@ fn sessions_imply_labels_for_their_node_and_device() {
     }
 }
 
-/// A session has the same fields whether it stated them, came from an old worker, or lived through the upgrade.
+/// A session has the same fields whether it stated them, had them as labels, or lived through the upgrade.
 #[test]
 fn abilities_are_fields_from_level_9_on() {
     let kinds = [JobKind::Selfplay, JobKind::Evaluate];
-    for (level, form) in [(9, 9), (9, 8), (8, 8)] {
+    let labels = "big riftmesh.gpus=3 riftmesh.kinds=self-play+evaluate riftmesh.lists riftmesh.networks-2 \
+                  riftmesh.warm-gpu";
+    let stated = opening(Abilities::new(&kinds, 3), true, "big");
+    let labelled = opening(Abilities::default(), true, labels);
+    for (level, body) in [(9, stated), (9, labelled.clone()), (8, labelled)] {
         let mut state = cluster(level);
-        apply(
-            &mut state,
-            opening(&kinds, 3, vec!["big".to_owned()]).at_level(form),
-        );
-        if level == 8 {
-            let labels = state.sessions().next().unwrap().labels.join(" ");
-            assert_eq!(
-                labels,
-                "big riftmesh.gpus=3 riftmesh.kinds=self-play+evaluate riftmesh.lists riftmesh.networks-2 riftmesh.warm-gpu"
-            );
-            upgrade(&mut state, 9);
-        }
+        apply(&mut state, body);
+        upgrade(&mut state, 9);
         let session = state.sessions().next().unwrap();
         assert_eq!(session.abilities, Abilities::new(&kinds, 3));
         assert_eq!(session.labels, ["big"]);
@@ -331,7 +314,11 @@ fn abilities_are_fields_from_level_9_on() {
 #[test]
 fn all_labels_are_the_operators_from_level_9_on() {
     let labels: Vec<_> = ('a'..='p').map(String::from).collect();
-    let body = opening(&[JobKind::Train], 2, labels.clone());
+    let body = opening(
+        Abilities::new(&[JobKind::Train], 2),
+        true,
+        &labels.join(" "),
+    );
     assert!(matches!(
         apply(&mut cluster(8), body.clone()),
         Reply::Refused(_)
@@ -343,8 +330,8 @@ fn all_labels_are_the_operators_from_level_9_on() {
     assert!(!session.takes(JobKind::Selfplay));
 }
 
-/// Returns the bytes of a command at level 8, without the one that says that it has no origin.
-fn positional(body: Body) -> Vec<u8> {
-    let bytes = Command { origin: None, body }.to_bytes(riftmesh_statemachine::Form::Positional);
-    bytes.unwrap().split_off(1)
+/// Reads a command of level 8 that has no origin.
+fn positional(bytes: &[u8]) -> Body {
+    let mut entry = Batch::from_bytes(&[&[1, 1, 1, 0], bytes].concat()).unwrap();
+    entry.commands.remove(0).body
 }

@@ -5,11 +5,11 @@
     reason = "a test that cannot be set up has failed"
 )]
 
-use riftmesh_base::{JobId, LogIndex, SessionId};
+use riftmesh_base::{FencingToken, JobId, LogIndex, SessionId};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::job::JobOwner::{self, Planner, User};
 use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::{Batch, Body, Command, Origin, State};
+use riftmesh_statemachine::{Batch, Body, Command, State};
 
 /// Returns a cluster with one voter at `level`, after the given script lines. Their first entry has index 2.
 fn cluster(level: u32, lines: &[&str]) -> Script {
@@ -48,13 +48,9 @@ fn a_key_does_not_make_a_job_the_planners() {
         jobs_max: 3,
         ahead: Default::default(),
     };
-    let origin = Origin { client: 1, seq: 1 };
-    let command = Command {
-        origin: Some(origin),
-        body,
-    };
+    let command = Command { origin: None, body };
     state.apply(LogIndex(3), &Batch::new(state.now(), vec![command]));
-    let granted = state.granted_to(origin).unwrap();
+    let granted = state.grants_after(SessionId(1), FencingToken(0)).unwrap();
     assert_eq!(
         Vec::from_iter(granted.iter().map(|job| job.owner)),
         [User, User, Planner]

@@ -11,7 +11,7 @@ use riftmesh_base::{
     ApiKeyId, BlobHash, FencingToken, JobId, JoinTokenId, LogIndex, Millis, NodeId, Role, Scope,
 };
 use riftmesh_statemachine::files::{FileVerb, StoreOffer};
-use riftmesh_statemachine::form::Form;
+use riftmesh_statemachine::form;
 use riftmesh_statemachine::job::{
     GrantedJob, JobKind, JobOwner, MatchRecord, Output, Player, Task, TaskSpec,
 };
@@ -312,7 +312,7 @@ fn the_upgrade_gives_each_submit_key_a_tenant_that_nobody_has() {
 
 #[test]
 fn golden_bytes() {
-    let bytes = |verb| Form::Tagged.encode(&verb).escape_ascii().to_string();
+    let bytes = |verb| form::encode(&verb).escape_ascii().to_string();
     assert_eq!(
         bytes(allow(rights(&["a"], true))),
         r"\x81\xa5allow\x82\xa4node\x05\xa6rights\x82\xa5tasks\x91\xa1a\xa5store\xc3"

@@ -1,4 +1,4 @@
-//! Tests snapshots and the encoding of views.
+//! Tests snapshots.
 
 #![expect(
     clippy::unwrap_used,
@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use proptest::prelude::*;
 use riftmesh_base::{LogIndex, Millis};
 use riftmesh_statemachine::level::LEVEL;
-use riftmesh_statemachine::query::{JobFilter, RosterRow, StateSummary};
+use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::{Batch, Body, Command, Form, Reply, RestoreError, State};
+use riftmesh_statemachine::{Batch, Body, Command, Reply, RestoreError, State};
 
 /// A script that exercises all parts of the state.
 const SCRIPT: &str = "found
@@ -143,10 +143,15 @@ fn snapshots_of_every_version_are_read() {
             Ok(&state),
             "version {version}"
         );
+        assert_eq!(
+            State::restore(&state.snapshot()),
+            Ok(state),
+            "tagged, before `{end}`"
+        );
     }
 }
 
-/// A snapshot of three voters from revision 4042944 is restored, encodes to the same bytes, and can be upgraded.
+/// A snapshot of three voters from revision 4042944 is restored, and can be upgraded.
 #[test]
 fn the_first_release_is_read_and_upgraded() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/image-4042944.gz");
@@ -162,10 +167,7 @@ fn the_first_release_is_read_and_upgraded() {
         jobs > 20 && settings > 0,
         "{jobs} jobs, {settings} settings"
     );
-    assert!(
-        state.snapshot() == snapshot,
-        "an old voter could not read it"
-    );
+    assert!(State::restore(&state.snapshot()).unwrap() == state);
 
     let apply = |state: &mut State, body| {
         let command = Command { origin: None, body };
@@ -200,29 +202,6 @@ fn unknown_versions_are_refused() {
         let refused = State::restore(&foreign);
         assert!(matches!(refused, Err(RestoreError::Header(_))), "{version}");
     }
-}
-
-#[test]
-fn views_round_trip() {
-    let state = populated_state();
-    let roster = state.roster();
-    assert_eq!(
-        Form::Tagged.decode::<Vec<RosterRow>>(&Form::Tagged.encode(&roster)),
-        Ok(roster)
-    );
-    let summary = state.summary();
-    assert_eq!(
-        Form::Tagged.decode::<StateSummary>(&Form::Tagged.encode(&summary)),
-        Ok(summary)
-    );
-    let jobs = state.jobs(&JobFilter {
-        limit: 3,
-        ..JobFilter::default()
-    });
-    let jobs: Vec<_> = jobs.into_iter().cloned().collect();
-    assert_eq!(jobs.len(), 3);
-    assert!(jobs.is_sorted_by(|a, b| a.id > b.id));
-    assert_eq!(Form::Tagged.decode(&Form::Tagged.encode(&jobs)), Ok(jobs));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use riftmesh_statemachine::job::{
 };
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::terms::Offer;
-use riftmesh_statemachine::{Batch, Body, Command, Origin, Reply, State};
+use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
 fn cluster(level: u32) -> State {
     let mut script = Script::new();
@@ -23,15 +23,11 @@ fn cluster(level: u32) -> State {
     script.state().clone()
 }
 
-fn apply_from(state: &mut State, origin: Option<Origin>, body: Body) -> Reply {
-    let batch = Batch::new(state.now(), vec![Command { origin, body }]);
+fn apply(state: &mut State, body: Body) -> Reply {
+    let batch = Batch::new(state.now(), vec![Command { origin: None, body }]);
     let (mut replies, _) = state.apply(LogIndex(state.applied().0 + 1), &batch);
     assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&*state));
     replies.remove(0)
-}
-
-fn apply(state: &mut State, body: Body) -> Reply {
-    apply_from(state, None, body)
 }
 
 fn submit(task: &str) -> Body {
@@ -52,18 +48,16 @@ fn open(task: &str) -> Body {
 }
 
 fn claim(state: &mut State, session: u64) -> Vec<GrantedJob> {
-    let origin = Origin {
-        client: session,
-        seq: 1,
-    };
     let body = Body::Claim {
         session: SessionId(session),
         kinds: JobKind::ALL.to_vec(),
         jobs_max: 4,
         ahead: Default::default(),
     };
-    apply_from(state, Some(origin), body);
-    state.granted_to(origin).unwrap()
+    apply(state, body);
+    state
+        .grants_after(SessionId(session), FencingToken(0))
+        .unwrap()
 }
 
 #[test]
@@ -76,7 +70,7 @@ fn a_job_waits_for_a_worker_with_its_task() {
 
     apply(&mut state, open("resize"));
     let granted = claim(&mut state, 2);
-    assert_eq!(claim(&mut state, 2), granted, "a retry gets the same grant");
+
     let (job, token) = (granted[0].grant.job, granted[0].grant.token);
     let complete = |outputs| Body::complete(job, token, outputs);
     let played = MatchRecord {
@@ -104,13 +98,13 @@ fn bad_names_and_earlier_levels_are_refused() {
         (8, "resize"),
     ] {
         for body in [submit(task), open(task)] {
-            let reply = apply(&mut cluster(level), body.at_level(level));
+            let reply = apply(&mut cluster(level), body);
             assert!(matches!(reply, Reply::Refused(_)), "{task}: {reply}");
         }
     }
 }
 
-/// A worker of this build reports its matches to a cluster of any level.
+/// A worker of this build reports its matches to a cluster at level 9 too.
 #[test]
 fn openings_are_left_out_below_level_10() {
     let against = |opponent: Engine, openings| {
@@ -133,39 +127,37 @@ fn openings_are_left_out_below_level_10() {
 }
 
 #[test]
-fn processor_time_is_kept_from_level_9_on() {
+fn processor_time_is_kept() {
     let processor = Some(Millis(1_500));
-    for (level, kept) in [(8, None), (9, processor)] {
-        let mut state = cluster(level);
-        let (node, generation, offer) = (NodeId(1), 1, Offer::plain(1, false));
-        apply(
-            &mut state,
-            Body::OpenSession {
-                node,
-                generation,
-                offer,
-            },
-        );
-        let spec = JobSpec::plain(JobKind::Evaluate, "hex8_2p".parse().unwrap(), "{}");
-        apply(&mut state, Body::submit(vec![spec]));
-        let grant = claim(&mut state, 1).remove(0).grant;
-        let played = MatchRecord {
-            candidate: Player::Random,
-            opponent: Player::Heuristic,
-            wins: 1,
-            losses: 1,
-            openings: Default::default(),
-        };
-        let complete = Body::Complete {
-            job: grant.job,
-            token: grant.token,
-            outputs: vec![Output::Match(played)],
-            processor,
-        };
-        assert_eq!(state.check_level(&complete).is_ok(), kept.is_some());
-        assert_eq!(apply(&mut state, complete.at_level(level)), Reply::Done);
-        assert_eq!(state.job_record(grant.job).unwrap().processor, kept);
-    }
+    let mut state = cluster(9);
+    let (node, generation, offer) = (NodeId(1), 1, Offer::plain(1, false));
+    apply(
+        &mut state,
+        Body::OpenSession {
+            node,
+            generation,
+            offer,
+        },
+    );
+    let spec = JobSpec::plain(JobKind::Evaluate, "hex8_2p".parse().unwrap(), "{}");
+    apply(&mut state, Body::submit(vec![spec]));
+    let grant = claim(&mut state, 1).remove(0).grant;
+    let played = MatchRecord {
+        candidate: Player::Random,
+        opponent: Player::Heuristic,
+        wins: 1,
+        losses: 1,
+        openings: Default::default(),
+    };
+    let complete = Body::Complete {
+        job: grant.job,
+        token: grant.token,
+        outputs: vec![Output::Match(played)],
+        processor,
+    };
+    assert!(cluster(8).check_level(&complete).is_err());
+    assert_eq!(apply(&mut state, complete), Reply::Done);
+    assert_eq!(state.job_record(grant.job).unwrap().processor, processor);
 }
 
 #[test]

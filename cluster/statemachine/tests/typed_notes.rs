@@ -5,13 +5,13 @@
     reason = "a test that cannot be set up has failed"
 )]
 
-use riftmesh_base::{BlobHash, FencingToken, JobId};
+use riftmesh_base::{BlobHash, JobId};
+use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveBatch, ArchiveLink};
 use riftmesh_statemachine::attempt::{AttemptEnd, ReplayDifference};
 use riftmesh_statemachine::models::RejectReason;
 use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::{Body, State};
 
 /// Returns a cluster with one voter at `level`, after the given script lines. Their first entry has index 2.
 fn cluster(level: u32, lines: &[&str]) -> Script {
@@ -145,24 +145,6 @@ fn only_level_8_reads_a_difference_of_replays_from_an_error() {
     assert_eq!(end(&script), AttemptEnd::ReplayDiffered(difference));
     let state = script.state();
     assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(state));
-
-    let (job, token) = (JobId(1), FencingToken(3));
-    let value = Body::ReplayDiffered {
-        job,
-        token,
-        difference,
-    };
-    let (error, retry) = (text.to_string(), true);
-    assert_eq!(value.clone().at_level(9), value);
-    assert_eq!(
-        value.at_level(8),
-        Body::Fail {
-            job,
-            token,
-            error,
-            retry
-        }
-    );
 }
 
 /// The hashes pin the bytes of all versions.

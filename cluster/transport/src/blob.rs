@@ -8,7 +8,7 @@ use std::time::Duration;
 use riftmesh_base::BlobHash;
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use tokio::fs::File;
-use tokio::io::{AsyncSeekExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 
 use crate::link::{CallError, Target};
 
@@ -22,21 +22,26 @@ pub struct BlobFetch<'a> {
     pub silence: Duration,
     /// A larger blob is refused before any of it is stored.
     pub bytes_max: u64,
-    /// True if the peer can send a part of a blob, as nodes can from protocol 5 on. Otherwise it starts from the
-    /// beginning.
-    pub has_ranges: bool,
 }
 
 impl<'a> BlobFetch<'a> {
-    /// Describes a download of any size from a peer of this build.
+    /// Describes a download of any size .
     pub fn new(hash: BlobHash, into: &'a Path, silence: Duration) -> Self {
         Self {
             hash,
             into,
             silence,
             bytes_max: BLOB_BYTES_MAX,
-            has_ranges: true,
         }
+    }
+
+    /// Checks the size that the peer announces.
+    pub(crate) fn check_size(&self, bytes: u64) -> Result<(), CallError> {
+        let (what, max) = ("blob", self.bytes_max.min(BLOB_BYTES_MAX));
+        if bytes > max {
+            return Err(CallError::TooLarge { what, bytes, max });
+        }
+        Ok(())
     }
 
     /// Returns the file in which a broken download leaves its bytes for the next one.
@@ -75,28 +80,6 @@ impl BlobSink {
 
     pub(crate) fn length(&self) -> u64 {
         self.hasher.count()
-    }
-
-    /// Checks the size that the peer announces, and prepares for its bytes.
-    pub(crate) async fn prepare_for(
-        &mut self,
-        fetch: &BlobFetch<'_>,
-        bytes: u64,
-    ) -> Result<(), CallError> {
-        let max = fetch.bytes_max.min(BLOB_BYTES_MAX);
-        if bytes > max {
-            return Err(CallError::TooLarge {
-                what: "blob",
-                bytes,
-                max,
-            });
-        }
-        if !fetch.has_ranges {
-            self.hasher.reset();
-            self.file.set_len(0).await.map_err(local(&self.partial))?;
-            self.file.rewind().await.map_err(local(&self.partial))?;
-        }
-        Ok(())
     }
 
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), CallError> {

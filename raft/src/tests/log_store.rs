@@ -7,7 +7,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, LogId, StorageError};
 use riftmesh_base::Millis;
-use riftmesh_statemachine::{Batch, Form};
+use riftmesh_statemachine::Batch;
 use riftmesh_storage::{LogEngine, SegmentLog, SledLog};
 
 use crate::applier::Applier;
@@ -26,10 +26,10 @@ fn stores(store: RaftStore) -> (LogStore, Applier) {
 #[test]
 fn a_reader_does_not_hold_up_the_log() {
     let (_, applier) = stores(RaftStore::in_memory());
-    let batch = Batch::new(Millis(5), Vec::new()).to_bytes(Form::Positional);
+    let batch = Batch::new(Millis(5), Vec::new()).to_bytes();
     let entry = Entry {
         log_id: id(1),
-        payload: EntryPayload::Normal(Payload(batch.unwrap().into())),
+        payload: EntryPayload::Normal(Payload(batch.into())),
     };
     applier.read(|_, view| {
         applier.replay(entry).unwrap();

@@ -108,8 +108,8 @@ pub(crate) fn id(index: u64) -> LogId {
 
 fn batch() -> Payload {
     let commands = vec![submit(1, 8)];
-    let bytes = Batch::new(Millis(5), commands).to_bytes(riftmesh_statemachine::Form::Positional);
-    Payload(bytes.unwrap().into())
+    let bytes = Batch::new(Millis(5), commands).to_bytes();
+    Payload(bytes.into())
 }
 
 fn members() -> openraft::Membership<u64, Address> {

@@ -14,7 +14,7 @@ use riftmesh_base::{HostAddress, Millis};
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::segment::{Segment, SegmentIndex, merge, split};
 use riftmesh_node::{EventSearch, EventStore};
-use riftmesh_statemachine::{Batch, Form};
+use riftmesh_statemachine::Batch;
 use riftmesh_tasks::folder::{FolderManifest, check_name};
 use riftmesh_tasks::log::TaskLog;
 use riftmesh_userio::size::parse_mebibytes;
@@ -38,7 +38,7 @@ pub const ALL: [(&str, FuzzTarget); 8] = [
 /// Every log entry that is accepted reads back from the tagged form.
 fn entries(input: &[u8]) {
     if let Ok(batch) = Batch::from_bytes(input) {
-        let bytes = batch.to_bytes(Form::Tagged).unwrap();
+        let bytes = batch.to_bytes();
         assert_eq!(Batch::from_bytes(&bytes), Ok(batch));
     }
 }

@@ -13,7 +13,6 @@ use riftmesh_api::client::ApiClient;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ClusterId, Millis, NodeId, Role};
 use riftmesh_node::client::{NodeClient, VoterDirectory, deadlines};
-use riftmesh_node::gossip::metadata::TAGGED_PROTOCOL;
 use riftmesh_node::protocol::{Request, Response};
 use riftmesh_node::worker::executor::{JobExecutor, StartedJob};
 use riftmesh_node::worker::{AgentConfig, WorkerAgent, WorkerDevices};
@@ -45,10 +44,6 @@ struct FixedVoters(Vec<Target>);
 impl VoterDirectory for FixedVoters {
     fn voters(&self) -> Vec<Target> {
         self.0.clone()
-    }
-
-    fn protocol_of(&self, _: NodeId) -> Option<u16> {
-        Some(TAGGED_PROTOCOL)
     }
 }
 

@@ -18,7 +18,7 @@ use super::data::DataQuery;
 use super::events::EventPageQuery;
 use super::filter::{JobListQuery, ListFilter};
 use super::history::HistoryQuery;
-use super::problem::{ProblemCode, ProblemEntry, ProblemKind, SilenceEntry};
+use super::problem::{ProblemEntry, SilenceEntry};
 
 pub use job::{
     AttemptAnswer, JobAnswer, LockAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer,
@@ -33,8 +33,6 @@ pub use mesh::{
 };
 pub use raft::{EventLine, MemberChangeAnswer, MemberRequest, RaftAnswer, SnapshotAnswer};
 pub use read::ReadConsistency;
-/// The name of [`ReadConsistency`] in version 0.1.0.
-pub use read::ReadConsistency as ReadWish;
 pub use shares::{LearningAnswer, LearningState, LearningValue, ValueSource};
 pub use trust::{AuthorityAnswer, CertificateAnswer, CertificatesAnswer, RotationAnswer};
 
@@ -204,24 +202,23 @@ impl std::fmt::Display for Health {
     }
 }
 
-/// A [`ClusterStatus`] that reads the problems of newer builds as `unknown`.
-pub type StatusAnswer = ClusterStatus<ProblemCode>;
+/// The response to `/v1/status`.
+pub type StatusAnswer = ClusterStatus;
 
 /// The response to `status`: an overview of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(bound(deserialize = "C: Deserialize<'de>"))]
-#[schemars(rename = "StatusAnswer", bound = "C: JsonSchema + Serialize")]
-pub struct ClusterStatus<C = ProblemKind> {
+#[schemars(rename = "StatusAnswer")]
+pub struct ClusterStatus {
     /// The overall health.
     pub health: Health,
     /// The summary of each problem that needs attention. Empty if the cluster is healthy.
     pub problems: Vec<String>,
     /// All problems, including notes and silenced ones, worst first.
     #[serde(default)]
-    pub problem_details: Vec<ProblemEntry<C>>,
+    pub problem_details: Vec<ProblemEntry>,
     /// The silences that have not ended.
     #[serde(default)]
-    pub silences: Vec<SilenceEntry<C>>,
+    pub silences: Vec<SilenceEntry>,
     /// The cluster's id, none before it is founded.
     pub cluster: Option<String>,
     /// The current leader.

@@ -52,8 +52,6 @@ use riftmesh_statemachine::reply::Refusal;
 
 pub use access::{CA_VARIABLE, KEY_VARIABLE, TrustRoots, read_key};
 pub use address::parse_addresses;
-/// The name of [`ApiClient`] in version 0.1.0.
-pub use http::ApiClient as Asker;
 pub use http::{ApiClient, AskError};
 pub use patience::RatePatience;
 pub use tasks::TaskClient;

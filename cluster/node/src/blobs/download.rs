@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::{BlobAccess, BlobPin};
-use crate::gossip::metadata::TAGGED_PROTOCOL;
+
 use crate::job::fault::MissingBlob;
 use crate::protocol::Holder;
 
@@ -143,17 +143,8 @@ impl BlobAccess {
                 node: Some(holder.node),
                 address: holder.address,
             };
-            let protocol = self
-                .mesh
-                .as_ref()
-                .and_then(|mesh| mesh.protocol_of(holder.node));
             let fetch = BlobFetch {
                 bytes_max: source.bytes_max,
-                // Until a holder's protocol is known, a refusal costs less than starting again.
-                has_ranges: protocol.map_or_else(
-                    || BlobFetch::partial_path(path).exists(),
-                    |it| it >= TAGGED_PROTOCOL,
-                ),
                 ..BlobFetch::new(hash, path, SILENCE_MAX)
             };
             let is_resumed = BlobFetch::partial_path(path).exists();

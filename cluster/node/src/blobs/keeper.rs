@@ -22,12 +22,12 @@ use tokio::time::{Instant, sleep_until};
 use super::BlobAccess;
 use super::collector::{self, Collector, Sweep};
 use super::copier::Copier;
-use super::download::Source;
+
 use super::inventory::Inventory;
 use super::table_client::TableClient;
 use crate::client::deadlines;
 use crate::disk::DiskSpace;
-use crate::protocol::LOCATE_BLOBS_MAX;
+
 use crate::protocol::files::{CopyWorth, FilePlan, FilePolicy, FileStanding};
 
 /// The interval at which a store asks for orders. A stopping worker waits for it.
@@ -72,8 +72,8 @@ pub struct FileKeeper {
     /// The unlisted files that the last sweep found in use.
     bytes_in_use: u64,
     next_look: Instant,
-    /// The end and the duration of the last sweep, and whether the cluster had the table then.
-    swept: Option<(Instant, Duration, bool)>,
+    /// The end and the duration of the last sweep.
+    swept: Option<(Instant, Duration)>,
 }
 
 impl FileKeeper {
@@ -152,10 +152,7 @@ impl FileKeeper {
     }
 
     async fn round(&mut self) -> anyhow::Result<()> {
-        let known = *self.policy.borrow();
-        if let Some(policy) = known {
-            self.report_copies(&policy).await?;
-        }
+        self.report_copies().await?;
         let plan = self.table.plan().await?;
         let policy = plan.policy;
         self.policy
@@ -191,16 +188,16 @@ impl FileKeeper {
                 .table
                 .standings(&Vec::from_iter(self.changed.iter().copied()))
                 .await?;
-            self.reconcile(&policy, &standings).await?;
+            self.reconcile(&standings).await?;
         }
         Ok(())
     }
 
-    async fn report_copies(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
+    async fn report_copies(&mut self) -> anyhow::Result<()> {
         // The next plan orders them again if this fails.
         let mut found = take(&mut self.copied);
         found.retain(|file| self.blobs.local(file).is_some());
-        self.table.report(policy.has_table, &found, &[]).await
+        self.table.report(&found, &[]).await
     }
 
     /// Returns the bytes that are left of `bytes` for the files of the table. Offers and sweeps must use the same base,
@@ -241,8 +238,6 @@ impl FileKeeper {
         let room = space.map(|space| {
             (self.inventory.bytes + space.free).saturating_sub(space.reserve(policy.reserve_mib))
         });
-        // Below level 9 no game can be given up, so a budget would only keep the networks out.
-        let chosen = if policy.has_table { chosen } else { u64::MAX };
         self.budget = chosen.min(room.unwrap_or(u64::MAX));
         self.next_look = Instant::now() + (begin.elapsed() * REST_FACTOR).max(LOOK_INTERVAL);
         Ok(())
@@ -275,14 +270,14 @@ impl FileKeeper {
             }
             (own, listed) => own == listed,
         };
-        match plan.policy.has_table && !is_current {
-            true => self.table.change(FileVerb::Offer(offer)).await,
-            false => Ok(()),
+        if is_current {
+            return Ok(());
         }
+        self.table.change(FileVerb::Offer(offer)).await
     }
 
     fn is_sweep_due(&self, policy: &FilePolicy) -> bool {
-        self.swept.is_none_or(|(at, took, had_table)| {
+        self.swept.is_none_or(|(at, took)| {
             let rest = match self.excess() {
                 0 if self.bytes_in_use <= self.budget / 10 => collector::sweep_interval(policy),
                 _ => (took * REST_FACTOR)
@@ -291,16 +286,13 @@ impl FileKeeper {
             };
             // Uploads can fill a small store between two looks.
             let has_grown = self.blobs.remembered().new_bytes > self.budget / 10;
-            (has_grown && at.elapsed() >= took)
-                || at.elapsed() >= rest
-                || had_table != policy.has_table
+            (has_grown && at.elapsed() >= took) || at.elapsed() >= rest
         })
     }
 
     /// Reports the listed files that this node lacks, and the wanted ones that it has.
     async fn reconcile(
         &mut self,
-        policy: &FilePolicy,
         standings: &[(BlobHash, Option<FileStanding>)],
     ) -> anyhow::Result<()> {
         let (mut found, mut lost, mut postponed, mut verified) =
@@ -329,33 +321,8 @@ impl FileKeeper {
         if !lost.is_empty() {
             tracing::error!(files = lost.len(), "files are missing from this disk");
         }
-        if !policy.has_table && self.is_store() {
-            self.refetch(&lost).await?;
-        }
-        self.table.report(policy.has_table, &found, &lost).await?;
+        self.table.report(&found, &lost).await?;
         self.changed = postponed;
-        Ok(())
-    }
-
-    /// Below level 9 a voter stays listed for what it has lost, so no order would bring it back.
-    async fn refetch(&self, lost: &[BlobHash]) -> anyhow::Result<()> {
-        let mut silent = BTreeSet::new();
-        for files in lost.chunks(LOCATE_BLOBS_MAX) {
-            for place in self
-                .table
-                .client
-                .locate(None, files.to_vec(), deadlines::COMMAND)
-                .await?
-            {
-                if let Err(error) = self
-                    .blobs
-                    .fetch_from(place.blob, Source::any_size(&place.holders), &mut silent)
-                    .await
-                {
-                    tracing::debug!("cannot fetch a lost file: {error:#}");
-                }
-            }
-        }
         Ok(())
     }
 
@@ -371,7 +338,7 @@ impl FileKeeper {
         let standings = self.table.standings(&Vec::from_iter(blobs)).await?;
         // A voter that has just started may have caught up only now.
         self.find_archive();
-        self.reconcile(&policy, &standings).await?;
+        self.reconcile(&standings).await?;
         let (bytes_in_use, standings) = self
             .on_disk(|blobs, inventory, _| {
                 (
@@ -385,7 +352,7 @@ impl FileKeeper {
         let listed = self
             .on_disk(|blobs, inventory, collector| collector.sweep(blobs, inventory, sweep))
             .await?;
-        self.swept = Some((Instant::now(), begin.elapsed(), policy.has_table));
+        self.swept = Some((Instant::now(), begin.elapsed()));
         self.give_up(listed?).await
     }
 

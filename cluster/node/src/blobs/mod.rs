@@ -53,7 +53,7 @@ pub struct BlobAccess {
     store: Arc<BlobStore>,
     link: SharedLink,
     node: NodeId,
-    /// Knows the protocols of the holders.
+
     mesh: Option<SharedMesh>,
     pins: Mutex<Pins>,
     remembered: Mutex<Remembered>,
@@ -74,7 +74,7 @@ impl BlobAccess {
         }
     }
 
-    /// Lets downloads ask each holder in the newest way that it has published.
+    /// Lets it tell which nodes run.
     #[must_use]
     pub fn with_mesh(self, mesh: SharedMesh) -> Self {
         Self {

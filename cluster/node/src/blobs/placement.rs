@@ -34,8 +34,6 @@ pub struct StoreFleet {
     pub running: BTreeMap<NodeId, SocketAddr>,
     /// The stores that are given no tenant's file, because their tokens do not allow it.
     pub distrusted: BTreeSet<NodeId>,
-    /// False below level 9, where a store could never give up games again.
-    pub copies_games: bool,
 }
 
 /// The bytes that each store holds or is about to.
@@ -100,16 +98,11 @@ impl StoreFleet {
 
     /// Returns the number of stores that should hold a file.
     pub fn wanted(&self, record: &FileRecord) -> usize {
-        match self.copies_games || record.class() == FileClass::Network {
-            true => {
-                let stores = self
-                    .stores
-                    .iter()
-                    .filter(|store| self.may_hold(store, record));
-                stores.take(COPIES).count()
-            }
-            false => 0,
-        }
+        let stores = self
+            .stores
+            .iter()
+            .filter(|store| self.may_hold(store, record));
+        stores.take(COPIES).count()
     }
 
     /// Returns the number of copies below which a file is at risk. It asks for none on draining stores.
@@ -223,15 +216,12 @@ impl StoreFleet {
                 .holders
                 .iter()
                 .filter(|holder| self.is_running(**holder));
-            let is_safe = self.copies_games && self.copies(record) >= self.lasting(record).max(1);
+            let is_safe = self.copies(record) >= self.lasting(record).max(1);
             return match running.count() {
                 COPIES.. => CopyWorth::Cache,
                 1.. if is_safe => CopyWorth::Cache,
                 _ => CopyWorth::Wanted,
             };
-        }
-        if !self.copies_games {
-            return CopyWorth::Needed;
         }
         let mut targets = self.targets(file, record, used);
         let is_target = targets.iter().any(|store| store.node == node);

@@ -148,7 +148,7 @@ impl FileSurvey {
     /// Returns each store with the bytes that it holds and its budget.
     pub fn stores(&self) -> impl Iterator<Item = (NodeId, u64, u64)> {
         let bytes = |store| self.held.get(&store).map_or(0, |(_, bytes)| *bytes);
-        let stores = self.fleet.stores.iter().filter(|_| self.fleet.copies_games);
+        let stores = self.fleet.stores.iter();
         stores.map(move |store| (store.node, bytes(store.node), store.budget))
     }
 
@@ -226,7 +226,7 @@ impl FileSurvey {
         answer.needed_copies = unstored.files.len() as u64;
         answer.sole_copies = loss.files.len() as u64 * u64::from(!without.is_empty());
         answer.checkpoints = self.lost_checkpoints(&table, &loss);
-        answer.copies_games = fleet.copies_games;
+        answer.copies_games = true;
         (loss, answer)
     }
 

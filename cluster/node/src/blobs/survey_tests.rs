@@ -39,7 +39,6 @@ impl World {
     /// Each store is a zone, a budget, and whether it votes.
     fn new(stores: &[(&str, u64, bool)]) -> Self {
         let fleet = StoreFleet {
-            copies_games: true,
             ..StoreFleet::default()
         };
         let mut world = Self {

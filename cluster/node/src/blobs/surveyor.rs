@@ -41,11 +41,6 @@ const LOSSES_MAX: usize = 64;
 /// The newest uploads that a plan looks at. The survey finds the others.
 const PENDING_MAX: usize = 256;
 
-/// Returns the configured retention period of unreferenced blobs.
-pub fn retention(state: &State) -> Result<Millis, String> {
-    KEEP_UNNAMED.read(state)
-}
-
 /// A voter's view of all copies. Its methods block.
 pub struct Surveyor {
     pub(crate) raft: RaftNode,
@@ -112,7 +107,6 @@ impl Surveyor {
             distrusted: (table.stores().map(|(node, _)| node))
                 .filter(|node| !state.may_store_for_tenants(*node))
                 .collect(),
-            copies_games: state.has_level_9(),
         }
     }
 
@@ -157,8 +151,8 @@ impl Surveyor {
 fn plan(state: &State, survey: &FileSurvey, node: NodeId) -> FilePlan {
     FilePlan {
         policy: FilePolicy {
-            has_table: state.has_level_9(),
-            keep_unnamed: retention(state).ok(),
+            has_table: true,
+            keep_unnamed: KEEP_UNNAMED.read(state).ok(),
             scrub_every: SCRUB_EVERY.read_or_default(state),
             reserve_mib: chosen_reserve(state),
             archive_trimmed: state.archive_trimmed(),
@@ -172,7 +166,7 @@ fn plan(state: &State, survey: &FileSurvey, node: NodeId) -> FilePlan {
 /// Puts the orders for new uploads before those of the survey, which is too old for somebody who waits for a copy.
 fn orders(state: &State, survey: &FileSurvey, node: NodeId) -> Vec<CopyOrder> {
     let surveyed = survey.orders.get(&node).into_iter().flatten().cloned();
-    if !state.has_level_9() || !state.is_store(node) {
+    if !state.is_store(node) {
         return surveyed.collect();
     }
     let (table, fleet) = (state.file_table(), &survey.fleet);
@@ -238,7 +232,7 @@ fn with_stores(mut answer: RiskAnswer, state: &State, survey: &FileSurvey) -> Ri
         row.zone.clone_from(&store.zone);
         row.is_up = survey.fleet.is_running(store.node);
         (row.files, row.bytes) = survey.held.get(&store.node).copied().unwrap_or_default();
-        row.budget = survey.fleet.copies_games.then_some(store.budget);
+        row.budget = Some(store.budget);
         answer.stores.push(row);
     }
     answer

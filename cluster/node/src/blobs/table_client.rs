@@ -139,38 +139,13 @@ impl TableClient {
         Ok(())
     }
 
-    /// Reports files that this node has, and listed ones that it lacks. Below level 9 a loss cannot be recorded.
-    pub(super) async fn report(
-        &self,
-        has_table: bool,
-        found: &[BlobHash],
-        lost: &[BlobHash],
-    ) -> anyhow::Result<()> {
-        if has_table {
-            return self
-                .change_lists((found, lost), |found, lost| FileVerb::Report {
-                    found,
-                    lost,
-                })
-                .await;
-        }
-        for &blob in found {
-            match self
-                .client
-                .propose(
-                    Body::AddHolder {
-                        blob,
-                        node: self.node,
-                    },
-                    deadlines::COMMAND,
-                )
-                .await
-            {
-                Ok(_) | Err(CallFailure::Refused(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(())
+    /// Reports files that this node has, and listed ones that it lacks.
+    pub(super) async fn report(&self, found: &[BlobHash], lost: &[BlobHash]) -> anyhow::Result<()> {
+        self.change_lists((found, lost), |found, lost| FileVerb::Report {
+            found,
+            lost,
+        })
+        .await
     }
 
     /// Waits until stores have fetched the files that only this node has, but not beyond `end`. A question that gets no

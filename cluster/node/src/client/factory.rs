@@ -49,10 +49,6 @@ struct Directory {
 }
 
 impl VoterDirectory for Directory {
-    fn protocol_of(&self, node: NodeId) -> Option<u16> {
-        self.mesh.protocol_of(node)
-    }
-
     fn voters(&self) -> Vec<Target> {
         let mut targets = self.mesh.voters();
         if let Some(raft) = &self.raft {

@@ -2,7 +2,7 @@
 
 mod exchange;
 pub mod factory;
-mod keep_alive;
+
 pub mod keyed;
 mod rounds;
 
@@ -14,16 +14,15 @@ use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Sequence};
-use riftmesh_statemachine::job::GrantedJob;
+
 use riftmesh_statemachine::reply::{Refusal, Reply};
-use riftmesh_transport::link::{BoxFuture, CallError, Lane, Peer, SharedLink, Target};
+use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 pub use self::exchange::ExchangeError;
 use self::rounds::{Attempt, Next, Rounds, attempt_timeout};
-use super::gossip::metadata::TAGGED_PROTOCOL;
-use super::protocol::call::EncodedCall;
+use super::protocol::call;
 use super::protocol::{Holder, Located, Request, Response};
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::orders::Levels;
@@ -43,11 +42,6 @@ pub enum Caller {
 pub trait VoterDirectory: Send + Sync + 'static {
     /// Returns all known voters, or the seeds if no voter is known.
     fn voters(&self) -> Vec<Target>;
-
-    /// Returns the newest protocol that a node has published, if this directory knows it.
-    fn protocol_of(&self, _node: NodeId) -> Option<u16> {
-        None
-    }
 }
 
 const LEVELS_WAIT: Duration = Duration::from_millis(500);
@@ -93,65 +87,32 @@ impl NodeClient {
     /// Proposes a command. It is applied at most once, however often it is retried. After [`CallFailure::Unknown`] it
     /// may still take effect.
     pub async fn propose(&self, body: Body, deadline: Duration) -> Result<Reply, CallFailure> {
-        match self.apply(body, deadline).await? {
-            Response::Applied { reply, .. } => Ok(reply),
-            Response::Granted { jobs, .. } => Ok(Reply::granting(&jobs)),
-            other => Err(CallFailure::Unknown(format!("unexpected answer {other:?}"))),
-        }
-    }
-
-    /// Proposes a claim like [`NodeClient::propose`], and returns the jobs that it was granted. After
-    /// [`CallFailure::Unknown`] the session may hold jobs that it does not know of.
-    pub async fn claim(
-        &self,
-        claim: Body,
-        deadline: Duration,
-    ) -> Result<Vec<GrantedJob>, CallFailure> {
-        match self.apply(claim, deadline).await? {
-            Response::Granted { jobs, .. } => Ok(jobs),
-            other => Err(CallFailure::Unknown(format!("unexpected answer {other:?}"))),
-        }
-    }
-
-    async fn apply(&self, body: Body, deadline: Duration) -> Result<Response, CallFailure> {
         let end = Instant::now() + deadline;
         // Held across the call on purpose: the state machine remembers one command per client.
         let Ok(mut sequence) = timeout_at(end, self.sequence.lock()).await else {
             let why = "an earlier command of this client is still in flight".to_owned();
             return Err(CallFailure::Unavailable(why));
         };
-        let mut command = Command { origin: None, body };
+        let mut request = Request::Propose(Command { origin: None, body });
         loop {
-            command.origin = Some(sequence.advance());
-            let request = Request::Propose(command);
-            let left = end.saturating_duration_since(Instant::now());
-            let response = self.ask(&request, left, true).await?;
-            if let Response::Applied { index, .. } | Response::Granted { index, .. } = response {
-                sequence.observe(index);
+            if let Request::Propose(command) = &mut request {
+                command.origin = Some(sequence.advance());
             }
-            match (response, request) {
-                // The client is not in the deduplication table, and its last seen index is too old. No attempt was
-                // lost, so the command was not applied. Retry with a new sequence number and the current index.
-                (
-                    Response::Applied {
-                        reply: Reply::Refused(Refusal::Forgotten { .. }),
-                        ..
-                    },
-                    Request::Propose(again),
-                ) => {
-                    command = again;
-                }
-                (
-                    Response::Applied {
-                        reply: Reply::Refused(refusal),
-                        ..
-                    },
-                    _,
-                ) => return Err(CallFailure::Refused(refusal)),
-                (Response::Forbidden { reason }, _) => {
+            let left = end.saturating_duration_since(Instant::now());
+            let (index, reply) = match self.ask(&request, left, true).await? {
+                Response::Applied { index, reply } => (index, reply),
+                Response::Forbidden { reason } => {
                     return Err(CallFailure::Refused(Refusal::Invalid(reason)));
                 }
-                (response, _) => return Ok(response),
+                other => return Err(unexpected(&other)),
+            };
+            sequence.observe(index);
+            match reply {
+                // The client is not in the deduplication table, and its last seen index is too old. No attempt was
+                // lost, so the command was not applied. Retry with a new sequence number and the current index.
+                Reply::Refused(Refusal::Forgotten { .. }) => {}
+                Reply::Refused(refusal) => return Err(CallFailure::Refused(refusal)),
+                reply => return Ok(reply),
             }
         }
     }
@@ -305,21 +266,11 @@ impl NodeClient {
         }
         let left = end.saturating_duration_since(Instant::now());
         let left = left.min(attempt_timeout(request));
-        let published = || self.directory.protocol_of(target.node?);
-        let newest = match self.knows_level_9() && request.lane() != Lane::Inspect {
-            true => Some(TAGGED_PROTOCOL),
-            false => published(),
-        };
-        let call = match EncodedCall::new(request, newest) {
-            Ok(call) => call,
-            Err(too_old) => return Attempt::NotDone(too_old.0),
-        };
-        match self
+        let reply = self
             .link
-            .call(target, request.lane(), call.bytes.clone(), left)
-            .await
-        {
-            Ok(reply) => match call.response(&reply) {
+            .call(target, request.lane(), call::encode(request), left);
+        match reply.await {
+            Ok(reply) => match call::decode_response(&reply) {
                 Ok(response) => Attempt::Answer(response),
                 Err(error) => Attempt::Lost(format!(
                     "malformed response from {}: {error}",
@@ -355,10 +306,6 @@ impl NodeClient {
         targets
     }
 
-    pub(crate) fn knows_level_9(&self) -> bool {
-        self.level.load(Ordering::Relaxed) >= 9
-    }
-
     async fn remember(&self, leader: Holder) {
         *self.leader.write().await = Some(leader);
     }
@@ -369,6 +316,10 @@ impl NodeClient {
             *leader = None;
         }
     }
+}
+
+fn unexpected(answer: &Response) -> CallFailure {
+    CallFailure::Unknown(format!("unexpected answer {answer:?}"))
 }
 
 pub mod deadlines {

@@ -25,6 +25,7 @@ use crate::trust::{Issuer, watch_authorities, watch_revocations};
 use crate::view::VoterServices;
 use crate::voter::archive::ArchiveKeeper;
 use crate::voter::autopilot::{Autopilot, grow_to_three};
+use crate::voter::old_levels::after_raise;
 use crate::voter::pager::ResultPager;
 use crate::voter::{Admission, VoterService};
 
@@ -125,7 +126,7 @@ impl Parts {
     fn start_voter_tasks(
         &self,
         voter: &VoterServices,
-        service: &VoterService,
+        service: &Arc<VoterService>,
         clients: &ClientFactory,
     ) {
         let (tasks, raft) = (&self.tasks, &voter.raft);
@@ -141,14 +142,16 @@ impl Parts {
             keep_alives: service.keep_alives(),
             watchdog: tasks.watchdog.clone(),
         };
-        tasks.spawn(sessions.run());
+        tasks.spawn(Arc::clone(service).raise_old_level());
+        tasks.spawn(after_raise(raft.clone(), sessions.run()));
         let (workload, planned) = (Arc::clone(&self.workload), voter.clone());
         let mut settings = Vec::new();
         if let Some(name) = &self.config.found {
             settings.extend([first_value(NAME_SETTING, name), grow_to_three()]);
         }
         let scheduler = Scheduler::new(raft.clone(), self.cluster, clients.make(), settings);
-        tasks.spawn(scheduler.run(tasks.watchdog.clone(), move || workload.planner(&planned)));
+        let scheduling = scheduler.run(tasks.watchdog.clone(), move || workload.planner(&planned));
+        tasks.spawn(after_raise(raft.clone(), scheduling));
         let VoterServices {
             raft,
             mesh,
@@ -164,12 +167,12 @@ impl Parts {
         };
         tasks.spawn(pager.run());
         let archive = ArchiveKeeper {
-            raft,
+            raft: raft.clone(),
             mesh,
             blobs,
             client: clients.make(),
         };
-        tasks.spawn(archive.run());
+        tasks.spawn(after_raise(raft, archive.run()));
         tasks.spawn(admit(clients.make(), self.record()));
     }
 

@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use riftmesh_base::limits::ZONE_BYTES_MAX;
 use riftmesh_membership::BODY_BYTES_MAX;
 use riftmesh_statemachine::bounds::{LABEL_BYTES_MAX, LABELS_MAX};
-use riftmesh_transport::PROTOCOL_VERSION;
+
 use serde::{Deserialize, Serialize};
 
 use riftmesh_api::answers::{DeviceReport, NodeReport, ProtocolRange};
@@ -19,12 +19,10 @@ const COOLDOWN_VERSION: u16 = 2;
 pub const COOLDOWN_REASON_BYTES_MAX: usize = 200;
 const BUILD_BYTES_MAX: usize = 64;
 
-/// The first protocol whose client calls are tagged. It changes no other lane, so it keeps the handshake of protocol 4.
-pub const TAGGED_PROTOCOL: u16 = 5;
-
+/// Protocol 5 changed only the client calls, so the handshake still names protocol 4.
 pub const PROTOCOLS: ProtocolRange = ProtocolRange {
-    oldest: PROTOCOL_VERSION,
-    newest: TAGGED_PROTOCOL,
+    oldest: 5,
+    newest: 5,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -95,8 +95,6 @@ pub trait MeshView: Send + Sync + 'static {
         Some(known.address)
     }
     fn bodies(&self) -> BTreeMap<NodeId, MemberMetadata>;
-    /// Returns the newest protocol that a node speaks, once its metadata has arrived.
-    fn protocol_of(&self, node: NodeId) -> Option<u16>;
     /// Returns the traffic exchanged with a peer since this node started.
     fn traffic(&self, peer: NodeId) -> Option<PeerTraffic>;
     /// Probes a node and returns true if its host reports the port as closed. A timeout returns false.

@@ -97,17 +97,6 @@ impl MeshView for Gossip {
         bodies.collect()
     }
 
-    fn protocol_of(&self, node: NodeId) -> Option<u16> {
-        let view = self.membership.view();
-        let known = view.nodes.get(&node)?.body.as_ref()?;
-        Some(
-            MetadataBody::from_bytes(&known.bytes)
-                .ok()?
-                .protocols
-                .newest,
-        )
-    }
-
     fn traffic(&self, peer: NodeId) -> Option<PeerTraffic> {
         self.link.traffic(peer)
     }

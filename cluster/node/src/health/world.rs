@@ -77,7 +77,7 @@ pub fn board() -> ConfigurationName {
 impl HealthWorld {
     /// Returns a cluster that has learned for ten minutes. Nodes 11 to 99 have joined with a token.
     pub fn new(workers: u64) -> Self {
-        Self::at_level(8, workers)
+        Self::at_level(9, workers)
     }
 
     pub fn at_level(level: u32, workers: u64) -> Self {
@@ -324,8 +324,7 @@ impl HealthWorld {
                     differed: 1,
                     replayed: 9,
                 },
-            }
-            .at_level(self.state.level()),
+            },
             None if node.hangs => return,
             None if done < 1_000 => Body::Progress {
                 job,

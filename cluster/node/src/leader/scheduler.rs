@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{ClusterId, Millis, NodeId, Role};
+use riftmesh_base::{ClusterId, Millis, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::JobPhase;
-use riftmesh_statemachine::level::BASE_LEVEL;
+
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::trust::TrustVerb;
@@ -202,7 +202,7 @@ impl Scheduler {
     fn maintenance(&self) -> (Vec<Body>, Duration) {
         let time_since_entry = self.raft.time_since_entry();
         self.raft.read(|_, state| {
-            let mut bodies = Vec::from_iter(raise_to_base_level(state));
+            let mut bodies = Vec::new();
             // Cluster time advances only with entries, so an idle log needs a tick for delayed jobs and lock expiry.
             let due = state.next_deadline().map(|at| at.since(state.now()));
             let is_busy = state.jobs_in(JobPhase::Leased) > 0;
@@ -231,15 +231,6 @@ fn next_phase(state: &State) -> Option<Body> {
     is_over.then_some(Body::Trust(TrustVerb::Rotate(advance)))
 }
 
-/// Returns the commands that count a new log up to the level that every build supports.
-fn raise_to_base_level(state: &State) -> impl Iterator<Item = Body> {
-    (state.level() + 1..=BASE_LEVEL).filter_map(|level| {
-        let voters = state.nodes().filter(|node| node.record.role == Role::Voter);
-        let advertised: Vec<_> = voters.map(|node| node.record.id).collect();
-        (!advertised.is_empty()).then_some(Body::UpgradeTo { level, advertised })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -248,7 +239,7 @@ mod tests {
     use riftmesh_base::{Seed, SystemClock};
     use riftmesh_raft::{RaftSettings, RaftTimings};
     use riftmesh_statemachine::job::{JobKind, JobSpec};
-    use riftmesh_statemachine::roster::NodeRecord;
+
     use riftmesh_statemachine::terms::TenantShare;
     use riftmesh_transport::memory::MemoryNetwork;
 
@@ -269,20 +260,7 @@ mod tests {
         while !raft.status().leads() {
             sleep(ROUND).await;
         }
-        let proposer = Proposer::new(raft, Watchdog::default().watch("a test"));
-        let voter = NodeRecord {
-            id: node,
-            name: "a".to_owned(),
-            role: Role::Voter,
-            address: address.to_string(),
-        };
-        assert!(proposer.propose(Body::AdmitNode(voter)).await);
-        let upgrades: Vec<_> =
-            (proposer.raft).read(|_, state| raise_to_base_level(state).collect());
-        for body in upgrades {
-            assert!(proposer.propose(body).await);
-        }
-        proposer
+        Proposer::new(raft, Watchdog::default().watch("a test"))
     }
 
     #[tokio::test(start_paused = true)]

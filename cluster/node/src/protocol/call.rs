@@ -1,67 +1,28 @@
-//! The bytes of a call. The protocol number that the peer has published chooses the form of the request, and the
-//! response comes in the same form.
+//! The bytes of a call: a request with its trace id, and the response, both in the tagged form.
 
 use bytes::Bytes;
 use riftmesh_base::{DecodeError, TraceId};
 use riftmesh_httpd::context::{current_trace, with_trace};
-use riftmesh_statemachine::{Body, Form};
+use riftmesh_statemachine::form;
 use riftmesh_transport::link::Refused;
 use serde::{Deserialize, Serialize};
 
-use super::{Request, Response, legacy};
-use crate::gossip::metadata::TAGGED_PROTOCOL;
+use super::{Request, Response};
 
 #[derive(Serialize, Deserialize)]
-struct TaggedCall<R> {
+struct Call<R> {
     trace: Option<TraceId>,
     request: R,
 }
 
-/// An encoded request, with the current trace id.
-#[derive(Debug)]
-pub struct EncodedCall {
-    form: Form,
-    pub bytes: Bytes,
+/// Encodes a request with the current trace id.
+pub fn encode(request: &Request) -> Bytes {
+    let trace = current_trace();
+    form::encode(&Call { trace, request }).into()
 }
 
-impl EncodedCall {
-    /// Encodes a request for a peer whose newest protocol is `newest`, or fails if that is too old for it. A peer that
-    /// has not published its protocol yet gets the old form, if the request has one.
-    pub fn new(request: &Request, newest: Option<u16>) -> Result<Self, Refused> {
-        let trace = current_trace();
-        let positional = match newest {
-            Some(TAGGED_PROTOCOL..) => None,
-            None if loses_nothing(request) => legacy::encode_request(&legacy::closest(request), trace),
-            None => legacy::encode_request(request, trace),
-            Some(old) => Some(legacy::encode_request(&legacy::closest(request), trace).ok_or_else(|| {
-                Refused(format!("the request needs protocol {TAGGED_PROTOCOL}, and the node speaks {old}; upgrade it"))
-            })?),
-        };
-        let (form, bytes) = match positional {
-            Some(bytes) => (Form::Positional, bytes),
-            None => (
-                Form::Tagged,
-                Form::Tagged.encode(&TaggedCall { trace, request }),
-            ),
-        };
-        let bytes = bytes.into();
-        Ok(Self { form, bytes })
-    }
-
-    pub fn response(&self, bytes: &[u8]) -> Result<Response, DecodeError> {
-        match self.form {
-            Form::Positional => legacy::decode_response(bytes),
-            form => form.decode(bytes),
-        }
-    }
-}
-
-/// Returns true for the opening of a session whose abilities a leader of any protocol can read from labels.
-fn loses_nothing(request: &Request) -> bool {
-    let Request::Propose(command) = request else {
-        return false;
-    };
-    matches!(&command.body, Body::OpenSession { offer, .. } if offer.fits_labels())
+pub fn decode_response(bytes: &[u8]) -> Result<Response, DecodeError> {
+    form::decode(bytes)
 }
 
 /// Decodes a call, lets `handle` answer it within the caller's trace, and encodes the response.
@@ -69,36 +30,24 @@ pub async fn answer<F: Future<Output = Response>>(
     call: &[u8],
     handle: impl FnOnce(Request) -> F,
 ) -> Result<Bytes, Refused> {
-    // A map starts with a byte that has its top bit set. The positional form starts with a small number.
-    let is_tagged = call.first().is_some_and(|first| *first >= 0x80);
-    let decoded = match is_tagged {
-        true => (Form::Tagged.decode(call)).map(|TaggedCall { trace, request }| (request, trace)),
-        false => legacy::decode_request(call),
-    };
-    let (request, trace) =
-        decoded.map_err(|error| Refused(format!("malformed request: {error}")))?;
-    let response = with_trace(trace, handle(request)).await;
-    if is_tagged {
-        return Ok(Form::Tagged.encode(&response).into());
+    // A tagged call starts with a byte that has its top bit set. Version 0.2.0 speaks protocol 4 until gossip has told
+    // it this node's protocol, and repeats a call that is refused.
+    if call.first().is_some_and(|first| *first < 0x80) {
+        return Err(Refused(
+            "this node speaks only protocol 5; upgrade a node of version 0.1.0".to_owned(),
+        ));
     }
-    // A refusal would claim that nothing was done.
-    let unknown = || {
-        let reason = format!("the response needs protocol {TAGGED_PROTOCOL}");
-        legacy::encode_response(&Response::Unknown { reason })
-    };
-    Ok(legacy::encode_response(&response)
-        .or_else(unknown)
-        .unwrap_or_default()
-        .into())
+    let Call { trace, request } =
+        form::decode(call).map_err(|error| Refused(format!("malformed request: {error}")))?;
+    Ok(form::encode(&with_trace(trace, handle(request)).await).into())
 }
 
 #[cfg(test)]
 mod tests {
     use std::future::ready;
 
-    use riftmesh_base::{JobId, LogIndex};
-    use riftmesh_statemachine::terms::Offer;
-    use riftmesh_statemachine::{Body, Command, Reply};
+    use riftmesh_base::{JobId, NodeId, Term};
+    use riftmesh_statemachine::{Body, Command};
 
     use super::*;
     use crate::protocol::Holder;
@@ -110,129 +59,52 @@ mod tests {
         Request::Propose(Command { origin, body })
     }
 
-    async fn traced(request: &Request, newest: Option<u16>) -> EncodedCall {
-        with_trace(Some(TRACE), async {
-            EncodedCall::new(request, newest).unwrap()
-        })
-        .await
-    }
-
-    #[test]
-    fn the_published_number_chooses_the_form() {
-        let form = |request, newest| EncodedCall::new(&request, newest).map(|call| call.form);
-        assert_eq!(form(cancel(), None), Ok(Form::Positional));
-        assert_eq!(form(cancel(), Some(4)), Ok(Form::Positional));
-        assert_eq!(form(cancel(), Some(5)), Ok(Form::Tagged));
-        assert_eq!(form(cancel(), Some(6)), Ok(Form::Tagged));
-        assert_eq!(form(Request::ApiCertificate, None), Ok(Form::Tagged));
-        let Refused(reason) = form(Request::ApiCertificate, Some(4)).unwrap_err();
-        assert!(reason.ends_with("speaks 4; upgrade it"), "{reason}");
-    }
-
-    #[test]
-    fn an_old_leader_gets_abilities_as_labels() {
-        let open = |offer| {
-            let (node, generation) = (riftmesh_base::NodeId(1), 1);
-            let body = Body::OpenSession {
-                node,
-                generation,
-                offer,
-            };
-            Request::Propose(Command { origin: None, body })
-        };
-        let (mut typed, mut labelled) = (Offer::plain(1, false), Offer::plain(1, false));
-        typed.abilities.reads_lists = true;
-        labelled.labels.push("riftmesh.lists".to_owned());
-        let bytes = |offer, newest| EncodedCall::new(&open(offer), newest).unwrap().bytes;
-        let old = bytes(labelled, Some(4));
-        assert_eq!(bytes(typed.clone(), Some(4)), old);
-        assert_eq!(
-            bytes(typed, None),
-            old,
-            "before gossip has told the protocol"
-        );
-    }
-
-    #[tokio::test]
-    async fn a_named_task_is_never_dropped_from_a_response() {
-        use riftmesh_statemachine::job::{GrantedJob, JobOwner, Task, TaskGrant, TaskSpec};
-        let grant = TaskGrant {
-            job: riftmesh_base::JobId(1),
-            token: riftmesh_base::FencingToken(1),
-            attempt: 1,
-            losses: 0,
-            spec: TaskSpec::plain(Task::Named("resize".into()), ""),
-        };
-        let jobs = vec![GrantedJob {
-            grant,
-            owner: JobOwner::User,
-            from: None,
-            time_limit: None,
-            trace: None,
-        }];
-        let granted = Response::Granted {
-            index: LogIndex(1),
-            jobs,
-        };
-        let received = async |newest| {
-            let call = traced(&Request::Level, newest).await;
-            let bytes = answer(&call.bytes, |_| ready(granted.clone())).await;
-            call.response(&bytes.unwrap()).unwrap()
-        };
-        assert_eq!(received(Some(5)).await, granted);
-        assert!(matches!(received(None).await, Response::Unknown { .. }));
+    async fn traced(request: &Request) -> Bytes {
+        with_trace(Some(TRACE), async { encode(request) }).await
     }
 
     #[tokio::test]
     async fn golden_bytes() {
-        let call = traced(&Request::Level, Some(5)).await;
+        let call = traced(&Request::Level).await;
         assert_eq!(
-            &call.bytes[..],
+            &call[..],
             b"\x82\xa5trace\xc4\x100123456789abcdef\xa7request\xa5Level"
         );
-        let response = answer(&call.bytes, |_| ready(Response::Work { ready: true })).await;
-        assert_eq!(&response.unwrap()[..], b"\x81\xa4Work\x81\xa5ready\xc3");
+        let response = answer(&call, |_| ready(Response::SelfplayModel { model: None })).await;
+        assert_eq!(
+            &response.unwrap()[..],
+            b"\x81\xadSelfplayModel\x81\xa5model\xc0"
+        );
     }
 
     #[tokio::test]
-    async fn both_forms_carry_the_request_its_trace_and_the_response() {
-        let (index, reply) = (LogIndex(7), Reply::Done);
-        let redirect = |address: &str| Response::NotLeader {
-            hint: Some(Holder {
-                node: riftmesh_base::NodeId(1),
-                address: address.parse().unwrap(),
-            }),
-            term: riftmesh_base::Term(2),
-        };
-        let responses = [
-            Response::Applied { index, reply },
-            redirect("10.0.0.200:7700"),
-            redirect("[fe80::1]:1"),
-        ];
-        for newest in [4, 5] {
-            let call = traced(&cancel(), Some(newest)).await;
-            for response in &responses {
-                let handle = |request| async move {
-                    assert_eq!((request, current_trace()), (cancel(), Some(TRACE)));
-                    response.clone()
-                };
-                let bytes = answer(&call.bytes, handle).await.unwrap();
-                assert_eq!(call.response(&bytes).as_ref(), Ok(response));
-            }
+    async fn a_call_carries_the_request_its_trace_and_the_response() {
+        for address in ["10.0.0.200:7700", "[fe80::1]:1"] {
+            let (node, address, term) = (NodeId(1), address.parse().unwrap(), Term(2));
+            let hint = Some(Holder { node, address });
+            let handle = |request| async move {
+                assert_eq!((request, current_trace()), (cancel(), Some(TRACE)));
+                Response::NotLeader { hint, term }
+            };
+            let bytes = answer(&traced(&cancel()).await, handle).await.unwrap();
+            assert_eq!(
+                decode_response(&bytes),
+                Ok(Response::NotLeader { hint, term })
+            );
         }
     }
 
     #[tokio::test]
-    async fn truncated_calls_are_refused_and_flipped_bytes_cause_no_panic() {
-        for newest in [4, 5] {
-            let call = traced(&cancel(), Some(newest)).await.bytes;
-            for at in 0..call.len() {
-                let cut = answer(&call[..at], |_| ready(Response::SessionOver)).await;
-                assert!(cut.is_err(), "{newest}: {at}");
-                let mut flipped = call.to_vec();
-                flipped[at] ^= 0xff;
-                drop(answer(&flipped, |_| ready(Response::SessionOver)).await);
-            }
+    async fn old_and_truncated_calls_are_refused_and_flipped_bytes_cause_no_panic() {
+        let send = async |bytes: &[u8]| answer(bytes, |_| ready(Response::SessionOver)).await;
+        let Refused(reason) = send(&[0, 0, 11, 5]).await.unwrap_err();
+        assert!(reason.contains("only protocol 5"), "{reason}");
+        let call = traced(&cancel()).await;
+        for at in 0..call.len() {
+            assert!(send(&call[..at]).await.is_err(), "{at}");
+            let mut flipped = call.to_vec();
+            flipped[at] ^= 0xff;
+            drop(send(&flipped).await);
         }
     }
 }

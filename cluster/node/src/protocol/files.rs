@@ -1,4 +1,4 @@
-//! The calls by which a node keeps its disk and the table of files in agreement. They need protocol 5.
+//! The calls by which a node keeps its disk and the table of files in agreement.
 
 use riftmesh_api::files::RiskAnswer;
 use riftmesh_base::{BlobHash, JobId, Millis, NodeId};
@@ -64,7 +64,7 @@ pub struct FilePlan {
 /// The parts of the state that rule every node's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilePolicy {
-    /// True from level 9 on. Before that a node can neither offer room nor give up a copy.
+    /// Always true. Nodes of version 0.2.0 expect it.
     pub has_table: bool,
     /// The time for which unnamed files stay. `None` if the setting is invalid; they then stay until room is needed.
     pub keep_unnamed: Option<Millis>,
@@ -120,7 +120,7 @@ impl CopyWorth {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_statemachine::form::Form;
+    use riftmesh_statemachine::form;
 
     use super::*;
 
@@ -130,7 +130,7 @@ mod tests {
             without: vec![NodeId(7)],
         };
         assert_eq!(
-            Form::Tagged.encode(&request),
+            form::encode(&request),
             b"\x81\xa6Losses\x81\xa7without\x91\x07"
         );
     }

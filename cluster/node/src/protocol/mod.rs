@@ -5,7 +5,7 @@
 pub mod call;
 pub mod exchange;
 pub mod files;
-mod legacy;
+
 pub mod trace;
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use riftmesh_base::{
 use riftmesh_raft::{MemberOrder, MemberProgress, SeedFact};
 use riftmesh_statemachine::command::Command;
 use riftmesh_statemachine::form::added;
-use riftmesh_statemachine::job::{GrantedJob, JobKind};
+
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_statemachine::trust::rights::NodeRights;
@@ -47,23 +47,14 @@ pub enum Request {
         session: SessionId,
         /// The leases that the worker believes it holds.
         held: Vec<(JobId, FencingToken)>,
-        /// Their progress, from level 9 on.
+        /// Their progress.
         #[serde(default, skip_serializing_if = "added::is_default")]
         progress: GrantProgress,
     },
     /// Asks for the progress that the sessions `from` this one on have reported. Only voters may ask.
     Progress { from: SessionId },
-    /// Reports a worker's ended jobs and claims for its free slots. Needs level 9.
+    /// Reports a worker's ended jobs and claims for its free slots.
     Exchange(exchange::Exchange),
-    /// Waits until a job of one of these kinds is ready, at most [`WORK_WAIT`]. Grants nothing. Workers of da96ae3
-    /// send it, and others below level 9.
-    WaitWork {
-        /// Kinds the worker can run now.
-        kinds: Vec<JobKind>,
-        /// The worker's free slots.
-        slots: u16,
-        cuda: bool,
-    },
     /// Asks for the model that self-play should use now.
     SelfplayModel { configuration: ConfigurationName },
     /// Asks for the holders of segments and models. Answered by any voter.
@@ -99,18 +90,13 @@ pub enum Request {
         /// The hash of its certificate.
         authority: BlobHash,
     },
-    /// Asks which of these blobs the state references. Only nodes of protocol 4 send it.
-    Referenced {
-        /// At most [`LOCATE_BLOBS_MAX`].
-        blobs: Vec<BlobHash>,
-    },
     /// Asks for one page of a job list that may not fit in one message. Answered as JSON by any voter.
     JobPage(JobListQuery),
     /// Asks any node, also a worker, about itself. Only voters may ask. The response is a [`Response::Answer`].
     Inspect(Inspection),
     /// Asks for a node's clock and disk. Answered by any node.
     Vitals,
-    /// A change that has the rights of an API key instead of its sender's. Keys exist only from level 8 on.
+    /// A change that has the rights of an API key instead of its sender's.
     Keyed { key: ApiKey, request: KeyedRequest },
     /// Asks for the current API keys. Answered by any voter that has a quorum.
     Keys,
@@ -119,7 +105,7 @@ pub enum Request {
         /// The output of `NodeKey::request`.
         request: Vec<u8>,
     },
-    /// Asks for the validity of a node's `--api-cert`. Answered by any node of protocol 5.
+    /// Asks for the validity of a node's `--api-cert`. Answered by any node.
     ApiCertificate,
     /// A question about files.
     Files(files::FileRequest),
@@ -136,7 +122,6 @@ impl Request {
     pub fn lane(&self) -> Lane {
         match self {
             Self::Inspect(_) | Self::Vitals | Self::ApiCertificate => Lane::Inspect,
-            Self::WaitWork { .. } => Lane::Poll,
             Self::Exchange(exchange) if exchange.may_wait() => Lane::Poll,
             _ => Lane::Client,
         }
@@ -211,7 +196,7 @@ impl<'de> Deserialize<'de> for SecretText {
     }
 }
 
-/// The wait of one [`Request::WaitWork`], and that of a [`Request::Exchange`] without its extra wait.
+/// The wait of a [`Request::Exchange`] without its extra wait.
 pub const WORK_WAIT: Millis = Millis(2_000);
 pub const LOCATE_BLOBS_MAX: usize = 1_024;
 
@@ -227,17 +212,12 @@ pub enum Response {
         index: LogIndex,
         reply: Reply,
     },
-    /// The claim was applied at `index`. A caller of protocol 4 gets [`Response::Applied`] instead.
-    Granted {
-        index: LogIndex,
-        jobs: Vec<GrantedJob>,
-    },
     Exchanged(exchange::Exchanged),
     /// The keep-alive was recorded.
     KeptAlive {
         /// Jobs that the worker must stop, because they are fenced or being cancelled.
         stop: Vec<JobId>,
-        /// Jobs that must save their work and stop, for a more urgent job or a drain. Protocol 4 lacks it.
+        /// Jobs that must save their work and stop, for a more urgent job or a drain.
         #[serde(default, skip_serializing_if = "added::is_default")]
         save: Vec<JobId>,
     },
@@ -247,10 +227,6 @@ pub enum Response {
     },
     /// The session is not in the state: open a new one.
     SessionOver,
-    Work {
-        /// A claim would probably be granted.
-        ready: bool,
-    },
     SelfplayModel {
         /// The model's hash, or `None` while there is no champion.
         model: Option<BlobHash>,
@@ -310,12 +286,6 @@ pub enum Response {
     AuthorityKey {
         /// Key and certificate, as `ClusterAuthority::to_pem` writes them.
         key: SecretText,
-    },
-    Referenced {
-        /// The requested blobs that are referenced.
-        blobs: Vec<BlobHash>,
-        /// The retention period for unreferenced blobs.
-        keep: Millis,
     },
     /// The key of a [`Request::Keyed`] does not allow it. Nothing was done.
     Forbidden {
@@ -439,7 +409,7 @@ pub struct Vitals {
     pub has_quorum: bool,
     /// True if it has notified the webhook of a lost quorum, and not yet of its return.
     pub reported_outage: bool,
-    /// The size of its disk, from protocol 5 on.
+    /// The size of its disk.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub disk_mib: Option<u64>,
     /// True if it could not list its blobs when it last tried.

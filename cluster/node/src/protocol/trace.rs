@@ -10,7 +10,7 @@ use riftmesh_statemachine::submission::JobOption;
 
 use riftmesh_httpd::context::{current_trace, is_requested};
 
-/// Records the current trace in the jobs that `body` submits. Needs level 8.
+/// Records the current trace in the jobs that `body` submits.
 pub fn attach(body: &mut Body) {
     let (Body::Submit(submission), Some(trace)) = (body, current_trace()) else {
         return;

@@ -31,7 +31,7 @@ use crate::logging::recent as recent_log;
 use crate::logging::redact::{REDACTED, redact};
 use crate::metrics::cluster::VoterMetrics;
 use crate::metrics::node::NodeMetrics;
-use crate::protocol::call::EncodedCall;
+use crate::protocol::call;
 use crate::protocol::{Inspection, Request, Response};
 use crate::queries::to_response;
 use crate::restart::Restarts;
@@ -179,17 +179,16 @@ impl Inspector {
             node: Some(member.node),
             address: member.address,
         };
-        let call = EncodedCall::new(&Request::Inspect(what), self.mesh.protocol_of(member.node));
-        let call = call.map_err(|too_old| format!("cannot answer: {}", too_old.0))?;
+        let request = call::encode(&Request::Inspect(what));
         let reply = self
             .link
-            .call_repeatable(target, Lane::Inspect, call.bytes.clone(), DEADLINE);
+            .call_repeatable(target, Lane::Inspect, request, DEADLINE);
         let reply = reply.await.map_err(|error| match error {
             CallError::Unknown(_) => format!("did not answer within {DEADLINE:?}"),
             CallError::Unreachable { reason, .. } => format!("is unreachable: {reason}"),
             other => format!("did not answer: {other}"),
         })?;
-        match call.response(&reply) {
+        match call::decode_response(&reply) {
             Ok(Response::Answer { json }) => Ok(json),
             Ok(Response::Invalid { reason }) => Err(format!("says: {reason}")),
             Ok(_) | Err(_) => Err("sent a malformed response".to_owned()),

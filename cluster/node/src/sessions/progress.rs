@@ -22,8 +22,7 @@ const PAGE_JOBS: usize = 50_000;
 pub struct LiveProgress(Arc<Mutex<BTreeMap<SessionId, GrantProgress>>>);
 
 impl LiveProgress {
-    /// Returns a job's work done and its total work. The record has them once the attempt has ended, and for workers of
-    /// da96ae3.
+    /// Returns a job's work done and its total work. The record has them once the attempt has ended.
     pub fn of(&self, job: &StoredJob) -> (u64, u64) {
         let lease = job.state.lease();
         let reported = lease.and_then(|lease| {
@@ -64,7 +63,7 @@ impl LiveProgress {
                         .session(*session)
                         .is_some_and(|row| !row.jobs.is_empty())
                 });
-                state.has_level_9() && state.jobs_in(JobPhase::Leased) > 0
+                state.jobs_in(JobPhase::Leased) > 0
             });
             let mut page = (has_reports && !raft.leads()).then_some(SessionId(0));
             while let Some(from) = page.take() {

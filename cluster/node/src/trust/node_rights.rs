@@ -1,13 +1,12 @@
 //! Keeps tenants' files from the workers whose tokens do not allow them, and tells a worker what its token lacks.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::bail;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::level::BASE_LEVEL;
+
 use riftmesh_statemachine::trust::rights::NodeRights;
 use tokio::time::sleep;
 
@@ -53,38 +52,22 @@ pub async fn blob_right(raft: &RaftNode, node: NodeId, blob: BlobHash) -> BlobRi
 pub struct RightsSource {
     client: NodeClient,
     raft: Option<RaftNode>,
-    has_level_10: AtomicBool,
 }
 
 impl RightsSource {
     pub fn new(client: NodeClient, raft: Option<RaftNode>) -> Self {
-        Self {
-            client,
-            raft,
-            has_level_10: AtomicBool::new(false),
-        }
+        Self { client, raft }
     }
 
     /// Returns `None` below level 10, where nodes have no rights and a voter may not know the request.
     async fn ask(&self, request: Request) -> anyhow::Result<Option<Response>> {
-        if !self.has_level_10.load(Ordering::Relaxed) {
-            match self
-                .client
-                .ask_any(Request::Level, deadlines::COMMAND)
-                .await?
-            {
-                Response::Level { at: 10.., .. } => {
-                    self.has_level_10.store(true, Ordering::Relaxed)
-                }
-                Response::Level {
-                    at: BASE_LEVEL.., ..
-                } => return Ok(None),
-                _ => bail!("the voter that answered has no state yet"),
-            }
+        match self.client.level(10).await? {
+            10.. => Ok(Some(
+                self.client.ask_any(request, deadlines::COMMAND).await?,
+            )),
+            9 => Ok(None),
+            _ => bail!("the voter that answered has no state yet"),
         }
-        Ok(Some(
-            self.client.ask_any(request, deadlines::COMMAND).await?,
-        ))
     }
 
     pub async fn blob_right(&self, node: NodeId, blob: BlobHash) -> anyhow::Result<BlobRight> {

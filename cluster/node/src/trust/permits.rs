@@ -29,10 +29,8 @@ pub fn permit(
         Request::KeepAlive { session, .. } => is_own(worker, *session, &owner),
         // The voter checks each of its commands.
         Request::Exchange(exchange) => is_own(worker, exchange.session, &owner),
-        Request::WaitWork { .. }
-        | Request::SelfplayModel { .. }
+        Request::SelfplayModel { .. }
         | Request::Locate { .. }
-        | Request::Referenced { .. }
         | Request::Files(_)
         | Request::Query(_)
         | Request::JobPage(_)

@@ -157,9 +157,7 @@ impl ArchiveKeeper {
     }
 
     async fn trim(&self, known: &ChainCheck, head: ArchiveLink) {
-        let limit = self
-            .raft
-            .read(|_, state| LIMIT.read(state).ok().filter(|_| state.has_level_9()));
+        let limit = self.raft.read(|_, state| LIMIT.read(state).ok());
         let beyond = limit.and_then(|limit| known.first_beyond(limit.0.saturating_mul(1 << 20)));
         let older = beyond.map(|through| through.min(head.number - 1));
         if let Some(through) =

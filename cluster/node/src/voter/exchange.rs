@@ -101,7 +101,7 @@ impl VoterService {
             slots: room.slots,
             cuda: room.cuda,
         };
-        let claim = Some(Box::pin(self.checked(caller, room.claim(exchange.session))).await?);
+        let claim = Box::pin(self.checked(caller, room.claim(exchange.session))).await?;
         let mut pause = Duration::ZERO;
         while Instant::now() < end && self.waiting.wait(worker.clone(), claim.clone(), end).await {
             Box::pin(self.commit_exchange(caller, exchange)).await?;

@@ -9,7 +9,7 @@ use riftmesh_statemachine::State;
 use tokio::task::spawn_blocking;
 
 use super::{READ_TIMEOUT, VoterService};
-use crate::blobs::surveyor::{retention, uncopied};
+use crate::blobs::surveyor::uncopied;
 use crate::protocol::files::FileRequest;
 use crate::protocol::{Holder, Located, Response};
 
@@ -18,6 +18,9 @@ const COPIES_WAIT: Duration = Duration::from_millis(300);
 
 impl VoterService {
     pub(super) async fn files(&self, node: NodeId, request: FileRequest) -> Response {
+        if let Err(response) = self.ensure_raised().await {
+            return response;
+        }
         // A stale state would let the caller delete what was registered lately. A stale plan only wastes a copy.
         let is_usable = match request {
             FileRequest::Plan => !self.is_detached(),
@@ -51,23 +54,6 @@ impl VoterService {
     async fn wait_for_copies(&self, writer: NodeId, blobs: &[BlobHash]) {
         let is_copied = |state: &State| uncopied(state, writer, blobs).is_empty();
         self.raft.wait_until(COPIES_WAIT, is_copied).await;
-    }
-
-    pub(super) async fn referenced(&self, blobs: &[BlobHash]) -> Response {
-        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
-            return self.not_leader();
-        }
-        let (raft, blobs) = (self.raft.clone(), blobs.to_vec());
-        match spawn_blocking(move || raft.read(|_, state| (retention(state), state.named(&blobs))))
-            .await
-        {
-            Ok((Ok(keep), named)) => Response::Referenced {
-                blobs: named.into_iter().collect(),
-                keep,
-            },
-            Ok((Err(reason), _)) => Response::Invalid { reason },
-            Err(_) => self.not_leader(),
-        }
     }
 
     /// Lists the holders that gossip has lost last, and among the others the voters first. Each dead holder costs the

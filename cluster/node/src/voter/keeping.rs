@@ -5,21 +5,18 @@ use std::sync::Arc;
 
 use riftmesh_base::NodeId;
 use riftmesh_base::text::printable;
+use riftmesh_statemachine::State;
 use riftmesh_statemachine::bounds::GAME_FILES_MAX;
-use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::files::{FileClass, FileVerb};
 use riftmesh_statemachine::task::{TaskVerb, Uploader};
-use riftmesh_statemachine::{Reply, State};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 
-use super::{PROPOSE_TIMEOUT, VoterService, archive};
+use super::VoterService;
 use crate::blobs::survey::FileSurvey;
 use crate::protocol::Response;
-
-/// The first level that has limits in bytes.
-const LEVEL_OF_LIMITS: u32 = 9;
 
 /// Keeps other removals waiting, so that two nodes cannot each be removed for the other's copy.
 type RemovalTurn = Option<OwnedSemaphorePermit>;
@@ -29,9 +26,6 @@ impl VoterService {
     pub(super) async fn keep_files(&self, body: &mut Body) -> Result<RemovalTurn, Response> {
         match body {
             Body::ForgetNode { node } => return self.check_removal(*node).await,
-            Body::UpgradeTo { level, .. } if *level == LEVEL_OF_LIMITS => {
-                self.raise_limits().await?
-            }
             // A node of version 0.2.0 gives up the last copies of old games for room.
             Body::Files {
                 verb: FileVerb::Drop { old, .. },
@@ -65,8 +59,8 @@ impl VoterService {
         self.refuse_if(move |state, survey| {
             let loss = survey.loss(state, &BTreeSet::from([node]));
             let name = printable(&state.node(node)?.record.name);
-            // Below level 9 a node's copies cannot be given up, so the refusal would have no cure.
-            (state.has_level_9() && !loss.is_empty()).then(|| {
+
+            (!loss.is_empty()).then(|| {
                 format!(
                     "{name} has the last copy of {loss}; run and drain it until stores have copied them, or add \
                      --lose-files (the order `lose-copies`)"
@@ -109,35 +103,6 @@ impl VoterService {
             Some(reason) => Err(Response::Invalid { reason }),
             None => Ok(()),
         }
-    }
-
-    /// Raises the limits in bytes that would delete something as soon as they apply.
-    async fn raise_limits(&self) -> Result<(), Response> {
-        self.catch_up().await?;
-        if self.raft.read(|_, state| state.has_level_9()) {
-            return Ok(());
-        }
-        let blobs = self.answers.blobs();
-        let archived = spawn_blocking(move || blobs.archive_bytes()).await;
-        let archived = archived.map_err(|_| self.not_leader())?;
-        let archived = archived.map_err(|error| Response::Invalid {
-            reason: format!("the leader cannot measure its archive: {error}"),
-        })?;
-        let writes = self.raft.read(|_, state| {
-            let mut writes = self.answers.workload().limits_that_keep(state);
-            writes.extend(archive::limit_that_keeps(state, archived));
-            writes
-        });
-        for body in writes {
-            let command = Command { origin: None, body };
-            let proposed = self.raft.propose(command, PROPOSE_TIMEOUT).await;
-            let (_, reply) = proposed.map_err(|error| self.not_committed(error))?;
-            if let Reply::Refused(refusal) = reply {
-                let reason = format!("cannot raise a limit that would delete files: {refusal}");
-                return Err(Response::Invalid { reason });
-            }
-        }
-        Ok(())
     }
 }
 

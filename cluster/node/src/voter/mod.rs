@@ -8,6 +8,7 @@ mod exchange;
 mod files;
 mod keep_alive;
 mod keeping;
+pub mod old_levels;
 pub mod pager;
 #[cfg(test)]
 mod tests;
@@ -20,12 +21,12 @@ use riftmesh_base::{BlobHash, Clock, ConfigurationName, LogIndex, Millis, NodeId
 use riftmesh_raft::{MemberError, MemberOrder, ProposeError, RaftNode, SeedFact};
 use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::{Body, Command};
-use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
+use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::task::TaskVerb;
 use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyVerb;
-use riftmesh_statemachine::waiting::IdleWorker;
-use riftmesh_statemachine::{Origin, Reply, State};
+
+use riftmesh_statemachine::{Reply, State};
 use riftmesh_transport::link::BoxFuture;
 use tokio::sync::Semaphore;
 
@@ -122,6 +123,9 @@ impl VoterService {
         if let Err(reason) = self.admission.admit(&mut command.body, error_bytes_max) {
             return Err(Response::Invalid { reason });
         }
+        if !old_levels::precedes_raise(&command.body) {
+            self.ensure_raised().await?;
+        }
         // Applying an unsupported level would halt this node.
         if matches!(command.body, Body::UpgradeTo { level, .. } if level > LEVEL) {
             let level = self.raft.read(|_, state| state.level());
@@ -158,9 +162,7 @@ impl VoterService {
                 *quota = self.raft.read(|_, state| task_quota(state));
             }
         }
-        if self.raft.read(|_, state| state.level() > BASE_LEVEL) {
-            crate::protocol::trace::attach(&mut command.body);
-        }
+        crate::protocol::trace::attach(&mut command.body);
         Ok(command)
     }
 
@@ -184,6 +186,11 @@ impl VoterService {
     }
 
     async fn propose(&self, caller: Caller, command: Command) -> Response {
+        // The reply has no place for all that a worker must know of its jobs.
+        if let Body::Claim { .. } = command.body {
+            let reason = "a claim must be part of an exchange".to_owned();
+            return Response::Invalid { reason };
+        }
         let mut command = match self.prepare(caller, command).await {
             Ok(command) => command,
             Err(response) => return response,
@@ -193,29 +200,15 @@ impl VoterService {
             Err(response) => return response,
         };
         let node = self.node_of(caller);
-        let is_claim = matches!(command.body, Body::Claim { .. });
-        let origin = command.origin;
-        if is_claim && origin.is_none() {
-            let reason = "a claim needs an origin".to_owned();
-            return Response::Invalid { reason };
-        }
         let (claim, _in_flight) = self.waiting.claim_for(&command.body).unzip();
         let commands = Vec::from_iter([command].into_iter().chain(claim));
-        let outcome = self.raft.propose_all(&commands, PROPOSE_TIMEOUT).await;
-        if is_claim {
-            self.waiting.leave(node);
-        }
-        match outcome {
+        match self.raft.propose_all(&commands, PROPOSE_TIMEOUT).await {
             Ok((index, mut replies)) => {
                 let reply = replies.swap_remove(0);
                 if current_trace().is_some_and(is_requested) {
                     tracing::info!(index = index.0, from = %node, "committed");
                 }
-                match reply {
-                    Reply::Refused(_) => Response::Applied { index, reply },
-                    _ if is_claim => self.granted(index, origin),
-                    _ => Response::Applied { index, reply },
-                }
+                Response::Applied { index, reply }
             }
             Err(error) => self.not_committed(error),
         }
@@ -225,20 +218,10 @@ impl VoterService {
         match error {
             ProposeError::NotLeader { .. } | ProposeError::Stopped(_) => self.not_leader(),
             ProposeError::Overloaded { retry_after } => Response::Overloaded { retry_after },
-            ProposeError::TooLarge { .. } | ProposeError::LevelTooLow => Response::Invalid {
+            ProposeError::TooLarge { .. } => Response::Invalid {
                 reason: error.to_string(),
             },
             ProposeError::Unknown(reason) => Response::Unknown { reason },
-        }
-    }
-
-    /// Answers a claim from the state, because its reply is a released type with no place for owners and named tasks.
-    fn granted(&self, index: LogIndex, origin: Option<Origin>) -> Response {
-        match self.raft.read(|_, state| state.granted_to(origin?)) {
-            Some(jobs) => Response::Granted { index, jobs },
-            None => Response::Unknown {
-                reason: "the claim's reply is no longer stored".to_owned(),
-            },
         }
     }
 
@@ -330,19 +313,6 @@ impl VoterService {
         }
     }
 
-    async fn wait_work(&self, worker: IdleWorker) -> Response {
-        // The caller believes that this node is the leader. If it is not, redirect at once.
-        if !self.raft.leads() {
-            return self.not_leader();
-        }
-        let end = self.waiting.end_of_wait(Duration::ZERO);
-        let ready = self.waiting.wait(worker, None, end).await;
-        match self.raft.leads() {
-            true => Response::Work { ready },
-            false => self.not_leader(),
-        }
-    }
-
     async fn selfplay_model(&self, configuration: &ConfigurationName) -> Response {
         if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
             return self.not_leader();
@@ -371,7 +341,6 @@ impl VoterService {
 
     async fn answer(&self, caller: Caller, request: Request) -> Response {
         if let Request::Locate { blobs, .. }
-        | Request::Referenced { blobs }
         | Request::Files(FileRequest::Standings { blobs } | FileRequest::Uncopied { blobs }) =
             &request
             && blobs.len() > LOCATE_BLOBS_MAX
@@ -394,18 +363,7 @@ impl VoterService {
                 false => self.not_leader(),
             },
             Request::Exchange(exchange) => self.exchange(caller, exchange).await,
-            Request::WaitWork { kinds, slots, cuda } => {
-                let node = self.node_of(caller);
-                let worker = IdleWorker {
-                    node,
-                    kinds,
-                    slots,
-                    cuda,
-                };
-                self.wait_work(worker).await
-            }
             Request::SelfplayModel { configuration } => self.selfplay_model(&configuration).await,
-            Request::Referenced { blobs } => self.referenced(&blobs).await,
             Request::Files(request) => self.files(self.node_of(caller), request).await,
             Request::Locate {
                 configuration,

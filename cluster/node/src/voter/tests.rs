@@ -4,7 +4,7 @@ mod admissions;
 mod archives;
 mod exchanges;
 mod keep_alives;
-mod owners;
+mod old_levels;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,14 +15,16 @@ use std::time::Duration;
 
 use crate::config::FileConfig;
 use bytes::Bytes;
-use futures::future::join_all;
+
 use riftmesh_base::limits::{SESSION_GRACE, SUBMIT_JOBS_MAX};
-use riftmesh_base::{BlobHash, Clock, ClusterId, ConfigurationName, Millis, NodeId, Seed};
+use riftmesh_base::{
+    BlobHash, Clock, ClusterId, ConfigurationName, FencingToken, Millis, NodeId, Seed,
+};
 use riftmesh_raft::{AutopilotReport, RaftNode, RaftRole, RaftSettings, RaftStore, RaftTimings};
 use riftmesh_statemachine::command::{Body, Command};
-use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord, JobSpec};
-use riftmesh_statemachine::note::Note;
-use riftmesh_statemachine::reply::{Refusal, Reply};
+use riftmesh_statemachine::job::{JobKind, JobRecord, JobSpec};
+
+use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_storage::BlobStore;
@@ -35,6 +37,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use self::exchanges::serving;
 use super::VoterService;
 use super::admission::Admission;
 use crate::blobs::BlobAccess;
@@ -44,6 +47,7 @@ use crate::config::NodeConfig;
 use crate::config::reach::NodeAddresses;
 use crate::gossip::{MemberMetadata, MeshMember, MeshView};
 use crate::instant_disk::{self, FirstEntries};
+use crate::protocol::exchange::Exchange;
 use crate::protocol::{Request, Response, call};
 use crate::queries::QueryHandler;
 use crate::service::QueryService;
@@ -51,7 +55,6 @@ use crate::settings::SettingRegistry;
 use crate::trust::Expiries;
 use crate::view::VoterServices;
 use riftmesh_api::answers::{Envelope, Query, ReadConsistency, is_confirmed};
-use riftmesh_api::client::CallFailure;
 
 const ALL: [u64; 3] = [1, 2, 3];
 const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -110,9 +113,6 @@ impl Clock for PausedClock {
 struct EmptyMesh;
 
 impl MeshView for EmptyMesh {
-    fn protocol_of(&self, _: NodeId) -> Option<u16> {
-        None
-    }
     fn members(&self) -> Vec<MeshMember> {
         Vec::new()
     }
@@ -130,7 +130,7 @@ impl MeshView for EmptyMesh {
 struct Voter {
     raft: RaftNode,
     answers: Arc<QueryHandler>,
-    service: VoterService,
+    service: Arc<VoterService>,
     keep_alive_calls: AtomicU32,
     polls: AtomicU32,
     blobs: Arc<BlobStore>,
@@ -166,10 +166,6 @@ impl Handler for Voter {
 }
 
 impl VoterDirectory for NodeConfig {
-    fn protocol_of(&self, _: NodeId) -> Option<u16> {
-        Some(crate::gossip::metadata::TAGGED_PROTOCOL)
-    }
-
     fn voters(&self) -> Vec<Target> {
         let seeds = self.seeds.addresses().into_iter();
         seeds.map(Target::any_node_at).collect()
@@ -258,7 +254,7 @@ impl Machines {
             let (known, raft) = (Arc::clone(&known), raft.clone());
             Box::new(move || known.own(&raft))
         };
-        let service = VoterService::new(
+        let service = Arc::new(VoterService::new(
             raft.clone(),
             Arc::new(EmptyMesh),
             self.clock.clone(),
@@ -268,7 +264,8 @@ impl Machines {
                 configurations: vec!["hex8_2p".parse().unwrap()],
             },
             introduction,
-        );
+        ));
+        let raising = Arc::clone(&service).raise_old_level();
         let voter = Arc::new(Voter {
             raft: raft.clone(),
             answers,
@@ -278,7 +275,12 @@ impl Machines {
             blobs: Arc::clone(&self.blobs),
         });
         link.serve(voter.clone());
-        let joining = tokio::spawn(async move { bootstrap::join(&raft, &shared, &known).await });
+        let joining = tokio::spawn(async move {
+            bootstrap::join(&raft, &shared, &known).await?;
+            // In the background, so that the end of the bootstrap can be awaited.
+            tokio::spawn(raising);
+            Ok(())
+        });
         self.voters.insert(i, (voter, joining));
     }
 
@@ -319,6 +321,7 @@ fn no_blobs() -> (tempfile::TempDir, Arc<BlobStore>) {
 async fn leader_without_a_quorum_acks_no_keep_alives() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
+    serving(&machines).await;
     let old = machines.leader(&ALL).await;
     let worker = NodeId(9);
     let link = machines.network.link(worker, address(9));
@@ -369,19 +372,20 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
         RaftRole::Leader,
         "it has not seen the new term"
     );
-    let wait = Request::WaitWork {
-        kinds: Vec::new(),
-        slots: 1,
-        cuda: false,
-    };
+    let wait = Request::Exchange(Exchange {
+        session,
+        endings: Vec::new(),
+        room: None,
+        seen: FencingToken(0),
+        extra_wait: Millis(0),
+    });
     for request in [alive(), wait] {
         let target = Target {
             node: Some(NodeId(old)),
             address: address(old),
         };
-        let call = call::EncodedCall::new(&request, None).unwrap();
-        let answer = link.call(target, Lane::Client, call.bytes.clone(), SOON);
-        let answer = call.response(&answer.await.unwrap()).unwrap();
+        let answer = link.call(target, Lane::Client, call::encode(&request), SOON);
+        let answer = call::decode_response(&answer.await.unwrap()).unwrap();
         assert!(
             matches!(answer, Response::NotLeader { hint: None, .. }),
             "{request:?}: {answer:?}"
@@ -398,9 +402,7 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
 async fn job_listing_is_capped() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
-    machines.leader(&ALL).await;
-    let link = machines.network.link(NodeId(9), address(9));
-    let client = NodeClient::new(link, Arc::new(config(9)), None, 1);
+    let client = serving(&machines).await;
     let name: ConfigurationName = "hex8_2p".parse().unwrap();
     for _ in 0..5 {
         let jobs = vec![JobSpec::plain(JobKind::Selfplay, name.clone(), "{}"); SUBMIT_JOBS_MAX];
@@ -418,112 +420,6 @@ async fn job_listing_is_capped() {
     };
     let answer: Envelope<Vec<JobRecord>> = serde_json::from_str(&json).unwrap();
     assert_eq!(answer.answer.len(), 1_000);
-}
-
-/// One job must not wake all 500 idle workers, because every claim is written to the log.
-#[tokio::test(start_paused = true)]
-async fn one_new_job_brings_few_claims() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    let leader = machines.leader(&ALL).await;
-    let voter = &machines.voters[&leader].0;
-    let propose = async |body| {
-        let command = Command { origin: None, body };
-        voter.raft.propose(command, SOON).await.unwrap().1
-    };
-    let nodes = || (100..600).map(NodeId);
-    let admitted = nodes().map(|id| {
-        propose(Body::AdmitNode(NodeRecord {
-            id,
-            name: id.to_string(),
-            role: Role::Worker,
-            address: address(9).to_string(),
-        }))
-    });
-    join_all(admitted).await;
-    let opened = nodes().map(|node| {
-        propose(Body::OpenSession {
-            node,
-            generation: 1,
-            offer: Offer::plain(1, false),
-        })
-    });
-    let sessions = join_all(opened).await.into_iter().map(|reply| match reply {
-        Reply::Session { session, .. } => session,
-        other => panic!("{other}"),
-    });
-    let claims = AtomicU32::new(0);
-    let workers = nodes().zip(sessions).map(async |(node, session)| {
-        let peer = Peer {
-            node,
-            role: Role::Worker,
-            has_token: false,
-            address: address(9),
-        };
-        let ask = |request| voter.service.handle(Caller::Peer(peer), request);
-        let kinds = || JobKind::ALL.to_vec();
-        loop {
-            let wait = Request::WaitWork {
-                kinds: kinds(),
-                slots: 1,
-                cuda: false,
-            };
-            match ask(wait).await {
-                Response::Work { ready: true } => {}
-                Response::Work { ready: false } => continue,
-                other => panic!("{other:?}"),
-            }
-            claims.fetch_add(1, Ordering::Relaxed);
-            let body = Body::Claim {
-                session,
-                kinds: kinds(),
-                jobs_max: 1,
-                ahead: Default::default(),
-            };
-            let origin = Some(
-                riftmesh_statemachine::Sequence::new(rand::random(), riftmesh_base::LogIndex(0))
-                    .advance(),
-            );
-            let response = ask(Request::Propose(Command { origin, body })).await;
-            assert!(matches!(response, Response::Granted { .. }), "{response:?}");
-        }
-    });
-    let new_job = async {
-        sleep(Duration::from_secs(3)).await;
-        assert_eq!(claims.load(Ordering::Relaxed), 0);
-        let name: ConfigurationName = "hex8_2p".parse().unwrap();
-        let jobs = vec![JobSpec::plain(JobKind::Selfplay, name, "{}")];
-        propose(Body::submit(jobs)).await;
-        sleep(Duration::from_secs(3)).await;
-    };
-    tokio::select! {
-        _ = join_all(workers) => panic!("workers go on"),
-        () = new_job => {}
-    }
-    let claims = claims.into_inner();
-    assert!((1..=3).contains(&claims), "{claims} claims for one job");
-    let held = voter.raft.read(|_, state| state.jobs_in(JobPhase::Leased));
-    assert_eq!(held, 1);
-}
-
-/// A cluster at an older level receives the older rollback command, so the refusal is about the unknown model and not
-/// the level.
-#[tokio::test(start_paused = true)]
-async fn commands_are_downgraded_to_the_cluster_level() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    machines.leader(&ALL).await;
-    let link = machines.network.link(NodeId(9), address(9));
-    let client = NodeClient::new(link, Arc::new(config(9)), None, 1);
-    let rollback = Body::Rollback {
-        configuration: "hex8_2p".parse().unwrap(),
-        model: BlobHash([1; 32]),
-        expected: Some(BlobHash([2; 32])),
-        reason: Note::Text("worse".to_owned()),
-    };
-    let reply = client.propose(rollback, deadlines::COMMAND).await;
-    let unknown = matches!(&reply, Err(CallFailure::Refused(Refusal::Unknown(_))));
-    assert!(unknown, "{reply:?}");
 }
 
 /// A partitioned leader or follower reports the missing quorum before an HTTP client would fail over.

@@ -70,8 +70,8 @@ impl Workers {
 
 struct Waiting {
     worker: IdleWorker,
-    /// The worker's checked claim. A worker of da96ae3 sends its own once it is woken.
-    claim: Option<Command>,
+    /// The worker's checked claim.
+    claim: Command,
     wake: oneshot::Sender<()>,
 }
 
@@ -131,7 +131,7 @@ impl WaitingRoom {
 
     /// Waits until there is work for this worker. Returns false at `end`, if the same worker polls again, or if a
     /// submission has taken its `claim` along.
-    pub async fn wait(&self, worker: IdleWorker, claim: Option<Command>, end: Instant) -> bool {
+    pub async fn wait(&self, worker: IdleWorker, claim: Command, end: Instant) -> bool {
         let (wake, woken) = oneshot::channel();
         let place = {
             let mut workers = self.workers();
@@ -160,11 +160,11 @@ impl WaitingRoom {
         let place = self.raft.read(|_, state| {
             let takes = state.takers_of(submission)?;
             let mut waiting = workers.waiting.iter();
-            let found = waiting.find(|(_, one)| one.claim.is_some() && takes(&one.worker));
+            let found = waiting.find(|(_, one)| takes(&one.worker));
             found.map(|(place, _)| *place)
         })?;
         let waiting = workers.remove(place)?;
-        let (node, claim) = (waiting.worker.node, waiting.claim?);
+        let (node, claim) = (waiting.worker.node, waiting.claim);
         let guard = ClaimInFlight {
             room: self,
             node,

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use riftmesh_base::{FencingToken, JobId};
-use riftmesh_statemachine::Form;
 use riftmesh_statemachine::bounds::EXCHANGE_BYTES;
 use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::form;
 use riftmesh_statemachine::reply::Refusal;
 use tokio::time::Instant;
 
@@ -55,7 +55,7 @@ impl Endings {
         let (mut bodies, mut bytes) = (Vec::new(), 0);
         for ending in self.queue.iter().take(ENDINGS_MAX) {
             bodies.push(ending.body.clone());
-            bytes += Form::Tagged.encode(&ending.body).len();
+            bytes += form::encode(&ending.body).len();
             if bytes >= EXCHANGE_BYTES {
                 break;
             }

@@ -363,7 +363,7 @@ impl WorkerAgent {
             answer: Box::pin(async move { client.exchange(exchange, &hurried).await }),
             room,
             hurry,
-            keep_alive: (session.is_idle() && self.client.knows_level_9()).then(Instant::now),
+            keep_alive: session.is_idle().then(Instant::now),
         }
     }
 

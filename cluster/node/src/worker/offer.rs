@@ -12,11 +12,6 @@ pub fn with_abilities(mut offer: Offer, kinds: &[JobKind], gpus: usize) -> Offer
     offer.labels.push(RECIPES_LABEL.to_owned());
     offer.labels.sort();
     offer.labels.dedup();
-    if !offer.fits_labels() {
-        tracing::warn!(
-            "with this many labels, a cluster below level 9 does not learn all abilities of this worker"
-        );
-    }
     // Only jobs that reserve memory share a GPU. If its size is unknown, each job of the loop reserves one MiB.
     let least = gpus as u32 * u32::from(JOBS_PER_GPU);
     offer.gpu_memory_mib = offer.gpu_memory_mib.max(least);

@@ -49,8 +49,6 @@ struct Leader {
     /// The answers about places that come from a voter which does not know the manifest, by their numbers.
     behind: Vec<usize>,
     places_answered: AtomicUsize,
-    /// Claims are never answered.
-    is_stuck: bool,
     /// The time between applying a command and answering it.
     delay: Duration,
 }
@@ -78,11 +76,7 @@ impl LocalService for Leader {
         Box::pin(async move {
             match request {
                 Request::Propose(command) => {
-                    let is_claim = matches!(command.body, Body::Claim { .. });
                     let reply = self.answer(command.body);
-                    if self.is_stuck && is_claim {
-                        std::future::pending::<()>().await;
-                    }
                     sleep(self.delay).await;
                     let index = LogIndex(9);
                     Response::Applied { index, reply }
@@ -91,12 +85,13 @@ impl LocalService for Leader {
                     stop: Vec::new(),
                     save: Vec::new(),
                 },
-                Request::Level => Response::Level {
-                    node: LEADER,
-                    known: 8,
-                    at: 8,
-                },
-                Request::WaitWork { .. } => Response::Work { ready: true },
+                // No exchange is answered.
+                Request::Exchange(exchange) => {
+                    if let Some(room) = exchange.room {
+                        self.answer(room.claim(exchange.session));
+                    }
+                    std::future::pending().await
+                }
                 Request::Locate { blobs, .. } => {
                     let number = self.places_answered.fetch_add(1, Ordering::Relaxed);
                     let knows = !self.behind.contains(&number);
@@ -495,10 +490,7 @@ async fn a_voter_that_is_behind_does_not_cost_a_network_its_manifest() {
 /// An unanswered claim must not delay shutdown.
 #[tokio::test(start_paused = true)]
 async fn a_worker_leaves_within_a_second() {
-    let leader = Leader {
-        is_stuck: true,
-        ..Leader::default()
-    };
+    let leader = Leader::default();
     closes_its_session_if_stopped_at(leader, |body| matches!(body, Body::Claim { .. })).await;
 }
 

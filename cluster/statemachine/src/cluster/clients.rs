@@ -14,7 +14,6 @@ use crate::queue::job::{Grant, GrantedJob};
 use crate::queue::preemption::JobCheckpoint;
 use crate::queue::submission::JobOption;
 use crate::reply::Reply;
-use crate::state::State;
 
 /// A bounded table that evicts the client whose last command is oldest. [`Clients::forgotten`] detects commands that
 /// may be retries of an evicted client.
@@ -117,24 +116,6 @@ impl StoredReply {
             }
             .join(grants),
         )
-    }
-}
-
-impl State {
-    /// Returns the jobs that the claim with this origin was granted, for as long as its reply is stored.
-    pub fn granted_to(&self, origin: Origin) -> Option<Vec<GrantedJob>> {
-        let Seen::Repeat(stored) = self.clients.seen(origin) else {
-            return None;
-        };
-        match stored.outcome(&self.queue) {
-            Outcome::Granted(mut jobs) => {
-                for job in &mut jobs {
-                    job.trace = self.trace(job.grant.job);
-                }
-                Some(jobs)
-            }
-            _ => None,
-        }
     }
 }
 

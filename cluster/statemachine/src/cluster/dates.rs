@@ -89,7 +89,7 @@ impl Dates {
 
 impl State {
     pub(crate) fn record_date(&mut self, date: Option<Millis>) {
-        if let Some(date) = date.filter(|_| self.has_dates()) {
+        if let Some(date) = date.filter(|_| self.has_level_8()) {
             self.dates.note(self.head.now, date);
         }
     }

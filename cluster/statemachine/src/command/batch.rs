@@ -2,14 +2,12 @@
 
 use riftmesh_base::Millis;
 
-use super::{Command, PositionalCommand};
-use crate::form::{Form, sequence_head};
+use super::Command;
+use crate::form::{self, sequence_head};
+use crate::legacy::commands::PositionalCommand;
 
-/// The newest entry encoding that this build reads. It increases when the encoding changes, and old versions stay
-/// readable.
-///
-/// Version 1 contains cluster time and commands. Version 2 adds the date between them. In version 3, which
-/// level 9 writes, the commands are tagged.
+/// The version of the entries that this build writes, whose commands are tagged. Those of versions 1 and 2 are
+/// positional, and version 1 has no date.
 pub const COMMAND_VERSION: u16 = 3;
 
 /// One Raft log entry: commands that were packed together, and the cluster time they are applied at.
@@ -17,20 +15,9 @@ pub const COMMAND_VERSION: u16 = 3;
 pub struct Batch {
     /// Cluster time, stamped by the leader. The state machine ignores a value lower than one it has seen.
     pub now: Millis,
-    /// The leader's wall-clock time in milliseconds since the Unix epoch, for display only. Needs level 8, because
-    /// older builds cannot decode an entry with a date.
+    /// The leader's wall-clock time in milliseconds since the Unix epoch, for display only.
     pub date: Option<Millis>,
     pub commands: Vec<Command>,
-}
-
-impl Command {
-    /// Encodes the command for an entry. Returns `None` if the form is positional and the command needs level 9.
-    pub fn to_bytes(&self, form: Form) -> Option<Vec<u8>> {
-        match form {
-            Form::Positional => Some(form.encode(&PositionalCommand::of(self.clone())?)),
-            Form::Tagged => Some(form.encode(self)),
-        }
-    }
 }
 
 impl Batch {
@@ -42,26 +29,17 @@ impl Batch {
         }
     }
 
-    /// Encodes the batch for the log. Returns `None` if a command lacks this form.
-    pub fn to_bytes(&self, form: Form) -> Option<Vec<u8>> {
-        let mut bytes = Self::head(form, self.now, self.date, self.commands.len());
-        for command in &self.commands {
-            bytes.extend(command.to_bytes(form)?);
-        }
-        Some(bytes)
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Self::head(self.now, self.date, self.commands.len());
+        bytes.extend(self.commands.iter().flat_map(form::encode));
+        bytes
     }
 
-    /// Encodes the header that precedes `count` encoded commands in an entry.
-    pub fn head(form: Form, now: Millis, date: Option<Millis>, count: usize) -> Vec<u8> {
-        match (form, date) {
-            (Form::Positional, None) => riftmesh_base::encode(&(1_u16, now, count)),
-            (Form::Positional, Some(date)) => riftmesh_base::encode(&(2_u16, now, date, count)),
-            (Form::Tagged, _) => {
-                let mut head = riftmesh_base::encode(&(3_u16, now, date));
-                head.extend(sequence_head(count));
-                head
-            }
-        }
+    /// Encodes the header that precedes `count` commands in an entry, each of which is in the tagged form.
+    pub fn head(now: Millis, date: Option<Millis>, count: usize) -> Vec<u8> {
+        let mut head = riftmesh_base::encode(&(COMMAND_VERSION, now, date));
+        head.extend(sequence_head(count));
+        head
     }
 
     /// The version is checked first, so that an entry of a newer build is never misread. On an error, the node must
@@ -80,7 +58,7 @@ impl Batch {
             }
             3 => {
                 let ((now, date), commands) = riftmesh_base::codec::decode_first(rest)?;
-                (now, date, Form::Tagged.decode(commands)?)
+                (now, date, form::decode(commands)?)
             }
             found => return Err(BatchError::Version { found }),
         };

@@ -35,7 +35,6 @@ pub use batch::{Batch, BatchError, COMMAND_VERSION};
 pub use loss::Loss;
 
 pub use crate::cluster::origin::{Origin, Sequence};
-pub use crate::legacy::commands::PositionalCommand;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {

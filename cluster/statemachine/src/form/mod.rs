@@ -1,7 +1,7 @@
-//! The two binary forms of entries, snapshots and calls.
+//! The tagged form of entries, snapshots and calls: MessagePack with the names of fields and variants.
 //!
-//! In the tagged form, the names of fields and variants are part of the format, and their order is not. A type that has
-//! been stored gains a field with the attributes of [`added`].
+//! The names are part of the format, and their order is not. A type that has been stored gains a field with the
+//! attributes of [`added`].
 
 mod decoder;
 
@@ -10,40 +10,22 @@ use rmp_serde::config::BytesMode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A way to turn values into bytes. Both give equal bytes for equal values.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Form {
-    /// Postcard, which knows fields and variants by their position. Levels 7 and 8 have it.
-    Positional,
-    /// MessagePack with the names of fields and variants, from level 9 on.
-    Tagged,
+/// Gives equal bytes for equal values. Panics if `value` refuses to be serialized. No type that is stored or sent does.
+pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(128);
+    // Without `ForceAll`, a hash would be an array of numbers, half of which take two bytes.
+    let mut serializer = rmp_serde::Serializer::new(&mut bytes)
+        .with_struct_map()
+        .with_bytes(BytesMode::ForceAll);
+    #[expect(clippy::expect_used, reason = "writing to a vector cannot fail")]
+    value.serialize(&mut serializer).expect("a plain value");
+    bytes
 }
 
-impl Form {
-    /// Panics if `value` refuses to be serialized. No type that is stored or sent does.
-    pub fn encode<T: Serialize>(self, value: &T) -> Vec<u8> {
-        if self == Self::Positional {
-            return riftmesh_base::encode(value);
-        }
-        let mut bytes = Vec::with_capacity(128);
-        // Without `ForceAll`, a hash would be an array of numbers, half of which take two bytes.
-        let mut serializer = rmp_serde::Serializer::new(&mut bytes)
-            .with_struct_map()
-            .with_bytes(BytesMode::ForceAll);
-        #[expect(clippy::expect_used, reason = "writing to a vector cannot fail")]
-        value.serialize(&mut serializer).expect("a plain value");
-        bytes
-    }
-
-    /// Decodes a value that must fill `bytes` exactly. A field or variant that this build lacks is an error, because
-    /// skipping it would let replicas diverge, or carry out half of a request.
-    pub fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, DecodeError> {
-        match self {
-            Self::Positional => riftmesh_base::decode(bytes),
-            Self::Tagged => decoder::decode(bytes).map_err(|error| malformed(&error.to_string())),
-        }
-    }
+/// Decodes a value that must fill `bytes` exactly. A field or variant that this build lacks is an error, because
+/// skipping it would let replicas diverge, or carry out half of a request.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    decoder::decode(bytes).map_err(|error| malformed(&error.to_string()))
 }
 
 /// Shortens the reason, which may quote the input or list every variant.
@@ -54,7 +36,7 @@ fn malformed(reason: &str) -> DecodeError {
 
 /// Returns the bytes that make a tagged sequence of the `count` values which follow them.
 pub(crate) fn sequence_head(count: usize) -> Vec<u8> {
-    let mut bytes = Form::Tagged.encode(&vec![false; count]);
+    let mut bytes = encode(&vec![false; count]);
     bytes.truncate(bytes.len() - count);
     bytes
 }
@@ -65,8 +47,8 @@ pub(crate) fn sequence_head(count: usize) -> Vec<u8> {
 /// #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
 /// ```
 ///
-/// The field is left out while it has its default, so the type keeps its bytes in both forms. It may get another value
-/// only from its level on. A type without a positional form does not need `with`.
+/// The field is left out while it has its default, so the type keeps its bytes. It may get another value only from its
+/// level on. Only a type that levels 7 and 8 stored by position needs `with`.
 pub mod added {
     use std::fmt::{self, Formatter};
     use std::marker::PhantomData;
@@ -149,33 +131,30 @@ mod tests {
     }
 
     fn error<T: DeserializeOwned + std::fmt::Debug>(bytes: &[u8]) -> String {
-        Form::Tagged.decode::<T>(bytes).unwrap_err().to_string()
+        decode::<T>(bytes).unwrap_err().to_string()
     }
 
     #[test]
     fn an_added_field_changes_no_byte_until_it_is_used() {
         let (size, name) = (300, "a".to_owned());
         let old = Old::Put { size, name };
-        for form in [Form::Positional, Form::Tagged] {
-            assert_eq!(form.encode(&put(0)), form.encode(&old));
-            assert_eq!(form.decode(&form.encode(&old)), Ok(put(0)));
-        }
-        assert_eq!(
-            Form::Tagged.decode(&Form::Tagged.encode(&put(3))),
-            Ok(put(3))
-        );
+        assert_eq!(encode(&put(0)), encode(&old));
+        assert_eq!(decode(&encode(&old)), Ok(put(0)));
+        let positional = riftmesh_base::encode(&old);
+        assert_eq!(riftmesh_base::decode(&positional), Ok(put(0)));
+        assert_eq!(decode(&encode(&put(3))), Ok(put(3)));
     }
 
     #[test]
     fn unknown_fields_and_variants_are_refused() {
-        let field = error::<Old>(&Form::Tagged.encode(&put(3)));
+        let field = error::<Old>(&encode(&put(3)));
         assert!(
             field.contains("a field that this build does not know"),
             "{field}"
         );
         let beside_a_missing_one = b"\x81\xa6Cancel\x82\xa3job\x01\xa5force\xc3";
         assert_eq!(error::<crate::Body>(beside_a_missing_one), field);
-        let variant = error::<Old>(&Form::Tagged.encode(&New::Drop));
+        let variant = error::<Old>(&encode(&New::Drop));
         assert!(variant.contains("unknown variant `Drop`"), "{variant}");
     }
 
@@ -186,7 +165,7 @@ mod tests {
             #[serde(default)]
             count: u8,
         }
-        assert_eq!(Form::Tagged.decode(b"\x80"), Ok(Counted { count: 0 }));
+        assert_eq!(decode(b"\x80"), Ok(Counted { count: 0 }));
     }
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -227,37 +206,37 @@ mod tests {
         /// A damaged value may be refused where `rmp-serde` is lenient, but is never read differently.
         #[test]
         fn the_decoder_agrees_with_that_of_rmp_serde(value in every(), changes in any::<[(Index, u8); 8]>()) {
-            let bytes = Form::Tagged.encode(&value);
-            prop_assert_eq!(Form::Tagged.decode(&bytes), Ok(value));
+            let bytes = encode(&value);
+            prop_assert_eq!(decode(&bytes), Ok(value));
             for (at, byte) in changes {
                 let mut damaged = bytes.clone();
                 *at.get_mut(&mut damaged) = byte;
-                if let Ok(ours) = Form::Tagged.decode::<Vec<Every>>(&damaged) {
+                if let Ok(ours) = decode::<Vec<Every>>(&damaged) {
                     let theirs: Vec<Every> = rmp_serde::from_slice(&damaged).unwrap();
                     prop_assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
                 }
-                prop_assert!(Form::Tagged.decode::<Vec<Every>>(&bytes[..at.index(bytes.len())]).is_err());
+                prop_assert!(decode::<Vec<Every>>(&bytes[..at.index(bytes.len())]).is_err());
             }
         }
     }
 
     #[test]
     fn hashes_and_payloads_stay_bytes() {
-        assert_eq!(Form::Tagged.encode(&BlobHash::of(b"")).len(), 2 + 32);
-        assert_eq!(Form::Tagged.encode(&vec![0xff_u8; 200]).len(), 2 + 200);
+        assert_eq!(encode(&BlobHash::of(b"")).len(), 2 + 32);
+        assert_eq!(encode(&vec![0xff_u8; 200]).len(), 2 + 200);
     }
 
     #[test]
     fn false_lengths_deep_nesting_and_leftovers_are_refused() {
         for marker in [0xc6, 0xdb, 0xdd] {
             let huge = [marker, 0xff, 0xff, 0xff, 0xff, 1];
-            assert!(Form::Tagged.decode::<Vec<u64>>(&huge).is_err());
-            assert!(Form::Tagged.decode::<String>(&huge).is_err());
+            assert!(decode::<Vec<u64>>(&huge).is_err());
+            assert!(decode::<String>(&huge).is_err());
         }
         let deep = [&b"\x81\xa3Put\x81\xa1x"[..], &vec![0x91; 1 << 20]].concat();
         assert!(error::<Old>(&deep).contains("does not know"));
         for extra in 0..=u8::MAX {
-            let longer = [Form::Tagged.encode(&put(0)), vec![extra]].concat();
+            let longer = [encode(&put(0)), vec![extra]].concat();
             assert!(error::<New>(&longer).contains("left over"), "{extra}");
         }
     }

@@ -1,14 +1,12 @@
-//! The positional form of commands, which levels 7 and 8 write. It is frozen: a later command has none.
-//!
-//! The first release wrote some commands in several forms. All of them decode to one [`Body`], and a `Body` is encoded
-//! in the form that this release chose for it, so that both builds can share a log.
+//! Reads the positional form of commands, which levels 7 and 8 wrote. The first release had several forms of some
+//! commands, and all of them decode to one [`Body`].
 
 use std::collections::BTreeMap;
 
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::cluster::lock::LockVerb;
 use crate::cluster::roster::NodeRecord;
@@ -21,23 +19,12 @@ use crate::note::{ModelReason, Note};
 use crate::queue::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
 use crate::queue::submission::Submission;
-use crate::queue::terms::{JobRequest, Offer, TenantShare, Terms};
+use crate::queue::terms::{JobRequest, Offer, TenantShare};
 
-/// A [`Command`] as levels 7 and 8 encode it.
-#[derive(Serialize, Deserialize)]
-pub struct PositionalCommand {
+#[derive(Deserialize)]
+pub(crate) struct PositionalCommand {
     origin: Option<Origin>,
     body: EncodedBody,
-}
-
-impl PositionalCommand {
-    /// Converts a command, or returns `None` if it needs level 9.
-    pub fn of(command: Command) -> Option<Self> {
-        Some(Self {
-            origin: command.origin,
-            body: EncodedBody::of(command.body)?,
-        })
-    }
 }
 
 impl From<PositionalCommand> for Command {
@@ -50,7 +37,7 @@ impl From<PositionalCommand> for Command {
 }
 
 /// A variant's position is its tag on disk.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 enum EncodedBody {
     FoundCluster {
         cluster: ClusterId,
@@ -190,13 +177,13 @@ enum EncodedBody {
     },
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 enum PreemptionVerb {
     Checkpoint(JobId, FencingToken, JobCheckpoint),
     SubmitPreemptible(Vec<JobRequest>),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 enum OrderVerb {
     Submit {
         jobs: Vec<JobRequest>,
@@ -207,10 +194,10 @@ enum OrderVerb {
     TakeBack(JobId),
 }
 
-/// A `match` on a `$from` that copies the variants which are the same in both enums, followed by `$arms`.
+/// A `match` on an [`EncodedBody`] that copies the variants which are the same in [`Body`], followed by `$arms`.
 macro_rules! convert {
-    ($from:ident, match $value:ident { $($arms:tt)* }) => {
-        convert!($from, $value, { $($arms)* },
+    (match $value:ident { $($arms:tt)* }) => {
+        convert!($value, { $($arms)* },
             FoundCluster { cluster },
             AdmitNode(inner),
             ForgetNode { node },
@@ -235,9 +222,9 @@ macro_rules! convert {
             ReportTime { session, attempts }
         )
     };
-    ($from:ident, $value:ident, { $($arms:tt)* }, $($variant:ident $fields:tt),*) => {
+    ($value:ident, { $($arms:tt)* }, $($variant:ident $fields:tt),*) => {
         match $value {
-            $($from::$variant $fields => Self::$variant $fields,)*
+            $(EncodedBody::$variant $fields => Self::$variant $fields,)*
             $($arms)*
         }
     };
@@ -245,88 +232,84 @@ macro_rules! convert {
 
 impl From<EncodedBody> for Body {
     fn from(encoded: EncodedBody) -> Self {
-        convert!(
-            EncodedBody,
-            match encoded {
-                EncodedBody::Claim {
-                    session,
-                    kinds,
-                    jobs_max,
-                } => Self::Claim {
-                    session,
-                    kinds,
-                    jobs_max,
-                    ahead: BTreeMap::new(),
-                },
-                EncodedBody::Complete {
+        convert!(match encoded {
+            EncodedBody::Claim {
+                session,
+                kinds,
+                jobs_max,
+            } => Self::Claim {
+                session,
+                kinds,
+                jobs_max,
+                ahead: BTreeMap::new(),
+            },
+            EncodedBody::Complete {
+                job,
+                token,
+                outputs,
+            } => Self::complete(job, token, outputs),
+            EncodedBody::OpenSession {
+                node,
+                generation,
+                slots,
+                cuda,
+            } => Self::OpenSession {
+                node,
+                generation,
+                offer: Offer::plain(slots, cuda)
+            },
+            EncodedBody::OpenWorker {
+                node,
+                generation,
+                offer,
+            } => Self::OpenSession {
+                node,
+                generation,
+                offer
+            },
+            EncodedBody::Submit { jobs } => Self::submit(jobs),
+            EncodedBody::SubmitWith { jobs } => Self::submit_with(jobs, false),
+            EncodedBody::Preemption(PreemptionVerb::SubmitPreemptible(jobs)) =>
+                Self::submit_with(jobs, true),
+            EncodedBody::SubmitJobs(submission) => Self::Submit(submission),
+            EncodedBody::Preemption(PreemptionVerb::Checkpoint(job, token, checkpoint)) =>
+                Self::Checkpoint {
                     job,
                     token,
-                    outputs,
-                } => Self::complete(job, token, outputs),
-                EncodedBody::OpenSession {
-                    node,
-                    generation,
-                    slots,
-                    cuda,
-                } => Self::OpenSession {
-                    node,
-                    generation,
-                    offer: Offer::plain(slots, cuda)
+                    checkpoint
                 },
-                EncodedBody::OpenWorker {
-                    node,
-                    generation,
-                    offer,
-                } => Self::OpenSession {
-                    node,
-                    generation,
-                    offer
-                },
-                EncodedBody::Submit { jobs } => Self::submit(jobs),
-                EncodedBody::SubmitWith { jobs } => Self::submit_with(jobs, false),
-                EncodedBody::Preemption(PreemptionVerb::SubmitPreemptible(jobs)) =>
-                    Self::submit_with(jobs, true),
-                EncodedBody::SubmitJobs(submission) => Self::Submit(submission),
-                EncodedBody::Preemption(PreemptionVerb::Checkpoint(job, token, checkpoint)) =>
-                    Self::Checkpoint {
-                        job,
-                        token,
-                        checkpoint
-                    },
-                EncodedBody::Cancel { job } => Self::cancel(job),
-                EncodedBody::Requeue { job } => Self::requeue(job),
-                EncodedBody::TakeBack { job } => Self::take_back(job),
-                EncodedBody::Order(node, verb) => Self::from(verb).ordered_at(node),
-                EncodedBody::Rollback {
-                    configuration,
-                    model,
-                    reason,
-                } => Self::Rollback {
-                    configuration,
-                    model,
-                    expected: None,
-                    reason
-                },
-                EncodedBody::PutBack {
-                    configuration,
-                    model,
-                    expected,
-                    reason,
-                } => Self::Rollback {
-                    configuration,
-                    model,
-                    expected: Some(expected),
-                    reason
-                },
-                EncodedBody::DrainNode { node, drain: true } =>
-                    Self::DrainNode { node, grace: None },
-                EncodedBody::DrainNode { node, drain: false } => Self::UndrainNode { node },
-                EncodedBody::DrainWithin { node, grace } => Self::DrainNode {
-                    node,
-                    grace: Some(grace)
-                },
-            }
-        )
+            EncodedBody::Cancel { job } => Self::cancel(job),
+            EncodedBody::Requeue { job } => Self::requeue(job),
+            EncodedBody::TakeBack { job } => Self::take_back(job),
+            EncodedBody::Order(node, verb) => Self::from(verb).ordered_at(node),
+            EncodedBody::Rollback {
+                configuration,
+                model,
+                reason,
+            } => Self::Rollback {
+                configuration,
+                model,
+                expected: None,
+                reason
+            },
+            EncodedBody::PutBack {
+                configuration,
+                model,
+                expected,
+                reason,
+            } => Self::Rollback {
+                configuration,
+                model,
+                expected: Some(expected),
+                reason
+            },
+            EncodedBody::DrainNode { node, drain: true } => Self::DrainNode { node, grace: None },
+            EncodedBody::DrainNode { node, drain: false } => Self::UndrainNode { node },
+            EncodedBody::DrainWithin { node, grace } => Self::DrainNode {
+                node,
+                grace: Some(grace)
+            },
+        })
     }
 }
 
@@ -337,122 +320,6 @@ impl From<OrderVerb> for Body {
             OrderVerb::Cancel(job) => Self::cancel(job),
             OrderVerb::Requeue(job) => Self::requeue(job),
             OrderVerb::TakeBack(job) => Self::take_back(job),
-        }
-    }
-}
-
-impl EncodedBody {
-    fn of(body: Body) -> Option<Self> {
-        if body.first_level() > 8 {
-            return None;
-        }
-        let encoded = convert!(
-            Body,
-            match body {
-                Body::Claim {
-                    session,
-                    kinds,
-                    jobs_max,
-                    ..
-                } => Self::Claim {
-                    session,
-                    kinds,
-                    jobs_max,
-                },
-                Body::Complete {
-                    job,
-                    token,
-                    outputs,
-                    ..
-                } => Self::Complete {
-                    job,
-                    token,
-                    outputs,
-                },
-                Body::OpenSession {
-                    node,
-                    generation,
-                    offer,
-                } => Self::session(node, generation, offer),
-                Body::Submit(submission) => Self::submission(submission),
-                Body::Checkpoint {
-                    job,
-                    token,
-                    checkpoint,
-                } => Self::Preemption(PreemptionVerb::Checkpoint(job, token, checkpoint)),
-                Body::Cancel { job, ordered_at } => match ordered_at {
-                    Some(node) => Self::Order(node, OrderVerb::Cancel(job)),
-                    None => Self::Cancel { job },
-                },
-                Body::Requeue { job, ordered_at } => match ordered_at {
-                    Some(node) => Self::Order(node, OrderVerb::Requeue(job)),
-                    None => Self::Requeue { job },
-                },
-                Body::TakeBack { job, ordered_at } => match ordered_at {
-                    Some(node) => Self::Order(node, OrderVerb::TakeBack(job)),
-                    None => Self::TakeBack { job },
-                },
-                Body::Rollback {
-                    configuration,
-                    model,
-                    expected,
-                    reason,
-                } => match expected {
-                    Some(expected) => Self::PutBack {
-                        configuration,
-                        model,
-                        expected,
-                        reason
-                    },
-                    None => Self::Rollback {
-                        configuration,
-                        model,
-                        reason
-                    },
-                },
-                Body::DrainNode { node, grace } => match grace {
-                    Some(grace) => Self::DrainWithin { node, grace },
-                    None => Self::DrainNode { node, drain: true },
-                },
-                Body::UndrainNode { node } => Self::DrainNode { node, drain: false },
-                _ => return None,
-            }
-        );
-        Some(encoded)
-    }
-
-    fn session(node: NodeId, generation: u64, offer: Offer) -> Self {
-        let Offer { slots, cuda, .. } = offer;
-        if offer == Offer::plain(slots, cuda) {
-            return Self::OpenSession {
-                node,
-                generation,
-                slots,
-                cuda,
-            };
-        }
-        Self::OpenWorker {
-            node,
-            generation,
-            offer,
-        }
-    }
-
-    fn submission(submission: Submission) -> Self {
-        if submission.needs_level_8() {
-            return Self::SubmitJobs(submission);
-        }
-        let preemptible = submission.yielding;
-        let jobs: Vec<_> = submission.jobs.into_iter().map(|job| job.request).collect();
-        match submission.ordered_at {
-            Some(node) => Self::Order(node, OrderVerb::Submit { jobs, preemptible }),
-            None if preemptible => Self::Preemption(PreemptionVerb::SubmitPreemptible(jobs)),
-            None if jobs.iter().any(|job| job.terms != Terms::default()) => {
-                Self::SubmitWith { jobs }
-            }
-            None => Self::Submit {
-                jobs: jobs.into_iter().map(|job| job.spec).collect(),
-            },
         }
     }
 }

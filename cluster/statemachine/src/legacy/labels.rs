@@ -1,9 +1,7 @@
-//! The reserved labels in which levels 7 and 8 keep a worker's abilities.
+//! The reserved labels in which levels 7 and 8 kept a worker's abilities.
 
-use crate::bounds::LABELS_MAX;
 use crate::cluster::roster::abilities::{Abilities, LISTS_LABEL, NETWORKS_2_LABEL};
 use crate::queue::job::JobKind;
-use crate::queue::terms::Offer;
 
 const KINDS: &str = "riftmesh.kinds=";
 const GPUS: &str = "riftmesh.gpus=";
@@ -54,24 +52,5 @@ impl Abilities {
                 !has_value && ![LISTS_LABEL, WARM_GPU_LABEL, NETWORKS_2_LABEL].contains(&&**label)
             });
         }
-    }
-}
-
-impl Offer {
-    /// Returns true if the abilities fit beside the labels, as they must below level 9.
-    pub fn fits_labels(&self) -> bool {
-        self.labels.len() + self.abilities.labels().len() <= LABELS_MAX
-    }
-
-    /// Turns the abilities into labels, as far as there is room.
-    pub(crate) fn move_abilities_to_labels(&mut self) {
-        if self.abilities == Abilities::default() {
-            return;
-        }
-        let room = LABELS_MAX.saturating_sub(self.labels.len());
-        let labels = std::mem::take(&mut self.abilities).labels();
-        self.labels.extend(labels.into_iter().take(room));
-        self.labels.sort();
-        self.labels.dedup();
     }
 }

@@ -18,7 +18,7 @@ use crate::bounds::{
 use crate::cluster::roster::Role;
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
-use crate::form::{Form, added};
+use crate::form::{self, added};
 use crate::legacy::level8;
 use crate::queue::job::StoredJob;
 use crate::queue::job::table::weight;
@@ -91,7 +91,7 @@ impl ArchiveBatch {
     pub fn to_bytes(&self, level: u32) -> Vec<u8> {
         let has_values = self.jobs.iter().any(|job| job.note.value().is_some());
         let (version, jobs) = match level {
-            9.. => (VERSION, Form::Tagged.encode(&self.jobs)),
+            9.. => (VERSION, form::encode(&self.jobs)),
             _ if has_values => (VALUE_VERSION, level8::jobs::encode_jobs(&self.jobs)),
             _ => (TEXT_VERSION, level8::jobs::encode_jobs(&self.jobs)),
         };
@@ -103,7 +103,7 @@ impl ArchiveBatch {
         let ((number, previous, cluster, closed), jobs) =
             codec::decode_first::<BatchHead>(payload)?;
         let jobs = match version {
-            VERSION => Form::Tagged.decode(jobs)?,
+            VERSION => form::decode(jobs)?,
             _ => level8::jobs::decode_jobs(jobs)?,
         };
         Ok(Self {

@@ -4,6 +4,7 @@ use riftmesh_statemachine::bounds::{
     LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX, TASK_ROOM_BYTES, UPLOAD_LEASE,
 };
 use riftmesh_statemachine::cause::Cause;
+use riftmesh_statemachine::form;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 
 use super::*;
@@ -305,14 +306,14 @@ fn the_bytes_of_level_10_are_pinned() {
     let (tenant, file) = ("lab".to_owned(), file("piece"));
     let renewal = Body::Task(TaskVerb::Renew { tenant, file });
     assert!(Cluster::at(9).state.check_level(&renewal).is_err());
-    let form = cluster.state.form();
+
     let piece = cluster.state.upload("", file).unwrap();
     let label = cluster.state.removed_task(FIRST).unwrap();
     let encoded = [
-        form.encode(&renewal),
-        form.encode(piece),
-        form.encode(label),
-        form.encode(&TaskInput {
+        form::encode(&renewal),
+        form::encode(piece),
+        form::encode(label),
+        form::encode(&TaskInput {
             result_file: Some(".result.json".to_owned()),
             ..TaskInput::default()
         }),

@@ -1,4 +1,4 @@
-//! The bytes of entries, in both forms.
+//! The bytes of entries.
 
 use std::fmt::Write;
 
@@ -14,7 +14,7 @@ use riftmesh_statemachine::task::{
     EndingLog, NewUpload, TaskEnding, TaskResult, TaskVerb, Uploader,
 };
 use riftmesh_statemachine::terms::Offer;
-use riftmesh_statemachine::{Batch, Body, Command, Form};
+use riftmesh_statemachine::{Batch, Body, Command, form};
 
 use crate::{attempts, bodies, hex, name, recorded, spec};
 
@@ -98,51 +98,78 @@ fn task_verbs() -> [TaskVerb; 4] {
     ]
 }
 
-/// Every command encodes to its recorded bytes and decodes to itself. Only those of level 9 lack a positional form.
+/// Returns each body without an origin, and the tick also with one.
+fn commands(bodies: Vec<Body>) -> Vec<Command> {
+    let commands = bodies.into_iter().flat_map(|body| {
+        let origin = Origin {
+            client: 7,
+            seq: 300,
+        };
+        let origins = [None]
+            .into_iter()
+            .chain((body == Body::Tick).then_some(Some(origin)));
+        origins.map(move |origin| Command {
+            origin,
+            body: body.clone(),
+        })
+    });
+    commands.collect()
+}
+
+fn two_ticks() -> [Batch; 2] {
+    let (origin, body) = (None, Body::Tick);
+    let ticks = Batch::new(Millis(1_000_000), vec![Command { origin, body }; 2]);
+    [None, Some(Millis(1_800_000_000_000))].map(|date| Batch {
+        date,
+        ..ticks.clone()
+    })
+}
+
 #[test]
 fn commands_keep_their_bytes() {
-    for (form, file) in [
-        (Form::Positional, "encoding.golden"),
-        (Form::Tagged, "tagged.golden"),
-    ] {
-        let mut text = String::new();
-        for body in bodies().into_iter().chain(attempts()).chain(level_9()) {
-            let (client, seq) = (7, 300);
-            for origin in [None, Some(Origin { client, seq })] {
-                let body = body.clone();
-                let batch = Batch::new(Millis(1), vec![Command { origin, body }]);
-                let command = &batch.commands[0];
-                let Some(bytes) = command.to_bytes(form) else {
-                    continue;
-                };
-                assert_eq!(
-                    Batch::from_bytes(&batch.to_bytes(form).unwrap()).as_ref(),
-                    Ok(&batch)
-                );
-                if origin.is_none() || command.body == Body::Tick {
-                    writeln!(text, "{} {}", name(&command.body), hex(&bytes)).unwrap();
-                }
-            }
-        }
-        let (origin, body) = (None, Body::Tick);
-        for date in [None, Some(Millis(1_800_000_000_000))] {
-            let ticks = vec![
-                Command {
-                    origin,
-                    body: body.clone()
-                };
-                2
-            ];
-            let batch = Batch {
-                date,
-                ..Batch::new(Millis(1_000_000), ticks)
-            };
-            let bytes = batch.to_bytes(form).unwrap();
-            writeln!(text, "Batch {}", hex(&bytes)).unwrap();
-            assert_eq!(Batch::from_bytes(&bytes), Ok(batch));
-        }
-        recorded(file, &text);
+    let mut text = String::new();
+    for command in commands([bodies(), attempts(), level_9()].concat()) {
+        writeln!(
+            text,
+            "{} {}",
+            name(&command.body),
+            hex(&form::encode(&command))
+        )
+        .unwrap();
+        let batch = Batch::new(Millis(1), vec![command]);
+        assert_eq!(Batch::from_bytes(&batch.to_bytes()), Ok(batch));
     }
+    for batch in two_ticks() {
+        writeln!(text, "Batch {}", hex(&batch.to_bytes())).unwrap();
+        assert_eq!(Batch::from_bytes(&batch.to_bytes()), Ok(batch));
+    }
+    recorded("tagged.golden", &text);
+}
+
+/// Returns the entries that earlier releases wrote, as recorded in `encoding.golden`.
+fn positional_entries() -> impl Iterator<Item = Vec<u8>> {
+    include_str!("../data/encoding.golden").lines().map(|line| {
+        let (name, digits) = line.split_once(' ').unwrap();
+        // A lone command gets the head of an entry: version 1, time 1 and one command.
+        let head = if name == "Batch" { "" } else { "010101" };
+        let digits = format!("{head}{digits}");
+        let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
+        (0..digits.len()).step_by(2).map(byte).collect()
+    })
+}
+
+#[test]
+fn positional_entries_are_read() {
+    let mut bodies = [bodies(), attempts()].concat();
+    bodies.retain(|body| body.first_level() < 9);
+    let entries = commands(bodies)
+        .into_iter()
+        .map(|command| Batch::new(Millis(1), vec![command]));
+    let read = positional_entries().map(|bytes| Batch::from_bytes(&bytes).unwrap());
+    assert_eq!(
+        Vec::from_iter(read),
+        Vec::from_iter(entries.chain(two_ticks()))
+    );
 }
 
 /// The other commands of level 10 are pinned beside the tests of rights and of keeping results.
@@ -176,7 +203,7 @@ fn the_learning_commands_of_level_10_keep_their_bytes() {
     for body in bodies {
         assert_eq!(body.first_level(), 10);
         let batch = Batch::new(Millis(1), vec![Command { origin: None, body }]);
-        let bytes = batch.to_bytes(Form::Tagged).unwrap();
+        let bytes = batch.to_bytes();
         writeln!(text, "{} {}", name(&batch.commands[0].body), hex(&bytes)).unwrap();
         assert_eq!(Batch::from_bytes(&bytes), Ok(batch));
     }
@@ -189,8 +216,7 @@ fn unknown_versions_and_truncated_entries_are_refused() {
     let (origin, body) = (None, Body::submit(vec![spec()]));
     let batch = Batch::new(Millis(5), vec![Command { origin, body }]);
     let found = COMMAND_VERSION + 1;
-    for form in [Form::Positional, Form::Tagged] {
-        let bytes = batch.to_bytes(form).unwrap();
+    for bytes in positional_entries().chain([batch.to_bytes()]) {
         for rest in [&bytes[1..], &[0xff; 40]] {
             let later = [&riftmesh_base::encode(&found), rest].concat();
             assert_eq!(

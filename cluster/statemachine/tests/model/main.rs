@@ -32,7 +32,7 @@ use riftmesh_statemachine::job::{Grant, JobPhase, JobState, StoredJob};
 use riftmesh_statemachine::models::{ModelState, Verdict};
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::submission::time_limit;
-use riftmesh_statemachine::{Batch, Bounds, Command, Effect, Form, Refusal, Reply, State};
+use riftmesh_statemachine::{Batch, Bounds, Command, Effect, Refusal, Reply, State};
 
 use generate::{Step, body, configuration, configurations, origin, steps};
 use reference::{Answer, PlainJob, Reference};
@@ -374,11 +374,8 @@ proptest! {
         prop_assert_eq!(restored.hash(), whole.hash());
         // Every batch round-trips through its encoding.
         for batch in &log {
-            let tagged = batch.to_bytes(Form::Tagged).unwrap();
-            for bytes in std::iter::once(tagged).chain(batch.to_bytes(Form::Positional)) {
-                let read = Batch::from_bytes(&bytes);
-                prop_assert_eq!(read.as_ref(), Ok(batch));
-            }
+            let read = Batch::from_bytes(&batch.to_bytes());
+            prop_assert_eq!(read.as_ref(), Ok(batch));
         }
     }
 }

@@ -370,7 +370,7 @@ impl MemoryLink {
         let path = handler.blob(self.peer(), fetch.hash).ok_or_else(missing)?;
         let mut file = tokio::fs::File::open(path).await.map_err(|_| missing())?;
         let length = file.metadata().await.map_err(|_| missing())?.len();
-        sink.prepare_for(fetch, length).await?;
+        fetch.check_size(length)?;
         file.seek(SeekFrom::Start(sink.length()))
             .await
             .map_err(|_| missing())?;

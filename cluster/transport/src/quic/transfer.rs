@@ -1,6 +1,6 @@
 //! Both ends of a blob's transfer.
 //!
-//! A request is the hash, and from protocol 5 on may add a range: its start and its greatest length, 8 bytes each. The
+//! A request is the hash, and may add a range: its start and its greatest length, 8 bytes each. The
 //! response is the length of the whole blob. The bytes of the range follow it.
 
 use std::io::SeekFrom;
@@ -98,19 +98,19 @@ impl QuicLink {
         fetch: &BlobFetch<'_>,
         sink: &mut BlobSink,
     ) -> Result<(), CallError> {
-        let pace = self.download_pace.as_ref().filter(|_| fetch.has_ranges);
+        let pace = self.download_pace.as_ref();
         loop {
             if let Some(pace) = pace {
                 pace.wait_for(0).await;
             }
             let range = BlobRange {
                 hash: fetch.hash,
-                start: if fetch.has_ranges { sink.length() } else { 0 },
+                start: sink.length(),
                 length_max: pace.map_or(u64::MAX, |pace| pace.share(4)),
             };
             let (mut stream, length) =
                 retry_if_lost(fetch.silence, |left| self.ask_for(from, range, left)).await?;
-            sink.prepare_for(fetch, length).await?;
+            fetch.check_size(length)?;
             let dialled = stream.dialled.clone();
             let receiving = self.receive(from, &mut stream, range.length_in(length), fetch, sink);
             self.await_response(
@@ -182,10 +182,8 @@ impl QuicLink {
                     reason: "received more bytes than announced".to_owned(),
                 })?;
             sink.write(&buffer[..read]).await?;
-            match &self.download_pace {
-                Some(pace) if fetch.has_ranges => drop(pace.charge(read)),
-                Some(pace) => pace.wait_for(read).await,
-                None => {}
+            if let Some(pace) = &self.download_pace {
+                pace.charge(read);
             }
         }
     }
@@ -266,11 +264,7 @@ mod tests {
             length_max: 3,
             ..whole
         };
-        assert_eq!(
-            whole.to_bytes()[..],
-            [7; 32],
-            "the only request that protocol 4 knows"
-        );
+        assert_eq!(whole.to_bytes()[..], [7; 32]);
         let bytes = part.to_bytes();
         assert_eq!(
             bytes[32..],

@@ -23,21 +23,9 @@ pub(super) async fn broken_downloads_go_on_where_they_broke(rig: &impl Rig) {
     );
 
     let too_long = vec![1; 1_000_001];
-    for (left, has_ranges) in [
-        (&bytes[..300_000], false),
-        (&bytes[1..300_001], true),
-        (&too_long[..], true),
-    ] {
+    for left in [&bytes[1..300_001], &too_long[..]] {
         std::fs::write(&partial, left).unwrap();
-        let wrong = alice
-            .fetch(
-                bob,
-                BlobFetch {
-                    has_ranges,
-                    ..fetch
-                },
-            )
-            .await;
+        let wrong = alice.fetch(bob, fetch).await;
         assert!(matches!(wrong, Err(CallError::Corrupt { .. })), "{wrong:?}");
         assert!(!partial.exists() && !into.exists());
     }

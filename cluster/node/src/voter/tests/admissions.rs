@@ -9,7 +9,7 @@ use riftmesh_statemachine::roster::{NodeRecord, Role};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::exchanges::{at_level, client};
+use super::exchanges::{client, serving};
 use super::keep_alives::Stepping;
 use super::{Machines, SOON, address, no_blobs};
 use crate::worker::{AgentConfig, WorkerAgent, WorkerDevices};
@@ -40,7 +40,7 @@ pub fn agent_config(generation: u64) -> AgentConfig {
 async fn a_replaced_process_leaves_the_record_of_its_successor() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
-    at_level(&machines, 9).await;
+    serving(&machines).await;
     for (generation, newest) in [(2, 2), (3, 3), (1, 3)] {
         let client = client(&machines, 8 + generation);
         let agent = WorkerAgent::new(agent_config(generation), client, Stepping);
@@ -57,7 +57,7 @@ async fn a_replaced_process_leaves_the_record_of_its_successor() {
 async fn a_refused_admission_leaves_no_session_open() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
-    at_level(&machines, 9).await;
+    serving(&machines).await;
     let mut refused = agent_config(2);
     refused.record.name = "w".repeat(1_000);
     for config in [agent_config(1), refused] {

@@ -9,7 +9,7 @@ use riftmesh_statemachine::{Body, Command};
 use riftmesh_storage::BlobStore;
 use tokio::time::sleep;
 
-use super::exchanges::{at_level, client, submit};
+use super::exchanges::{client, serving, submit};
 use super::{ALL, EmptyMesh, Machines, SOON, address, no_blobs, until};
 use crate::blobs::BlobAccess;
 use crate::voter::archive::ArchiveKeeper;
@@ -33,7 +33,7 @@ async fn a_voter_fetches_the_batches_that_it_missed_without_pauses() {
     const BATCHES: usize = 4;
     let [(_folder, full), (_other_folder, empty)] = [no_blobs(), no_blobs()];
     let machines = Machines::all(&full).await;
-    let user = at_level(&machines, 9).await;
+    let user = serving(&machines).await;
     let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
     keep(&machines, 1, &full);
     for first in (1..=JOBS_FINISHED_KEPT + BATCHES * 1_024).step_by(SUBMIT_JOBS_MAX) {

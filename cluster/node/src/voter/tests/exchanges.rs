@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::{FencingToken, JobId, Millis, NodeId, SessionId};
-use riftmesh_statemachine::command::Loss;
+
 use riftmesh_statemachine::job::{GrantedJob, JobKind, JobPhase, JobSpec};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
-use riftmesh_statemachine::{Body, Refusal, Reply};
+use riftmesh_statemachine::{Body, Command, Refusal, Reply};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +26,7 @@ pub fn client(machines: &Machines, node: u64) -> NodeClient {
     NodeClient::new(link, Arc::new(config(node)), None, node)
 }
 
-async fn admit(client: &NodeClient, node: u64, role: Role) {
+pub async fn admit(client: &NodeClient, node: u64, role: Role) {
     let record = NodeRecord {
         id: NodeId(node),
         name: node.to_string(),
@@ -36,16 +36,12 @@ async fn admit(client: &NodeClient, node: u64, role: Role) {
     client.propose(Body::AdmitNode(record), SOON).await.unwrap();
 }
 
-/// Raises the cluster to `level`, and returns a user's client.
-pub async fn at_level(machines: &Machines, level: u32) -> NodeClient {
+/// Waits until the cluster serves requests, and returns a user's client.
+pub async fn serving(machines: &Machines) -> NodeClient {
     machines.leader(&ALL).await;
     let user = client(machines, 8);
     admit(&user, 1, Role::Voter).await;
-    for level in 2..=level {
-        let advertised = vec![NodeId(1)];
-        let upgrade = Body::UpgradeTo { level, advertised };
-        user.propose(upgrade, SOON).await.unwrap();
-    }
+    user.propose(Body::Tick, SOON).await.unwrap();
     user
 }
 
@@ -123,7 +119,7 @@ impl Worker {
 async fn an_exchange_is_one_entry_and_waiting_is_none() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
-    let user = at_level(&machines, 9).await;
+    let user = serving(&machines).await;
     let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
     let applied = || leader.read(|index, _| index.0);
     let mut worker = Worker::open(&machines, 9).await;
@@ -159,45 +155,26 @@ async fn an_exchange_is_one_entry_and_waiting_is_none() {
     ));
 }
 
+/// One job must not wake all idle workers, because every claim is written to the log.
 #[tokio::test(start_paused = true)]
-async fn a_worker_goes_on_through_the_upgrade_to_level_9() {
+async fn one_new_job_brings_few_claims() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
-    let user = at_level(&machines, 8).await;
-    let mut worker = Worker::open(&machines, 9).await;
-    submit(&user, 6).await;
-    let first = worker.exchange(Vec::new()).await.unwrap().jobs;
-    let reported = worker.exchange(vec![ending(&first[0])]).await;
-    assert_eq!(reported.unwrap(), Exchanged::default());
-    let (level, advertised) = (9, vec![NodeId(1)]);
-    let upgrade = Body::UpgradeTo { level, advertised };
-    user.propose(upgrade, SOON).await.unwrap();
-    sleep(Duration::from_secs(1)).await;
-    let second = worker.exchange(vec![ending(&first[1])]).await.unwrap();
-    let jobs = first.iter().chain(&second.jobs).map(|one| one.grant.job.0);
-    assert_eq!(jobs.collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_job_that_is_returned_while_a_new_cluster_raises_its_level_is_not_lost() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    let user = at_level(&machines, 7).await;
-    let mut worker = Worker::open(&machines, 9).await;
-    submit(&user, 1).await;
-    let granted = worker.exchange(Vec::new()).await.unwrap().jobs.remove(0);
-    let (job, token, reason) = (granted.grant.job, granted.grant.token, Loss::NoDevice);
-    let upgrade = async {
-        sleep(Duration::from_millis(500)).await;
-        let (level, advertised) = (8, vec![NodeId(1)]);
-        let upgrade = Body::UpgradeTo { level, advertised };
-        user.propose(upgrade, SOON).await.unwrap();
-    };
-    let release = worker.exchange(vec![Body::Release { job, token, reason }]);
-    assert_eq!(tokio::join!(release, upgrade).0.unwrap().refused, []);
+    serving(&machines).await;
     let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
-    let record = leader.read(|_, state| state.job_record(job).unwrap().clone());
-    assert_eq!((record.state.lease(), record.losses), (None, 0));
+    for mut worker in join_all((100..200).map(|node| Worker::open(&machines, node))).await {
+        tokio::spawn(async move { while worker.exchange(Vec::new()).await.is_ok() {} });
+    }
+    sleep(Duration::from_secs(3)).await;
+    let spec = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "{}");
+    let (origin, body) = (None, Body::submit(vec![spec]));
+    let (submitted, _) = leader
+        .propose(Command { origin, body }, SOON)
+        .await
+        .unwrap();
+    sleep(Duration::from_secs(3)).await;
+    let (applied, held) = leader.read(|index, state| (index, state.jobs_in(JobPhase::Leased)));
+    assert_eq!((applied.0 - submitted.0, held), (1, 1));
 }
 
 /// Workers abandon calls at random, packets are lost, and leaders are killed.
@@ -207,7 +184,7 @@ async fn every_job_is_granted_once_under_faults() {
     for seed in 0..3 {
         let (_folder, blobs) = no_blobs();
         let mut machines = Machines::all(&blobs).await;
-        let user = at_level(&machines, 9).await;
+        let user = serving(&machines).await;
         let workers = join_all([9, 10, 11].map(|node| Worker::open(&machines, node))).await;
         submit(&user, JOBS).await;
         machines.network.set_loss(0.05);

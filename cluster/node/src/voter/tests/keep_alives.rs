@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::admissions::agent_config;
-use super::exchanges::{Worker, at_level, client, ending, submit};
+use super::exchanges::{Worker, client, ending, serving, submit};
 use super::{ALL, EmptyMesh, Machines, SOON, no_blobs};
 use crate::protocol::Response;
 use crate::sessions::SessionKeeper;
@@ -37,48 +37,44 @@ impl JobExecutor for Stepping {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_voter_shows_progress_and_from_level_9_the_log_has_only_the_last() {
-    for level in [8, 9] {
-        let (_folder, blobs) = no_blobs();
-        let machines = Machines::all(&blobs).await;
-        submit(&at_level(&machines, level).await, 1).await;
-        // A new cluster would hold the session back, in case its level rises.
-        sleep(SOON).await;
-        for (node, (voter, _)) in &machines.voters {
-            let copy = voter.answers.progress().clone();
-            tokio::spawn(copy.follow(voter.raft.clone(), client(&machines, 20 + node)));
-        }
-        let agent = WorkerAgent::new(agent_config(1), client(&machines, 9), Stepping);
-        let agent = tokio::spawn(agent.run(CancellationToken::new()));
-        let shown = |node| {
-            let voter = &machines.voters[&node].0;
-            let job = voter
-                .raft
-                .read(|_, state| state.job_record(JobId(1)).cloned());
-            voter.answers.progress().of(&job.unwrap())
-        };
-        let applied = || machines.voters[&1].0.raft.read(|index, _| index);
-        sleep(Duration::from_secs(10)).await;
-        let before = applied();
-        sleep(Duration::from_secs(20)).await;
-        assert_eq!(applied() == before, level == 9);
-        assert!(
-            ALL.into_iter()
-                .all(|node| matches!(shown(node), (25..=30, 59))),
-            "level {level}: {:?}",
-            ALL.map(shown)
-        );
-        sleep(Duration::from_secs(40)).await;
-        assert_eq!(ALL.map(shown), [(60, 60); 3], "level {level}");
-        agent.abort();
+async fn every_voter_shows_progress_and_the_log_has_only_the_last() {
+    let (_folder, blobs) = no_blobs();
+    let machines = Machines::all(&blobs).await;
+    submit(&serving(&machines).await, 1).await;
+    for (node, (voter, _)) in &machines.voters {
+        let copy = voter.answers.progress().clone();
+        tokio::spawn(copy.follow(voter.raft.clone(), client(&machines, 20 + node)));
     }
+    let agent = WorkerAgent::new(agent_config(1), client(&machines, 9), Stepping);
+    let agent = tokio::spawn(agent.run(CancellationToken::new()));
+    let shown = |node| {
+        let voter = &machines.voters[&node].0;
+        let job = voter
+            .raft
+            .read(|_, state| state.job_record(JobId(1)).cloned());
+        voter.answers.progress().of(&job.unwrap())
+    };
+    let applied = || machines.voters[&1].0.raft.read(|index, _| index);
+    sleep(Duration::from_secs(10)).await;
+    let before = applied();
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(applied(), before);
+    assert!(
+        ALL.into_iter()
+            .all(|node| matches!(shown(node), (25..=30, 59))),
+        "{:?}",
+        ALL.map(shown)
+    );
+    sleep(Duration::from_secs(40)).await;
+    assert_eq!(ALL.map(shown), [(60, 60); 3]);
+    agent.abort();
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_answer_says_which_jobs_stop_and_which_save() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
-    let user = at_level(&machines, 9).await;
+    let user = serving(&machines).await;
     submit(&user, 4).await;
     let (mut worker, mut other) = (
         Worker::open(&machines, 9).await,
@@ -100,7 +96,7 @@ async fn the_answer_says_which_jobs_stop_and_which_save() {
 async fn an_idle_worker_keeps_its_session_without_keep_alives() {
     let (_folder, blobs) = no_blobs();
     let mut machines = Machines::all(&blobs).await;
-    let user = at_level(&machines, 9).await;
+    let user = serving(&machines).await;
     for (voter, _) in machines.voters.values() {
         let keeper = SessionKeeper {
             raft: voter.raft.clone(),
@@ -149,7 +145,7 @@ async fn an_idle_worker_keeps_its_session_without_keep_alives() {
 async fn idle_workers_call_less_often_only_in_a_crowd() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
-    let user = at_level(&machines, 9).await;
+    let user = serving(&machines).await;
     let take_calls = || -> u32 {
         let voters = machines.voters.values();
         let counts = voters.flat_map(|(voter, _)| [&voter.polls, &voter.keep_alive_calls]);

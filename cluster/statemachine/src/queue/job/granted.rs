@@ -22,7 +22,7 @@ pub struct GrantedJob {
     /// The maximum duration of this attempt.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub time_limit: Option<Millis>,
-    /// The trace of the request that submitted the job. A leader of da96ae3 sends none.
+    /// The trace of the request that submitted the job.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub trace: Option<TraceId>,
 }
@@ -64,7 +64,7 @@ impl GrantExtras {
 
 impl Reply {
     /// Returns the oldest reply that can hold these jobs. None has a place for owners or named tasks, so workers get
-    /// [`State::granted_to`](crate::State::granted_to) instead.
+    /// [`State::grants_after`](crate::State::grants_after) instead.
     pub fn granting(jobs: &[GrantedJob]) -> Self {
         let grants = jobs.iter().map(|job| &job.grant);
         let grants = grants.filter_map(|grant| Some(grant.with(grant.spec.released()?)));
@@ -87,8 +87,7 @@ impl Reply {
         }
     }
 
-    /// Returns the jobs of a reply from a leader of da96ae3, whose keys tell their owners. Gives the reply back if it
-    /// is not the answer to a claim.
+    /// Returns the granted jobs, or the reply itself if it is not the answer to a claim.
     pub fn granted(self) -> Result<Vec<GrantedJob>, Self> {
         let (grants, checkpoints, options) = match self {
             Self::Granted { grants } => (grants, Vec::new(), Vec::new()),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::{LOG_TEXT_BYTES_MAX, NAME_BYTES_MAX, RESULT_BYTES_MAX};
 use crate::cause::{Cause, Quantity};
-use crate::form::{Form, added};
+use crate::form::{self, added};
 use crate::note::JobEvent;
 use crate::queue::job::JobPhase;
 
@@ -178,11 +178,11 @@ impl MemberEnding {
 }
 
 pub fn encode_page(results: &[&MemberEnding]) -> Vec<u8> {
-    codec::seal(PAGE_MAGIC, PAGE_VERSION, &Form::Tagged.encode(&results))
+    codec::seal(PAGE_MAGIC, PAGE_VERSION, &form::encode(&results))
 }
 
 /// Decodes a page: a file with consecutive endings of one array.
 pub fn decode_page(bytes: &[u8]) -> Result<Vec<MemberEnding>, DecodeError> {
     let (payload, _) = codec::open(PAGE_MAGIC, PAGE_VERSION, bytes)?;
-    Form::Tagged.decode(payload)
+    form::decode(payload)
 }
