@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use riftmesh_api::files::ConfigurationLoss;
-use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId, Seed};
 use riftmesh_node::settings::raised_limit;
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::query::SegmentEntry;
@@ -13,7 +13,7 @@ use riftmesh_statemachine::{Body, State};
 use super::window::UsableFiles;
 use crate::planner::keys::setting_key;
 use crate::planner::list::LearningList;
-use crate::planner::settings::LoopSettings;
+use crate::planner::settings::{LoopSettings, Preset};
 
 /// No row is stored in fewer bytes.
 const ROW_BYTES_MIN: u64 = 8;
@@ -114,9 +114,11 @@ pub fn hold_back_games(bodies: &mut Vec<Body>, lacks_room: impl Fn(&Configuratio
 
 /// Returns the commands that raise each configuration's limits in bytes, where they are below what it has.
 pub fn limits_that_keep(state: &State) -> Vec<Body> {
-    let entries = LearningList::of(state).entries().into_iter();
-    let writes = entries.flat_map(|entry| {
-        let (settings, name) = (&entry.settings, &entry.settings.configuration);
+    let list = LearningList::of(state);
+    let writes = state.configurations().flat_map(|name| {
+        // The first release recorded no start options, so its configurations have no entries yet.
+        let usual = || LoopSettings::preset(Preset::Tiny, name.clone(), Seed(0));
+        let settings = list.entry(name).map_or_else(usual, |entry| entry.settings);
         let games = state.segments(name).map(|it| it.record.bytes);
         let games = games.fold(0, u64::saturating_add);
         let networks = state.models(name).map(|it| it.record.bytes);
