@@ -1,6 +1,7 @@
 //! Released data directories and snapshots open whole, and keep their contents through an upgrade.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use riftmesh_statemachine::level::LEVEL;
 use serde_json::{Value, json};
@@ -178,6 +179,29 @@ fn sled_voters_keep_their_state_through_an_upgrade() {
             check_cluster(voter, &AT_SHUTDOWN)
         });
     }
+}
+
+/// The voter lives a little longer at each start, so it is killed before, within and after the raise.
+#[test]
+fn a_voter_that_is_killed_while_it_raises_its_level_loses_nothing() {
+    let sandbox = Sandbox::with(&[THREE_VOTERS]);
+    sandbox.renew_credential("cluster.credential");
+    let (dir, listen) = ("nodes/v3", free_address());
+    sandbox.text(&format!("recover {dir} --peers {listen} --yes"));
+    sandbox.stub_models(dir);
+    let start = || sandbox.voter(dir, listen, &format!("--seeds {listen}"));
+    let mut lifetime = Duration::from_millis(100);
+    eventually(|| {
+        let voter = start();
+        std::thread::park_timeout(lifetime);
+        drop(voter);
+        lifetime = lifetime * 3 / 2;
+        let state = sandbox.json(&format!("inspect state {dir}"));
+        assert_contains(&state, &json!({"violations": []}));
+        let raised = state["summary"]["level"] == 9;
+        raised.then_some(()).ok_or_else(|| state.to_string())
+    });
+    check_cluster(&start(), &AT_SHUTDOWN);
 }
 
 #[test]

@@ -62,13 +62,17 @@ impl NodeClient {
 
     /// Returns the cluster's level. It asks a voter unless the level is known to have reached `wanted`.
     pub(crate) async fn level(&self, wanted: u32) -> Result<u32, CallFailure> {
-        if self.level.load(Ordering::Relaxed) < wanted
-            && let Response::Level { at, .. } =
-                self.ask_any(Request::Level, deadlines::COMMAND).await?
-        {
-            self.level.fetch_max(at, Ordering::Relaxed);
+        let known = self.level.load(Ordering::Relaxed);
+        if known >= wanted {
+            return Ok(known);
         }
-        Ok(self.level.load(Ordering::Relaxed))
+        match self.ask_any(Request::Level, deadlines::COMMAND).await? {
+            Response::Level { at, .. } => {
+                self.level.fetch_max(at, Ordering::Relaxed);
+                Ok(at)
+            }
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Keeps a session alive and reports the progress of its jobs.

@@ -45,6 +45,20 @@ const fn within(paths: &'static [&'static str], code: &'static str, instead: &'s
     }
 }
 
+/// Bans a name that only the code that replays or raises an old level may use.
+const fn old_level(code: &'static str) -> Ban {
+    Ban {
+        code,
+        instead: "no cluster runs below level 9; older levels are only replayed and raised",
+        within: EVERYWHERE,
+        except: &[
+            "cluster/statemachine/src/",
+            "cluster/node/src/voter/old_levels.rs",
+            "tests/src/operator.rs",
+        ],
+    }
+}
+
 const HASHED: &str = "its order differs between voters; use a BTreeMap or BTreeSet";
 const FLOAT: &str = "rounding may differ between voters; use integers (milli-Elo, per mille)";
 const UNBOUNDED: &str =
@@ -105,6 +119,9 @@ const BANS: &[Ban] = &[
     within(REPLICATED, "HashSet", HASHED),
     within(REPLICATED, "f32", FLOAT),
     within(REPLICATED, "f64", FLOAT),
+    old_level("BASE_LEVEL"),
+    old_level("has_level_9"),
+    old_level("OLDEST_RUNNING_LEVEL"),
 ];
 
 /// Markers of unfinished work, split in two so that this file does not match them.
