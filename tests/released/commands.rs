@@ -46,6 +46,8 @@ fn every_released_command_accepts_its_flags() {
     let missing: Vec<_> = released_flags
         .into_iter()
         .filter(|(command, flag)| !is_only_mentioned(command, flag))
+        // Networks of version 1 are no longer trained.
+        .filter(|pair| *pair != ("train", "--network-version"))
         .filter(|(command, flag)| !accepts(&sandbox, command, flag))
         .collect();
     assert!(missing.is_empty(), "no longer accepted: {missing:#?}");

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, bail, ensure};
 use riftmesh_api::payload::{Payload, TrainParameters};
 use riftmesh_base::{BlobHash, JobId, NetShape};
-use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::{Backend, Checkpoint};
 
 use crate::planner::growth::grow_with_games;
@@ -188,7 +187,6 @@ impl ExperimentRun {
             configuration: self.entry.settings.configuration.clone(),
             seed: payload.job_seed(job),
             payload,
-            network_version: NetVersion::default(),
             champion: model,
             inputs,
             manifests: own_file("manifest"),

@@ -9,7 +9,7 @@ use riftmesh_statemachine::bounds::GAME_FILES_MAX;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{JobCount, JobFilter};
 
-use crate::planner::network_version::excludes_all_workers;
+use crate::planner::fleet::runs_planned_jobs;
 use crate::promotion::lineage::losses_in_a_row;
 use riftmesh_node::health::facts::{HealthFacts, NodeFacts};
 use riftmesh_node::health::rules::time_to_find;
@@ -40,8 +40,11 @@ pub fn findings(
         return Vec::new();
     }
     let progress = progress(state, name);
+    let are_all_too_old = !state
+        .sessions()
+        .any(|session| runs_planned_jobs(state, session));
     let found = [
-        nothing_done(facts, &progress, excludes_all_workers(state)),
+        nothing_done(facts, &progress, are_all_too_old),
         nothing_learned(facts, &progress, is_training_due),
     ];
     found.into_iter().flatten().collect()
@@ -232,11 +235,11 @@ mod tests {
         );
     }
 
-    /// The workers of this world have the abilities of the first release.
+    /// The workers of this world lack the label for recipes.
     #[test]
-    fn workers_that_cannot_read_the_networks_are_named_as_the_cause() {
-        let mut world = learning(5);
-        world.set("learning.network-version", "2");
+    fn workers_that_cannot_run_the_jobs_are_named_as_the_cause() {
+        let mut world = HealthWorld::at_level(10, 5);
+        world.rules = Some(Box::new(TrainingIsDue));
         (world.plans, world.trains) = (false, false);
         world.run(30);
         let problem = world.problem(Code::NothingPlanned).unwrap();

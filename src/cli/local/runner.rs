@@ -10,7 +10,7 @@ use anyhow::Context;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::Backend;
-use riftmesh_learning::net::checkpoint::{Manifest, NetVersion};
+use riftmesh_learning::net::checkpoint::Manifest;
 use riftmesh_node::job::fault::MachineFault;
 use riftmesh_selfplay::runner::assignment::{Assignment, JobOutput};
 use riftmesh_selfplay::runner::run;
@@ -34,7 +34,6 @@ pub struct LocalRunner<'a> {
     args: &'a LocalArgs,
     device: Backend,
     tuning: TrainTuning,
-    network_version: NetVersion,
     configuration: ConfigurationName,
     inputs: BTreeMap<BlobHash, PathBuf>,
     manifests: BTreeMap<BlobHash, PathBuf>,
@@ -52,7 +51,6 @@ impl<'a> LocalRunner<'a> {
                 .and_then(Backend::self_test)
                 .context("--device")?,
             tuning: TrainTuning::default(),
-            network_version: NetVersion::default(),
             configuration: configuration.clone(),
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),
@@ -131,9 +129,6 @@ impl<'a> LocalRunner<'a> {
         if let Some(rows) = self.tuning.window_rows {
             seed = seed.derive("window", rows);
         }
-        if self.network_version == NetVersion::One {
-            seed = seed.derive("network version", 1);
-        }
         let seed = seed
             .derive("local job", number)
             .derive("configuration", start(configuration))
@@ -143,8 +138,8 @@ impl<'a> LocalRunner<'a> {
     }
 
     /// Sets the training overrides for later jobs. They are part of the job id.
-    pub fn tune(&mut self, tuning: TrainTuning, network_version: NetVersion) {
-        (self.tuning, self.network_version) = (tuning, network_version);
+    pub fn tune(&mut self, tuning: TrainTuning) {
+        self.tuning = tuning;
     }
 
     pub fn device(&self) -> Backend {
@@ -193,7 +188,6 @@ impl<'a> LocalRunner<'a> {
             configuration: self.configuration.clone(),
             seed,
             payload,
-            network_version: self.network_version,
             champion,
             inputs: self.inputs.clone(),
             manifests: self.manifests.clone(),
@@ -294,7 +288,6 @@ mod tests {
             args,
             device: Backend::Cpu,
             tuning: TrainTuning::default(),
-            network_version: NetVersion::default(),
             configuration: "hex8_2p".parse().unwrap(),
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),
@@ -410,7 +403,7 @@ mod tests {
             rate: Some(1e-3),
             window_rows: None,
         };
-        runner.tune(tuning, NetVersion::Two);
+        runner.tune(tuning);
         for (stop, steps) in [(Stop::AtOnce, 0), (Stop::Reported, 20)] {
             let other = train(&runner, "part", stop);
             assert_eq!((other.1, other.2), (steps, 0));

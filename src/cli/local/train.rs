@@ -10,7 +10,7 @@ use riftmesh_api::payload::{Payload, TrainParameters};
 use riftmesh_base::{BlobHash, ConfigurationName, JobId};
 use riftmesh_learning::games::game_validation::GameValidationReport;
 use riftmesh_learning::games::segment::Segment;
-use riftmesh_learning::net::checkpoint::{Manifest, NetVersion};
+use riftmesh_learning::net::checkpoint::Manifest;
 use riftmesh_learning::step::optimizer::OptimizerSettings;
 use riftmesh_learning::{Backend, NetShape};
 use riftmesh_selfplay::runner::assignment::JobOutput;
@@ -60,9 +60,6 @@ pub struct TrainArgs {
     /// Shape of the network, at least that of the parent [default: the parent's, or tiny]
     #[arg(long)]
     shape: Option<NetShape>,
-    /// Version of the network: 1 for riftmesh 0.1.0, or 2. A parent of version 2 keeps it
-    #[arg(long, value_name = "VERSION", default_value_t)]
-    network_version: NetVersion,
     /// Maximum number of optimiser steps; validation may stop training earlier
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     steps: u64,
@@ -130,7 +127,7 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
         rate: args.rate,
         window_rows: args.window,
     };
-    runner.tune(tuning, args.network_version);
+    runner.tune(tuning);
     let parent = args.parent.as_ref().map(|path| runner.add_model(path));
     let parent = parent.transpose()?;
     let before = args.parent.as_ref().map(|path| runner.manifest(path));

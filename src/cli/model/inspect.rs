@@ -38,7 +38,7 @@ pub fn run(path: &Path, weights: Option<&Path>, as_json: bool) -> anyhow::Result
     let files = ModelFiles::find(path, weights)?;
     let checkpoint = files.read()?;
     let found = Inspection {
-        parameters: checkpoint.weights.values.len(),
+        parameters: checkpoint.parameters(),
         unfit: unfit(&checkpoint),
         tensors: tensors(&checkpoint),
         manifest_file: files.manifest,

@@ -9,7 +9,7 @@ use crate::step::rows::TrainingRow;
 pub(super) struct PolicyLayers {
     head: PolicyHead,
     planes: LayerSums,
-    rays: Option<LayerSums>,
+    rays: LayerSums,
     pub(super) special: MatrixLayer,
 }
 
@@ -19,7 +19,7 @@ impl PolicyLayers {
         Self {
             head: PolicyHead::new(load.weights, [planes, rays], codec),
             planes: load.matrix_sums(planes, false),
-            rays: (load.weights.layout.dims.has_rays).then(|| load.matrix_sums(rays, false)),
+            rays: load.matrix_sums(rays, false),
             special: load.matrix(special),
         }
     }
@@ -75,13 +75,11 @@ impl TrainNet<'_> {
                 }
             }
         }
-        if let Some(layer) = head.rays.as_ref().zip(layers.rays.as_ref()) {
-            let cells = outputs.rays.gradients(head.codec, actions());
-            for (scores, &centre) in cells.iter().zip(centres) {
-                for (output, &grad) in scores.iter().enumerate() {
-                    if grad != 0.0 {
-                        grads.add(layer, output, centre, grad);
-                    }
+        let cells = outputs.rays.gradients(head.codec, actions());
+        for (scores, &centre) in cells.iter().zip(centres) {
+            for (output, &grad) in scores.iter().enumerate() {
+                if grad != 0.0 {
+                    grads.add((&head.rays, &layers.rays), output, centre, grad);
                 }
             }
         }

@@ -14,7 +14,6 @@ use crate::device::load_network;
 use crate::device::networks::BatchSizes;
 use crate::device::{DeviceFault, catch_fault};
 use crate::games::segment::{SegmentError, SegmentSummary, SegmentWriter};
-use crate::net::checkpoint::NetVersion;
 use crate::players::evaluator::NetEvaluator;
 use crate::players::heuristic_evaluator::HeuristicEvaluator;
 use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play, play_on_threads, spread_for_gpu};
@@ -116,7 +115,6 @@ impl NetBenchmark {
         let job = TrainJob {
             configuration: self.configuration,
             shape: self.shape,
-            version: NetVersion::Two,
             segments: vec![segment],
             parent: None,
             optimizer: None,

@@ -4,59 +4,25 @@
 //! the architecture, with the right shapes.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::fs::{self, File};
 use std::io::{Cursor, Read, Write};
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, Recipe, Seed};
 use riftmesh_userio::json::{self, JsonTextError};
 use riftmesh_userio::text::decode_text;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
-use super::weights::{Layout, NetDims, NetShape, Weights};
+use super::weights::{Layout, NetDims, NetShape, TensorSpec, Weights};
 
 pub const WEIGHTS_BYTES_MAX: usize = 1 << 30;
 /// More than the names and shapes of the largest network's tensors take in a weights file.
 const HEADER_BYTES_MAX: usize = 1 << 20;
 
-/// The version of a network's architecture, which is also that of its manifest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum NetVersion {
-    /// The networks of riftmesh 0.1.0.
-    One = 1,
-    /// Adds ray scores to the policy, and may have fewer blocks than its shape.
-    #[default]
-    Two = 2,
-}
-
-impl NetVersion {
-    pub fn of(dims: NetDims) -> Self {
-        if dims.has_rays { Self::Two } else { Self::One }
-    }
-}
-
-impl fmt::Display for NetVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        (*self as u16).fmt(f)
-    }
-}
-
-impl FromStr for NetVersion {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text {
-            "1" => Ok(Self::One),
-            "2" => Ok(Self::Two),
-            _ => Err(format!(
-                "`{text}` is not a version of networks: expected 1 or 2"
-            )),
-        }
-    }
-}
+/// The version of the networks that this build makes. Version 1 lacks the ray scores, which are zero once it is loaded.
+pub const MANIFEST_VERSION: u16 = 2;
 
 /// The training window of a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -70,9 +36,9 @@ pub struct DataRange {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, remote = "Self")]
+#[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// The number of its [`NetVersion`].
+    /// The version of the stored files, at most [`MANIFEST_VERSION`].
     pub version: u16,
     /// The hash of the weights file, which is the model's id.
     pub weights: BlobHash,
@@ -100,21 +66,6 @@ pub struct Manifest {
     pub recipe: Option<Recipe>,
     /// The source revision of the program that wrote the model.
     pub revision: String,
-}
-
-impl Serialize for Manifest {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Self::serialize(self, serializer)
-    }
-}
-
-/// Both versions have the same fields, so that an old build refuses a new network by its version.
-impl<'de> Deserialize<'de> for Manifest {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut manifest = Self::deserialize(deserializer)?;
-        manifest.dims.has_rays = manifest.version == NetVersion::Two as u16;
-        Ok(manifest)
-    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -187,7 +138,7 @@ impl Checkpoint {
             });
         }
         check_dims(&manifest.dims)?;
-        let weights = weights_from_bytes(weights, Layout::new(manifest.dims))?;
+        let weights = weights_from_bytes(weights, Layout::new(manifest.dims), manifest.version)?;
         Ok(Self { manifest, weights })
     }
 
@@ -218,9 +169,24 @@ impl Checkpoint {
         bytes
     }
 
-    /// Serialises the weights. The hash of the result is the model's id.
+    /// Serialises the weights as safetensors, in the version of the manifest. The hash of the result is the model's id.
     pub fn weights_bytes(&self) -> Vec<u8> {
-        weights_to_bytes(&self.weights)
+        let bytes = le_bytes(&self.weights.values);
+        let views = self.stored_tensors().iter().map(|tensor| {
+            let part = &bytes[4 * tensor.range.start..4 * tensor.range.end];
+            (tensor.name.clone(), view(tensor.shape.clone(), part))
+        });
+        serialize(views)
+    }
+
+    /// Counts the parameters in the weights file.
+    pub fn parameters(&self) -> usize {
+        let tensors = self.stored_tensors().iter();
+        tensors.map(|tensor| tensor.range.len()).sum()
+    }
+
+    fn stored_tensors(&self) -> &[TensorSpec] {
+        self.weights.layout.tensors_of(self.manifest.version)
     }
 
     /// Writes the weights and then the manifest, each atomically (temporary file, fsync, rename).
@@ -254,7 +220,7 @@ fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {
     // Editors on Windows put a byte order mark in front.
     let text = json::text_of(bytes)?;
     let manifest: Manifest = json::parse(text.trim_start_matches('\u{feff}'))?;
-    if manifest.version != NetVersion::of(manifest.dims) as u16 {
+    if !(1..=MANIFEST_VERSION).contains(&manifest.version) {
         return Err(CheckpointError::Version {
             found: manifest.version,
         });
@@ -278,28 +244,22 @@ fn check_dims(dims: &NetDims) -> Result<(), CheckpointError> {
     })
 }
 
-/// Serialises `weights` as safetensors, with one `f32` tensor per parameter.
-pub fn weights_to_bytes(weights: &Weights) -> Vec<u8> {
-    let bytes = le_bytes(&weights.values);
-    let views = weights.layout.tensors().iter().map(|tensor| {
-        let part = &bytes[4 * tensor.range.start..4 * tensor.range.end];
-        (tensor.name.clone(), view(tensor.shape.clone(), part))
-    });
-    serialize(views)
-}
-
-/// Reads the weights for `layout`.
-pub fn weights_from_bytes(bytes: &[u8], layout: Layout) -> Result<Weights, CheckpointError> {
-    let file = parse(bytes)?;
-    let names = layout.tensors().iter().map(|tensor| tensor.name.as_str());
-    refuse_unknown(&file, names)?;
+/// Reads a weights file of this `version`. The tensors that such files lack are zero.
+pub fn weights_from_bytes(
+    bytes: &[u8],
+    layout: Layout,
+    version: u16,
+) -> Result<Weights, CheckpointError> {
+    let (file, stored) = (parse(bytes)?, layout.tensors_of(version));
+    refuse_unknown(&file, stored.iter().map(|tensor| tensor.name.as_str()))?;
     // A manifest may claim gigabytes, so allocate no more than the file can fill.
     let mut values = Vec::with_capacity(layout.len().min(bytes.len() / 4));
-    for tensor in layout.tensors() {
+    for tensor in stored {
         let read = read_tensor(&file, &tensor.name, &tensor.shape)?;
         check_magnitude(&tensor.name, &read)?;
         values.extend(read);
     }
+    values.resize(layout.len(), 0.0);
     Ok(Weights { layout, values })
 }
 

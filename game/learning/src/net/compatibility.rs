@@ -18,7 +18,6 @@ pub fn dims_of(shape: NetShape, configuration: Configuration) -> NetDims {
         globals: GLOBALS,
         action_planes: Codec::of(configuration.board()).planes(),
         specials: SPECIALS,
-        has_rays: true,
     }
 }
 
@@ -32,11 +31,8 @@ pub fn check_compatible(
         (format!("{what}{found}"), format!("{what}{expected}"))
     };
     let mut dims = dims_of(manifest.shape, configuration);
-    dims.has_rays = manifest.dims.has_rays;
-    if dims.has_rays {
-        // The network may still be growing.
-        dims.blocks = manifest.dims.blocks.clamp(1, dims.blocks);
-    }
+    // The network may still be growing.
+    dims.blocks = manifest.dims.blocks.clamp(1, dims.blocks);
     let (found, expected) = (format!("{:?}", manifest.dims), format!("{dims:?}"));
     let parts = [
         part("", &manifest.configuration, &configuration),

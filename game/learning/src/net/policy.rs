@@ -47,7 +47,7 @@ impl CellHead {
 /// The layers of a policy that read the cells.
 pub(crate) struct PolicyHead {
     pub planes: CellHead,
-    pub rays: Option<CellHead>,
+    pub rays: CellHead,
     pub codec: &'static Codec,
 }
 
@@ -63,7 +63,7 @@ impl PolicyHead {
     pub(crate) fn new(weights: &Weights, [planes, rays]: [&str; 2], codec: &'static Codec) -> Self {
         Self {
             planes: CellHead::new(weights, planes),
-            rays: (weights.layout.dims.has_rays).then(|| CellHead::new(weights, rays)),
+            rays: CellHead::new(weights, rays),
             codec,
         }
     }
@@ -96,7 +96,7 @@ impl PolicyHead {
             };
         }
         add_up(partials, logits);
-        let Some(head) = &self.rays else { return };
+        let head = &self.rays;
         rays.cells.clear();
         (rays.cells).resize(centres.len(), std::array::from_fn(|score| head.bias[score]));
         for (partials, &centre) in partials

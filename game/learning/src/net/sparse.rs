@@ -103,7 +103,6 @@ mod tests {
                 globals: 1,
                 action_planes: 1,
                 specials: 1,
-                has_rays: false,
             };
             let layout = Layout::new(dims);
             let spec = layout.get("stem.conv.weight").unwrap();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use riftmesh_base::BlobHash;
 use riftmesh_rules::{Board, Configuration, Geometry, UnknownConfiguration};
 
-use super::checkpoint::{Checkpoint, CheckpointError, DataRange, Manifest};
+use super::checkpoint::{Checkpoint, CheckpointError, DataRange, MANIFEST_VERSION, Manifest};
 use super::weights::{Layout, NetDims, SCORES_PER_SEAT, SEATS, Weights};
 use crate::encode::codec::Codec;
 use crate::encode::frame::Frame;
@@ -83,6 +83,7 @@ pub fn transfer(
     }
     let mut child = Checkpoint {
         manifest: Manifest {
+            version: MANIFEST_VERSION,
             configuration: to.into(),
             dims,
             parent: Some(parent.manifest.weights),

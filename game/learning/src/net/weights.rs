@@ -27,9 +27,6 @@ pub struct NetDims {
     pub action_planes: usize,
     /// The number of actions without a cell.
     pub specials: usize,
-    /// True if the policy adds scores along the paths of moves. A manifest states this by its version.
-    #[serde(skip)]
-    pub has_rays: bool,
 }
 
 impl NetDims {
@@ -94,6 +91,12 @@ impl Layout {
         &self.tensors
     }
 
+    /// Returns the tensors that files of this `version` have.
+    pub(crate) fn tensors_of(&self, version: u16) -> &[TensorSpec] {
+        let lacks = |tensor: &TensorSpec| version == 1 && tensor.name.contains("rays.");
+        &self.tensors[..self.tensors.partition_point(|tensor| !lacks(tensor))]
+    }
+
     pub fn len(&self) -> usize {
         self.len
     }
@@ -152,11 +155,9 @@ impl Layout {
         self.linear("aux.scores", VALUE_HIDDEN, SEATS * SCORES_PER_SEAT, 0.1);
         self.conv("aux.soft", action_planes, channels, 1, 0.1);
         self.linear("aux.soft_special", pooled, specials, 0.1);
-        // These come last and start at zero, so that a seed gives the same untrained player in both versions.
-        if self.dims.has_rays {
-            self.conv("policy.rays", RAY_SCORES, channels, 1, 0.0);
-            self.conv("aux.soft_rays", RAY_SCORES, channels, 1, 0.0);
-        }
+        // These come last, so that the parameters of version 1 are a prefix.
+        self.conv("policy.rays", RAY_SCORES, channels, 1, 0.0);
+        self.conv("aux.soft_rays", RAY_SCORES, channels, 1, 0.0);
     }
 
     fn conv(&mut self, name: &str, out: usize, inputs: usize, kernel: usize, gain: f32) {
@@ -260,7 +261,6 @@ mod tests {
             globals: 65,
             action_planes: 63,
             specials: 6,
-            has_rays: true,
         }
     }
 

@@ -130,10 +130,8 @@ impl Layers<'_> {
         let hidden = self.graph.apply("Relu", &[&hidden]);
         let by_square = self.conv1("policy.conv2", &hidden);
         let shape = [self.weights.layout.dims.action_planes, self.frame.area()];
-        let mut by_square = self.graph.reshape(&by_square, &shape);
-        if self.weights.layout.dims.has_rays {
-            by_square = self.add_ray_scores(&by_square, &hidden);
-        }
+        let by_square = self.graph.reshape(&by_square, &shape);
+        let by_square = self.add_ray_scores(&by_square, &hidden);
         let squares = self.frame.squares().iter().copied().map(usize::from);
         let by_cell = self.graph.gather(&by_square, 2, squares);
         let by_cell = self.graph.apply("Flatten", &[&by_cell]);

@@ -225,9 +225,6 @@ impl<'a, T: Number> GenericNet<'a, T> {
     /// Returns `[cell][action plane]`: the layer `own`, plus the scores of the layer `rays` along each action's path.
     fn action_planes(&self, own: &str, rays: &str, hidden: &[Vec<T>]) -> Vec<Vec<T>> {
         let mut logits = self.convolution(own, hidden);
-        if !self.layout.dims.has_rays {
-            return logits;
-        }
         let scores = self.convolution(rays, hidden);
         let score = |cell: &Cell, index: usize| scores[usize::from(*cell)][index];
         let geometry = Geometry::of(self.frame.board());

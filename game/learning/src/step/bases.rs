@@ -8,7 +8,7 @@ use aligned_vec::{AVec, avec};
 use pulp::{Simd, WithSimd};
 
 use crate::net::kernels::dispatch;
-use crate::net::weights::{Layout, TensorSpec};
+use crate::net::weights::TensorSpec;
 
 /// The weight of a new gradient in a covariance.
 const COVARIANCE_SHARE: f32 = 0.02;
@@ -24,16 +24,10 @@ fn axis_sizes(tensor: &TensorSpec) -> Vec<usize> {
     }
 }
 
-/// Returns the count of numbers that the bases of `layout` take.
-pub(crate) fn length(layout: &Layout) -> usize {
-    let sizes = layout.tensors().iter().flat_map(axis_sizes);
-    sizes.map(|size| 2 * size * size).sum()
-}
-
-/// Returns the bases in which the optimiser is plain Adam.
-pub(crate) fn standard(layout: &Layout) -> Vec<f32> {
-    let mut values = Vec::with_capacity(length(layout));
-    for size in layout.tensors().iter().flat_map(axis_sizes) {
+/// Returns the bases of `tensors` in which the optimiser is plain Adam.
+pub(crate) fn standard(tensors: &[TensorSpec]) -> Vec<f32> {
+    let mut values = Vec::new();
+    for size in tensors.iter().flat_map(axis_sizes) {
         values.extend((0..size * size).map(|at| f32::from(at % (size + 1) == 0)));
         values.extend(vec![0.0; size * size]);
     }
@@ -306,7 +300,7 @@ mod tests {
         };
         let gradient: Vec<f32> = tensor.range.clone().map(entry).collect();
         let norm = gradient.iter().map(|one| one * one).sum::<f32>().sqrt();
-        let mut values = standard(&weights.layout);
+        let mut values = standard(weights.layout.tensors());
         let mut bases = TensorBases::take(tensor, &mut &mut values[..]);
         let mut moment = gradient.clone();
         for _ in 0..200 {

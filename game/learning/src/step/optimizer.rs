@@ -158,7 +158,7 @@ impl OptimizerState {
         let (steps, factors) = (self.steps, settings.factors(self.steps));
         let every = settings.refresh_steps;
         if every > 0 && self.bases.is_empty() {
-            self.bases = bases::standard(layout);
+            self.bases = bases::standard(layout.tensors());
         } else if every == 0 && !self.bases.is_empty() {
             self.drop_bases(layout);
         }
@@ -277,7 +277,6 @@ mod tests {
             globals: 2,
             action_planes: 2,
             specials: 1,
-            has_rays: false,
         };
         Weights::fresh(dims, Seed(3))
     }

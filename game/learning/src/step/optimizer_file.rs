@@ -9,7 +9,7 @@ use crate::net::checkpoint::{
     CheckpointError, WEIGHTS_BYTES_MAX, bounded, check_magnitude, le_bytes, parse, raw,
     read_tensor, refuse_unknown, serialize, u8_view, view,
 };
-use crate::net::weights::Layout;
+use crate::net::weights::{Layout, TensorSpec};
 
 const OPTIMIZER_TENSORS: [&str; 3] = ["live", "first_moment", "second_moment"];
 const BASES: &str = "bases";
@@ -65,19 +65,46 @@ pub(crate) fn read_optimizer(
 ) -> Result<OptimizerState, CheckpointError> {
     let own = OPTIMIZER_TENSORS.into_iter().chain([BASES]);
     refuse_unknown(file, own.chain(others.iter().copied()))?;
-    let tensor = |name| read_tensor(file, name, &[layout.len()]);
+    let tensor = |name| read_parameters(file, name, layout);
     let state = OptimizerState {
         live: tensor("live")?,
         first_moment: tensor("first_moment")?,
         second_moment: tensor("second_moment")?,
         bases: match file.tensor(BASES) {
-            Ok(_) => read_tensor(file, BASES, &[bases::length(layout)])?,
+            Ok(_) => read_padded(file, BASES, layout, bases::standard)?,
             Err(_) => Vec::new(),
         },
         steps,
     };
     check_state(&state)?;
     Ok(state)
+}
+
+/// Reads a tensor with one number for each parameter.
+pub(crate) fn read_parameters(
+    file: &SafeTensors<'_>,
+    name: &str,
+    layout: &Layout,
+) -> Result<Vec<f32>, CheckpointError> {
+    let zeros = |tensors: &[TensorSpec]| vec![0.0; tensors.iter().map(|it| it.range.len()).sum()];
+    read_padded(file, name, layout, zeros)
+}
+
+/// Reads a flat tensor that is as long as its `initial` value. A file for a network of version 1 ends before the ray
+/// scores, which then keep that value.
+fn read_padded(
+    file: &SafeTensors<'_>,
+    name: &str,
+    layout: &Layout,
+    initial: impl Fn(&[TensorSpec]) -> Vec<f32>,
+) -> Result<Vec<f32>, CheckpointError> {
+    let mut values = initial(layout.tensors());
+    read_tensor(file, name, &[values.len()]).or_else(|error| {
+        let length = initial(layout.tensors_of(1)).len();
+        let stored = read_tensor(file, name, &[length]).map_err(|_| error)?;
+        values[..length].copy_from_slice(&stored);
+        Ok(values)
+    })
 }
 
 /// Rejects a state that would break the next step: huge weights, a negative second moment (its square root is taken),

@@ -4,7 +4,6 @@
 use std::ops::Range;
 
 use super::TrainJob;
-use crate::net::checkpoint::NetVersion;
 use crate::net::compatibility::dims_of;
 use crate::net::weights::{NetDims, NetShape, TensorSpec, Weights};
 
@@ -15,10 +14,8 @@ const BLOCK_ROWS: [u64; 2] = [600_000, 2_400_000];
 pub fn trained_dims(job: &TrainJob) -> NetDims {
     let whole = dims_of(job.shape, job.configuration);
     let parent = job.parent.as_ref().map(|parent| &parent.manifest);
-    let has_rays =
-        job.version == NetVersion::Two || parent.is_some_and(|parent| parent.dims.has_rays);
-    if !has_rays || job.shape != NetShape::Tiny {
-        return NetDims { has_rays, ..whole };
+    if job.shape != NetShape::Tiny {
+        return whole;
     }
     let own_rows = (job.settings.steps_max).saturating_mul(job.settings.batch as u64);
     let rows = own_rows.saturating_add(parent.map_or(0, |parent| parent.rows));
@@ -43,7 +40,7 @@ pub(super) fn first_weights(job: &TrainJob) -> Weights {
             let inherited = parent.weights.tensor(&tensor.name);
             embed((old, inherited), (tensor, values), channels);
         } else if tensor.name.contains(".conv2.") || tensor.name.contains(".excite.") {
-            // These layers end a block's branch, which then adds nothing. Ray scores always start at zero.
+            // These layers end a block's branch, which then adds nothing.
             values.fill(0.0);
         }
     }
@@ -125,11 +122,10 @@ mod tests {
     use crate::train::{TrainSettings, untrained};
     use crate::{CpuNet, CpuPrecision};
 
-    fn job(shape: NetShape, version: NetVersion, parent: Option<&Checkpoint>) -> TrainJob {
+    fn job(shape: NetShape, parent: Option<&Checkpoint>) -> TrainJob {
         TrainJob {
             configuration: "hex8_2p".parse().unwrap(),
             shape,
-            version,
             segments: Vec::new(),
             parent: parent.cloned(),
             optimizer: None,
@@ -152,21 +148,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_tiny_network_of_version_2_starts_small_and_none_shrinks() {
-        let made = |shape, version, parent| {
-            let dims = trained_dims(&job(shape, version, parent));
-            (dims.blocks, dims.has_rays)
-        };
-        let [old, young] = [NetVersion::One, NetVersion::Two]
-            .map(|version| trained(&job(NetShape::Tiny, version, None), 1));
-        assert_eq!(made(NetShape::Tiny, NetVersion::One, None), (3, false));
-        assert_eq!(made(NetShape::Tiny, NetVersion::Two, None), (1, true));
-        assert_eq!(made(NetShape::Small, NetVersion::Two, None), (4, true));
-        assert_eq!(made(NetShape::Tiny, NetVersion::Two, Some(&old)), (3, true));
-        assert_eq!(
-            made(NetShape::Tiny, NetVersion::One, Some(&young)),
-            (1, true)
-        );
+    fn only_a_tiny_network_starts_small_and_none_shrinks() {
+        let blocks = |shape, parent| trained_dims(&job(shape, parent)).blocks;
+        let whole = untrained("hex8_2p".parse().unwrap(), NetShape::Tiny, Seed(3), "test");
+        assert_eq!(blocks(NetShape::Tiny, None), 1);
+        assert_eq!(blocks(NetShape::Small, None), 4);
+        assert_eq!(blocks(NetShape::Tiny, Some(&whole)), 3);
     }
 
     fn outputs(weights: &Weights, precision: CpuPrecision) -> Vec<NetEvaluations> {
@@ -187,13 +174,9 @@ mod tests {
 
     #[test]
     fn a_new_block_changes_no_output() {
-        for (version, rows, blocks) in [
-            (NetVersion::One, 1, 3),
-            (NetVersion::Two, BLOCK_ROWS[0], 2),
-            (NetVersion::Two, BLOCK_ROWS[1], 3),
-        ] {
-            let parent = trained(&job(NetShape::Tiny, version, None), rows);
-            let grown = first_weights(&job(NetShape::Tiny, NetVersion::Two, Some(&parent)));
+        for (rows, blocks) in [(600_000, 2), (2_400_000, 3)] {
+            let parent = trained(&job(NetShape::Tiny, None), rows);
+            let grown = first_weights(&job(NetShape::Tiny, Some(&parent)));
             assert_eq!(grown.layout.dims.blocks, blocks);
             assert!(grown.values.len() > parent.weights.values.len());
             assert_eq!(
@@ -214,17 +197,16 @@ mod tests {
                 &LossWeights::default(),
             )
         };
-        for (from, version, to) in [
-            (NetShape::Tiny, NetVersion::One, NetShape::Small),
-            (NetShape::Tiny, NetVersion::Two, NetShape::Large),
-            (NetShape::Small, NetVersion::Two, NetShape::Parity),
+        for (from, to) in [
+            (NetShape::Tiny, NetShape::Large),
+            (NetShape::Small, NetShape::Parity),
         ] {
-            let mut parent = trained(&job(from, version, None), 1);
+            let mut parent = trained(&job(from, None), 1);
             // Biases and ray scores begin at zero, where a wrong place would not show.
             for (place, value) in parent.weights.values.iter_mut().enumerate() {
                 *value += 0.02 * (place as f32).sin();
             }
-            let grown = first_weights(&job(to, NetVersion::Two, Some(&parent)));
+            let grown = first_weights(&job(to, Some(&parent)));
             assert_eq!(grown.layout.dims, dims_of(to, "hex8_2p".parse().unwrap()));
             assert_eq!(
                 outputs(&grown, CpuPrecision::F32),

@@ -25,7 +25,7 @@ use crate::encode::codec::CODEC_VERSION;
 use crate::games::game_validation::GameValidationReport;
 use crate::games::replay::GameDefect;
 use crate::games::segment::SegmentError;
-use crate::net::checkpoint::{Checkpoint, CheckpointError, DataRange, Manifest, NetVersion};
+use crate::net::checkpoint::{Checkpoint, CheckpointError, DataRange, MANIFEST_VERSION, Manifest};
 use crate::net::compatibility::{check_compatible, dims_of};
 use crate::net::weights::{NetShape, Weights};
 use crate::step::loss::{HeadLosses, LossWeights};
@@ -110,8 +110,6 @@ pub struct TrainJob {
     pub configuration: Configuration,
     /// Shape of the network. A parent may have a smaller one.
     pub shape: NetShape,
-    /// The least version of the network. A parent of a higher version keeps it.
-    pub version: NetVersion,
     /// Replay segments, oldest first.
     pub segments: Vec<PathBuf>,
     /// The network to continue training, or `None` to start from random weights.
@@ -267,7 +265,7 @@ pub fn untrained(
     let weights = Weights::fresh(dims_of(shape, configuration), seed);
     let mut checkpoint = Checkpoint {
         manifest: Manifest {
-            version: NetVersion::of(weights.layout.dims) as u16,
+            version: MANIFEST_VERSION,
             weights: BlobHash([0; 32]),
             configuration: configuration.into(),
             shape,

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::net::checkpoint::{
     CheckpointError, DataRange, WEIGHTS_BYTES_MAX, bounded, check_magnitude, le_bytes, parse,
-    read_tensor, serialize, u8_view,
+    serialize, u8_view,
 };
 use crate::net::weights::Layout;
 use crate::step::loss::HeadLosses;
 use crate::step::optimizer::OptimizerState;
-use crate::step::optimizer_file::{flat_views, optimizer_tensors, read_optimizer};
+use crate::step::optimizer_file::{flat_views, optimizer_tensors, read_optimizer, read_parameters};
 
 const MAGIC: [u8; 4] = *b"RMtp";
 const VERSION: u16 = 3;
@@ -85,7 +85,7 @@ impl TrainResumeState {
             NOTES_BYTES_MAX,
         )?;
         let notes = read_notes(notes.data())?;
-        let tensor = |name| read_tensor(&file, name, &[layout.len()]);
+        let tensor = |name| read_parameters(&file, name, layout);
         let average = tensor("average")?;
         check_magnitude("average", &average)?;
         let best = tensor("best")?;
@@ -120,47 +120,50 @@ mod tests {
 
     use super::*;
     use crate::net::compatibility::dims_of;
+    use crate::net::weights::TensorSpec;
     use crate::step::bases;
 
+    /// Both saves are of a network of version 1.
     #[test]
-    fn golden_bytes_of_both_versions_are_read() {
-        let mut dims = dims_of(NetShape::Tiny, "hex8_2p".parse().unwrap());
-        dims.has_rays = false;
-        let layout = Layout::new(dims);
-        let all = |value| vec![value; layout.len()];
-        let saved = |bases| TrainResumeState {
-            average: all(1.0),
-            best: all(2.0),
-            optimizer: OptimizerState {
-                live: all(3.0),
-                first_moment: all(4.0),
-                second_moment: all(5.0),
-                bases,
-                steps: 7,
-            },
-            notes: ResumeMetadata {
-                seed: Seed(1),
-                parent: None,
-                data: DataRange::default(),
-                batch: 64,
-                first_step: 2,
-                steps: 7,
-                best: None,
-                misses: 0,
-                recent: Vec::new(),
-                last: HeadLosses::default(),
-            },
+    fn golden_bytes_of_both_versions_are_read_and_padded() {
+        let layout = Layout::new(dims_of(NetShape::Tiny, "hex8_2p".parse().unwrap()));
+        let stored = layout.tensors_of(1);
+        let saved = |tensors: &[TensorSpec], has_bases: bool| {
+            let all = |value| {
+                let mut values = vec![value; stored.last().unwrap().range.end];
+                values.resize(tensors.last().unwrap().range.end, 0.0);
+                values
+            };
+            let bases = bases::standard(if has_bases { tensors } else { &[] });
+            TrainResumeState {
+                average: all(1.0),
+                best: all(2.0),
+                optimizer: OptimizerState {
+                    live: all(3.0),
+                    first_moment: all(4.0),
+                    second_moment: all(5.0),
+                    bases,
+                    steps: 7,
+                },
+                notes: ResumeMetadata {
+                    seed: Seed(1),
+                    parent: None,
+                    data: DataRange::default(),
+                    batch: 64,
+                    first_step: 2,
+                    steps: 7,
+                    best: None,
+                    misses: 0,
+                    recent: Vec::new(),
+                    last: HeadLosses::default(),
+                },
+            }
         };
-        for (version, state, hash) in [
-            (RELEASED_VERSION, saved(Vec::new()), "b31ed687"),
-            (VERSION, saved(bases::standard(&layout)), "da99567c"),
-        ] {
-            let bytes = state.to_bytes_of(version);
+        for (version, hash) in [(RELEASED_VERSION, "b31ed687"), (VERSION, "da99567c")] {
+            let bytes = saved(stored, version == VERSION).to_bytes_of(version);
             assert_eq!(BlobHash::of(&bytes).short(), hash);
-            assert_eq!(
-                TrainResumeState::from_bytes(&bytes, &layout).unwrap(),
-                state
-            );
+            let read = TrainResumeState::from_bytes(&bytes, &layout).unwrap();
+            assert_eq!(read, saved(layout.tensors(), version == VERSION));
         }
     }
 }

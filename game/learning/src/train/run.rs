@@ -14,7 +14,7 @@ use crate::encode::ENCODER_VERSION;
 use crate::encode::codec::CODEC_VERSION;
 use crate::encode::frame::Frame;
 use crate::games::game_validation::{GameValidationReport, GameValidator};
-use crate::net::checkpoint::{Checkpoint, DataRange, Manifest, NetVersion};
+use crate::net::checkpoint::{Checkpoint, DataRange, MANIFEST_VERSION, Manifest};
 use crate::net::weights::Weights;
 use crate::step::loss::HeadLosses;
 use crate::step::optimizer::OptimizerState;
@@ -247,7 +247,7 @@ impl<'a> Run<'a> {
         );
         let mut checkpoint = Checkpoint {
             manifest: Manifest {
-                version: NetVersion::of(weights.layout.dims) as u16,
+                version: MANIFEST_VERSION,
                 weights: BlobHash([0; 32]),
                 configuration: self.job.configuration.into(),
                 shape: self.job.shape,

@@ -1,5 +1,7 @@
 //! Checkpoints round-trip, and invalid files are rejected.
 
+use std::path::Path;
+
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::NetShape;
 use riftmesh_learning::net::checkpoint::{Checkpoint, CheckpointError, weights_from_bytes};
@@ -58,11 +60,11 @@ fn altered(change: impl Fn(&mut Vec<(String, Vec<usize>, Vec<u8>)>)) -> Vec<u8> 
 fn invalid_tensor_errors_name_the_tensor() {
     let layout = checkpoint().weights.layout;
     let load = |bytes: Vec<u8>| {
-        weights_from_bytes(&bytes, layout.clone())
+        weights_from_bytes(&bytes, layout.clone(), 2)
             .unwrap_err()
             .to_string()
     };
-    assert!(weights_from_bytes(&altered(|_| {}), layout.clone()).is_ok());
+    assert!(weights_from_bytes(&altered(|_| {}), layout.clone(), 2).is_ok());
     let missing = altered(|tensors| tensors.retain(|tensor| tensor.0 != "value.out.bias"));
     assert_eq!(load(missing), "tensor `value.out.bias` is missing");
     let unknown = altered(|tensors| tensors.push(("extra".into(), vec![1], vec![0; 4])));
@@ -146,4 +148,14 @@ fn golden_bytes_of_version_2() {
     mislabelled.manifest.version = 1;
     let error = Checkpoint::from_bytes(&mislabelled.manifest_bytes(), &model.weights_bytes());
     assert!(matches!(error, Err(CheckpointError::UnknownTensor(_))));
+}
+
+#[test]
+fn a_network_of_version_1_gains_zero_ray_scores_and_keeps_its_bytes() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tools/bench/frozen/hex8_2p-5");
+    let model = Checkpoint::read(&folder.join("manifest"), &folder.join("weights")).unwrap();
+    assert_eq!(model.manifest.version, 1);
+    check_compatible(&model, hex8()).unwrap();
+    assert_eq!(model.weights.values[model.parameters()..], [0.0; 132]);
+    assert_eq!(BlobHash::of(&model.weights_bytes()), model.manifest.weights);
 }

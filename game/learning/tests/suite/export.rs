@@ -15,7 +15,6 @@ use riftmesh_learning::export::npz::NpzWriter;
 use riftmesh_learning::export::{ExportError, ExportSummary, export};
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::replay::GameDefect;
-use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::onnx::to_onnx;
 use riftmesh_learning::train::untrained;
@@ -261,24 +260,25 @@ fn python_reads_games_without_packages() {
     assert!(!read().status.success(), "a damaged archive was read");
 }
 
-/// Returns an untrained network. Its biases and ray scores would be zero, which would hide a missing one.
+/// Returns an untrained network as it is loaded. Its biases and ray scores would be zero, which would hide a missing one.
 fn without_zeros(
     configuration: Configuration,
     shape: NetShape,
     blocks: usize,
-    version: NetVersion,
+    version: u16,
 ) -> Checkpoint {
     let mut model = untrained(configuration, shape, Seed(47), "test");
-    model.manifest.version = version as u16;
+    model.manifest.version = version;
     model.manifest.dims.blocks = blocks;
-    model.manifest.dims.has_rays = version == NetVersion::Two;
     model.weights = Weights::fresh(model.manifest.dims, Seed(47));
     for (place, value) in model.weights.values.iter_mut().enumerate() {
         if *value == 0.0 {
             *value = 0.1 * (place as f32).sin();
         }
     }
-    model
+    let weights = model.weights_bytes();
+    model.manifest.weights = riftmesh_base::BlobHash::of(&weights);
+    Checkpoint::from_bytes(&model.manifest_bytes(), &weights).unwrap()
 }
 
 /// The network in PyTorch gives our logits and values for every row of real games, to 1e-4, on boards of both kinds.
@@ -288,11 +288,11 @@ fn pytorch_outputs_match() {
         return;
     }
     for (shape, blocks, version, board, players) in [
-        (NetShape::Tiny, 3, NetVersion::One, Board::Hex8, 2),
-        (NetShape::Tiny, 1, NetVersion::Two, Board::Hex8, 2),
-        (NetShape::Tiny, 2, NetVersion::Two, Board::Hexagonal, 2),
-        (NetShape::Tiny, 3, NetVersion::Two, Board::Square8, 3),
-        (NetShape::Small, 4, NetVersion::Two, Board::Square8, 2),
+        (NetShape::Tiny, 3, 1, Board::Hex8, 2),
+        (NetShape::Tiny, 1, 2, Board::Hex8, 2),
+        (NetShape::Tiny, 2, 2, Board::Hexagonal, 2),
+        (NetShape::Tiny, 3, 2, Board::Square8, 3),
+        (NetShape::Small, 4, 2, Board::Square8, 2),
     ] {
         let configuration = configuration(board, players);
         let folder = tempfile::tempdir().unwrap();
@@ -325,14 +325,14 @@ fn onnx_runtime_outputs_match_for_every_shape() {
     }
     let wanted = std::env::var("RIFTMESH_ONNX_ROWS").map_or(1, |rows| rows.parse().unwrap());
     for (shape, blocks, version, board, players) in [
-        (NetShape::Tiny, 3, NetVersion::One, Board::Hex8, 2),
-        (NetShape::Tiny, 1, NetVersion::Two, Board::Hexagonal, 2),
-        (NetShape::Tiny, 2, NetVersion::Two, Board::Square8, 4),
-        (NetShape::Tiny, 3, NetVersion::Two, Board::Hex8, 2),
-        (NetShape::Small, 4, NetVersion::Two, Board::Square8, 3),
-        (NetShape::Parity, 6, NetVersion::Two, Board::Hex8, 4),
-        (NetShape::Medium, 10, NetVersion::Two, Board::Hex8, 3),
-        (NetShape::Large, 12, NetVersion::Two, Board::Square8, 2),
+        (NetShape::Tiny, 3, 1, Board::Hex8, 2),
+        (NetShape::Tiny, 1, 2, Board::Hexagonal, 2),
+        (NetShape::Tiny, 2, 2, Board::Square8, 4),
+        (NetShape::Tiny, 3, 2, Board::Hex8, 2),
+        (NetShape::Small, 4, 2, Board::Square8, 3),
+        (NetShape::Parity, 6, 2, Board::Hex8, 4),
+        (NetShape::Medium, 10, 2, Board::Hex8, 3),
+        (NetShape::Large, 12, 2, Board::Square8, 2),
     ] {
         let configuration = configuration(board, players);
         let folder = tempfile::tempdir().unwrap();

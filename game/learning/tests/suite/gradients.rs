@@ -53,16 +53,11 @@ fn norm(values: impl Iterator<Item = f32>) -> f64 {
 #[test]
 fn gradient_agrees_with_the_reference() {
     // The kernels work on groups of 32 channels and on chunks of 8 rows.
-    for (board, players, channels, count, has_rays) in [
-        (Board::Hex8, 2, 16, 9, true),
-        (Board::Square8, 3, 36, 4, true),
-        (Board::Hex8, 2, 16, 2, false),
-    ] {
+    for (board, players, channels, count) in [(Board::Hex8, 2, 16, 9), (Board::Square8, 3, 36, 4)] {
         let configuration = configuration(board, players);
         let weights = with_noise(NetDims {
             channels,
             blocks: 1,
-            has_rays,
             ..dims_of(NetShape::Tiny, configuration)
         });
         let (rows, loss) = (rows(configuration, count), LossWeights::default());

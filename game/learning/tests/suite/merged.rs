@@ -11,7 +11,6 @@ use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::segment::{
     Segment, SegmentError, SegmentIndex, SegmentWriter, merge, split,
 };
-use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::train::{TrainJob, TrainOutcome, TrainSettings, train};
 use riftmesh_learning::{Backend, NetShape};
 
@@ -44,7 +43,6 @@ fn trained(segments: Vec<PathBuf>) -> TrainOutcome {
     let job = TrainJob {
         configuration: hex8(),
         shape: NetShape::Tiny,
-        version: NetVersion::Two,
         segments,
         parent: None,
         optimizer: None,

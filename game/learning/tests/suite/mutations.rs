@@ -14,7 +14,6 @@ use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::replay::GameDefect;
 use riftmesh_learning::games::segment::{Segment, SegmentError};
-use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::checkpoint::{Checkpoint, CheckpointError};
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::selfplay::SelfPlayJob;
@@ -81,7 +80,6 @@ fn training(segments: Vec<PathBuf>) -> TrainJob {
     TrainJob {
         configuration: hex8(),
         shape: NetShape::Tiny,
-        version: NetVersion::Two,
         segments,
         parent: None,
         optimizer: None,

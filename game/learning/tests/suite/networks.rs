@@ -88,16 +88,12 @@ fn difference(a: NetEvaluation<'_>, b: NetEvaluation<'_>) -> f32 {
         .fold(0.0, f32::max)
 }
 
-/// Covers square and hexagonal frames, with and without the diagonal taps, each depth, and both versions.
+/// Covers square and hexagonal frames, with and without the diagonal taps, and each depth.
 #[test]
 fn cpu_network_agrees_with_the_reference_and_burn() {
-    let with_rays = Board::ALL
-        .into_iter()
-        .zip([3, 1, 3, 2])
-        .map(|case| (case, true));
-    for ((board, blocks), has_rays) in with_rays.chain([((Board::Hex8, 3), false)]) {
+    for (board, blocks) in Board::ALL.into_iter().zip([3, 1, 3, 2]) {
         let mut dims = dims_of(NetShape::Tiny, configuration(board, 2));
-        (dims.blocks, dims.has_rays) = (blocks, has_rays);
+        dims.blocks = blocks;
         let weights = with_noise(Weights::fresh(dims, Seed(5)));
         let inputs: Vec<_> = (0..11)
             .map(|seed| RandomInput::new(&weights, board, seed))

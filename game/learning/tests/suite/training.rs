@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use riftmesh_base::Seed;
 use riftmesh_learning::device::DeviceFault;
 use riftmesh_learning::net::checkpoint::Checkpoint;
-use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::step::loss::HeadLosses;
 use riftmesh_learning::step::optimizer::OptimizerSettings;
 use riftmesh_learning::step::optimizer_file::optimizer_from_bytes;
@@ -24,7 +23,6 @@ fn training(segments: Vec<PathBuf>, steps: u64) -> TrainJob {
     TrainJob {
         configuration: hex8(),
         shape: NetShape::Tiny,
-        version: NetVersion::Two,
         segments,
         parent: None,
         optimizer: None,

@@ -4,7 +4,6 @@ use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::Seed;
 use riftmesh_learning::decision::Decision;
-use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::net::transfer::{TransferError, transfer};
 use riftmesh_learning::train::{TrainJob, TrainSettings, train, untrained};
@@ -91,7 +90,6 @@ fn a_transferred_network_rates_all_opponents_alike_and_trains() {
     let job = TrainJob {
         configuration: three,
         shape: NetShape::Tiny,
-        version: NetVersion::Two,
         segments: vec![segment(&job(three, 1, 2, 51), folder.path(), "s")],
         parent: Some(child.clone()),
         optimizer: None,

@@ -1,13 +1,11 @@
-//! Asks voters for the files of a segment list and for the version of new networks, and finds the holders of files.
+//! Asks voters for the files of a segment list, and finds the holders of files.
 
-use riftmesh_api::answers::{Envelope, Query, SettingAnswer};
+use riftmesh_api::answers::{Envelope, Query};
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::data::{DataQuery, GameFile, SegmentList};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
-use riftmesh_learning::net::checkpoint::NetVersion;
 use serde::de::DeserializeOwned;
 
-use crate::planner::network_version;
 use riftmesh_node::client::{NodeClient, deadlines};
 use riftmesh_node::gossip::SharedMesh;
 use riftmesh_node::protocol::{Holder, Request, Response};
@@ -17,10 +15,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
     client: &NodeClient,
     query: DataQuery,
 ) -> Result<T, CallFailure> {
-    answer(client, Query::Data(query)).await
-}
-
-async fn answer<T: DeserializeOwned>(client: &NodeClient, query: Query) -> Result<T, CallFailure> {
+    let query = Query::Data(query);
     match client
         .ask_any(Request::Query(query), deadlines::COMMAND)
         .await?
@@ -54,11 +49,4 @@ pub async fn resolve_list(
 ) -> Result<Vec<BlobHash>, CallFailure> {
     let files: Vec<GameFile> = ask(client, DataQuery::Files(name.clone(), list)).await?;
     Ok(files.iter().map(|file| file.hash).collect())
-}
-
-pub async fn fetch_network_version(client: &NodeClient) -> Result<NetVersion, CallFailure> {
-    let settings: Vec<SettingAnswer> = answer(client, Query::Settings).await?;
-    let mut records = settings.iter().map(|setting| &setting.record);
-    let record = records.find(|record| record.key == network_version::KEY);
-    Ok(network_version::stored(record))
 }

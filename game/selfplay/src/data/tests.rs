@@ -4,8 +4,8 @@ use riftmesh_api::answers::ModelAnswer;
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role, SessionId};
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::job::{JobKind, JobSpec, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::roster::NodeRecord;
-use riftmesh_statemachine::roster::abilities::LISTS_LABEL;
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
@@ -39,8 +39,8 @@ fn segment(number: u32) -> SegmentRecord {
     }
 }
 
-/// Returns a cluster whose only worker has these labels and has played 300 segments of 10 rows.
-fn played(level: u32, labels: Vec<String>) -> State {
+/// Returns a cluster whose only worker has played 300 segments of 10 rows.
+fn played() -> State {
     let mut state = State::new();
     let record = NodeRecord {
         id: NODE,
@@ -49,7 +49,7 @@ fn played(level: u32, labels: Vec<String>) -> State {
         address: String::new(),
     };
     apply(&mut state, Body::AdmitNode(record));
-    for level in 2..=level {
+    for level in 2..=LEVEL {
         apply(
             &mut state,
             Body::UpgradeTo {
@@ -58,10 +58,7 @@ fn played(level: u32, labels: Vec<String>) -> State {
             },
         );
     }
-    let offer = Offer {
-        labels,
-        ..Offer::plain(1, false)
-    };
+    let offer = Offer::plain(1, false);
     apply(
         &mut state,
         Body::OpenSession {
@@ -103,38 +100,14 @@ fn inputs(state: &State, rows: u64) -> TrainingInputs {
 }
 
 #[test]
-fn no_list_is_named_while_the_only_gpu_cannot_read_it() {
-    let mut state = played(8, vec![LISTS_LABEL.to_owned()]);
-    let node = NodeId(2);
-    let record = NodeRecord {
-        id: node,
-        name: "old".to_owned(),
-        role: Role::Worker,
-        address: String::new(),
-    };
-    apply(&mut state, Body::AdmitNode(record));
-    let open = Body::OpenSession {
-        node,
-        generation: 1,
-        offer: Offer::plain(1, true),
-    };
-    apply(&mut state, open);
-    let sampled = inputs(&state, 2_800);
-    assert_eq!((sampled.list, sampled.segments.len()), (None, 236));
-}
-
-#[test]
 fn a_large_window_is_one_list_that_later_games_do_not_change() {
-    let mut state = played(8, vec![LISTS_LABEL.to_owned()]);
+    let mut state = played();
     assert_eq!(
         inputs(&state, 15).segments,
         [segment(298).hash, segment(299).hash]
     );
     let large = inputs(&state, 2_800);
-    assert_eq!(
-        (large.segments.len(), large.labels),
-        (0, vec![LISTS_LABEL.to_owned()])
-    );
+    assert_eq!(large.segments, []);
     import(&mut state);
     let name = board();
     let listed = UsableFiles::of(&state, &[].into()).listed(&name, large.list.unwrap());
@@ -143,20 +116,6 @@ fn a_large_window_is_one_list_that_later_games_do_not_change() {
         training_inputs(&state, &name, 2_800, &[NODE].into()),
         TrainingInputs::default()
     );
-}
-
-#[test]
-fn old_voters_and_old_trainers_get_a_sample_of_plain_segments() {
-    let mut old_trainer = played(8, Vec::new());
-    import(&mut old_trainer);
-    for state in [played(7, vec![LISTS_LABEL.to_owned()]), old_trainer] {
-        let all = inputs(&state, 3_000);
-        assert_eq!(
-            (all.list, all.segments.len(), all.segments[0]),
-            (None, 236, segment(0).hash)
-        );
-        assert_eq!(inputs(&state, 5).segments, [segment(299).hash]);
-    }
 }
 
 #[test]

@@ -7,10 +7,7 @@ use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId, Role};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::data::NO_JOB;
-use riftmesh_statemachine::job::JobKind;
-use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::query::SegmentEntry;
-use riftmesh_statemachine::roster::abilities::LISTS_LABEL;
 
 use riftmesh_node::health::ExcludedGames;
 
@@ -59,21 +56,11 @@ impl<'a> UsableFiles<'a> {
 
     /// Returns the files that `list` names, oldest first.
     pub fn listed(&self, name: &'a ConfigurationName, list: SegmentList) -> Vec<&'a SegmentEntry> {
-        self.newest(name, list.rows, |entry| entry.serial <= list.last)
-    }
-
-    /// Returns the newest usable files that `admits` and that together have `wanted` rows, oldest first.
-    fn newest(
-        &self,
-        name: &'a ConfigurationName,
-        wanted: u64,
-        admits: impl Fn(&SegmentEntry) -> bool,
-    ) -> Vec<&'a SegmentEntry> {
         let mut rows = 0;
         let entries = self.state.segments(name);
-        let usable = entries.filter(|entry| admits(entry) && self.contains(entry));
+        let usable = entries.filter(|entry| entry.serial <= list.last && self.contains(entry));
         let newest = usable.take_while(|entry| {
-            let is_needed = rows < wanted;
+            let is_needed = rows < list.rows;
             rows += u64::from(entry.record.rows);
             is_needed
         });
@@ -106,13 +93,9 @@ impl<'a> UsableFiles<'a> {
 pub struct TrainingInputs {
     pub segments: Vec<BlobHash>,
     pub list: Option<SegmentList>,
-    pub labels: Vec<String>,
 }
 
-/// Returns the inputs for training on the newest `rows` rows.
-///
-/// A window that fits the payload is named file by file, which every release can train on. A larger one is named as a
-/// list, or sampled evenly if the cluster cannot read lists yet.
+/// Returns the inputs for training on the newest `rows` rows: the files by name, or a list if they are too many.
 pub fn training_inputs(
     state: &State,
     name: &ConfigurationName,
@@ -123,37 +106,16 @@ pub fn training_inputs(
         last: state.ledger(name).segments,
         rows,
     };
-    let usable = UsableFiles::of(state, gone);
-    let is_plain = |entry: &SegmentEntry| entry.job != NO_JOB;
-    let (window, plain) = (
-        usable.listed(name, list),
-        usable.newest(name, rows, is_plain),
-    );
-    let fits = window.len() <= NAMED_MAX && window.into_iter().all(is_plain);
-    if !fits && (plain.is_empty() || reads_lists(state)) {
+    let window = UsableFiles::of(state, gone).listed(name, list);
+    // Merged files and imports, which have no job, are always named as a list.
+    if window.len() > NAMED_MAX || window.iter().any(|entry| entry.job == NO_JOB) {
         return TrainingInputs {
             segments: Vec::new(),
             list: Some(list),
-            labels: vec![LISTS_LABEL.to_owned()],
         };
     }
-    let named = plain.len().min(NAMED_MAX);
-    let segments = (1..=named).map(|i| plain[i * plain.len() / named - 1].record.hash);
     TrainingInputs {
-        segments: segments.collect(),
-        ..TrainingInputs::default()
+        segments: window.iter().map(|entry| entry.record.hash).collect(),
+        list: None,
     }
-}
-
-/// True if all voters can resolve a list and some worker can train on it. If any trainer has a GPU, the job may require
-/// one, so only those count.
-fn reads_lists(state: &State) -> bool {
-    let trainers = || {
-        state
-            .sessions()
-            .filter(|session| session.takes(JobKind::Train))
-    };
-    let has_gpu = trainers().any(|session| session.cuda);
-    let mut suited = trainers().filter(|session| session.cuda == has_gpu);
-    state.level() > BASE_LEVEL && suited.any(|session| session.abilities().reads_lists)
 }

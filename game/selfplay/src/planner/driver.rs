@@ -12,7 +12,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::list::LearningList;
-use super::network_version;
 use super::round::{RoundInput, record_start};
 use super::start::StartOptions;
 use super::steps::{Judged, judged_by};
@@ -71,10 +70,9 @@ impl LoopPlanner {
 
     /// Returns the commands for the learning loops, if the state has changed since the last plan.
     async fn plan(&mut self, proposer: &Proposer) -> Vec<Body> {
-        let (index, setting) = self.raft.read(|index, state| {
-            let start = record_start(state, &self.start);
-            (index, start.or_else(|| network_version::raise(state)))
-        });
+        let (index, setting) = self
+            .raft
+            .read(|index, state| (index, record_start(state, &self.start)));
         let files = Arc::clone(&self.files);
         let are_stores_full = spawn_blocking(move || files.current().is_full()).await;
         let are_stores_full = are_stores_full.unwrap_or(self.were_stores_full);

@@ -173,7 +173,6 @@ pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
         verdict_rows: sizing.verdict_rows(),
         draws_in_time: sizing.draws_in_time(),
         lowered_reuse_percent: sizing.lowered_reuse_percent(),
-        excludes_old_trainers: fleet.needs_networks_2,
         live: copy
             .own_jobs
             .iter()

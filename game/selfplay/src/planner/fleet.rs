@@ -3,16 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::NodeId;
-use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 use riftmesh_statemachine::roster::SessionRecord;
-use riftmesh_statemachine::roster::abilities::{
-    CPU_LABEL, LISTS_LABEL, NETWORKS_2_LABEL, RECIPES_LABEL, node_label,
-};
+use riftmesh_statemachine::roster::abilities::{CPU_LABEL, RECIPES_LABEL, node_label};
 
 use super::facts::OwnJob;
-use super::network_version;
 use super::settings::DevicePolicy;
 use riftmesh_node::worker::{DRAINING_PER_GPU, JOBS_PER_GPU, MATCHES_PER_GPU};
 
@@ -42,8 +38,8 @@ impl FleetWorker {
             DeviceNeed::Any => self.session.slots,
             DeviceNeed::Cuda => {
                 let each = match kind {
-                    JobKind::Evaluate if self.is_warm() => MATCHES_PER_GPU,
-                    JobKind::Selfplay | JobKind::Train | JobKind::Evaluate => 1,
+                    JobKind::Evaluate => MATCHES_PER_GPU,
+                    JobKind::Selfplay | JobKind::Train => 1,
                 };
                 let gpus = self.session.gpus();
                 gpus.saturating_mul(each).min(self.session.slots)
@@ -57,19 +53,10 @@ impl FleetWorker {
         self.taken_slots >= self.session.slots.into()
     }
 
-    /// True if each of its GPUs runs several jobs in one process.
-    fn is_warm(&self) -> bool {
-        self.session.abilities().warm_gpu
-    }
-
-    /// Returns the GPU memory in MiB that leaves room for all its jobs, or zero if each needs a whole GPU. The state
-    /// wants the reservations of all its GPUs to fit one.
+    /// Returns the GPU memory in MiB that leaves room for all its jobs. The state wants the reservations of all its
+    /// GPUs to fit one.
     fn gpu_share_mib(&self) -> u32 {
-        let jobs = u32::from(self.session.gpus()) * u32::from(JOBS_PER_GPU);
-        match self.is_warm() {
-            true => self.session.gpu_memory_mib / jobs,
-            false => 0,
-        }
+        self.session.gpu_memory_mib / (u32::from(self.session.gpus()) * u32::from(JOBS_PER_GPU))
     }
 
     fn offers(&self, labels: &[String]) -> bool {
@@ -123,16 +110,17 @@ fn with_gpu(workers: &[FleetWorker]) -> impl Iterator<Item = &FleetWorker> {
     (workers.iter()).filter(|worker| worker.session.cuda && worker.gets_jobs)
 }
 
-/// The workers that have a session and can read the cluster's networks.
+/// True if a worker can run the loops' jobs. From level 10 on these carry a recipe, which workers of 47a9616 refuse.
+pub fn runs_planned_jobs(state: &State, session: &SessionRecord) -> bool {
+    !state.has_level_10() || session.labels.iter().any(|label| label == RECIPES_LABEL)
+}
+
+/// The workers that have a session and can run the loops' jobs.
 #[derive(Debug, Clone)]
 pub struct Fleet {
     workers: Vec<FleetWorker>,
     /// A round reads these for each self-play job, and there are as many of those as slots.
     totals: BTreeMap<JobKind, FleetTotals>,
-    /// True if the state machine knows the labels that sessions imply.
-    has_implied_labels: bool,
-    pub needs_networks_2: bool,
-    /// True if the loop's jobs carry their recipe, which workers of 47a9616 refuse.
     pub has_recipes: bool,
 }
 
@@ -144,15 +132,9 @@ impl Fleet {
             .filter(|job| job.spec.kind() == Some(JobKind::Train))
             .collect();
         let planned: BTreeSet<_> = state.scheduled_jobs().map(|(job, _)| job.id).collect();
-        let version = network_version::stored(state.setting(network_version::KEY));
-        let needs_networks_2 = version == NetVersion::Two;
-        let has_recipes = state.has_level_10();
         let workers = state.roster().into_iter().filter_map(|row| {
             let (node, session) = (row.node.record.id, row.session?);
-            if needs_networks_2 && !session.record.abilities().reads_networks_2 {
-                return None;
-            }
-            if has_recipes && !session.record.offers(&RECIPES_LABEL.to_owned()) {
+            if !runs_planned_jobs(state, &session.record) {
                 return None;
             }
             let is_failing = state
@@ -178,9 +160,7 @@ impl Fleet {
         Self {
             workers,
             totals: totals.into(),
-            has_implied_labels: state.level() >= 8,
-            needs_networks_2,
-            has_recipes,
+            has_recipes: state.has_level_10(),
         }
     }
 
@@ -247,14 +227,11 @@ impl Fleet {
 
     /// Returns the number of self-play jobs that may be playing their last games beside those that fill the batches.
     pub fn draining_jobs(&self, device: DeviceNeed) -> u32 {
-        let warm = self.workers.iter().filter(|worker| worker.is_warm());
         match device {
             DeviceNeed::Any => 0,
-            DeviceNeed::Cuda => warm
-                .map(|worker| {
-                    worker.capacity(JobKind::Selfplay, device) * u32::from(DRAINING_PER_GPU)
-                })
-                .sum(),
+            DeviceNeed::Cuda => {
+                self.capacity(JobKind::Selfplay, device) * u32::from(DRAINING_PER_GPU)
+            }
         }
     }
 
@@ -271,21 +248,16 @@ impl Fleet {
     pub fn selfplay_label(&self, policy: DevicePolicy, device: DeviceNeed) -> Option<String> {
         let is_mixed =
             device == DeviceNeed::Any && self.selfplay_slots(policy, DeviceNeed::Cuda) > 0;
-        (is_mixed && self.has_implied_labels).then(|| CPU_LABEL.to_owned())
+        is_mixed.then(|| CPU_LABEL.to_owned())
     }
 
     /// Reserves the fastest worker with room for a training and returns its label, or `None` if any worker will do.
     /// Self-play does not count as occupying a worker. One that never plays goes first, because it would be idle.
     /// The `kept` one stays unless another is clearly better.
-    pub fn reserve_trainer(
-        &mut self,
-        device: DeviceNeed,
-        labels: &[String],
-        kept: Option<NodeId>,
-    ) -> Option<String> {
+    pub fn reserve_trainer(&mut self, device: DeviceNeed, kept: Option<NodeId>) -> Option<String> {
         let trainers = || {
             self.reliable(JobKind::Train, device)
-                .filter(|worker| worker.offers(labels) && !worker.is_taken())
+                .filter(|worker| !worker.is_taken())
         };
         let free = || {
             trainers().filter(|worker| worker.trainings < worker.capacity(JobKind::Train, device))
@@ -295,7 +267,7 @@ impl Fleet {
         let idle = free().filter(|worker| !plays(worker));
         let best = idle.max_by(by_speed).or_else(|| free().max_by(by_speed))?;
         let is_as_fast = |worker: &FleetWorker| best.speed < CLEARLY_FASTER * worker.speed;
-        if !self.has_implied_labels || (kept.is_none() && trainers().all(is_as_fast)) {
+        if kept.is_none() && trainers().all(is_as_fast) {
             return None;
         }
         let staying = free().find(|worker| {
@@ -311,9 +283,6 @@ impl Fleet {
 
     /// True if a queued job waits for workers that are gone or taken, while a job planned now would find one.
     pub fn is_misplaced(&self, job: &OwnJob, policy: DevicePolicy) -> bool {
-        if !self.needs_networks_2 && job.labels.iter().any(|label| label == NETWORKS_2_LABEL) {
-            return true;
-        }
         let largest = self.totals[&job.kind].largest_gpu_mib;
         if largest.is_some_and(|largest| largest < job.gpu_memory_mib) {
             return true;
@@ -324,11 +293,7 @@ impl Fleet {
         }
         let mut suited = self.reliable(job.kind, job.device);
         let device = self.device(job.kind, policy);
-        let abilities = [LISTS_LABEL, NETWORKS_2_LABEL, RECIPES_LABEL];
-        let is_tied = job
-            .labels
-            .iter()
-            .any(|label| !abilities.contains(&label.as_str()));
+        let is_tied = job.labels.iter().any(|label| label != RECIPES_LABEL);
         (is_tied || device != job.device)
             && !suited.any(|worker| worker.offers(&job.labels) && !(is_tied && worker.is_taken()))
             && self.has_reliable(job.kind, device)

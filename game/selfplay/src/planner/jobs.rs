@@ -77,7 +77,6 @@ pub fn submissions(jobs: &[PlannedJob], gpu_share_mib: u32) -> Vec<Body> {
     bodies
 }
 
-/// The form of these keys is fixed, because a cluster below level 9 parses owners or purposes out of them.
 fn unique_key(name: &ConfigurationName, purpose: &JobPurpose, serial: impl Display) -> String {
     match purpose {
         JobPurpose::Selfplay => format!("selfplay/{name}/{serial}"),

@@ -10,10 +10,10 @@ use clap::ValueEnum;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{ConfigurationName, EngineMix, Millis, OptimizerKind, Seed};
 use riftmesh_rules::Configuration;
+use riftmesh_statemachine::roster::abilities::NETWORK_VERSION_KEY;
 use riftmesh_userio::size::parse_mebibytes;
 
 use super::list::LearningList;
-use super::network_version;
 use super::settings::{LoopSettings, Preset};
 use super::start::{StartOptions, WeightedConfigurations};
 use super::tuning::{rows, simulations};
@@ -400,8 +400,13 @@ pub(crate) fn specs(start: &StartOptions) -> Vec<SettingSpec> {
             "The shares of time that version 0.1.0 worked out. Nothing reads them.",
             |_, _| Ok(()),
         ),
+        SettingSpec::new(
+            NETWORK_VERSION_KEY,
+            "text",
+            "The version of the networks that workers of 47a9616 train. Newer workers always train version 2.",
+            |_, _| Ok(()),
+        ),
     ];
-    specs.push(network_version::spec());
     specs.extend(recorded.map(|spec| spec.with(SettingRole::Recorded, None)));
     specs
 }

@@ -44,8 +44,6 @@ pub struct LoopFacts {
     pub draws_in_time: Option<u64>,
     /// Replaces [`LoopSettings::reuse_percent`] while the trainer cannot keep up.
     pub lowered_reuse_percent: Option<u64>,
-    /// True if no worker of version 0.1.0 can get a training.
-    pub excludes_old_trainers: bool,
     /// The purposes of this configuration's unfinished jobs.
     pub live: Vec<JobPurpose>,
     /// Rows accepted so far.
@@ -192,17 +190,13 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         ..settings.training(steps, facts.rows)
     };
     let payload = Payload::Train(order);
-    let job = PlannedJob::new(
+    Some(PlannedJob::new(
         settings,
         JobPurpose::Training,
         &payload,
         PRIORITY_TRAIN,
         facts.models.len(),
-    );
-    Some(PlannedJob {
-        labels: facts.window.labels.clone(),
-        ..job
-    })
+    ))
 }
 
 /// Returns the most steps of a training. Without a parent, it draws the window's rows as often as new ones.
@@ -256,11 +250,10 @@ fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
         .or_else(|| usable().rfind(|model| model.is_candidate))
 }
 
-/// Returns the champion, if a network of `shape` can grow from it. A worker of version 0.1.0 refuses such a parent.
+/// Returns the champion, if a network of `shape` can grow from it.
 fn smaller_champion(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
     let is_smaller = |model: &ModelFact| model.shape.parse().is_ok_and(|own: NetShape| own < shape);
-    champion(facts)
-        .filter(|model| facts.excludes_old_trainers && !model.is_lost && is_smaller(model))
+    champion(facts).filter(|model| !model.is_lost && is_smaller(model))
 }
 
 fn champion(facts: &LoopFacts) -> Option<&ModelFact> {

@@ -271,7 +271,7 @@ fn a_larger_shape_grows_from_the_champion() {
     let first = |shape, is_lost| {
         let mut facts = facts(1_000_000);
         facts.draws_in_time = Some(0);
-        (facts.champion, facts.excludes_old_trainers) = (Some(hash(1)), true);
+        facts.champion = Some(hash(1));
         facts.models = vec![ModelFact {
             shape: "small".to_owned(),
             rows: 999_999,

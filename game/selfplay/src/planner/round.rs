@@ -9,7 +9,7 @@ use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::accounts::ConfigurationWeights;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
-use riftmesh_statemachine::roster::abilities::{LISTS_LABEL, NETWORKS_2_LABEL, RECIPES_LABEL};
+use riftmesh_statemachine::roster::abilities::RECIPES_LABEL;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::{Body, State};
 
@@ -55,11 +55,10 @@ impl LoopInput {
 pub struct RoundInput {
     pub loops: Vec<LoopInput>,
     pub fleet: Fleet,
-    /// The weights that the state has, from level 9 on.
-    weights: Option<ConfigurationWeights>,
+    /// The weights that the state has.
+    weights: ConfigurationWeights,
     /// The scheduler's jobs for configurations that do not learn, and the guests that da96ae3 has left queued.
     unwanted: Vec<JobId>,
-    level: u32,
 }
 
 impl RoundInput {
@@ -82,9 +81,8 @@ impl RoundInput {
         Self {
             loops: loops.collect(),
             fleet,
-            weights: (state.has_level_9()).then(|| state.configuration_weights().clone()),
+            weights: state.configuration_weights().clone(),
             unwanted,
-            level: state.level(),
         }
     }
 
@@ -110,23 +108,15 @@ impl RoundInput {
                 jobs.extend(refill(input, &self.fleet, device));
             }
         }
-        let needs = [
-            (self.fleet.needs_networks_2, NETWORKS_2_LABEL),
-            (self.fleet.has_recipes, RECIPES_LABEL),
-        ];
-        let labels = needs.into_iter().filter(|(is_needed, _)| *is_needed);
         for job in &mut jobs {
             job.labels
-                .extend(labels.clone().map(|(_, label)| label.to_owned()));
+                .extend(self.fleet.has_recipes.then(|| RECIPES_LABEL.to_owned()));
             job.labels.sort();
         }
         let cancelled = self.unwanted.iter().copied().chain(self.outdated(&jobs));
         bodies.extend(cancelled.take(SUBMIT_JOBS_MAX).map(Body::cancel));
         bodies.extend(submissions(&jobs, self.fleet.gpu_share_mib()));
         bodies
-            .into_iter()
-            .map(|body| body.at_level(self.level))
-            .collect()
     }
 
     /// Returns the command that gives the accounts the current shares as weights, if these have changed.
@@ -137,7 +127,7 @@ impl RoundInput {
             (input.effort.name.clone(), weight)
         });
         let weights = weights.collect();
-        (*self.weights.as_ref()? != weights).then_some(Body::SetWeights { weights })
+        (self.weights != weights).then_some(Body::SetWeights { weights })
     }
 
     /// Returns the queued jobs that should be planned anew.
@@ -152,12 +142,6 @@ impl RoundInput {
                     && !job.has_checkpoint
                     && input.copy.now.since(job.submitted) > SELFPLAY_AGE_MAX
             };
-            // The workers that read lists may have left only those of the first release behind.
-            let has_needless_list = move |job: &OwnJob| {
-                job.labels.iter().any(|label| label == LISTS_LABEL)
-                    && input.copy.window.list.is_none()
-                    && self.fleet.capacity(job.kind, job.device) > 0
-            };
             let queued = input
                 .copy
                 .own_jobs
@@ -165,7 +149,6 @@ impl RoundInput {
                 .filter(|job| is_queued(job.phase));
             queued.filter(move |job| {
                 is_old(job)
-                    || has_needless_list(job)
                     || self
                         .fleet
                         .is_misplaced(job, input.settings().device(job.kind))
@@ -175,12 +158,10 @@ impl RoundInput {
     }
 }
 
-/// Returns the command that makes `own` the cluster's start options, if it has none. A cluster that may still have
-/// older voters is left as it is until there is work to plan.
+/// Returns the command that makes `own` the cluster's start options, if it has none.
 pub fn record_start(state: &State, own: &StartOptions) -> Option<Body> {
-    let is_needed = state.level() >= 8 || state.sessions().next().is_some();
     let has_any = own.configurations.names().next().is_some();
-    (is_needed && has_any && state.setting(START).is_none()).then(|| {
+    (has_any && state.setting(START).is_none()).then(|| {
         Body::WriteSetting(SettingWrite {
             key: START.to_owned(),
             value: Some(own.to_string()),
@@ -232,9 +213,8 @@ fn place(
         let follows_another = matches!(payload, Ok(Payload::Train(order))
             if records.any(|it| Some(it.hash) == order.parent && it.shape == order.shape.name()));
         let kept = sizing.kept_trainer().filter(|_| follows_another);
-        let trainer = fleet.reserve_trainer(job.spec.needs.device, &job.labels, kept);
-        job.labels.extend(trainer);
-        job.labels.sort();
+        job.labels
+            .extend(fleet.reserve_trainer(job.spec.needs.device, kept));
     }
     job
 }

@@ -95,12 +95,18 @@ fn an_invalid_or_failing_configuration_leaves_its_time_to_the_others() {
 }
 
 #[test]
-fn a_queued_guest_of_the_last_release_is_planned_anew() {
-    let mut cluster = VirtualCluster::at_level("hex8_2p", 8).cpu(1, 1.0);
+fn a_queued_guest_of_da96ae3_is_planned_anew() {
+    let mut cluster = VirtualCluster::at_level("hex8_2p", 8);
     let mut guest = selfplay_job(cluster.input().loops[0].settings(), 4, 32, "guest");
     guest.spec.needs.slots = 0;
     guest.labels.push(node_label(NodeId(2)));
     cluster.apply(submissions(&[guest], 0).remove(0));
+    let advertised = vec![NodeId(9)];
+    cluster.apply(Body::UpgradeTo {
+        level: 9,
+        advertised,
+    });
+    cluster = cluster.cpu(1, 1.0);
     cluster.run(1);
     let phase = cluster.state.job_record(JobId(1)).unwrap().state.phase();
     assert_eq!(phase, JobPhase::Cancelled);
@@ -235,11 +241,6 @@ fn the_loops_share_of_a_gpu_suits_every_worker() {
     cluster = cluster.offering(warm_gpu(0), 5.0);
     cluster.run(5);
     assert_eq!(reserved_on(&cluster, 2), [1; 4]);
-    cluster.lose(NodeId(2));
-    // This worker is of a release that starts a process per job.
-    cluster = cluster.worker(8, 5.0, 1, &JobKind::ALL);
-    cluster.run(5);
-    assert_eq!(reserved_on(&cluster, 3), [0]);
     assert_eq!(cluster.state.stranded(), None);
 }
 
@@ -387,18 +388,30 @@ fn the_two_player_champion_is_offered_once_and_training_continues_from_it() {
 }
 
 #[test]
-fn a_window_of_many_files_is_named_as_a_list_or_sampled_at_level_7() {
-    for level in [7, 8] {
-        let mut cluster = VirtualCluster::at_level("hex8_2p", level).cpu(1, 1.0);
-        cluster.set("games", "3");
-        cluster.set("training-rows", "14000");
-        cluster.run(60);
-        let payload = &cluster.of_kind(JobKind::Train)[0].grant.spec.payload;
-        let Ok(Payload::Train(order)) = Payload::from_json(payload) else {
-            panic!("{payload}")
-        };
-        let expected = if level == 7 { (false, 236) } else { (true, 0) };
-        assert_eq!((order.list.is_some(), order.segments.len()), expected);
+fn a_window_of_many_files_is_named_as_a_list() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(1, 1.0);
+    cluster.set("games", "3");
+    cluster.set("training-rows", "14000");
+    cluster.run(60);
+    let payload = &cluster.of_kind(JobKind::Train)[0].grant.spec.payload;
+    let Ok(Payload::Train(order)) = Payload::from_json(payload) else {
+        panic!("{payload}")
+    };
+    assert!(order.list.is_some() && order.segments.is_empty());
+}
+
+#[test]
+fn a_worker_without_recipes_learns_at_level_9_and_gets_no_jobs_at_level_10() {
+    for (level, learns) in [(9, true), (10, false)] {
+        let mut offer = with_abilities(Offer::plain(1, false), &JobKind::ALL, 0);
+        offer.labels.clear();
+        let mut cluster = VirtualCluster::at_level("hex8_2p", level).offering(offer, 1.0);
+        cluster.run(120);
+        assert_eq!(cluster.runs.is_empty(), !learns);
+        let champion = cluster.state.champion(&"hex8_2p".parse().unwrap());
+        assert_eq!(champion.is_some(), learns);
+        let mut payloads = cluster.runs.iter().map(|run| &run.grant.spec.payload);
+        assert!(!payloads.any(|payload| payload.contains("recipe")));
     }
 }
 

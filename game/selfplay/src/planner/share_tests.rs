@@ -136,22 +136,6 @@ fn peoples_jobs_keep_their_priority_and_count_for_no_configuration() {
 }
 
 #[test]
-fn below_level_9_all_configurations_learn_and_after_the_upgrade_shares_are_kept() {
-    for level in [7, 8] {
-        let mut cluster = VirtualCluster::at_level(THREE, level).cpu(1, 1.0);
-        cluster.run(300);
-        for name in ["hex8_2p", "square8_2p", "hexagonal_4p"] {
-            assert!(cluster.share(name, 300) > 0.02, "{name} at level {level}");
-        }
-        for level in level + 1..=9 {
-            let advertised = vec![NodeId(9)];
-            cluster.apply(Body::UpgradeTo { level, advertised });
-        }
-        assert_shares_are_kept(&mut cluster, &format!("from level {level}"));
-    }
-}
-
-#[test]
 fn jobs_on_a_large_board_are_shorter_with_less_than_a_slot() {
     let mut cluster = cpus("hexagonal_2p=9,square19_2p", &[4]);
     cluster.set("training-rows", "1000000");

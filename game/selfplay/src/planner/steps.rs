@@ -155,6 +155,12 @@ mod tests {
             self.script.line(line).unwrap();
         }
 
+        /// The state accepts the planner's commands only from level 9 on.
+        fn raise_level(&mut self) {
+            self.apply("admit n9 voter");
+            (2..=9).for_each(|level| self.apply(&format!("upgrade {level} n9")));
+        }
+
         fn steps(&mut self) -> Vec<Body> {
             self.steps_at(&self.script.state().clone())
         }
@@ -163,8 +169,7 @@ mod tests {
             let copy = LoopSnapshot::of(state, &self.settings, &BTreeSet::new());
             let facts = unmeasured(state, &copy, &self.settings);
             let (bodies, jobs) = next_steps(&copy, facts, &self.settings, &mut self.judged);
-            let bodies = bodies.into_iter().chain(submissions(&jobs, 0));
-            bodies.map(|body| body.at_level(state.level())).collect()
+            bodies.into_iter().chain(submissions(&jobs, 0)).collect()
         }
     }
 
@@ -239,25 +244,23 @@ mod tests {
     }
 
     #[test]
-    fn submitted_jobs_are_recognised_at_both_levels() {
-        for level in [7, 8] {
-            let mut cluster = Cluster::after(&[
-                "admit n2 voter ; register hex8_2p b1 ; register hex8_2p b2",
-                "match hex8_2p 01 b1@16:70-24:untrained@16 ; promote hex8_2p b1 over=none",
-            ]);
-            (2..=level).for_each(|level| cluster.apply(&format!("upgrade {level} n2")));
-            let mut state = cluster.script.state().clone();
-            for step in cluster.steps() {
-                apply_one(&mut state, step);
-            }
-            assert_eq!(
-                state.scheduled_jobs().count() as u64,
-                state.jobs_in(JobPhase::Ready)
-            );
-            let copy = LoopSnapshot::of(&state, &cluster.settings, &BTreeSet::new());
-            assert!(copy.own_jobs.len() > 10, "level {level}");
-            assert_eq!(cluster.steps_at(&state), [], "level {level}");
+    fn submitted_jobs_are_recognised() {
+        let mut cluster = Cluster::after(&[
+            "register hex8_2p b1 ; register hex8_2p b2",
+            "match hex8_2p 01 b1@16:70-24:untrained@16 ; promote hex8_2p b1 over=none",
+        ]);
+        cluster.raise_level();
+        let mut state = cluster.script.state().clone();
+        for step in cluster.steps() {
+            apply_one(&mut state, step);
         }
+        assert_eq!(
+            state.scheduled_jobs().count() as u64,
+            state.jobs_in(JobPhase::Ready)
+        );
+        let copy = LoopSnapshot::of(&state, &cluster.settings, &BTreeSet::new());
+        assert!(copy.own_jobs.len() > 10);
+        assert_eq!(cluster.steps_at(&state), []);
     }
 
     #[test]
@@ -268,6 +271,7 @@ mod tests {
             "claim s2 1 ; claim s1 1",
             "complete j1 4.0 model=b1 ; complete j2 4.1 segment=aa:2:90000 ; holder aa n2",
         ]);
+        cluster.raise_level();
         let mut state = cluster.script.state().clone();
         cluster.settings.shape = state
             .models(&cluster.settings.configuration)

@@ -104,10 +104,7 @@ impl VirtualCluster {
             configurations: configurations.parse().unwrap(),
             ..StartOptions::default()
         };
-        match record_start(&cluster.state, &start) {
-            Some(record) => drop(cluster.apply(record)),
-            None => cluster.set("start", &start.to_string()),
-        }
+        cluster.apply(record_start(&cluster.state, &start).unwrap());
         cluster
     }
 
@@ -119,7 +116,6 @@ impl VirtualCluster {
     pub fn worker(self, slots: u16, speed: f64, gpus: usize, kinds: &[JobKind]) -> Self {
         let mut offer = with_abilities(Offer::plain(slots, gpus > 0), kinds, gpus);
         offer.gpu_memory_mib = 0;
-        offer.abilities.warm_gpu = false;
         self.offering(offer, speed)
     }
 
@@ -131,7 +127,7 @@ impl VirtualCluster {
             generation: 1,
             offer,
         };
-        self.apply(open.at_level(self.state.level()));
+        self.apply(open);
         self
     }
 

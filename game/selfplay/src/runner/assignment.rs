@@ -8,7 +8,6 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::device::load::EvaluatorStats;
 use riftmesh_learning::games::game_validation::GameValidationReport;
 use riftmesh_learning::matches::stats::MatchScore;
-use riftmesh_learning::net::checkpoint::NetVersion;
 use serde::{Deserialize, Serialize};
 
 use super::replay_check::ReplayCheck;
@@ -20,9 +19,6 @@ pub struct Assignment {
     pub configuration: ConfigurationName,
     pub payload: Payload,
     pub seed: Seed,
-    /// The least version of the network that a training makes.
-    #[serde(default)]
-    pub network_version: NetVersion,
     /// The model for self-play: usually the champion's newest descendant.
     pub champion: Option<BlobHash>,
     /// Verified files of the segments and weights the job needs.

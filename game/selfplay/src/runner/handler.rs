@@ -8,7 +8,6 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis};
 use riftmesh_learning::games::segment::Segment;
 use riftmesh_learning::matches::stats::MatchScore;
-use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_statemachine::job::{
     MatchRecord, ModelRecord, Openings, Output, SegmentRecord, TaskGrant,
 };
@@ -17,7 +16,7 @@ use riftmesh_transport::link::BoxFuture;
 use serde_json::Value;
 
 use super::assignment::{Assignment, FinishedJob, JobOutput};
-use crate::data::fetch::{fetch_network_version, resolve_list};
+use crate::data::fetch::resolve_list;
 use riftmesh_node::client::deadlines;
 use riftmesh_node::protocol::{Request, Response};
 use riftmesh_node::worker::JobProgram;
@@ -27,8 +26,6 @@ use riftmesh_node::worker::handler::{CompletedJob, InvalidJob, JobHandler, Local
 const SAVE_EVERY: Millis = Millis::from_secs(120);
 /// The folder in the data directory that keeps optimiser states from one training to the next. Each configuration has
 /// its own in it, or the trainings of the others would push its state out.
-///
-/// Version 0.1.0 uses `optimizers`, and after a downgrade its trainings would fail on finding a folder there.
 const OPTIMIZERS: &str = "optimizer-states";
 
 /// Runs self-play, training and matches in this binary.
@@ -104,10 +101,6 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
             .segments
             .extend(resolve_list(job.client, configuration, list).await?);
     }
-    let network_version = match payload {
-        Payload::Train(_) => fetch_network_version(job.client).await?,
-        Payload::Selfplay { .. } | Payload::Evaluate { .. } => NetVersion::default(),
-    };
     let (mut needed, games) = match &payload {
         Payload::Train(order) => (order.parent.into_iter().collect(), &order.segments[..]),
         Payload::Selfplay { .. } | Payload::Evaluate { .. } => (payload.inputs(), &[][..]),
@@ -133,7 +126,6 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
         job: id,
         configuration: configuration.clone(),
         seed: payload.job_seed(id),
-        network_version,
         payload,
         champion,
         inputs: obtained.files,

@@ -19,7 +19,7 @@ pub(super) fn imply_recipe(
     let recipe = &mut settings.recipe;
     (recipe.opening, recipe.root_visits, recipe.value_weight) = (0, 1, 1);
     if let Some(network) = network {
-        let (is_version_2, is_trained) = (network.dims.has_rays, network.steps > 0);
+        let (is_version_2, is_trained) = (network.version >= 2, network.steps > 0);
         let is_trusted = is_version_2 && network.steps >= 300 && network.data.games > 0;
         if is_version_2 && is_trained && settings.temperature.is_none() {
             recipe.opening = opening;

@@ -223,7 +223,6 @@ mod tests {
                 games,
             },
             seed: Seed(2),
-            network_version: Default::default(),
             champion: None,
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, OptimizerKind, Recipe};
-use riftmesh_learning::net::checkpoint::{Checkpoint, NetVersion, write_atomically};
+use riftmesh_learning::net::checkpoint::{Checkpoint, write_atomically};
 use riftmesh_learning::net::weights::Layout;
 use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
 use riftmesh_learning::step::optimizer_file::optimizer_from_bytes;
@@ -75,10 +75,9 @@ impl JobContext<'_> {
             .map(|model| self.checkpoint(&model))
             .transpose()?;
         let optimizer = parent.as_ref().and_then(|parent| self.optimizer(parent));
-        let mut job = TrainJob {
+        let job = TrainJob {
             configuration: self.configuration,
             shape: order.shape,
-            version: self.assignment.network_version,
             segments: order
                 .segments
                 .iter()
@@ -91,7 +90,7 @@ impl JobContext<'_> {
             settings: self.tuning.settings(order),
             revision: name_and_version(),
         };
-        let pause = self.paused_training(&mut job);
+        let pause = self.paused_training(&job);
         let mut earlier = pause.as_ref().map_or(0, TrainResumeState::steps);
         let mut follower = Saver::new(progress, self.assignment);
         let outcome = match train_resumable(&job, pause, self.backend, &mut follower) {
@@ -110,9 +109,7 @@ impl JobContext<'_> {
             OptimizerKind::Soap
         };
         let manifest = &mut outcome.checkpoint.manifest;
-        // Networks of version 1 are for riftmesh 0.1.0, which refuses the field.
-        let recipe = order.recipe.filter(|_| manifest.dims.has_rays);
-        manifest.recipe = recipe.map(|recipe| Recipe {
+        manifest.recipe = order.recipe.map(|recipe| Recipe {
             optimizer,
             ..recipe
         });
@@ -149,30 +146,13 @@ impl JobContext<'_> {
         Ok(JobOutcome { made, left })
     }
 
-    /// Loads the checkpoint of an earlier attempt, if there is one. A training that began with a network of version 1
-    /// ends with it.
-    fn paused_training(&self, job: &mut TrainJob) -> Option<TrainResumeState> {
+    /// Loads the checkpoint of an earlier attempt, if there is one.
+    fn paused_training(&self, job: &TrainJob) -> Option<TrainResumeState> {
         let path = self.assignment.resume.as_ref()?;
-        let parse = |bytes: &[u8], job: &TrainJob| {
-            TrainResumeState::from_bytes(bytes, &Layout::new(trained_dims(job)))
-        };
+        let layout = Layout::new(trained_dims(job));
         let pause = fs::read(path)
             .map_err(anyhow::Error::from)
-            .and_then(|bytes| {
-                parse(&bytes, job).or_else(|error| {
-                    let version = NetVersion::One;
-                    let pause = parse(
-                        &bytes,
-                        &TrainJob {
-                            version,
-                            ..job.clone()
-                        },
-                    )
-                    .map_err(|_| error)?;
-                    job.version = version;
-                    Ok(pause)
-                })
-            });
+            .and_then(|bytes| Ok(TrainResumeState::from_bytes(&bytes, &layout)?));
         pause
             .map_err(|error| {
                 print_warning(&format!(
@@ -226,7 +206,7 @@ fn forget_old(dir: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::atomic::AtomicBool;
 
     use riftmesh_api::payload::{InitialPlayer, Payload};
     use riftmesh_base::{EngineMix, JobId, NetShape, Seed};
@@ -243,7 +223,6 @@ mod tests {
             configuration: "hex8_2p".parse().unwrap(),
             payload,
             seed: Seed(2),
-            network_version: NetVersion::Two,
             champion: None,
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),
@@ -355,18 +334,26 @@ mod tests {
     #[test]
     fn a_stored_job_without_a_recipe_plays_the_games_of_its_release() {
         let folder = tempfile::tempdir().unwrap();
-        let builtin = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src/builtin/hex8_2p");
-        let model = BlobHash::of(&fs::read(builtin.join("weights")).unwrap());
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let (builtin, of_version_1) = ("src/builtin/hex8_2p", "tools/bench/frozen/hex8_2p-5");
         let stored = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":2,"simulations":8,"shape":"tiny"}"#;
-        for (job, champion, expected) in [
+        for (job, network, expected) in [
             (14_509_682_108_573_364_140, None, "46d7aa4ab97fa3e9"),
-            (718_057_418_983_688, Some(model), "d0b0d0cebc8d1655"),
+            (718_057_418_983_688, Some(builtin), "d0b0d0cebc8d1655"),
+            (
+                12_397_075_216_552_803_894,
+                Some(of_version_1),
+                "2be07d381bafc50d",
+            ),
         ] {
             let mut order = assignment(folder.path(), Payload::from_json(stored).unwrap());
-            (order.job, order.seed, order.champion) =
-                (JobId(job), order.payload.job_seed(JobId(job)), champion);
-            order.inputs.insert(model, builtin.join("weights"));
-            order.manifests.insert(model, builtin.join("manifest"));
+            (order.job, order.seed) = (JobId(job), order.payload.job_seed(JobId(job)));
+            if let Some(network) = network.map(|name| root.join(name)) {
+                let model = BlobHash::of(&fs::read(network.join("weights")).unwrap());
+                order.champion = Some(model);
+                order.inputs.insert(model, network.join("weights"));
+                order.manifests.insert(model, network.join("manifest"));
+            }
             made(&order).unwrap();
             let games = BlobHash::of(&fs::read(folder.path().join("games.segment")).unwrap());
             assert_eq!(&games.to_string()[..16], expected);
@@ -391,38 +378,6 @@ mod tests {
             });
             assert!(on_cpu.len() == 2 && on_cpu == on_gpu, "{configuration}");
         }
-    }
-
-    #[test]
-    fn a_training_that_was_paused_with_version_1_is_resumed_with_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let games = BlobHash::of(b"games");
-        let mut order = assignment(folder.path(), training_on(vec![games], 30));
-        order.inputs.insert(games, some_games(folder.path()));
-        order.network_version = NetVersion::One;
-        let stop = AtomicBool::new(false);
-        let mut listener = |report: ProgressReport| stop.store(report.done > 0, Ordering::Relaxed);
-        let left = run(&order, &mut listener, &stop).unwrap().left;
-        let RemainingWork::Rest(ResumePoint::Training(pause)) = left else {
-            panic!("the training was not paused");
-        };
-        let path = folder.path().join("pause");
-        fs::write(&path, pause.to_bytes()).unwrap();
-        (order.resume, order.network_version) = (Some(path), NetVersion::Two);
-        let JobOutput::Model {
-            earlier,
-            manifest,
-            weights,
-            ..
-        } = made(&order).unwrap()
-        else {
-            panic!("no model");
-        };
-        let manifest = Checkpoint::read(&manifest, &weights).unwrap().manifest;
-        assert_eq!(
-            (earlier, manifest.steps, manifest.version),
-            (pause.steps(), 30, 1)
-        );
     }
 
     /// Training tolerates lost segments as long as at least half remain.

@@ -52,8 +52,7 @@ pub struct NetFrame {
     /// `[1, side, side, 1]`: 1 on the board. `None` if the board fills the frame.
     mask: Option<Tensor<4>>,
     cells: usize,
-    /// `None` for a network without ray scores.
-    rays: Option<DeviceRays>,
+    rays: DeviceRays,
     /// The order of a row of [`PlayOutput::policy`].
     pub(super) places: LogitPlaces,
 }
@@ -67,7 +66,7 @@ impl NetFrame {
             wide,
             mask: (frame.cells() < frame.area()).then(mask),
             cells: frame.cells(),
-            rays: dims.has_rays.then(|| DeviceRays::new(frame, device)),
+            rays: DeviceRays::new(frame, device),
             places: LogitPlaces::new(dims, frame),
         }
     }
@@ -95,7 +94,8 @@ struct Block {
 
 struct PolicyHead {
     planes: Affine,
-    rays: Option<(Affine, DeviceRays)>,
+    rays: Affine,
+    paths: DeviceRays,
     special: Affine,
 }
 
@@ -154,12 +154,13 @@ impl Loader<'_> {
 
     fn policy(&self, [planes, rays, special]: [&str; 3], frame: &NetFrame) -> PolicyHead {
         let planes = self.point(planes);
-        let like_weights = |table: DeviceRays| match planes.bias.device().is_autodiff() {
-            true => table.autodiff(),
-            false => table,
-        };
+        let mut paths = frame.rays.clone();
+        if planes.bias.device().is_autodiff() {
+            paths = paths.autodiff();
+        }
         PolicyHead {
-            rays: (frame.rays.clone()).map(|table| (self.point(rays), like_weights(table))),
+            rays: self.point(rays),
+            paths,
             special: self.affine(special),
             planes,
         }
@@ -318,10 +319,9 @@ impl Affine {
 impl PolicyHead {
     /// Returns one row per position: the planes of each square, and then the special actions.
     fn apply(&self, body: &Body) -> Tensor<2> {
-        let mut spatial = to_f32(self.planes.apply(body.policy.clone()));
-        if let Some((layer, table)) = &self.rays {
-            spatial = table.add(spatial, to_f32(layer.apply(body.policy.clone())));
-        }
+        let spatial = to_f32(self.planes.apply(body.policy.clone()));
+        let scores = to_f32(self.rays.apply(body.policy.clone()));
+        let spatial = self.paths.add(spatial, scores);
         let special = self.special.apply(body.pooled.clone());
         let batch = special.dims()[0] as i32;
         Tensor::cat(vec![spatial.reshape([batch, -1]), special], 1)
