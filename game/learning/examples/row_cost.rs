@@ -98,15 +98,23 @@ fn window(configuration: Configuration, games: u64) -> Fallible<Arc<[WindowGame]
             ..SelfPlaySettings::default()
         },
     };
-    let noise = Noise(Xoshiro256PlusPlus::seed_from_u64(1));
-    let mut evaluator = NetEvaluator::with_inference(Box::new(noise));
+    let noise = || Noise(Xoshiro256PlusPlus::seed_from_u64(1));
+    let evaluator = || NetEvaluator::with_inference(Box::new(noise()));
     let mut records = Vec::new();
     let mut finished = |record| {
         records.push(record);
         Ok(())
     };
     let stop = AtomicBool::new(false);
-    play(&job, &mut evaluator, &mut finished, &mut |_| {}, &stop)?;
+    play(
+        &job,
+        Vec::new(),
+        1,
+        evaluator,
+        &mut finished,
+        &mut |_| {},
+        &stop,
+    )?;
     let (mut window, mut rows) = (Vec::new(), 0);
     for record in records.iter().cycle() {
         let outline = outline(configuration, RuleOptions::default(), record)?;

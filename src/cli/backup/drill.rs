@@ -9,10 +9,10 @@ use std::sync::atomic::AtomicBool;
 use anyhow::Context;
 use riftmesh_base::{BlobHash, ConfigurationName, Engine, EngineMix, JobId};
 use riftmesh_learning::device::choice::Backend;
-use riftmesh_learning::matches::arena::{MatchPlayer, MatchSettings, play_match};
+use riftmesh_learning::matches::arena::{MatchEntrant, MatchSettings, play_match_on};
 use riftmesh_learning::net::checkpoint::Checkpoint;
+use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::players::engine::Play;
-use riftmesh_learning::players::evaluator::NetEvaluator;
 use riftmesh_raft::{RaftStore, inspect};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::State;
@@ -124,7 +124,7 @@ fn play(
     checkpoint: &Checkpoint,
 ) -> anyhow::Result<ChampionGame> {
     let configuration = Configuration::try_from(name)?;
-    let evaluator = &mut NetEvaluator::from_checkpoint(checkpoint, configuration, Backend::Cpu)?;
+    check_compatible(checkpoint, configuration)?;
     let play = Play::Mix {
         engines: EngineMix::default(),
         simulations: SIMULATIONS,
@@ -133,19 +133,21 @@ fn play(
         games: 2,
         ..MatchSettings::default()
     };
-    let (player, stop) = (
-        MatchPlayer::Network { evaluator, play },
-        AtomicBool::new(false),
-    );
-    let score = play_match(
+    let weights = checkpoint.weights.clone();
+    let entrants = [
+        MatchEntrant::Network { weights, play },
+        MatchEntrant::Fixed(Engine::Random),
+    ];
+    let stop = AtomicBool::new(false);
+    let score = play_match_on(
+        Backend::Cpu,
+        1,
         configuration,
-        player,
-        MatchPlayer::Fixed(Engine::Random),
+        &entrants,
         &settings,
         &mut |_| (),
         &stop,
-    )
-    .score;
+    );
     Ok(ChampionGame {
         configuration: name.clone(),
         champion,

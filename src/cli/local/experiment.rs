@@ -227,8 +227,7 @@ impl ExperimentArgs {
             &settings,
             &mut |_| {},
             stop,
-        )
-        .score)
+        ))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::net::compatibility::dims_of;
 use crate::net::infer::Inference;
 use crate::net::weights::NetShape;
 use crate::players::evaluator::NetEvaluator;
-use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play_on_threads};
+use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play};
 
 const SIZES: BatchSizes = BatchSizes {
     full: 8,
@@ -316,8 +316,8 @@ fn a_network_that_cannot_be_loaded_unwinds_self_play() {
     };
     let evaluator = || NetEvaluator::with_inference(Box::new(handle(&batcher, 0)));
     let stop = AtomicBool::new(false);
-    let play = || {
-        play_on_threads(
+    let games = || {
+        play(
             &job,
             Vec::new(),
             3,
@@ -327,5 +327,5 @@ fn a_network_that_cannot_be_loaded_unwinds_self_play() {
             &stop,
         )
     };
-    assert_eq!(catch_fault(play).err(), Some(lost()));
+    assert_eq!(catch_fault(games).err(), Some(lost()));
 }

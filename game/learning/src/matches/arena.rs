@@ -19,16 +19,6 @@ use crate::players::engine::{Play, Turn, narrowed, without_noise};
 use crate::players::evaluator::NetEvaluator;
 use crate::players::game_threads;
 
-pub enum MatchPlayer<'a> {
-    Fixed(Engine),
-    /// A network, searched without noise.
-    Network {
-        evaluator: &'a mut NetEvaluator,
-        play: Play,
-    },
-}
-
-/// A player whose network is not loaded yet, so that each thread can make its own [`MatchPlayer`].
 #[derive(Debug, Clone)]
 pub enum MatchEntrant {
     Fixed(Engine),
@@ -41,26 +31,19 @@ pub enum MatchEntrant {
 }
 
 impl MatchEntrant {
-    /// Returns the player, whose evaluator is kept in `place`.
-    fn player<'a>(
-        &self,
-        configuration: Configuration,
-        backend: Backend,
-        place: &'a mut Option<NetEvaluator>,
-    ) -> MatchPlayer<'a> {
+    fn evaluator(&self, configuration: Configuration, backend: Backend) -> Option<NetEvaluator> {
         match self {
-            Self::Fixed(engine) => MatchPlayer::Fixed(*engine),
-            Self::Network { weights, play } => MatchPlayer::Network {
-                evaluator: place.insert(NetEvaluator::new(weights, configuration, backend)),
-                play: *play,
-            },
+            Self::Fixed(_) => None,
+            Self::Network { weights, .. } => {
+                Some(NetEvaluator::new(weights, configuration, backend))
+            }
         }
     }
 
-    fn simulations(&self) -> u32 {
+    fn play(&self) -> Play {
         match self {
-            Self::Fixed(_) => 0,
-            Self::Network { play, .. } => play.simulations(),
+            Self::Fixed(engine) => (*engine).into(),
+            Self::Network { play, .. } => *play,
         }
     }
 }
@@ -88,8 +71,7 @@ impl Seating {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MatchSettings {
     /// The minimum number of games. It is rounded up to whole groups (one opening in all seatings).
     pub games: u32,
@@ -132,36 +114,11 @@ impl MatchSettings {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct MatchResult {
-    /// The candidate's score in the complete groups.
-    pub score: MatchScore,
-    /// The number of decisions made by both players.
-    pub decisions: u64,
-    /// True if all games were played. A match that was stopped counts complete groups only.
-    pub complete: bool,
-}
-
-/// Plays a match. Calls `progress` with the candidate's score after every game and every batch of evaluations. If
-/// `stop` is set, returns early and counts only complete groups. The caller must ensure that `opening_min <=
-/// opening_max`.
-pub fn play_match(
-    configuration: Configuration,
-    candidate: MatchPlayer<'_>,
-    opponent: MatchPlayer<'_>,
-    settings: &MatchSettings,
-    progress: &mut dyn FnMut(&MatchScore),
-    stop: &AtomicBool,
-) -> MatchResult {
-    let schedule = MatchSchedule::new(configuration, settings);
-    let mut results = Results::new(schedule.groups, schedule.seatings.len() as u32);
-    let mut emit = |event| results.handle(event, progress);
-    schedule.play([candidate, opponent], settings.concurrent, &mut emit, stop);
-    results.finish()
-}
-
-/// Like [`play_match`], for the candidate and the opponent in `entrants`. A GPU plays all games at once, as far as
-/// memory allows, with the use of `cores` cores, or all if that is zero. The number of threads changes no game.
+/// Plays a match between the candidate and the opponent in `entrants`, and returns the candidate's score. `progress`
+/// gets it after every game and every batch of evaluations. If `stop` is set, only complete groups count.
+///
+/// A GPU plays all games at once, as far as memory allows, with the use of `cores` cores, or all if that is zero. The
+/// number of threads changes no game.
 pub fn play_match_on(
     backend: Backend,
     cores: usize,
@@ -170,40 +127,47 @@ pub fn play_match_on(
     settings: &MatchSettings,
     progress: &mut dyn FnMut(&MatchScore),
     stop: &AtomicBool,
-) -> MatchResult {
+) -> MatchScore {
     let schedule = MatchSchedule::new(configuration, settings);
-    let mut results = Results::new(schedule.groups, schedule.seatings.len() as u32);
-    let play = |concurrent, emit: &mut dyn FnMut(MatchEvent) -> ControlFlow<()>| {
-        let (mut first, mut second) = (None, None);
-        let players = [
-            entrants[0].player(configuration, backend, &mut first),
-            entrants[1].player(configuration, backend, &mut second),
-        ];
-        schedule.play(players, concurrent, emit, stop);
-    };
-    let mut handle = |event| results.handle(event, progress);
-    match backend {
-        Backend::Cpu => play(settings.concurrent, &mut handle),
+    let size = schedule.seatings.len() as u32;
+    let mut groups = vec![MatchScore::default(); schedule.groups as usize];
+    let (threads, concurrent) = match backend {
+        Backend::Cpu => (1, settings.concurrent),
         Backend::Gpu(_) => {
-            let games = schedule.groups as usize * schedule.seatings.len();
-            let simulations = entrants[0].simulations().max(entrants[1].simulations());
-            let (threads, each) =
-                game_threads::spread(games, cores, configuration.board(), simulations);
-            game_threads::run(threads, |emit| play(each, emit), |_, event| handle(event));
+            let [first, second] = entrants
+                .each_ref()
+                .map(|entrant| entrant.play().simulations());
+            let games = groups.len() * size as usize;
+            game_threads::spread(games, cores, configuration.board(), first.max(second))
         }
+    };
+    let mut so_far = MatchScore::default();
+    game_threads::run(
+        threads,
+        |emit| schedule.play(entrants, backend, concurrent, emit, stop),
+        |_, event| {
+            if let MatchEvent::Game { group, is_won } = event {
+                let one = MatchScore::new(is_won.into(), (!is_won).into(), &[]);
+                groups[group as usize] += &one;
+                so_far += &one;
+            }
+            // Report progress even if no game ended, because long games would otherwise look like a stall.
+            progress(&so_far);
+            ControlFlow::Continue(())
+        },
+    );
+    let mut score = MatchScore::default();
+    for group in groups.iter().filter(|group| group.games() == size) {
+        score += &MatchScore::of_opening(group.wins, size);
     }
-    results.finish()
+    score
 }
 
 enum MatchEvent {
-    Game {
-        group: u32,
-        candidate_won: bool,
-    },
-    /// The pending leaves were evaluated, after this many decisions since the last time.
-    Batch {
-        decisions: u64,
-    },
+    /// The candidate has won or lost a game.
+    Game { group: u32, is_won: bool },
+    /// The pending leaves were evaluated.
+    Batch,
 }
 
 /// The games of a match, which threads take in order.
@@ -241,11 +205,15 @@ impl<'a> MatchSchedule<'a> {
     /// Plays `concurrent` games at a time until none is left, `stop` is set or `emit` returns `Break`.
     fn play(
         &self,
-        mut players: [MatchPlayer<'_>; 2],
+        entrants: &[MatchEntrant; 2],
+        backend: Backend,
         concurrent: usize,
         emit: &mut dyn FnMut(MatchEvent) -> ControlFlow<()>,
         stop: &AtomicBool,
     ) {
+        let mut evaluators = entrants
+            .each_ref()
+            .map(|entrant| entrant.evaluator(self.configuration, backend));
         let mut boards: Vec<MatchGame> = Vec::new();
         while !stop.load(Ordering::Relaxed) {
             let free = concurrent.max(1) - boards.len();
@@ -253,24 +221,19 @@ impl<'a> MatchSchedule<'a> {
             if boards.is_empty() {
                 return;
             }
-            let decisions = boards.iter_mut().map(|board| board.advance(&players)).sum();
+            boards.iter_mut().for_each(|board| board.advance(entrants));
             for board in boards.extract_if(.., |board| board.decision.decider().is_none()) {
-                let (group, candidate_won) = (board.group, board.candidate_won());
-                if emit(MatchEvent::Game {
-                    group,
-                    candidate_won,
-                })
-                .is_break()
-                {
+                let (group, is_won) = (board.group, board.candidate_won());
+                if emit(MatchEvent::Game { group, is_won }).is_break() {
                     return;
                 }
             }
-            for (side, player) in players.iter_mut().enumerate() {
-                if let MatchPlayer::Network { evaluator, .. } = player {
+            for (side, evaluator) in evaluators.iter_mut().enumerate() {
+                if let Some(evaluator) = evaluator {
                     evaluate(&mut boards, side, evaluator);
                 }
             }
-            if emit(MatchEvent::Batch { decisions }).is_break() {
+            if emit(MatchEvent::Batch).is_break() {
                 return;
             }
         }
@@ -383,26 +346,18 @@ impl MatchGame {
         self.decision.choose(choice, &mut |_| {});
     }
 
-    /// Plays until an evaluation is needed or the game is over. Returns the number of decisions made.
-    fn advance(&mut self, players: &[MatchPlayer<'_>; 2]) -> u64 {
-        let mut decisions = 0;
-        while self.decision.mover().is_some() {
-            let Some(choice) = self.next_choice(&players[self.side()]) else {
-                break;
-            };
+    /// Plays until an evaluation is needed or the game is over.
+    fn advance(&mut self, entrants: &[MatchEntrant; 2]) {
+        while self.decision.mover().is_some()
+            && let Some(choice) = self.next_choice(entrants[self.side()].play())
+        {
             self.choose(choice);
-            decisions += 1;
         }
-        decisions
     }
 
     /// Returns the player's choice, or `None` while its search waits for evaluations.
-    fn next_choice(&mut self, player: &MatchPlayer<'_>) -> Option<Choice> {
+    fn next_choice(&mut self, play: Play) -> Option<Choice> {
         if self.search.is_none() {
-            let play: Play = match player {
-                MatchPlayer::Fixed(engine) => (*engine).into(),
-                MatchPlayer::Network { play, .. } => *play,
-            };
             let settings = match play.turn(&self.decision, &mut self.rng) {
                 Turn::Made(choice) => return Some(choice),
                 Turn::Search(settings) => {
@@ -418,63 +373,6 @@ impl MatchGame {
         let choice = search.outcome().action();
         self.search = None;
         Some(choice)
-    }
-}
-
-struct Results {
-    groups: Vec<MatchScore>,
-    size: u32,
-    score: MatchScore,
-    decisions: u64,
-}
-
-impl Results {
-    fn new(groups: u32, size: u32) -> Self {
-        Self {
-            groups: vec![MatchScore::default(); groups as usize],
-            size,
-            score: MatchScore::default(),
-            decisions: 0,
-        }
-    }
-
-    fn handle(
-        &mut self,
-        event: MatchEvent,
-        progress: &mut dyn FnMut(&MatchScore),
-    ) -> ControlFlow<()> {
-        match event {
-            MatchEvent::Game {
-                group,
-                candidate_won,
-            } => self.add(group, candidate_won),
-            MatchEvent::Batch { decisions } => self.decisions += decisions,
-        }
-        // Report progress even if no game ended, because long games would otherwise look like a stall.
-        progress(&self.score);
-        ControlFlow::Continue(())
-    }
-
-    fn add(&mut self, group: u32, won: bool) {
-        let one = MatchScore::new(won.into(), (!won).into(), &[]);
-        self.groups[group as usize] += &one;
-        self.score += &one;
-    }
-
-    fn finish(self) -> MatchResult {
-        let mut score = MatchScore::default();
-        for group in self
-            .groups
-            .iter()
-            .filter(|group| group.games() == self.size)
-        {
-            score += &MatchScore::of_opening(group.wins, self.size);
-        }
-        MatchResult {
-            complete: (score.games() / self.size) as usize == self.groups.len(),
-            decisions: self.decisions,
-            score,
-        }
     }
 }
 

@@ -16,7 +16,7 @@ use crate::device::{DeviceFault, catch_fault};
 use crate::games::segment::{SegmentError, SegmentSummary, SegmentWriter};
 use crate::players::evaluator::NetEvaluator;
 use crate::players::heuristic_evaluator::HeuristicEvaluator;
-use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play, play_on_threads, spread_for_gpu};
+use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play, spread_for_gpu};
 use crate::step::optimizer::OptimizerSettings;
 use crate::train::resume::TrainResumeState;
 use crate::train::{
@@ -73,7 +73,7 @@ impl NetBenchmark {
         let (mut ended, mut lengths, mut decisions) = (0_u64, 0_u64, 0);
         let (begin, used) = (Instant::now(), processor_time());
         let played = catch_fault(|| {
-            play_on_threads(
+            play(
                 &job,
                 Vec::new(),
                 threads,
@@ -155,10 +155,12 @@ impl NetBenchmark {
         let games = games.clamp(TRAINING_GAMES_MIN, TRAINING_GAMES_MAX);
         let job = self.selfplay_job(games as u64, 2);
         let mut writer = SegmentWriter::create(path, &job.header())?;
-        let (mut player, stop) = (HeuristicEvaluator::default(), AtomicBool::new(false));
+        let stop = AtomicBool::new(false);
         play(
             &job,
-            &mut player,
+            Vec::new(),
+            1,
+            HeuristicEvaluator::default,
             &mut |game| writer.push(&game),
             &mut |_| {},
             &stop,
@@ -197,10 +199,10 @@ impl TrainObserver for Timer {
     fn control(&mut self) -> TrainControl {
         let has_begun = self.begin.is_some();
         self.passed = self.begin.get_or_insert_with(Instant::now).elapsed();
-        let is_over = has_begun && self.passed >= self.time;
-        match is_over {
-            true => TrainControl::Stop,
-            false => TrainControl::Continue,
+        if has_begun && self.passed >= self.time {
+            TrainControl::Stop
+        } else {
+            TrainControl::Continue
         }
     }
 

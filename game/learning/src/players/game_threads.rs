@@ -34,11 +34,16 @@ pub(crate) fn spread(games: usize, cores: usize, board: Board, simulations: u32)
 /// Runs `work` on `threads` threads, and passes their events with the thread's index to `handle` on this one. When
 /// `handle` returns `Break` or a thread unwinds, the others get `Break` for their next event. The unwinding then
 /// continues here with its payload, which may be a [`DeviceFault`](crate::device::DeviceFault).
+///
+/// A single thread is this one.
 pub(crate) fn run<E: Send>(
     threads: usize,
     work: impl Fn(&mut dyn FnMut(E) -> ControlFlow<()>) + Sync,
     mut handle: impl FnMut(usize, E) -> ControlFlow<()>,
 ) {
+    if threads == 1 {
+        return work(&mut |event| handle(0, event));
+    }
     let (sender, receiver) = sync_channel(EVENTS_MAX);
     std::thread::scope(|scope| {
         for thread in 0..threads {

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use riftmesh_base::{BlobHash, Engine, JobId, Recipe, Seed};
 use riftmesh_rules::Configuration;
 use riftmesh_search::{Algorithm, SearchSettings, TemperatureSchedule};
-use serde::{Deserialize, Serialize};
 
 use crate::device::networks::BatchSizes;
 use crate::encode::ENCODER_VERSION;
@@ -27,8 +26,7 @@ use crate::players::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts
 use crate::players::game_threads;
 use crate::selfplay::running_game::{RunningGame, play_batch};
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub struct SelfPlaySettings {
     pub games: u64,
     /// The number of games played concurrently on each thread.
@@ -83,9 +81,10 @@ fn leaves_per_game(play: Play) -> usize {
         Play::Search(search) => matches!(search.algorithm, Algorithm::Gumbel(_)),
         Play::Mix { engines, .. } => engines.sole() == Some(Engine::Gumbel),
     };
-    match is_gumbel {
-        true => (play.simulations() as usize / 8).clamp(1, 2),
-        false => 1,
+    if is_gumbel {
+        (play.simulations() as usize / 8).clamp(1, 2)
+    } else {
+        1
     }
 }
 
@@ -127,45 +126,20 @@ pub struct SelfPlayProgress {
     pub evaluator: EvaluatorCounts,
 }
 
-/// Plays the job's games and hands each to `finished` when it is over. Stops early, dropping unfinished games, when
-/// `stop` is set. `progress` is called after every batch.
-pub fn play(
-    job: &SelfPlayJob,
-    evaluator: &mut dyn CountingEvaluator,
-    finished: &mut dyn FnMut(GameRecord) -> Result<(), SegmentError>,
-    progress: &mut dyn FnMut(SelfPlayProgress),
-    stop: &AtomicBool,
-) -> Result<SelfPlayProgress, SegmentError> {
-    play_remaining(job, Vec::new(), evaluator, finished, progress, stop)
-}
-
-/// Like [`play`], but resumes after the games that an earlier attempt finished. These are counted and passed to
-/// `finished` first. Games with a duplicate or out-of-range number are ignored.
-pub fn play_remaining(
-    job: &SelfPlayJob,
-    earlier: Vec<GameRecord>,
-    evaluator: &mut dyn CountingEvaluator,
-    finished: &mut dyn FnMut(GameRecord) -> Result<(), SegmentError>,
-    progress: &mut dyn FnMut(SelfPlayProgress),
-    stop: &AtomicBool,
-) -> Result<SelfPlayProgress, SegmentError> {
-    let mut tally = Tally::new(job, 1, finished, progress);
-    let left = tally.take_earlier(earlier);
-    if tally.failure.is_none() {
-        play_numbers(
-            job,
-            &mut left.into_iter(),
-            evaluator,
-            &mut |event| tally.handle(0, event),
-            stop,
-        );
+impl SelfPlayProgress {
+    fn count(&mut self, game: &GameRecord) {
+        self.games += 1;
+        self.rows += game.rows() as u64;
     }
-    tally.result()
 }
 
-/// Like [`play_remaining`], but on threads that each have their own evaluator, and take the next game when they have
-/// room. The games are the same as on one thread, and are passed to `finished` in order of completion.
-pub fn play_on_threads<E: CountingEvaluator>(
+/// Plays the job's games on `threads` threads, each with its own evaluator, and hands each game to `finished` when it
+/// is over. The number of threads changes no game. `progress` is called after every batch. If `stop` is set, the
+/// unfinished games are dropped.
+///
+/// The games of an `earlier` attempt are counted and passed to `finished` first, unless their number is repeated or out
+/// of range.
+pub fn play<E: CountingEvaluator>(
     job: &SelfPlayJob,
     earlier: Vec<GameRecord>,
     threads: usize,
@@ -174,11 +148,21 @@ pub fn play_on_threads<E: CountingEvaluator>(
     progress: &mut dyn FnMut(SelfPlayProgress),
     stop: &AtomicBool,
 ) -> Result<SelfPlayProgress, SegmentError> {
-    let mut tally = Tally::new(job, threads, finished, progress);
-    let left = tally.take_earlier(earlier);
-    if tally.failure.is_some() {
-        return tally.result();
+    let mut done = SelfPlayProgress {
+        games_planned: job.settings.games,
+        ..SelfPlayProgress::default()
+    };
+    let mut played = BTreeSet::new();
+    for game in earlier {
+        if game.number < done.games_planned && played.insert(game.number) {
+            done.count(&game);
+            finished(game)?;
+        }
     }
+    let left: Vec<_> = (0..done.games_planned)
+        .filter(|number| !played.contains(number))
+        .collect();
+    let (mut counts, mut failure) = (vec![EvaluatorCounts::default(); threads], None);
     let next = AtomicUsize::new(0);
     game_threads::run(
         threads,
@@ -186,9 +170,29 @@ pub fn play_on_threads<E: CountingEvaluator>(
             let take = || left.get(next.fetch_add(1, Ordering::Relaxed)).copied();
             play_numbers(job, &mut from_fn(take), &mut evaluator(), emit, stop);
         },
-        |thread, event| tally.handle(thread, event),
+        |thread, event| {
+            match event {
+                PlayEvent::Game(game) => {
+                    done.count(&game);
+                    if let Err(error) = finished(game) {
+                        failure = Some(error);
+                        return ControlFlow::Break(());
+                    }
+                }
+                PlayEvent::Batch {
+                    decisions,
+                    evaluator,
+                } => {
+                    done.decisions += decisions;
+                    counts[thread] = evaluator;
+                    done.evaluator = counts.iter().copied().sum();
+                    progress(done);
+                }
+            }
+            ControlFlow::Continue(())
+        },
     );
-    tally.result()
+    failure.map_or(Ok(done), Err)
 }
 
 enum PlayEvent {
@@ -235,80 +239,6 @@ fn play_numbers(
         if emit(event).is_break() {
             return;
         }
-    }
-}
-
-/// Aggregates the events of all threads and calls the callbacks.
-struct Tally<'a> {
-    done: SelfPlayProgress,
-    /// Counters of each thread's evaluator.
-    evaluators: Vec<EvaluatorCounts>,
-    finished: &'a mut dyn FnMut(GameRecord) -> Result<(), SegmentError>,
-    progress: &'a mut dyn FnMut(SelfPlayProgress),
-    failure: Option<SegmentError>,
-}
-
-impl<'a> Tally<'a> {
-    fn new(
-        job: &SelfPlayJob,
-        threads: usize,
-        finished: &'a mut dyn FnMut(GameRecord) -> Result<(), SegmentError>,
-        progress: &'a mut dyn FnMut(SelfPlayProgress),
-    ) -> Self {
-        Self {
-            done: SelfPlayProgress {
-                games_planned: job.settings.games,
-                ..SelfPlayProgress::default()
-            },
-            evaluators: vec![EvaluatorCounts::default(); threads],
-            finished,
-            progress,
-            failure: None,
-        }
-    }
-
-    /// Passes the already finished games to `finished`. Returns the numbers of the games left to play.
-    fn take_earlier(&mut self, earlier: Vec<GameRecord>) -> Vec<u64> {
-        let planned = self.done.games_planned;
-        let mut played = BTreeSet::new();
-        for game in earlier {
-            if game.number < planned
-                && played.insert(game.number)
-                && self.handle(0, PlayEvent::Game(game)).is_break()
-            {
-                break;
-            }
-        }
-        (0..planned)
-            .filter(|number| !played.contains(number))
-            .collect()
-    }
-
-    fn handle(&mut self, thread: usize, event: PlayEvent) -> ControlFlow<()> {
-        match event {
-            PlayEvent::Game(game) => {
-                self.done.games += 1;
-                self.done.rows += game.rows() as u64;
-                if let Err(error) = (self.finished)(game) {
-                    self.failure = Some(error);
-                    return ControlFlow::Break(());
-                }
-            }
-            PlayEvent::Batch {
-                decisions,
-                evaluator,
-            } => {
-                self.done.decisions += decisions;
-                self.evaluators[thread] = evaluator;
-                self.done.evaluator = self.evaluators.iter().copied().sum();
-                (self.progress)(self.done);
-            }
-        }
-        ControlFlow::Continue(())
-    }
-
-    fn result(self) -> Result<SelfPlayProgress, SegmentError> {
-        self.failure.map_or(Ok(self.done), Err)
     }
 }
 

@@ -9,7 +9,6 @@ pub mod window;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use riftmesh_base::{BlobHash, OptimizerKind, Recipe, Seed};
@@ -203,39 +202,8 @@ pub trait TrainObserver {
     fn save(&mut self, pause: TrainResumeState);
 }
 
-struct CallbackObserver<'a> {
-    progress: &'a mut dyn FnMut(TrainProgress),
-    stop: &'a AtomicBool,
-}
-
-impl TrainObserver for CallbackObserver<'_> {
-    fn progress(&mut self, progress: TrainProgress) {
-        (self.progress)(progress);
-    }
-
-    fn control(&mut self) -> TrainControl {
-        match self.stop.load(Ordering::Relaxed) {
-            true => TrainControl::Stop,
-            false => TrainControl::Continue,
-        }
-    }
-
-    /// Never called, because this type never requests a save.
-    fn save(&mut self, _pause: TrainResumeState) {}
-}
-
-/// Trains until the step limit is reached, the validation loss rises, or `stop` is set. Writes no files.
-pub fn train(
-    job: &TrainJob,
-    backend: Backend,
-    progress: &mut dyn FnMut(TrainProgress),
-    stop: &AtomicBool,
-) -> Result<TrainOutcome, TrainError> {
-    train_resumable(job, None, backend, &mut CallbackObserver { progress, stop })
-}
-
-/// Like [`train`], but controlled by `observer` and resumed from `pause` if given. On the CPU the outcome is identical
-/// to an uninterrupted run.
+/// Trains until the step limit is reached, the validation loss rises, or `observer` stops the run. Writes no files. A
+/// run that is resumed from a `pause` has, on the CPU, the outcome of an uninterrupted one.
 pub fn train_resumable(
     job: &TrainJob,
     pause: Option<TrainResumeState>,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::{JobId, Recipe, Seed};
 use riftmesh_learning::games::record::GameRecord;
@@ -11,7 +11,11 @@ use riftmesh_learning::games::segment::SegmentWriter;
 use riftmesh_learning::net::compatibility::dims_of;
 use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_learning::selfplay::{SelfPlayJob, SelfPlaySettings, play};
+use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowGame;
+use riftmesh_learning::train::{
+    TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, train_resumable,
+};
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration, RuleOptions};
 use riftmesh_search::SearchSettings;
@@ -52,10 +56,13 @@ pub fn job(configuration: Configuration, games: u64, simulations: u32, seed: u64
 
 /// Games of the untrained network.
 pub fn games(job: &SelfPlayJob) -> Vec<GameRecord> {
-    games_of(job, evaluator(job.configuration, 1))
+    games_of(job, || evaluator(job.configuration, 1))
 }
 
-pub fn games_of(job: &SelfPlayJob, mut evaluator: impl CountingEvaluator) -> Vec<GameRecord> {
+pub fn games_of<E: CountingEvaluator>(
+    job: &SelfPlayJob,
+    evaluator: impl Fn() -> E + Sync,
+) -> Vec<GameRecord> {
     let mut games = Vec::new();
     let mut finished = |game| {
         games.push(game);
@@ -63,7 +70,9 @@ pub fn games_of(job: &SelfPlayJob, mut evaluator: impl CountingEvaluator) -> Vec
     };
     play(
         job,
-        &mut evaluator,
+        Vec::new(),
+        1,
+        evaluator,
         &mut finished,
         &mut |_| {},
         &AtomicBool::new(false),
@@ -93,4 +102,38 @@ pub fn segment(job: &SelfPlayJob, folder: &Path, name: &str) -> PathBuf {
     }
     writer.finish().unwrap();
     path
+}
+
+struct Callbacks<'a> {
+    progress: &'a mut dyn FnMut(TrainProgress),
+    stop: &'a AtomicBool,
+}
+
+impl TrainObserver for Callbacks<'_> {
+    fn progress(&mut self, progress: TrainProgress) {
+        (self.progress)(progress);
+    }
+
+    fn control(&mut self) -> TrainControl {
+        if self.stop.load(Ordering::Relaxed) {
+            TrainControl::Stop
+        } else {
+            TrainControl::Continue
+        }
+    }
+
+    fn save(&mut self, _pause: TrainResumeState) {}
+}
+
+/// Trains on the CPU from the start, until `stop` is set at the latest.
+pub fn train_until(
+    job: &TrainJob,
+    progress: &mut dyn FnMut(TrainProgress),
+    stop: &AtomicBool,
+) -> Result<TrainOutcome, TrainError> {
+    train_resumable(job, None, Backend::Cpu, &mut Callbacks { progress, stop })
+}
+
+pub fn train(job: &TrainJob) -> Result<TrainOutcome, TrainError> {
+    train_until(job, &mut |_| {}, &AtomicBool::new(false))
 }

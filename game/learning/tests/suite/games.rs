@@ -13,15 +13,11 @@ use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::record::{DecisionRecord, GameRecord};
 use riftmesh_learning::games::replay::{GameDefect, replay};
-use riftmesh_learning::matches::arena::{
-    MatchEntrant, MatchPlayer, MatchSettings, Seating, play_match, play_match_on,
-};
+use riftmesh_learning::matches::arena::{MatchEntrant, MatchSettings, Seating, play_match_on};
 use riftmesh_learning::net::compatibility::dims_of;
 use riftmesh_learning::players::engine::Play;
 use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
-use riftmesh_learning::selfplay::{
-    SelfPlayProgress, play_on_threads, play_remaining, play_single_game,
-};
+use riftmesh_learning::selfplay::{SelfPlayProgress, play, play_single_game};
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Action, Board, RuleOptions};
 use riftmesh_search::SearchSettings;
@@ -62,11 +58,11 @@ fn threaded_self_play_matches_single_thread() {
     let weights = Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(1));
     let backend = Backend::Gpu(simulated(1));
     let load = || load_network(&weights, Frame::of(Board::Hex8), backend);
-    let mut alone = games_of(&spec, NetEvaluator::new(&weights, hex8(), Backend::Cpu));
+    let mut alone = games_of(&spec, || NetEvaluator::new(&weights, hex8(), Backend::Cpu));
     let earlier = alone[6..].to_vec();
     let (mut played, mut last) = (Vec::new(), SelfPlayProgress::default());
     let (meter, other_job) = (LoadMeter::start(backend), LoadMeter::start(backend));
-    let done = play_on_threads(
+    let done = play(
         &spec,
         earlier,
         3,
@@ -96,12 +92,6 @@ fn threaded_self_play_matches_single_thread() {
 fn threaded_match_matches_single_thread() {
     let weights = [1, 2].map(|seed| Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(seed)));
     let play = SearchSettings::gumbel(2).into();
-    let mut evaluators = weights
-        .each_ref()
-        .map(|weights| NetEvaluator::new(weights, hex8(), Backend::Cpu));
-    let [first, second] = evaluators
-        .each_mut()
-        .map(|evaluator| MatchPlayer::Network { evaluator, play });
     let entrants = weights.map(|weights| MatchEntrant::Network { weights, play });
     let settings = MatchSettings {
         games: 8,
@@ -109,14 +99,10 @@ fn threaded_match_matches_single_thread() {
         ..MatchSettings::default()
     };
     let stop = AtomicBool::new(false);
-    let gpu = Backend::Gpu(simulated(2));
-    let result = play_match_on(gpu, 1, hex8(), &entrants, &settings, &mut |_| {}, &stop);
-    assert_eq!(
-        result,
-        play_match(hex8(), first, second, &settings, &mut |_| {}, &stop)
-    );
-    assert_eq!((result.complete, result.score.games()), (true, 8));
-    assert!(load_of(simulated(2)).positions > result.decisions);
+    let [on_gpu, on_cpu] = [Backend::Gpu(simulated(2)), Backend::Cpu]
+        .map(|backend| play_match_on(backend, 1, hex8(), &entrants, &settings, &mut |_| {}, &stop));
+    assert_eq!((&on_gpu, on_gpu.games()), (&on_cpu, 8));
+    assert!(load_of(simulated(2)).positions > 0);
 }
 
 #[test]
@@ -124,7 +110,7 @@ fn heavier_values_sharpen_the_policy_target() {
     let largest_share = |value_weight| {
         let mut spec = job(hex8(), 1, 16, 5);
         spec.settings.recipe.value_weight = value_weight;
-        let game = games_of(&spec, HeuristicEvaluator::default()).remove(0);
+        let game = games_of(&spec, HeuristicEvaluator::default).remove(0);
         game.decisions[0]
             .policy
             .iter()
@@ -138,7 +124,7 @@ fn heavier_values_sharpen_the_policy_target() {
 #[test]
 fn a_search_that_finds_the_win_records_it_as_certain() {
     let spec = job(hex8(), 8, 16, 5);
-    for game in games_of(&spec, HeuristicEvaluator::material()) {
+    for game in games_of(&spec, HeuristicEvaluator::material) {
         let last = game.decisions.last().unwrap().values;
         assert!(last[usize::from(game.winner)] > 0.99, "{last:?}");
     }
@@ -161,7 +147,7 @@ fn material_replaces_its_share_of_each_value() {
     }
     // Each leaf of a batch gets its own count.
     let [plain, replaced] =
-        [0, 100].map(|share| games_of(&spec(share, 8), HeuristicEvaluator::material()));
+        [0, 100].map(|share| games_of(&spec(share, 8), HeuristicEvaluator::material));
     assert_eq!(plain, replaced);
 }
 
@@ -201,11 +187,11 @@ fn stopped_self_play_resumes() {
         let mut progress = |done: SelfPlayProgress| {
             stop.store(done.games >= stop_after, Ordering::Relaxed);
         };
-        let mut evaluator = evaluator(hex8(), 1);
-        let done = play_remaining(
+        let done = play(
             &spec,
             earlier,
-            &mut evaluator,
+            1,
+            || evaluator(hex8(), 1),
             &mut finished,
             &mut progress,
             &stop,
@@ -338,37 +324,39 @@ fn matches_are_paired_and_reproducible() {
         seed: Seed(3),
         ..MatchSettings::default()
     };
+    let candidate = MatchEntrant::Network {
+        weights: Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(1)),
+        play: SearchSettings::gumbel(0).into(),
+    };
+    let (entrants, stop) = (
+        [candidate, MatchEntrant::Fixed(Engine::Random)],
+        AtomicBool::new(false),
+    );
     let play = || {
-        let mut net = evaluator(hex8(), 1);
-        let candidate = MatchPlayer::Network {
-            evaluator: &mut net,
-            play: SearchSettings::gumbel(0).into(),
-        };
-        let stop = AtomicBool::new(false);
-        play_match(
+        play_match_on(
+            Backend::Cpu,
+            1,
             hex8(),
-            candidate,
-            MatchPlayer::Fixed(Engine::Random),
+            &entrants,
             &settings,
             &mut |_| {},
             &stop,
         )
     };
-    let result = play();
-    assert_eq!(result, play());
-    assert!(result.complete);
-    let [lost, split, won] = result.score.openings[..] else {
-        panic!("{result:?}");
+    let score = play();
+    assert_eq!(score, play());
+    let [lost, split, won] = score.openings[..] else {
+        panic!("{score:?}");
     };
-    assert_eq!(result.score.wins, split + 2 * won);
-    assert_eq!((lost + split + won, result.score.games()), (6, 12));
+    assert_eq!(score.wins, split + 2 * won);
+    assert_eq!((lost + split + won, score.games()), (6, 12));
 }
 
 #[test]
 fn random_openings_vary_in_length_and_make_no_rows() {
     let mut spec = job(hex8(), 24, 2, 9);
     (spec.settings.recipe.opening, spec.settings.swap) = (4, true);
-    let games = games_of(&spec, HeuristicEvaluator::material());
+    let games = games_of(&spec, HeuristicEvaluator::material);
     let mut lengths = BTreeSet::new();
     for game in &games {
         let is_random = |decision: &&DecisionRecord| decision.simulations == 0;
@@ -386,7 +374,7 @@ fn random_openings_vary_in_length_and_make_no_rows() {
 fn a_decision_that_becomes_no_row_gets_a_part_of_the_budget() {
     let mut spec = job(hex8(), 4, 16, 3);
     spec.settings.full_share = 0.5;
-    let games = games_of(&spec, HeuristicEvaluator::material());
+    let games = games_of(&spec, HeuristicEvaluator::material);
     let decisions = games.iter().flat_map(|game| &game.decisions);
     let budgets: BTreeSet<_> = decisions.map(|it| (it.is_row(), it.simulations)).collect();
     assert_eq!(budgets, [(false, 4), (true, 16)].into());

@@ -20,7 +20,7 @@ use crate::common::{configuration, games_of, hex8, job, window};
 fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     let job = job(configuration, 1, 2, 31);
     // A network would play for a minute in the unoptimised build that compares with burn.
-    let games = games_of(&job, HeuristicEvaluator::default());
+    let games = games_of(&job, HeuristicEvaluator::default);
     let stream = RowStream::new(window(&job, games), RowStreamSettings::new(Seed(3)));
     stream.unwrap().draw(count).to_vec()
 }

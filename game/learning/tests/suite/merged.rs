@@ -11,10 +11,10 @@ use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::segment::{
     Segment, SegmentError, SegmentIndex, SegmentWriter, merge, split,
 };
-use riftmesh_learning::train::{TrainJob, TrainOutcome, TrainSettings, train};
+use riftmesh_learning::train::{TrainJob, TrainOutcome, TrainSettings};
 use riftmesh_learning::{Backend, NetShape};
 
-use crate::common::{hex8, job, segment};
+use crate::common::{hex8, job, segment, train};
 
 fn indexed_games(path: &Path) -> Result<Vec<GameRecord>, SegmentError> {
     let mut games = Vec::new();
@@ -55,7 +55,7 @@ fn trained(segments: Vec<PathBuf>) -> TrainOutcome {
         },
         revision: "test".to_owned(),
     };
-    train(&job, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false)).unwrap()
+    train(&job).unwrap()
 }
 
 #[test]

@@ -19,14 +19,12 @@ use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::selfplay::SelfPlayJob;
 use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
 use riftmesh_learning::step::optimizer_file::{optimizer_from_bytes, optimizer_to_bytes};
-use riftmesh_learning::train::{
-    TrainError, TrainJob, TrainOutcome, TrainSettings, train, untrained,
-};
+use riftmesh_learning::train::{TrainError, TrainJob, TrainOutcome, TrainSettings, untrained};
 use riftmesh_learning::{Backend, NetEvaluator, NetShape};
 use riftmesh_rules::RuleOptions;
 use riftmesh_search::{Search, SearchSettings, run};
 
-use crate::common::{games, hex8, job, segment};
+use crate::common::{games, hex8, job, segment, train};
 use crate::damage::{COPIES, damaged, generator};
 
 fn played() -> SelfPlayJob {
@@ -95,7 +93,7 @@ fn training(segments: Vec<PathBuf>) -> TrainJob {
 }
 
 fn outcome(job: &TrainJob) -> Result<TrainOutcome, TrainError> {
-    train(job, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false))
+    train(job)
 }
 
 /// Corrupt segments are counted, and the trained network is bit-identical to training on the valid segment alone.

@@ -13,11 +13,11 @@ use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_learning::train::{
     PIE_RULE_SHARE, TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress,
-    TrainSettings, train, train_resumable, untrained,
+    TrainSettings, train_resumable, untrained,
 };
 use riftmesh_learning::{Backend, NetShape};
 
-use crate::common::{hex8, job, segment};
+use crate::common::{hex8, job, segment, train, train_until};
 
 fn training(segments: Vec<PathBuf>, steps: u64) -> TrainJob {
     TrainJob {
@@ -38,7 +38,7 @@ fn training(segments: Vec<PathBuf>, steps: u64) -> TrainJob {
 }
 
 fn run(job: &TrainJob) -> TrainOutcome {
-    train(job, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false)).unwrap()
+    train(job).unwrap()
 }
 
 /// The network memorises four games: the policy loss gets within 0.05 of the target entropy, and the value loss is low.
@@ -60,7 +60,7 @@ fn network_can_overfit_a_few_games() {
     let mut progress = |progress: riftmesh_learning::train::TrainProgress| {
         first.get_or_insert(progress.losses);
     };
-    let outcome = train(&job, Backend::Cpu, &mut progress, &AtomicBool::new(false)).unwrap();
+    let outcome = train_until(&job, &mut progress, &AtomicBool::new(false)).unwrap();
     let gap =
         |losses: riftmesh_learning::step::loss::HeadLosses| losses.policy - losses.policy_entropy;
     let (before, after) = (gap(first.unwrap()), gap(outcome.training));
@@ -135,7 +135,7 @@ fn resumed_run_matches_uninterrupted_run() {
 
     let stop = AtomicBool::new(false);
     let mut reports = |_| stop.store(true, Ordering::Relaxed);
-    let part = train(&spec, Backend::Cpu, &mut reports, &stop).unwrap();
+    let part = train_until(&spec, &mut reports, &stop).unwrap();
     let pause = part.pause.unwrap();
     assert_eq!((part.steps, pause.steps()), (20, 20));
     let bytes = pause.to_bytes();
@@ -204,7 +204,7 @@ fn a_window_beyond_the_memory_is_read_in_samples_and_resumes_in_any() {
     // Only a run that reads again can miss the file.
     spec.settings.steps_max = 30;
     let mut remove = |_| drop(std::fs::remove_file(&path));
-    let cut = train(&spec, Backend::Cpu, &mut remove, &AtomicBool::new(false));
+    let cut = train_until(&spec, &mut remove, &AtomicBool::new(false));
     assert!(matches!(cut, Err(TrainError::Segment(_))));
 }
 
@@ -306,7 +306,7 @@ fn a_parent_of_a_larger_shape_is_refused() {
     let segments = vec![segment(&job(hex8(), 1, 2, 7), folder.path(), "s")];
     let mut spec = training(segments, 1);
     spec.parent = Some(untrained(hex8(), NetShape::Small, Seed(1), "test"));
-    let refused = train(&spec, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false));
+    let refused = train(&spec);
     assert!(matches!(refused, Err(TrainError::LargerParent(_))));
 }
 
@@ -351,7 +351,7 @@ fn training_without_valid_rows_fails() {
     bytes[middle] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     let job = training(vec![path], 1);
-    let error = train(&job, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false)).unwrap_err();
+    let error = train(&job).unwrap_err();
     assert!(matches!(error, TrainError::NoRows { .. }), "{error}");
     assert!(error.to_string().contains("Damaged"), "{error}");
 }

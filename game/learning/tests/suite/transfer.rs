@@ -6,12 +6,12 @@ use riftmesh_base::Seed;
 use riftmesh_learning::decision::Decision;
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::net::transfer::{TransferError, transfer};
-use riftmesh_learning::train::{TrainJob, TrainSettings, train, untrained};
+use riftmesh_learning::train::{TrainJob, TrainSettings, untrained};
 use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, NetShape};
 use riftmesh_rules::{Board, Configuration, RuleOptions};
 use riftmesh_search::{Evaluation, Evaluator, Leaf};
 
-use crate::common::{configuration, hex8, job, segment};
+use crate::common::{configuration, hex8, job, segment, train};
 
 /// Returns a two-player network with a distinct value bias for each slot.
 fn parent() -> Checkpoint {
@@ -102,7 +102,7 @@ fn a_transferred_network_rates_all_opponents_alike_and_trains() {
         },
         revision: "test".to_owned(),
     };
-    let outcome = train(&job, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false)).unwrap();
+    let outcome = train(&job).unwrap();
     assert_eq!(
         outcome.checkpoint.manifest.parent,
         Some(child.manifest.weights)

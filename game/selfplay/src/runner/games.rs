@@ -1,7 +1,5 @@
 //! Runs self-play jobs.
 
-use std::sync::atomic::AtomicBool;
-
 use anyhow::Context;
 use riftmesh_base::{NetShape, Seed};
 use riftmesh_learning::device::choice::Backend;
@@ -9,14 +7,13 @@ use riftmesh_learning::device::load::{EvaluatorStats, LoadMeter};
 use riftmesh_learning::device::load_network;
 use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::games::record::GameRecord;
-use riftmesh_learning::games::segment::{Segment, SegmentError, SegmentWriter};
+use riftmesh_learning::games::segment::{Segment, SegmentWriter};
 use riftmesh_learning::net::checkpoint::Checkpoint;
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::players::evaluator::{CountingEvaluator, NetEvaluator};
 use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::selfplay::{
-    SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play_on_threads, play_remaining,
-    spread_for_gpu,
+    SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play, spread_for_gpu,
 };
 
 use super::assignment::{Assignment, JobOutput};
@@ -26,13 +23,6 @@ use super::run::{
     print_warning,
 };
 use riftmesh_api::payload::InitialPlayer;
-
-struct Games<'a> {
-    earlier: Vec<GameRecord>,
-    finished: &'a mut dyn FnMut(GameRecord) -> Result<(), SegmentError>,
-    report: &'a mut dyn FnMut(SelfPlayProgress),
-    stop: &'a AtomicBool,
-}
 
 impl JobContext<'_> {
     pub(super) fn selfplay(
@@ -54,6 +44,10 @@ impl JobContext<'_> {
             model: *champion,
             settings,
         };
+        let (job, threads) = match self.backend {
+            Backend::Cpu => (job, 1),
+            Backend::Gpu(_) => spread_for_gpu(job, self.assignment.cores),
+        };
         if let Some(player) = player {
             check_compatible(player, self.configuration).map_err(permanent)?;
         }
@@ -63,18 +57,29 @@ impl JobContext<'_> {
         let mut writer = SegmentWriter::create(&file, &job.header()).context("segment")?;
         let (stop, meter) = (progress.stop, LoadMeter::start(self.backend));
         let figures = || player.map(|_| meter.figures());
-        let games = Games {
-            earlier,
-            finished: &mut |game| {
-                sample.see(&job, &game);
-                writer.push(&game)
-            },
-            report: &mut |done| report_progress(progress, done, figures()),
-            stop,
+        let finished = &mut |game| {
+            sample.see(&job, &game);
+            writer.push(&game)
         };
-        let played = self
-            .play(player, &job, &meter, games)
-            .context("self-play")?;
+        let report = &mut |done| report_progress(progress, done, figures());
+        let played = match player {
+            None => play(
+                &job,
+                earlier,
+                threads,
+                HeuristicEvaluator::material,
+                finished,
+                report,
+                stop,
+            ),
+            Some(player) => {
+                let frame = Frame::of(self.configuration.board());
+                let network = || meter.on(load_network(&player.weights, frame, self.backend));
+                let evaluator = || NetEvaluator::with_inference(network());
+                play(&job, earlier, threads, evaluator, finished, report, stop)
+            }
+        };
+        let played = played.context("self-play")?;
         // There are no evaluations if an earlier attempt finished all games.
         let evaluator = figures().filter(|device| device.evaluations > 0);
         let summary = writer.finish().context("segment")?;
@@ -95,50 +100,6 @@ impl JobContext<'_> {
             again: self.play_sample(player, &job, &sample, progress),
         };
         Ok(JobOutcome { made, left })
-    }
-
-    /// Plays the remaining games: on this thread for the CPU, or on enough threads to keep a GPU busy. `player` must
-    /// match the configuration.
-    fn play(
-        &self,
-        player: Option<&Checkpoint>,
-        job: &SelfPlayJob,
-        meter: &LoadMeter,
-        games: Games<'_>,
-    ) -> Result<SelfPlayProgress, SegmentError> {
-        let Some(player) = player else {
-            return self.play_with(job, HeuristicEvaluator::material, games);
-        };
-        let frame = Frame::of(self.configuration.board());
-        let evaluator = || {
-            NetEvaluator::with_inference(meter.on(load_network(
-                &player.weights,
-                frame,
-                self.backend,
-            )))
-        };
-        self.play_with(job, evaluator, games)
-    }
-
-    fn play_with<E: CountingEvaluator>(
-        &self,
-        job: &SelfPlayJob,
-        evaluator: impl Fn() -> E + Sync,
-        games: Games<'_>,
-    ) -> Result<SelfPlayProgress, SegmentError> {
-        let Games {
-            earlier,
-            finished,
-            report,
-            stop,
-        } = games;
-        match self.backend {
-            Backend::Cpu => play_remaining(job, earlier, &mut evaluator(), finished, report, stop),
-            Backend::Gpu(_) => {
-                let (job, threads) = spread_for_gpu(job.clone(), self.assignment.cores);
-                play_on_threads(&job, earlier, threads, evaluator, finished, report, stop)
-            }
-        }
     }
 
     /// Replays a sample of the games, unless they were played on a GPU, which is not deterministic.

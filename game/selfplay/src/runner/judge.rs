@@ -88,9 +88,10 @@ impl JobContext<'_> {
         let seating = seating(pairing.candidate, pairing.opponent);
         let group = seatings(self.configuration.players(), seating).len() as u32;
         let games = games.div_ceil(group).saturating_mul(group);
-        let round_games = match pairing.has_untrained() {
-            true => DRAW_GAMES,
-            false => games,
+        let round_games = if pairing.has_untrained() {
+            DRAW_GAMES
+        } else {
+            games
         };
         let swap =
             self.knows_pie_rule(pairing.candidate)? && self.knows_pie_rule(pairing.opponent)?;
@@ -123,9 +124,10 @@ impl JobContext<'_> {
             played += &score;
         }
         // Matches are short, so a partial result is not worth a checkpoint.
-        let left = match played.games() < games {
-            true => RemainingWork::All,
-            false => RemainingWork::Nothing,
+        let left = if played.games() < games {
+            RemainingWork::All
+        } else {
+            RemainingWork::Nothing
         };
         let made = JobOutput::Match(played);
         Ok(JobOutcome { made, left })
@@ -154,7 +156,7 @@ impl JobContext<'_> {
             self.entrant(pairing.candidate, pairing, draw)?,
             self.entrant(pairing.opponent, pairing, draw)?,
         ];
-        let result = play_match_on(
+        Ok(play_match_on(
             self.backend,
             self.assignment.cores,
             self.configuration,
@@ -162,8 +164,7 @@ impl JobContext<'_> {
             settings,
             report,
             stop,
-        );
-        Ok(result.score)
+        ))
     }
 
     fn entrant(
