@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::Seed;
 use riftmesh_learning::device::choice::{Backend, DeviceChoice};
-use riftmesh_node::JOBS_PER_GPU;
+use riftmesh_selfplay::gpu_room::JOBS_PER_GPU;
 use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
 use riftmesh_selfplay::planner::tuning::Tuning;

@@ -58,7 +58,6 @@ use crate::config::NodeConfig;
 pub use crate::event_history::store::{EventSearch, EventStore, RecordedUpTo};
 use crate::restart::Handover;
 pub use crate::sessions::LiveProgress;
-pub use crate::worker::JOBS_PER_GPU;
 use crate::workload::Workload;
 
 /// The shutdown timeout for each runtime.

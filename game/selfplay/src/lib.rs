@@ -3,6 +3,7 @@
 mod data;
 pub mod engine;
 pub mod experiment;
+pub mod gpu_room;
 pub mod planner;
 mod problems;
 mod promotion;

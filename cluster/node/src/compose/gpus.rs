@@ -8,7 +8,8 @@ use futures::future::try_join_all;
 
 use crate::config::NodeConfig;
 use crate::hardware::device_at;
-use crate::worker::{JobProgram, WarmRunner, WorkerDevices};
+use crate::worker::handler::JobHandler;
+use crate::worker::{WarmRunner, WorkerDevices};
 
 /// The folder in the data directory that holds compiled and tuned kernels.
 const KERNELS: &str = "kernels";
@@ -27,10 +28,10 @@ pub(super) struct TestedDevices {
 /// Must run on the runtime of the worker agent, because a runner dies with the thread that started it.
 pub(super) async fn start(
     config: NodeConfig,
-    program: JobProgram,
+    handler: Arc<dyn JobHandler>,
     dir: PathBuf,
 ) -> anyhow::Result<TestedDevices> {
-    let kernels = dir.join(KERNELS);
+    let (program, kernels) = (handler.program(), dir.join(KERNELS));
     let runner = |name: &String| WarmRunner::new(&program, name, &kernels);
     let runners: Vec<_> = config.gpus.iter().map(runner).collect();
     let silence = config.job_silence.duration();
@@ -44,7 +45,7 @@ pub(super) async fn start(
         given => given,
     };
     Ok(TestedDevices {
-        devices: Arc::new(WorkerDevices::new(&runners)),
+        devices: Arc::new(WorkerDevices::new(&runners).shared_by(handler.gpu_sharing())),
         pci_addresses,
         memory_mib,
     })

@@ -154,11 +154,7 @@ pub async fn start(
         // A founder that has lost its log must not begin a second one beside the voters that it has met.
         config.bootstrap_expect = (!data.path().join(PEERS_FILE).exists()).then_some(1);
     }
-    let gpus = gpus::start(
-        config.clone(),
-        workload.jobs().program(),
-        data.path().to_owned(),
-    );
+    let gpus = gpus::start(config.clone(), workload.jobs(), data.path().to_owned());
     let gpus = work.spawn(gpus).await??;
     config.gpu_memory_mib = gpus.memory_mib;
     let api = work.spawn(api::bind(config.clone())).await??;

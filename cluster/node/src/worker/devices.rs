@@ -1,4 +1,4 @@
-//! Assigns jobs to a worker's devices, decides which jobs a GPU has room for, and tracks device cooldowns.
+//! Assigns jobs to a worker's devices, and tracks device cooldowns.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,20 +14,31 @@ use crate::job::wire::DeviceTotals;
 
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
 
-/// The self-play jobs of one GPU that may be playing their last games.
-pub const DRAINING_PER_GPU: u16 = 2;
-/// The self-play jobs of one GPU: the draining ones, and one that fills the batches.
-const SELFPLAY_PER_GPU: u16 = DRAINING_PER_GPU + 1;
-/// The matches that are planned for one GPU.
-pub const MATCHES_PER_GPU: u16 = 2;
-/// The jobs that one GPU runs at once: its self-play, its matches and a training.
-pub const JOBS_PER_GPU: u16 = SELFPLAY_PER_GPU + MATCHES_PER_GPU + 1;
-/// A GPU takes its next self-play job when fewer games are left, because these will soon not fill its batches.
-const GAMES_LEFT_MIN: u64 = 1_024;
+/// A workload's rule for the jobs that run on one GPU at once.
+#[derive(Debug, Clone, Copy)]
+pub struct GpuSharing {
+    /// The most jobs that the workload plans for one GPU.
+    pub jobs: u16,
+    /// True if a GPU with these jobs should start one more of this kind.
+    pub has_room: fn(JobKind, &[BoundJob]) -> bool,
+}
+
+/// Only the jobs' reservations of memory limit them.
+impl Default for GpuSharing {
+    fn default() -> Self {
+        Self {
+            jobs: 1,
+            has_room: |_, _| true,
+        }
+    }
+}
 
 /// A worker's devices. Jobs are spread over them, and a machine fault starts a cooldown.
 #[derive(Debug)]
-pub struct WorkerDevices(Mutex<Vec<DeviceState>>);
+pub struct WorkerDevices {
+    states: Mutex<Vec<DeviceState>>,
+    pub(super) sharing: GpuSharing,
+}
 
 #[derive(Debug)]
 struct DeviceState {
@@ -45,15 +56,15 @@ struct DeviceState {
     last_used: Option<Instant>,
 }
 
-#[derive(Debug)]
-struct BoundJob {
+#[derive(Debug, Clone, Copy)]
+pub struct BoundJob {
     /// `None` for a named task.
-    kind: Option<JobKind>,
-    needs: Needs,
-    /// True for a job of the learning loop.
-    is_planned: bool,
-    /// The games or steps that it has yet to finish, or `None` until it has finished one.
-    left: Option<u64>,
+    pub kind: Option<JobKind>,
+    pub needs: Needs,
+    /// True for a job that the workload's planner submitted.
+    pub is_planned: bool,
+    /// The units of work that it has yet to finish, or `None` until it has finished one.
+    pub left: Option<u64>,
 }
 
 /// The backoff state after consecutive machine faults.
@@ -111,10 +122,18 @@ impl WorkerDevices {
             is_disk_short: false,
             last_used: None,
         };
-        Self(Mutex::new(match gpus {
-            [] => vec![state(None)],
-            gpus => gpus.iter().map(Some).map(state).collect(),
-        }))
+        Self {
+            states: Mutex::new(match gpus {
+                [] => vec![state(None)],
+                gpus => gpus.iter().map(Some).map(state).collect(),
+            }),
+            sharing: GpuSharing::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn shared_by(self, sharing: GpuSharing) -> Self {
+        Self { sharing, ..self }
     }
 
     /// Binds a job to the least loaded device. Prefers devices that take jobs, then idle ones, because the job may
@@ -134,7 +153,7 @@ impl WorkerDevices {
             let is_taken = jobs().any(|needs| needs.device == DeviceNeed::Cuda);
             let same = state.jobs.values().filter(|job| job.kind == kind).count();
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
-            let is_full = kind.is_some_and(|kind| !state.has_room(kind));
+            let is_full = kind.is_some_and(|kind| !self.has_room(state, kind));
             let is_resting = state.cooldown_reason(now).is_some();
             (
                 is_resting,
@@ -180,7 +199,7 @@ impl WorkerDevices {
         let working = || states.iter().filter(|state| takes_jobs(state));
         let kinds = kinds.iter().copied();
         kinds
-            .filter(|kind| working().any(|state| state.has_room(*kind)))
+            .filter(|kind| working().any(|state| self.has_room(state, *kind)))
             .collect()
     }
 
@@ -202,14 +221,13 @@ impl WorkerDevices {
         let cooldown_reason: Vec<_> = cooldown_reason.collect();
         let (_, first) = cooldown_reason.first()?;
         let same = cooldown_reason.iter().all(|(_, why)| why == first);
-        let mut text = match same && cooldown_reason.len() == states.len() {
-            true => (*first).to_owned(),
-            false => {
-                let each = cooldown_reason
-                    .iter()
-                    .map(|(name, why)| format!("{name}: {why}"));
-                each.collect::<Vec<_>>().join("; ")
-            }
+        let mut text = if same && cooldown_reason.len() == states.len() {
+            (*first).to_owned()
+        } else {
+            let each = cooldown_reason
+                .iter()
+                .map(|(name, why)| format!("{name}: {why}"));
+            each.collect::<Vec<_>>().join("; ")
         };
         text.truncate(text.floor_char_boundary(COOLDOWN_REASON_BYTES_MAX));
         Some(text)
@@ -244,37 +262,20 @@ impl WorkerDevices {
             .then_some(last.unwrap_or(start))
     }
 
+    fn has_room(&self, device: &DeviceState, kind: JobKind) -> bool {
+        // The state does not know the workload's rule, and would preempt again if the urgent job were not claimed.
+        device.runner.is_none()
+            || device.has_preempted
+            || (self.sharing.has_room)(kind, &Vec::from_iter(device.jobs.values().copied()))
+    }
+
     fn states(&self) -> MutexGuard<'_, Vec<DeviceState>> {
         // Ignore poisoning, because no update can be interrupted halfway.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl DeviceState {
-    /// True if the device should start another job of this kind. The state's reservations limit all kinds. Beyond that,
-    /// a GPU puts off what would only compete with the learning loop's short jobs, so that other GPUs can have it.
-    fn has_room(&self, kind: JobKind) -> bool {
-        let same = || {
-            let planned = self.jobs.values().filter(|job| job.is_planned);
-            planned.filter(|job| job.kind == Some(kind))
-        };
-        // Games that were planned for any device are too few to fill a batch.
-        let filling = || same().filter(|job| job.needs.device == DeviceNeed::Cuda);
-        match kind {
-            // The state does not know these rules, and would preempt again if the urgent job were not claimed.
-            _ if self.runner.is_none() || self.has_preempted => true,
-            JobKind::Selfplay => {
-                // Each job waits for a game of the one before, or small jobs would start and drain together.
-                let left: Option<u64> = filling().map(|job| job.left).sum();
-                filling().count() < usize::from(SELFPLAY_PER_GPU)
-                    && left.is_some_and(|left| left < GAMES_LEFT_MIN)
-            }
-            // Two trainings would not be faster than one after the other, and might not fit the memory.
-            JobKind::Train => same().next().is_none(),
-            JobKind::Evaluate => true,
-        }
-    }
-
     fn fail(&mut self, fault: MachineFault, why: &str, now: Instant) -> Duration {
         let before = self
             .cooldown
@@ -371,6 +372,17 @@ impl Drop for BoundDevice {
     }
 }
 
+/// Lets a GPU run one planned job of each kind.
+#[cfg(test)]
+pub(super) const ONE_OF_EACH_KIND: GpuSharing = GpuSharing {
+    jobs: 3,
+    has_room: |kind, jobs| {
+        !jobs
+            .iter()
+            .any(|job| job.is_planned && job.kind == Some(kind))
+    },
+};
+
 #[cfg(test)]
 mod tests {
     use riftmesh_statemachine::job::Task;
@@ -390,49 +402,12 @@ mod tests {
 
     fn gpus(names: &[&str]) -> Arc<WorkerDevices> {
         let runner = |name: &&str| WarmRunner::new(&JobProgram::own(), name, "kernels".as_ref());
-        Arc::new(WorkerDevices::new(&Vec::from_iter(
-            names.iter().map(runner),
-        )))
+        let runners = Vec::from_iter(names.iter().map(runner));
+        Arc::new(WorkerDevices::new(&runners).shared_by(ONE_OF_EACH_KIND))
     }
 
     fn two() -> Arc<WorkerDevices> {
         gpus(&["cuda:0", "cuda:1"])
-    }
-
-    #[test]
-    fn a_gpu_takes_the_next_games_when_the_last_ones_drain() {
-        let (devices, now) = (gpus(&["wgpu:0"]), Instant::now());
-        let has_room = || {
-            !devices
-                .kinds_with_room(&[JobKind::Selfplay], now)
-                .is_empty()
-        };
-        let mut jobs = Vec::new();
-        for token in 0..3 {
-            assert!(has_room());
-            let games = spec(JobKind::Selfplay, DeviceNeed::Cuda);
-            let job = devices.bind(FencingToken(token), &games, true, now);
-            for (done, total) in [(0, 10), (1, 5_000)] {
-                job.advance(done, total);
-                assert!(!has_room());
-            }
-            job.advance(4_990, 5_000);
-            jobs.push(job);
-        }
-        assert!(!has_room());
-        let others = [JobKind::Train, JobKind::Evaluate];
-        assert_eq!(devices.kinds_with_room(&others, now), others);
-        jobs.pop();
-        assert!(has_room());
-    }
-
-    #[test]
-    fn a_persons_job_keeps_no_other_from_a_gpu() {
-        let (devices, now) = (gpus(&["cuda:0"]), Instant::now());
-        let own = |kind| spec(kind, DeviceNeed::Cuda);
-        let bind = |(token, kind)| devices.bind(FencingToken(token), &own(kind), false, now);
-        let _jobs: Vec<_> = (1..).zip(JobKind::ALL).map(bind).collect();
-        assert_eq!(devices.kinds_with_room(&JobKind::ALL, now), JobKind::ALL);
     }
 
     #[test]
@@ -477,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gpu_trains_once_at_a_time() {
+    fn a_job_goes_to_a_gpu_with_room_for_its_kind() {
         let (devices, now) = (two(), Instant::now());
         let bind = |token, kind| {
             devices.bind(

@@ -9,6 +9,7 @@ use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::{Value, json};
 
+use super::devices::GpuSharing;
 use super::process::JobProgram;
 use crate::blobs::{BlobAccess, BlobPin};
 use crate::client::NodeClient;
@@ -67,6 +68,10 @@ pub trait JobHandler: Send + Sync + 'static {
     /// Returns the program that runs jobs. It should ignore SIGINT and SIGTERM, which may be sent to all of a node's
     /// processes: the node then asks it to save its work.
     fn program(&self) -> JobProgram;
+
+    fn gpu_sharing(&self) -> GpuSharing {
+        GpuSharing::default()
+    }
 
     /// Downloads the job's inputs and builds its assignment. An [`InvalidJob`] ends the job, and a
     /// [fault of the machine](crate::job::fault::MachineFault) costs no attempt.

@@ -41,7 +41,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-pub use self::devices::{DRAINING_PER_GPU, JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
+pub use self::devices::{BoundJob, GpuSharing, WorkerDevices};
 use self::executor::JobExecutor;
 pub use self::process::JobProgram;
 use self::session::{Beat, Session};
@@ -183,8 +183,10 @@ impl WorkerAgent {
         let config = &self.config;
         let (node, generation) = (config.record.id, config.generation);
         let gpus = usize::from(config.cuda) * config.devices.jobs().len();
+        // Only jobs that reserve memory share a GPU. If its size is unknown, each planned job reserves one MiB.
+        let least_mib = gpus as u32 * u32::from(config.devices.sharing.jobs);
         let given = Offer {
-            gpu_memory_mib: config.gpu_memory_mib,
+            gpu_memory_mib: config.gpu_memory_mib.max(least_mib),
             labels: config.labels.iter().cloned().collect(),
             ..Offer::plain(config.slots, config.cuda)
         };

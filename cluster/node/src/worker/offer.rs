@@ -4,16 +4,11 @@ use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::roster::abilities::{Abilities, RECIPES_LABEL};
 use riftmesh_statemachine::terms::Offer;
 
-use super::JOBS_PER_GPU;
-
 /// Adds the abilities of a worker with these `kinds` of jobs and this many `gpus` to what its operator has given.
 pub fn with_abilities(mut offer: Offer, kinds: &[JobKind], gpus: usize) -> Offer {
     offer.abilities = Abilities::new(kinds, gpus);
     offer.labels.push(RECIPES_LABEL.to_owned());
     offer.labels.sort();
     offer.labels.dedup();
-    // Only jobs that reserve memory share a GPU. If its size is unknown, each job of the loop reserves one MiB.
-    let least = gpus as u32 * u32::from(JOBS_PER_GPU);
-    offer.gpu_memory_mib = offer.gpu_memory_mib.max(least);
     offer
 }

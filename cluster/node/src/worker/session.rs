@@ -523,7 +523,8 @@ mod tests {
     #[tokio::test]
     async fn a_preemption_makes_room_for_every_kind_whatever_ran_the_job() {
         let runner = WarmRunner::new(&JobProgram::own(), "cuda:0", "kernels".as_ref());
-        let devices = Arc::new(WorkerDevices::new(&[runner]));
+        let sharing = crate::worker::devices::ONE_OF_EACH_KIND;
+        let devices = Arc::new(WorkerDevices::new(&[runner]).shared_by(sharing));
         let (token, now) = (FencingToken(2), Instant::now());
         let spec = TaskSpec::plain(Task::BuiltIn(JobKind::Train, "test".parse().unwrap()), "{}");
         let _training = devices.bind(FencingToken(1), &spec, true, now.into_std());

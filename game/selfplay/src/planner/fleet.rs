@@ -10,7 +10,7 @@ use riftmesh_statemachine::roster::abilities::{CPU_LABEL, RECIPES_LABEL, node_la
 
 use super::facts::OwnJob;
 use super::settings::DevicePolicy;
-use riftmesh_node::worker::{DRAINING_PER_GPU, JOBS_PER_GPU, MATCHES_PER_GPU};
+use crate::gpu_room::{DRAINING_PER_GPU, JOBS_PER_GPU, MATCHES_PER_GPU};
 
 /// A node is chosen for its speed only if another trainer is slower by this factor. Smaller differences may be noise,
 /// and a tied training cannot resume elsewhere.

@@ -11,7 +11,7 @@ use super::*;
 use crate::planner::overview::overview;
 use crate::planner::plan::selfplay_job;
 use crate::planner::transfer::due_transfers;
-use crate::planner::virtual_cluster::VirtualCluster;
+use crate::planner::virtual_cluster::{VirtualCluster, gpu_offer};
 use riftmesh_node::worker::offer::with_abilities;
 
 pub const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
@@ -174,14 +174,6 @@ fn cpus_and_gpus_get_jobs_of_their_size_and_cpus_take_over() {
     );
 }
 
-fn warm_gpu(gpu_memory_mib: u32) -> Offer {
-    let given = Offer {
-        gpu_memory_mib,
-        ..Offer::plain(8, true)
-    };
-    with_abilities(given, &JobKind::ALL, 1)
-}
-
 /// Returns the GPU memory that each job on `node` has reserved.
 fn reserved_on(cluster: &VirtualCluster, node: u64) -> Vec<u32> {
     let row = cluster.state.roster().into_iter();
@@ -194,7 +186,7 @@ fn reserved_on(cluster: &VirtualCluster, node: u64) -> Vec<u32> {
 
 /// Submits a long and urgent job that needs a GPU, and returns all reservations two minutes later.
 fn beside_a_persons_job(gpu_memory_mib: u32) -> Vec<u32> {
-    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(24_000), 5.0);
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(gpu_offer(8, 24_000), 5.0);
     cluster.run(1);
     let payload = r#"{"do":"selfplay","seed":7,"games":1000000,"simulations":4,"shape":"tiny"}"#;
     let spec = JobSpec {
@@ -233,12 +225,12 @@ fn the_loop_leaves_a_persons_job_what_it_has_reserved() {
 
 #[test]
 fn the_loops_share_of_a_gpu_suits_every_worker() {
-    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(24_000), 5.0);
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(gpu_offer(8, 24_000), 5.0);
     cluster.run(1);
     assert_eq!(reserved_on(&cluster, 1), [4_000; 4]);
     cluster.lose(NodeId(1));
     // This GPU's memory is unknown.
-    cluster = cluster.offering(warm_gpu(0), 5.0);
+    cluster = cluster.offering(gpu_offer(8, 0), 5.0);
     cluster.run(5);
     assert_eq!(reserved_on(&cluster, 2), [1; 4]);
     assert_eq!(cluster.state.stranded(), None);
@@ -248,8 +240,8 @@ fn the_loops_share_of_a_gpu_suits_every_worker() {
 fn the_smallest_gpu_that_gets_jobs_decides_the_loops_share() {
     for (is_drained, share) in [(false, 2_000), (true, 4_000)] {
         let mut cluster = VirtualCluster::new("hex8_2p")
-            .offering(warm_gpu(24_000), 5.0)
-            .offering(warm_gpu(12_000), 5.0);
+            .offering(gpu_offer(8, 24_000), 5.0)
+            .offering(gpu_offer(8, 12_000), 5.0);
         if is_drained {
             let node = NodeId(2);
             cluster.apply(Body::DrainNode { node, grace: None });
@@ -261,7 +253,7 @@ fn the_smallest_gpu_that_gets_jobs_decides_the_loops_share() {
 
 #[test]
 fn jobs_that_are_planned_during_a_drain_share_the_gpu_afterwards() {
-    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(24_000), 5.0);
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(gpu_offer(8, 24_000), 5.0);
     let node = NodeId(1);
     cluster.apply(Body::DrainNode { node, grace: None });
     cluster.run(1);
@@ -273,7 +265,7 @@ fn jobs_that_are_planned_during_a_drain_share_the_gpu_afterwards() {
 /// Without a waiting job, another configuration would get the next turn whatever its weight.
 #[test]
 fn a_job_waits_while_a_gpu_plays_as_many_as_it_can() {
-    let offer = with_abilities(Offer::plain(3, true), &JobKind::ALL, 1);
+    let offer = gpu_offer(3, 0);
     let mut cluster = VirtualCluster::new("hex8_2p").offering(offer, 5.0);
     cluster.run(2);
     let jobs = [JobPhase::Leased, JobPhase::Ready].map(|phase| cluster.state.jobs_in(phase));
@@ -282,7 +274,7 @@ fn a_job_waits_while_a_gpu_plays_as_many_as_it_can() {
 
 #[test]
 fn a_slow_job_on_a_gpu_shrinks_no_other() {
-    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(0), 0.5);
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(gpu_offer(8, 0), 0.5);
     cluster.run(200);
     let jobs = cluster.of_kind(JobKind::Selfplay);
     assert!(jobs.len() > 4, "{jobs:?}");

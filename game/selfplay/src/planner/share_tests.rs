@@ -1,13 +1,11 @@
 //! Tests of the shares in virtual time. `--nocapture` prints the figures of `performance-learning.md`.
 
 use riftmesh_statemachine::job::JobSpec;
-use riftmesh_statemachine::terms::Offer;
 
 use super::tests::THREE;
 use super::*;
 use crate::planner::overview::overview;
-use crate::planner::virtual_cluster::VirtualCluster;
-use riftmesh_node::worker::offer::with_abilities;
+use crate::planner::virtual_cluster::{VirtualCluster, gpu_offer};
 
 /// A game on the large board takes 40 times as long as one on the others.
 const UNEQUAL: [&str; 2] = [
@@ -66,7 +64,7 @@ fn twelve_configurations_get_equal_time_and_all_train() {
 
 #[test]
 fn a_gpu_is_shared_too_and_apart_from_the_cpus() {
-    let offer = with_abilities(Offer::plain(3, true), &JobKind::ALL, 1);
+    let offer = gpu_offer(3, 0);
     for configurations in UNEQUAL {
         for workers in [&[][..], &[2]] {
             let mut cluster = cpus(configurations, workers).offering(offer.clone(), 5.0);

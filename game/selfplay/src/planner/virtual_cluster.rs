@@ -18,6 +18,7 @@ use super::keys::setting_key;
 use super::round::{RoundInput, record_start};
 use super::start::StartOptions;
 use super::steps::Judged;
+use crate::gpu_room::JOBS_PER_GPU;
 
 const STEP: Millis = Millis(100);
 
@@ -58,6 +59,13 @@ impl Costs {
             match_game_ms: 2.5 * game_ms,
         }
     }
+}
+
+/// Returns the offer of a worker with one GPU, as a node makes it. A memory of zero is unknown.
+pub fn gpu_offer(slots: u16, memory_mib: u32) -> Offer {
+    let mut offer = with_abilities(Offer::plain(slots, true), &JobKind::ALL, 1);
+    offer.gpu_memory_mib = memory_mib.max(JOBS_PER_GPU.into());
+    offer
 }
 
 /// Workers are the nodes 1, 2, ... in the order in which they are added.
@@ -114,8 +122,7 @@ impl VirtualCluster {
 
     /// Adds a worker that runs one job at a time on each of its GPUs.
     pub fn worker(self, slots: u16, speed: f64, gpus: usize, kinds: &[JobKind]) -> Self {
-        let mut offer = with_abilities(Offer::plain(slots, gpus > 0), kinds, gpus);
-        offer.gpu_memory_mib = 0;
+        let offer = with_abilities(Offer::plain(slots, gpus > 0), kinds, gpus);
         self.offering(offer, speed)
     }
 

@@ -19,8 +19,8 @@ use super::assignment::{Assignment, FinishedJob, JobOutput};
 use crate::data::fetch::resolve_list;
 use riftmesh_node::client::deadlines;
 use riftmesh_node::protocol::{Request, Response};
-use riftmesh_node::worker::JobProgram;
 use riftmesh_node::worker::handler::{CompletedJob, InvalidJob, JobHandler, LocalJob, PreparedJob};
+use riftmesh_node::worker::{GpuSharing, JobProgram};
 
 /// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);
@@ -38,6 +38,10 @@ impl JobHandler for LearningJobs {
 
     fn program(&self) -> JobProgram {
         JobProgram::own()
+    }
+
+    fn gpu_sharing(&self) -> GpuSharing {
+        crate::gpu_room::SHARING
     }
 
     fn prepare<'a>(
