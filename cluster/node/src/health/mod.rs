@@ -9,7 +9,6 @@ mod drains;
 mod driver;
 mod evidence;
 pub mod facts;
-mod fleet;
 mod memory;
 mod message;
 mod monitor;
@@ -21,7 +20,6 @@ pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 pub mod tracker;
-mod trends;
 mod vitals;
 pub(crate) mod webhook;
 #[cfg(any(test, feature = "simulation"))]

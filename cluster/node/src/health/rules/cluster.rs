@@ -5,9 +5,8 @@ use riftmesh_base::limits::SESSION_TTL;
 
 use super::CLUSTER;
 use crate::health::facts::{HealthFacts, NodeFacts};
-use crate::health::memory::HealthMemory;
+use crate::health::memory::{HealthMemory, RECENT};
 use crate::health::tracker::RuleFinding;
-use crate::health::trends::RECENT;
 
 /// More than a rolling restart of five voters can cause.
 const ELECTIONS_MAX: usize = 5;
@@ -40,7 +39,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             advice,
         );
     }
-    let elections = memory.trends.elections();
+    let elections = memory.elections.len();
     if elections > ELECTIONS_MAX {
         let advice = "look for slow disks and links with `riftmesh raft status`";
         add(

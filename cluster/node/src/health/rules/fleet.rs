@@ -29,9 +29,9 @@ fn no_workers(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding>
             "`riftmesh node list` shows their states",
         ),
     };
-    let idle = facts.nodes.iter();
+    let has_worked = |node: &NodeFacts| memory.past(node).is_some_and(|past| past.slots > 0);
     let idle =
-        idle.filter(|node| memory.slots.has_worked(node.id) && !memory.is_forgotten(facts, node));
+        (facts.nodes.iter()).filter(|node| has_worked(node) && !memory.is_forgotten(facts, node));
     let finding = RuleFinding::new(Code::NoWorkers, CLUSTER, summary, advice);
     Some(finding.caused_by(idle.map(reason_to_be_idle)))
 }
@@ -45,13 +45,13 @@ fn reason_to_be_idle(node: &NodeFacts) -> ProblemKey {
 }
 
 fn most_slots_gone(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
-    let slots = &memory.slots;
+    let missing_of = |node: &NodeFacts| memory.past(node).map_or(0, |past| u64::from(past.missing));
     let is_missed = |node: &&NodeFacts| {
-        slots.missing(node.id) > 0 && node.is_lost() && !memory.is_forgotten(facts, node)
+        missing_of(node) > 0 && node.is_lost() && !memory.is_forgotten(facts, node)
     };
     let gone: Vec<_> = facts.nodes.iter().filter(is_missed).collect();
-    let missing: u64 = gone.iter().map(|node| slots.missing(node.id)).sum();
-    let left = slots.offered();
+    let missing: u64 = gone.iter().map(|node| missing_of(node)).sum();
+    let left = memory.offered_slots();
     let who = match gone.as_slice() {
         _ if missing <= left => return None,
         // `no-workers` says all there is to say.

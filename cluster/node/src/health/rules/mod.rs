@@ -12,10 +12,9 @@ use riftmesh_base::Millis;
 pub use self::cluster::no_voter_answers;
 pub use self::files::COPY_TIME;
 use super::facts::HealthFacts;
-use super::memory::HealthMemory;
+use super::memory::{HealthMemory, RECENT};
 use super::settings::HealthSettings;
 use super::tracker::RuleFinding;
-use super::trends::RECENT;
 
 /// The subject of problems that concern no single node, job or configuration.
 pub const CLUSTER: &str = "cluster";

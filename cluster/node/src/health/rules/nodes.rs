@@ -11,9 +11,8 @@ use crate::gossip::MeshState;
 use crate::gossip::metadata::GPU_IDLE_PERCENT;
 use crate::health::actions::drain_obstacle;
 use crate::health::facts::{HealthFacts, NodeFacts};
-use crate::health::memory::HealthMemory;
+use crate::health::memory::{HealthMemory, RECENT};
 use crate::health::tracker::RuleFinding;
-use crate::health::trends::RECENT;
 use crate::protocol::Vitals;
 
 /// Warn below this remaining validity, because renewal was due at half of the lifetime.
@@ -170,7 +169,10 @@ impl NodeRules<'_> {
     }
 
     fn flapping(&self) -> Option<RuleFinding> {
-        let returns = self.memory.trends.returns(self.node.id);
+        let returns = self
+            .memory
+            .past(self.node)
+            .map_or(0, |past| past.returns.len());
         (returns > RETURNS_MAX).then(|| {
             let what = format!("stopped answering and came back {returns} times in {RECENT}");
             self.finding(

@@ -107,7 +107,6 @@ fn growing_queue(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFindi
     let (used, slots) = facts.slots();
     // The scheduler's backlog rises with the fleet.
     let (from, to) = memory
-        .trends
         .queue_growth()
         .filter(|(from, to)| to - from > 2 * slots)?;
     let summary = format!(
