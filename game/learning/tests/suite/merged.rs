@@ -2,17 +2,16 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::{JobId, Seed};
+use riftmesh_learning::NetShape;
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::segment::{
     Segment, SegmentError, SegmentIndex, SegmentWriter, merge, split,
 };
 use riftmesh_learning::train::{TrainJob, TrainOutcome, TrainSettings};
-use riftmesh_learning::{Backend, NetShape};
 
 use crate::common::{hex8, job, segment, train};
 

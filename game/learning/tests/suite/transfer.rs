@@ -1,7 +1,5 @@
 //! Tests transferring networks to another board or number of players.
 
-use std::sync::atomic::AtomicBool;
-
 use riftmesh_base::Seed;
 use riftmesh_learning::decision::Decision;
 use riftmesh_learning::net::compatibility::check_compatible;

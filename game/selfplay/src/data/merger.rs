@@ -12,7 +12,6 @@ use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::games::segment::merge;
 use riftmesh_statemachine::bounds::MERGES_MAX;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
-use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::{Body, State};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -36,10 +35,7 @@ type Mergeable = Vec<(ConfigurationName, Vec<GameFile>)>;
 /// Returns the files that `node` may merge, oldest first.
 pub(super) fn mergeable(state: &State, node: NodeId) -> Mergeable {
     let usable = UsableFiles::of(state, &BTreeSet::new());
-    let names = state
-        .configurations()
-        .filter(|_| state.level() > BASE_LEVEL);
-    let files = names.map(|name| {
+    let files = state.configurations().map(|name| {
         let waiting = state.waiting_merges(name);
         let taken: BTreeSet<_> = waiting.iter().flat_map(|merge| &merge.parts).collect();
         // A backlog is merged a few groups at a time, or new merges would push out those that wait for their copies.

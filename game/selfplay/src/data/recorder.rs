@@ -15,7 +15,6 @@ use riftmesh_raft::RaftNode;
 use riftmesh_rules::{Configuration, RuleOptions, VictoryRule};
 use riftmesh_statemachine::curves::{CURVE_LOSSES, CurveSample, GameTally};
 use riftmesh_statemachine::data::DataVerb;
-use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::models::StoredModel;
 use riftmesh_statemachine::{Body, State};
 use tokio::task::spawn_blocking;
@@ -87,10 +86,8 @@ impl CurveRecorder {
         loop {
             sleep(INTERVAL).await;
             let marks: Vec<_> = self.raft.read(|_, state| {
-                let names = state
+                state
                     .configurations()
-                    .filter(|_| state.level() > BASE_LEVEL);
-                names
                     .map(|name| (name.clone(), Marks::of(state, name)))
                     .collect()
             });
