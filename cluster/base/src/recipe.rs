@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Recipe {
-    /// A game begins with up to this many random decisions.
+    /// A game explores for this many decisions: a random number of them are random, and the others are sampled.
     pub opening: u32,
     /// Gumbel search considers one root move for this many simulations, from 2 to 16 moves.
     pub root_visits: u32,
@@ -48,7 +48,7 @@ impl fmt::Display for OptimizerKind {
 impl Default for Recipe {
     fn default() -> Self {
         Self {
-            opening: 12,
+            opening: 15,
             root_visits: 4,
             value_weight: 3,
             quick_percent: 25,

@@ -60,16 +60,6 @@ pub enum TemperatureSchedule {
     },
 }
 
-impl Default for TemperatureSchedule {
-    /// Samples the first 15 decisions, which suits the small boards.
-    fn default() -> Self {
-        Self::Step {
-            value: 1.0,
-            until: 15,
-        }
-    }
-}
-
 /// Below this an exponential schedule counts as 0, so that it ends.
 const EXPONENTIAL_MIN: f64 = 0.05;
 

@@ -401,7 +401,7 @@ mod tests {
         assert!(rest.0 == whole.0, "the weights differ");
         let tuning = TrainTuning {
             rate: Some(1e-3),
-            window_rows: None,
+            ..TrainTuning::default()
         };
         runner.tune(tuning);
         for (stop, steps) in [(Stop::AtOnce, 0), (Stop::Reported, 20)] {

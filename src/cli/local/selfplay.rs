@@ -61,7 +61,8 @@ pub struct SelfplayArgs {
     engine: EngineMix,
     /// Temperature schedule for sampling moves, with time counted in decisions: constant:VALUE, linear:START:UNTIL,
     /// exponential:START:HALF_LIFE, step:VALUE:UNTIL, cosine:START:UNTIL, adaptive:MAX:UNTIL or
-    /// curriculum:START:END:UNTIL [default: step:1:15; a model then also starts from random openings]
+    /// curriculum:START:END:UNTIL [default: step:1:15, on large boards step:1:40; a model then also starts from random
+    /// openings]
     #[arg(long, value_name = "SCHEDULE")]
     temperature: Option<TemperatureSchedule>,
     /// Training progress in percent, for the `curriculum` temperature schedule
@@ -100,8 +101,8 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
         .as_ref()
         .map(|path| runner.add_model(path))
         .transpose()?;
-    let mut recipe = Recipe::default();
     let usual = LoopSettings::preset(Preset::Tiny, args.configuration.clone(), runner.seed());
+    let mut recipe = usual.recipe;
     if let Some(path) = &args.model
         && usual.outgrows_material
         && args.beginner == usual.beginner

@@ -7,8 +7,16 @@ use super::TrainJob;
 use crate::net::compatibility::dims_of;
 use crate::net::weights::{NetDims, NetShape, TensorSpec, Weights};
 
-/// A tiny network gains a block at each of these numbers of training rows, counting repeats.
-const BLOCK_ROWS: [u64; 2] = [600_000, 2_400_000];
+/// A tiny network gains its second block at this number of training rows, counting repeats.
+const SECOND_BLOCK_ROWS: u64 = 600_000;
+
+/// Returns the number of steps that a size has grown by `amount`: one from `first` on, and one more each time that the
+/// amount has grown fourfold.
+pub fn growth_steps(amount: u64, first: u64) -> u32 {
+    (amount / first)
+        .checked_ilog(4)
+        .map_or(0, |steps| steps + 1)
+}
 
 /// Returns the dimensions of the network that `job` makes. It has at least the layers of its parent.
 pub fn trained_dims(job: &TrainJob) -> NetDims {
@@ -19,10 +27,10 @@ pub fn trained_dims(job: &TrainJob) -> NetDims {
     }
     let own_rows = (job.settings.steps_max).saturating_mul(job.settings.batch as u64);
     let rows = own_rows.saturating_add(parent.map_or(0, |parent| parent.rows));
-    let missing = BLOCK_ROWS.iter().filter(|from| rows < **from).count();
+    let grown = 1 + growth_steps(rows, SECOND_BLOCK_ROWS) as usize;
     let least = parent.map_or(0, |parent| parent.dims.blocks);
     NetDims {
-        blocks: (whole.blocks - missing).max(least),
+        blocks: grown.min(whole.blocks).max(least),
         ..whole
     }
 }

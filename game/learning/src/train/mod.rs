@@ -33,7 +33,7 @@ use crate::step::optimizer_file::optimizer_to_bytes;
 pub use crate::step::value_target::ValueTarget;
 use data::load_data;
 pub use data::{DRAWS_PER_NEWEST_ROW, PIE_RULE_SHARE, reads_newest_rows};
-pub use growth::trained_dims;
+pub use growth::{growth_steps, trained_dims};
 use run::Run;
 pub use stream::{RowStream, RowStreamSettings};
 

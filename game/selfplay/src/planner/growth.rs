@@ -6,12 +6,14 @@ use std::fmt::Display;
 
 use riftmesh_api::answers::ValueSource;
 use riftmesh_base::{NetShape, Recipe};
+use riftmesh_learning::train::growth_steps;
 use riftmesh_statemachine::State;
 
 use super::list::ListEntry;
+use super::tuning::BATCH_MAX;
 
-/// Budget, batch and the rows between trainings double at each of these numbers of games.
-const DOUBLING_GAMES: [u64; 3] = [40_000, 160_000, 640_000];
+/// Budget, batch and the rows between trainings double for the first time at this number of games.
+const FIRST_DOUBLING_GAMES: u64 = 40_000;
 
 /// Adjusts `entry` to the cluster's run, and notes the reasons in it.
 pub fn grow(entry: &mut ListEntry, state: &State) {
@@ -33,11 +35,11 @@ pub fn grow_with_games(entry: &mut ListEntry, games: u64, has_gpu: bool) {
     if entry.settings.outgrows_material {
         entry.settings.recipe.material_percent = Recipe::material_percent_after(games);
     }
-    let Some(last) = DOUBLING_GAMES.iter().rposition(|from| games >= *from) else {
+    let Some(last) = growth_steps(games, FIRST_DOUBLING_GAMES).checked_sub(1) else {
         return;
     };
     let (usual, factor) = (entry.settings.clone(), 2 << last);
-    let reason = format!("over {} games", DOUBLING_GAMES[last]);
+    let reason = format!("over {} games", FIRST_DOUBLING_GAMES << (2 * last));
     // Jobs on a GPU, or with a fixed number of games, cannot shrink as the budget grows.
     if usual.games_per_job.is_none()
         && !has_gpu
@@ -50,7 +52,8 @@ pub fn grow_with_games(entry: &mut ListEntry, games: u64, has_gpu: bool) {
     {
         entry.settings.selfplay_simulations = budget;
     }
-    if let Some(batch) = choose(entry, "batch", usual.batch * factor, &reason) {
+    let batch = BATCH_MAX.min(usual.batch * factor);
+    if let Some(batch) = choose(entry, "batch", batch, &reason) {
         entry.settings.batch = batch;
     }
     // Trainings so keep their number of steps.

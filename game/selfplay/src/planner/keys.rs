@@ -147,7 +147,7 @@ pub const KEYS: &[LearningKey] = &[
         "opening",
         opening,
         0,
-        "The most random decisions at the start of a game."
+        "The first decisions of a game, which are random or sampled."
     ),
     recipe_key!(
         "root-visits",
@@ -232,7 +232,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "temperature",
         takes: "a schedule such as step:1:15, or auto",
-        help: "The temperature in self-play; auto is step:1:15.",
+        help: "The temperature in self-play; auto is 1 during the opening.",
         read: |of| or_word(of.temperature, AUTO),
         write: |to, text| store(&mut to.temperature, unless(AUTO, text, parsed)),
     },

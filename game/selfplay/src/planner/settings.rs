@@ -11,6 +11,9 @@ use super::effort::EffortRules;
 use crate::promotion::baseline::BaselineRequirement;
 use riftmesh_api::payload::{InitialPlayer, Payload, TrainParameters};
 
+/// The decisions for which a game on a large board explores.
+const LARGE_BOARD_OPENING: u32 = 40;
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct LoopSettings {
     pub configuration: ConfigurationName,
@@ -117,6 +120,7 @@ impl LoopSettings {
         if matches!(board, Some(Board::Square19 | Board::Hexagonal)) && preset != Preset::Smoke {
             // A game takes about 50 times as long here and has five times the rows, which all share one outcome.
             settings.outgrows_material = settings.beginner == InitialPlayer::Heuristic;
+            settings.recipe.opening = LARGE_BOARD_OPENING;
             settings.first_games = 1;
             settings.first_games_gpu /= 16;
             if preset == Preset::Gpu {

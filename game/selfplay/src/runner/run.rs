@@ -19,6 +19,7 @@ use riftmesh_learning::selfplay::SelfPlaySettings;
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::{TrainError, untrained};
 use riftmesh_rules::Configuration;
+use riftmesh_search::TemperatureSchedule;
 
 use super::assignment::{Assignment, JobOutput};
 use super::fault::machine_fault;
@@ -285,7 +286,9 @@ fn run_on(
                 let network = player.as_ref().map(|network| &network.manifest);
                 imply_recipe(&mut settings, configuration.board(), *beginner, network);
             }
-            settings.temperature.get_or_insert_default();
+            let until = settings.recipe.opening;
+            let during_opening = TemperatureSchedule::Step { value: 1.0, until };
+            settings.temperature.get_or_insert(during_opening);
             if context.assignment.champion.is_none() {
                 // A beginner's policy is too poor for a narrow root, and its values too rough to outweigh it.
                 let recipe = &mut settings.recipe;

@@ -35,6 +35,8 @@ pub struct TrainTuning {
     pub rate: Option<f32>,
     /// Limits training to the newest segments with this many rows in total. `None` uses all segments.
     pub window_rows: Option<u64>,
+    /// True if a training ends once its validation loss keeps rising. The loop draws each row too rarely to need it.
+    pub stops_early: bool,
 }
 
 impl TrainTuning {
@@ -50,6 +52,12 @@ impl TrainTuning {
             optimizer: OptimizerSettings {
                 rate: self.rate.or(order.rate).unwrap_or(usual.optimizer.rate),
                 ..usual.optimizer
+            },
+            // A stored job without a recipe keeps the rule of its release.
+            patience: if self.stops_early || order.recipe.is_none() {
+                usual.patience
+            } else {
+                u32::MAX
             },
             ..usual
         }
@@ -326,7 +334,7 @@ mod tests {
         assert_eq!(unnamed.weights, usual.weights);
         assert_ne!(usual.weights, other.weights);
         // Stored jobs and manifests hold these bytes.
-        let stored = r#"{"opening":12,"root_visits":4,"value_weight":3,"quick_percent":25,"material_percent":0,"search_target_percent":85,"side_heads_percent":100,"optimizer":"soap"}"#;
+        let stored = r#"{"opening":15,"root_visits":4,"value_weight":3,"quick_percent":25,"material_percent":0,"search_target_percent":85,"side_heads_percent":100,"optimizer":"soap"}"#;
         assert_eq!(serde_json::to_string(&usual.recipe).unwrap(), stored);
     }
 
