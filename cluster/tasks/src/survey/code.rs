@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
 
-use super::command::Needs;
+use super::command::{INSTALLED, Needs};
 use super::{Stamp, TaskSurvey, entries};
 
 /// The endings of files that programs load.
@@ -21,6 +21,8 @@ const SECRET: [&str; 5] = [".credential", ".key", ".token", ".env", "node.toml"]
 const NODE_MARKER: &str = "riftmesh.node";
 /// The entries that are looked at below one folder, the nearest first.
 const ENTRIES_MAX: usize = 5_000;
+/// The same for a folder of the system. Beyond [`ENTRIES_MAX`], the programs and libraries in it are taken on trust.
+const SYSTEM_ENTRIES_MAX: usize = 50_000;
 /// The most files of code that are looked at before each job.
 const CODE_FILES_MAX: usize = 200;
 
@@ -38,7 +40,7 @@ pub(super) fn is_code(path: &Path) -> bool {
 /// True for a key, a node's directory, a hidden name, and what fewer people may read than code of the mode `usual`.
 fn is_suspect(path: &Path, metadata: &Metadata, usual: u32) -> bool {
     let readers = [0o004, 0o040].into_iter().find(|bit| usual & bit != 0);
-    let is_private = readers.is_some_and(|bit| metadata.mode() & bit == 0) && !is_code(path);
+    let is_private = readers.is_some_and(|bit| metadata.mode() & bit == 0);
     let is_secret = if metadata.is_dir() {
         path.join(NODE_MARKER).exists()
     } else {
@@ -82,14 +84,15 @@ impl Needs {
             return;
         }
         self.folders.add(&folder);
-        let visible = entries(&folder).filter(|entry| !name_of(entry).starts_with('.'));
         if !self.is_shared(&folder) {
-            let (code, unseen) = self.scan(&folder, usual);
-            // Only what has been looked at is known to hold no secret.
-            self.suspects.extend(unseen);
+            let code = self.scan(&folder, usual, ENTRIES_MAX);
             return self.watch(code);
         }
-        for entry in visible.filter(|entry| !entry.is_symlink()) {
+        let is_plain = |entry: &PathBuf| {
+            let metadata = entry.symlink_metadata();
+            metadata.is_ok_and(|it| !it.is_symlink() && !is_suspect(entry, &it, usual))
+        };
+        for entry in entries(&folder).filter(is_plain) {
             if entry.join("__init__.py").is_file() {
                 self.code_folder(&entry, usual);
             } else if name_of(&entry) == "node_modules" {
@@ -105,8 +108,19 @@ impl Needs {
     /// Adds a folder of the system, except for what not everybody may read.
     pub(super) fn without_secrets(&mut self, folder: &Path) {
         if let Ok(folder) = folder.canonicalize() {
-            self.scan(&folder, 0o444);
+            self.scan(&folder, 0o444, SYSTEM_ENTRIES_MAX);
         }
+    }
+
+    /// Returns what may be a secret below `root`. What a scan of a folder above it has left does not count, because
+    /// `root` is then needed for a reason of its own, as an environment is inside a large project.
+    pub(super) fn doubtful_in(&self, root: &Path) -> impl Iterator<Item = &PathBuf> {
+        let scans = self
+            .unscanned
+            .iter()
+            .filter(move |(top, _)| top.starts_with(root));
+        let all = self.suspects.iter().chain(scans.flat_map(|(_, left)| left));
+        all.filter(move |path| path.starts_with(root))
     }
 
     fn watch(&mut self, code: impl IntoIterator<Item = PathBuf>) {
@@ -114,16 +128,23 @@ impl Needs {
         self.code.extend(code.into_iter().take(room));
     }
 
-    /// Adds a folder and notes what looks like a secret in it. Returns its files of code, the nearest first, and the
-    /// folders that were too far down to be looked at.
-    fn scan(&mut self, top: &Path, usual: u32) -> (Vec<PathBuf>, VecDeque<PathBuf>) {
+    /// Adds a folder, and notes what looks like a secret in it and what lies beyond its nearest `entries_max` entries.
+    /// Returns its files of code, the nearest first.
+    fn scan(&mut self, top: &Path, usual: u32, entries_max: usize) -> Vec<PathBuf> {
         self.read.insert(top.to_owned());
         let (mut open, mut code, mut seen) = (VecDeque::from([top.to_owned()]), Vec::new(), 0);
-        while seen < ENTRIES_MAX
+        while seen < entries_max
             && let Some(folder) = open.pop_front()
         {
+            let mut parts = folder.iter().skip(top.iter().count());
+            if seen >= ENTRIES_MAX && parts.any(|part| INSTALLED.iter().any(|it| part == *it)) {
+                continue;
+            }
+            self.scanned_folders.add(&folder);
+            // Python gives a module's bytecode the mode of its source, so it is looked at, but is no entry of its own.
+            let weight = usize::from(name_of(&folder) != "__pycache__");
             for path in entries(&folder) {
-                seen += 1;
+                seen += weight;
                 let Ok(metadata) = path.symlink_metadata() else {
                     continue;
                 };
@@ -134,13 +155,12 @@ impl Needs {
                     self.suspects.insert(path);
                 } else if !metadata.is_dir() {
                     code.extend(Some(path).filter(|path| is_code(path)));
-                } else if !["node_modules", "site-packages", "__pycache__"]
-                    .contains(&name_of(&path))
-                {
+                } else if !["node_modules", "site-packages"].contains(&name_of(&path)) {
                     open.push_back(path);
                 }
             }
         }
-        (code, open)
+        self.unscanned.insert(top.to_owned(), open.into());
+        code
     }
 }

@@ -1,6 +1,6 @@
 //! Follows a task's command to its interpreter, that one's installation, and its scripts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
@@ -11,7 +11,7 @@ use super::{Stamps, entries, real_paths};
 use crate::settings::{TaskSettings, find_program};
 
 /// The parts of an installation. Its other folders may hold anything, such as the tokens in `~/.cargo`.
-const INSTALLED: [&str; 8] = [
+pub(super) const INSTALLED: [&str; 8] = [
     "bin",
     "sbin",
     "lib",
@@ -44,6 +44,10 @@ pub(super) struct Needs {
     pub listed: BTreeSet<PathBuf>,
     /// The entries that look like secrets in the folders that it may read.
     pub suspects: BTreeSet<PathBuf>,
+    /// The top folder of each scan, with the folders in it that were too far down to be looked at.
+    pub unscanned: BTreeMap<PathBuf, Vec<PathBuf>>,
+    /// The folders that were searched for secrets.
+    pub scanned_folders: Stamps,
     /// The programs and scripts that it names, with their interpreters.
     pub programs: BTreeSet<PathBuf>,
     /// The code beside them.

@@ -11,6 +11,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
+use std::ops::Bound::{Included, Unbounded};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -144,6 +145,14 @@ impl TaskSurvey {
         let mut needs = Needs::of(task, home, &key_folders);
         let mut survey = Self::default();
         if task.is_confined() {
+            // These are looked at before each job, which would take too long for the system's folders. What the table
+            // names is open in any case.
+            let table = real_paths(task.allow_read.iter().chain(&task.allow_write));
+            let mut scanned = std::mem::take(&mut needs.scanned_folders);
+            scanned
+                .0
+                .retain(|folder, _| !table.iter().any(|named| folder.starts_with(named)));
+            survey.folders = scanned;
             for folder in SYSTEM_WITH_SECRETS {
                 needs.without_secrets(Path::new(folder));
             }
@@ -182,18 +191,19 @@ impl TaskSurvey {
         let table = task.allow_read.iter().chain(&task.allow_write);
         self.named = Vec::from_iter(table.map(|path| (path.clone(), inode_of(path))));
         // What merely looks like a secret stays closed only where the table has not asked for the folder.
-        let suspects = Vec::from_iter(key_folders.iter().chain(&needs.suspects).cloned());
-        for (roots, right, unasked) in [
-            (real_paths(SYSTEM), Right::Read, &suspects[..]),
-            (real_paths(&needs.read), Right::Read, &suspects[..]),
-            (real_paths(&devices), Right::Write, key_folders),
-            (real_paths(&task.allow_read), Right::Read, key_folders),
-            (real_paths(&task.allow_write), Right::Write, key_folders),
+        for (roots, right, is_asked) in [
+            (real_paths(SYSTEM), Right::Read, false),
+            (real_paths(&needs.read), Right::Read, false),
+            (real_paths(&devices), Right::Write, true),
+            (real_paths(&task.allow_read), Right::Read, true),
+            (real_paths(&task.allow_write), Right::Write, true),
         ] {
             let is_open = |root: &&PathBuf| !hidden.iter().any(|path| root.starts_with(path));
             for root in roots.iter().filter(is_open) {
-                let closed = unasked.iter().filter(|path| *path != root).chain(hidden);
-                self.open(root, right, &Vec::from_iter(closed.map(PathBuf::as_path)));
+                let doubtful = needs.doubtful_in(root).filter(|_| !is_asked);
+                let unasked = key_folders.iter().chain(doubtful);
+                let closed = unasked.filter(|path| *path != root).chain(hidden);
+                self.open(root, right, &closed.map(PathBuf::as_path).collect());
             }
         }
         let listed = needs.listed.iter();
@@ -203,9 +213,10 @@ impl TaskSurvey {
     }
 
     /// Allows `path`, or else all in it that is not closed.
-    fn open(&mut self, path: &Path, right: Right, closed: &[&Path]) {
-        let inside = Vec::from_iter(closed.iter().copied().filter(|it| it.starts_with(path)));
-        if inside.is_empty() {
+    fn open(&mut self, path: &Path, right: Right, closed: &BTreeSet<&Path>) {
+        // In the order of paths, what lies in a folder follows it directly.
+        let next = closed.range::<Path, _>((Included(path), Unbounded)).next();
+        if !next.is_some_and(|it| it.starts_with(path)) {
             // A rule for a disconnected mount would fail, and with it every job.
             let Some(inode) = inode_of(path) else { return };
             self.inodes.insert(path.to_owned(), inode);
@@ -213,12 +224,12 @@ impl TaskSurvey {
                 Right::Read => self.allowed.read.insert(path.into()),
                 Right::Write => self.allowed.write.insert(path.into()),
             };
-        } else if !inside.contains(&path) {
+        } else if !closed.contains(path) {
             self.folders.add(path);
             self.allowed.list.insert(path.into());
             // A link is judged by where it leads.
             for entry in entries(path).filter(|entry| !entry.is_symlink()) {
-                self.open(&entry, right, &inside);
+                self.open(&entry, right, closed);
             }
         }
     }

@@ -28,6 +28,16 @@ impl Machine {
         self.set_mode(name, if name.contains("bin/") { 0o755 } else { 0o644 });
     }
 
+    /// Puts more files into a folder than a scan looks at.
+    fn fill(&self, folder: &str) {
+        let first = format!("{folder}/0.png");
+        self.write(&first, "");
+        for number in 1..5_100 {
+            let name = format!("{folder}/{number}.png");
+            fs::hard_link(self.home.join(&first), self.home.join(name)).unwrap();
+        }
+    }
+
     fn set_mode(&self, name: &str, mode: u32) {
         fs::set_permissions(self.home.join(name), Permissions::from_mode(mode)).unwrap();
     }
@@ -59,9 +69,63 @@ impl Machine {
 fn a_folder_that_was_not_looked_at_stays_closed() {
     let names = ["lab/run.sh", "lab/deep/ana.key"];
     let machine = Machine::with(&names);
-    (0..5_000).for_each(|number| machine.write(&format!("lab/{number}.png"), ""));
+    machine.fill("lab");
     let readable = machine.readable("command = ['/bin/sh', '~/lab/run.sh']", &names);
     assert_eq!(readable, names[..1]);
+}
+
+#[test]
+fn a_large_project_does_not_close_its_environment() {
+    let names = ["lab/venv/lib/python3.11/a.py", "lab/venv/notes/deep/er/a"];
+    let machine = Machine::with(&[names[0], names[1], "lab/t.py", "lab/venv/bin/python"]);
+    machine.fill("lab/images/train/cats");
+    let table = "command = ['~/lab/venv/bin/python', '~/lab/t.py']";
+    assert_eq!(machine.readable(table, &names), names[..1]);
+}
+
+#[test]
+fn a_large_installation_keeps_its_libraries_open_and_its_secrets_closed() {
+    let names = [
+        "tool/etc/z/lib/deep/a.so",
+        "tool/etc/z/deep/settings",
+        "tool/etc/z/deep/pw",
+    ];
+    let machine = Machine::with(&names);
+    machine.write("tool/bin/run", "");
+    machine.fill("tool/etc");
+    machine.set_mode(names[2], 0o600);
+    let readable = machine.readable("command = ['~/tool/bin/run']", &names);
+    assert_eq!(readable, names[..2]);
+}
+
+#[test]
+fn private_code_stays_closed() {
+    for folder in ["lab/", ""] {
+        let names = [
+            "run.sh",
+            "conf/__init__.py",
+            "secrets.sh",
+            "conf/local.py",
+            "conf/__pycache__/local.pyc",
+        ];
+        let names = names.map(|name| format!("{folder}{name}"));
+        let names = names.each_ref().map(String::as_str);
+        let machine = Machine::with(&names);
+        for name in &names[2..] {
+            machine.set_mode(name, 0o600);
+        }
+        let table = format!("command = ['/bin/sh', '~/{folder}run.sh']");
+        assert_eq!(machine.readable(&table, &names), names[..2]);
+    }
+}
+
+#[test]
+fn subfolders_are_watched_for_new_secrets_unless_the_table_opens_them() {
+    let machine = Machine::with(&["lab/run.sh", "lab/conf/deep/a", "lab/out/a"]);
+    let survey =
+        machine.survey("command = ['/bin/sh', '~/lab/run.sh']\nallow-write = ['~/lab/out']");
+    let is_watched = |name| survey.folders.0.contains_key(&machine.home.join(name));
+    assert_eq!(["lab/conf/deep", "lab/out"].map(is_watched), [true, false]);
 }
 
 #[test]
