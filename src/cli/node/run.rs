@@ -103,7 +103,7 @@ pub struct RunArgs {
     #[arg(long, value_enum)]
     role: Option<RoleArg>,
     /// Nodes to contact at startup, by host name or address, the same list on every node: `node-a:7700,10.0.0.2`. The
-    /// default port is 7700, and a name may resolve to several nodes. Default: the voters that the token names
+    /// default port is 7700, and a name may resolve to several nodes. The voters that a token names are added
     #[arg(long, value_delimiter = ',', required_unless_present_any = ["config", "alone", "found", "join"])]
     seeds: Vec<HostAddress>,
     /// Found a cluster with this name, unless --dir has one. It grows to three voters when two more have joined
@@ -229,8 +229,11 @@ impl RunArgs {
             self.found_alone();
         }
         let join = self.join.as_ref().map(read_token).transpose()?;
-        if let Some(token) = join.as_ref().filter(|_| self.seeds.is_empty()) {
-            self.seeds.clone_from(&token.seeds);
+        // The configured seeds may all be gone, or be only this node, as a founder's are.
+        for seed in join.iter().flat_map(|token| &token.seeds) {
+            if !self.seeds.contains(seed) {
+                self.seeds.push(seed.clone());
+            }
         }
         anyhow::ensure!(
             !self.seeds.is_empty() || self.found.is_some(),

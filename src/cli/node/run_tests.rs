@@ -160,3 +160,21 @@ fn invalid_labels_names_and_slots_are_refused() {
     }
     assert_eq!(parse_name(" 計算機 一号"), Ok("計算機 一号".to_owned()));
 }
+
+/// A founder's only seed is its own address, which is of no use once it has lost its disk.
+#[test]
+fn the_seeds_of_a_token_are_added() {
+    let seeds = ["127.0.0.1:7700", "127.0.0.2:7700"].map(|seed| seed.parse().unwrap());
+    let token = JoinToken {
+        cluster: riftmesh_base::ClusterId(1),
+        id: riftmesh_base::JoinTokenId(1),
+        secret: riftmesh_transport::TokenSecret::generate(),
+        role: Role::Voter,
+        expires: Millis(u64::MAX >> 1),
+        uses: 1,
+        authority: riftmesh_base::BlobHash([1; 32]),
+        seeds: seeds.to_vec(),
+    };
+    let config = run(&format!("--join {}", *token.to_text())).unwrap();
+    assert_eq!(config.seeds.hosts(), seeds);
+}
