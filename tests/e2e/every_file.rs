@@ -168,6 +168,11 @@ fn the_last_holder_stays(site: &Site) {
     for order in ["node drain nas --wait 1m", "node retire nas --reason sold"] {
         assert!(site.run(order, 1).contains("has the last copy"), "{order}");
     }
+    let refusal = site.run("raft remove-voter nas --lose-files", 1);
+    assert!(
+        refusal.contains("keeps its files") && !refusal.contains("losing"),
+        "{refusal}"
+    );
     let (client, order) = (site.voter.client(), Order::ForgetNode(site.id("nas")));
     let refusal = client.order(client.new_id(&order), &order).unwrap_err();
     assert!(

@@ -1,7 +1,7 @@
 //! `raft remove-voter`: removes a voter or learner.
 
 use clap::Args;
-use riftmesh_api::answers::QuorumAnswer;
+use riftmesh_api::answers::{QuorumAnswer, RaftAnswer};
 use riftmesh_api::client::AskError;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::{MemberOrder, would_have_quorum};
@@ -31,8 +31,14 @@ pub fn run(args: &RemoveVoterArgs) -> anyhow::Result<Exit> {
     })
 }
 
-/// Gives up a voter's last copies, unless Raft would then refuse to remove it.
+/// Gives up a voter's last copies, unless Raft would then not remove it.
 fn lose_files(ask: &AskArgs, node: NodeId) -> Result<(), AskError> {
+    let raft: RaftAnswer = ask.client().get("/v1/raft")?.answer;
+    if raft.status.members.iter().all(|member| member.node != node) {
+        return Err(AskError::Refused(
+            "it is neither a voter nor a learner, so it keeps its files; `riftmesh node retire` removes a worker".to_owned(),
+        ));
+    }
     let quorum: QuorumAnswer = ask.client().get("/v1/quorum")?.answer;
     let others = quorum.voters.iter().filter(|voter| voter.node != node);
     let contacts = Vec::from_iter(others.map(|voter| voter.contact_ms.map(Millis)));
