@@ -43,8 +43,8 @@ pub struct BackupManifest {
 }
 
 /// Returns what a cluster loses that is restored from `state` and `files`, apart from games that no backup could have:
-/// those that are neither on a store nor on a node that is `running`. A rental that vanishes takes its last games
-/// along, and that must not fail every later backup.
+/// those whose holders are all neither stores nor `running`. A rental that vanishes takes its last games along, and
+/// that must not fail every later backup. It stays their holder, so games without any were lost in another way.
 pub fn lacking(
     state: &State,
     files: &BTreeSet<BlobHash>,
@@ -53,7 +53,8 @@ pub fn lacking(
 ) -> FileLoss {
     let could_give = |node: &NodeId| state.is_store(*node) || running.contains(node);
     state.loss(|file, record| {
-        let are_games_due = has_games && record.holders.iter().any(could_give);
+        let holders = &record.holders;
+        let are_games_due = has_games && (holders.is_empty() || holders.iter().any(could_give));
         files.contains(&file) || (!are_games_due && holds_only_games(record))
     })
 }
@@ -311,6 +312,7 @@ fn names_in(folder: &Path) -> anyhow::Result<Vec<String>> {
 mod tests {
     use riftmesh_base::{LogIndex, Role};
     use riftmesh_statemachine::data::DataVerb;
+    use riftmesh_statemachine::files::FileVerb;
     use riftmesh_statemachine::job::SegmentRecord;
     use riftmesh_statemachine::roster::NodeRecord;
     use riftmesh_statemachine::{Batch, Body, Command};
@@ -328,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn games_that_vanished_with_their_worker_fail_no_backup() {
+    fn only_games_that_vanished_with_their_worker_fail_no_backup() {
         let mut state = State::new();
         let mut apply = |body| {
             let batch = Batch::new(Millis(0), vec![Command { origin: None, body }]);
@@ -365,6 +367,12 @@ mod tests {
             [[NodeId(2)].into(), BTreeSet::new()].map(lacks),
             [true, false]
         );
+        let (found, lost) = (Vec::new(), vec![BlobHash([1; 32])]);
+        let (node, verb) = (NodeId(2), FileVerb::Report { found, lost });
+        let (origin, body) = (None, Body::Files { node, verb });
+        let batch = Batch::new(Millis(0), vec![Command { origin, body }]);
+        state.apply(LogIndex(state.applied().0 + 1), &batch);
+        assert!(!lacking(&state, &BTreeSet::new(), true, &BTreeSet::new()).is_empty());
     }
 
     #[test]
