@@ -73,6 +73,27 @@ def test_deleted_jobs_with_equal_outputs_free_their_quota(voter, cluster):
         voter.run("config", "unset", "tasks.quota-mib")
 
 
+def test_outputs_beyond_the_quota_stay_and_hold_the_tenant(voter, cluster):
+    def write():
+        return shell(cluster, "head -c 700000 /dev/urandom > output/a", tenant="full")
+
+    def is_named():
+        return any(it["code"] == "results-full" for it in voter.ask("/v1/status")["problem_details"])
+
+    first = write()
+    first.result(TIMEOUT_SECONDS)
+    voter.run("config", "set", "tasks.quota-mib", "1")
+    try:
+        write().result(TIMEOUT_SECONDS)
+        with pytest.raises(riftmesh.Refused, match="tasks.quota-mib"):
+            cluster.submit("quiet", tenant="full")
+        wait_for("the problem", is_named)
+        voter.run("job", "delete", first.id)
+        cluster.submit("quiet", tenant="full").result(TIMEOUT_SECONDS)
+    finally:
+        voter.run("config", "unset", "tasks.quota-mib")
+
+
 def test_an_expired_job_says_so(voter, cluster):
     job = cluster.submit("quiet", keep="1s")
     wait_for("its expiry", lambda: all(kept["id"] != job.id for kept in cluster.jobs()))

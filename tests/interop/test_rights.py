@@ -105,10 +105,14 @@ def test_a_submit_key_has_its_own_tenant_also_through_the_api(voter: Server) -> 
     assert [it["tenant"] for it in voter.ask("/v1/keys") if it["name"] == "bob"] == ["bob"]
 
 
-def test_a_name_lets_no_key_into_a_tenant(voter: Server) -> None:
+def test_a_name_lets_no_key_into_a_tenant_or_past_its_limits(voter: Server) -> None:
     key(voter, "read", "--tenant", "payroll")
-    made = json.loads(key(voter, "submit", "--name", "payroll", "--json"))
-    assert made["tenant"] == made["id"]
+    voter.run("queue", "share", "limited", "--jobs", "1")
+    job = voter.run("job", "submit", "--task", "nowhere", "--tenant", "former").strip()
+    voter.run("job", "cancel", job)
+    voter.run("job", "delete", job)
+    for name in ("payroll", "limited", "former"):
+        assert f"--tenant {name}" in attempt(voter, "key", "create", "--scope", "submit", "--name", name).stderr
 
 
 def test_a_rotated_key_keeps_its_tenant(voter: Server) -> None:

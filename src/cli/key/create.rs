@@ -25,7 +25,7 @@ pub struct NewKeyArgs {
     #[arg(long)]
     scope: Scope,
     /// Tenant whose tasks the key sees; keys with the same one share their jobs [default: none; a submit key
-    /// gets its name, or its id if a tenant has that name]
+    /// gets its name, which no tenant may have yet]
     #[arg(long)]
     tenant: Option<String>,
     /// Most requests at each server, such as 120/m or 10/s [default: no limit]
@@ -85,7 +85,7 @@ pub fn store_and_print(
         outcome => outcome,
     };
     // The leader chooses the tenant. The key must be printed even if that cannot be looked up.
-    let is_chosen = record.scope == Scope::Submit && record.tenant.is_none();
+    let is_chosen = record.lacks_tenant();
     let stored = is_chosen.then(|| store.find(&record.id.to_string()).ok());
     let record = stored.as_ref().and_then(Option::as_ref).unwrap_or(record);
     let key = key.to_text();

@@ -1,5 +1,6 @@
 //! Tenants' files: stores them on this node, enters them in the table, and waits for their second copy.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,12 +69,18 @@ impl NewFiles {
         is_exempt_from_quota: bool,
         patience: Duration,
     ) -> Result<(), CallFailure> {
+        let sizes = BTreeMap::from_iter(self.files.iter().map(|file| (file.hash, file.bytes)));
+        let bytes = sizes.values().sum();
         for files in self.files.chunks(FILES_AT_ONCE) {
             let upload = TaskVerb::Upload {
                 by: by.clone(),
                 files: files.to_vec(),
                 holder: self.blobs.node,
-                quota: if is_exempt_from_quota { u64::MAX } else { 0 },
+                quota: if is_exempt_from_quota {
+                    u64::MAX
+                } else {
+                    bytes
+                },
             };
             // A repetition does no harm, so the command needs no origin.
             let (origin, body) = (None, Body::Task(upload));

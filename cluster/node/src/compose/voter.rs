@@ -16,6 +16,7 @@ use crate::bootstrap::{self, Introductions};
 use crate::client::factory::ClientFactory;
 use crate::client::{NodeClient, deadlines};
 use crate::config::name::NAME_SETTING;
+use crate::event_history::task_events::TaskEventLog;
 use crate::health::{HealthDriver, HealthMonitor, Notifier};
 use crate::leader::scheduler::Scheduler;
 use crate::queries::QueryHandler;
@@ -78,6 +79,7 @@ impl Parts {
                     settings: self.settings.clone(),
                     configurations: self.workload.configurations(),
                 },
+                TaskEventLog::new(self.data.path()),
                 introduction,
             ))
         };

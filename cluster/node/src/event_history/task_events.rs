@@ -158,6 +158,18 @@ impl TaskEventLog {
         Ok(())
     }
 
+    /// True if any stored event is of this tenant.
+    pub fn has_tenant(&self, tenant: &str) -> io::Result<bool> {
+        let mut after = LogIndex(0).into();
+        loop {
+            let page = self.page(after, 1, |event| event.tenant == tenant)?;
+            if !page.events.is_empty() || !page.more {
+                return Ok(!page.events.is_empty());
+            }
+            after = page.cursor;
+        }
+    }
+
     /// Returns the next events after a position, of those that are `wanted`.
     pub fn page(
         &self,
@@ -272,6 +284,10 @@ mod tests {
         log.append(&Vec::from_iter((1_900..=4_000).map(event)))
             .unwrap();
         assert!(log.page(id(5), 1, |_| true).unwrap().gap);
+        assert_eq!(
+            ["", "pay"].map(|tenant| log.has_tenant(tenant).unwrap()),
+            [true, false]
+        );
         for start in (2_000..4_000).step_by(97) {
             let (mut after, mut jobs) = (id(start), Vec::new());
             loop {

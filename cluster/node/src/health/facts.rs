@@ -8,6 +8,7 @@ use riftmesh_base::text::printable;
 use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::attempt::NodeCooldown;
+use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::files::FileLoss;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{DeadJobs, JobCount, JobFilter, SessionView};
@@ -137,6 +138,8 @@ pub struct HealthFacts {
     pub at_risk: FileLoss,
     /// The room of each tenant that has tasks.
     pub task_rooms: Vec<TenantRoom>,
+    /// The tenants whose tasks wait for room for their files.
+    pub full_file_rooms: Vec<(String, Cause)>,
     pub workload: Vec<RuleFinding>,
 }
 
@@ -175,6 +178,10 @@ impl HealthFacts {
             dead: dead.collect(),
             unschedulable: state.stranded(),
             task_rooms: state.task_rooms().collect(),
+            full_file_rooms: Vec::from_iter(state.task_rooms().filter_map(|room| {
+                let cause = state.check_file_room(&room.tenant).err()?;
+                Some((room.tenant, cause))
+            })),
             workload: Vec::new(),
             observed,
         };

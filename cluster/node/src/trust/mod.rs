@@ -20,7 +20,7 @@ pub(crate) use keeper::{CertificateKeeper, Expiries};
 pub(crate) use key_source::{KeySource, keys_response};
 pub(crate) use node_rights::{RightsSource, blob_right};
 pub(crate) use permits::permit;
-pub(crate) use rights::{is_order, permit_key, permit_token_worker, task_quota};
+pub(crate) use rights::{is_order, permit_key, permit_token_worker};
 pub(crate) use ring::AuthorityRing;
 pub use rotation::authority_state;
 pub(crate) use rotation::{poll_authorities, watch_authorities};

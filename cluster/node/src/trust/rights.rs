@@ -7,7 +7,7 @@ use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::job::{JobKind, Output};
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::submission::NewTask;
-use riftmesh_statemachine::task::{TaskVerb, Uploader};
+use riftmesh_statemachine::task::{QUOTA_KEY, QUOTA_MIB, TaskVerb, Uploader};
 use riftmesh_statemachine::terms::{JobRequest, KeyScope};
 use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyRecord;
@@ -20,29 +20,11 @@ declare! {
     const MAY_RUN_PYTHON: Setting<bool> = Setting::new("keys.python", false);
     /// The size of the inputs, outputs and logs of each tenant's tasks. Copies do not count. Until it is set, a tenant
     /// also gets at most half of the stores' room.
-    const QUOTA: Setting<Mebibytes> = Setting::new("tasks.quota-mib", Mebibytes(102_400));
+    const QUOTA: Setting<Mebibytes> = Setting::new(QUOTA_KEY, Mebibytes(QUOTA_MIB));
 }
 
 /// The task that runs functions which come with its jobs.
 const PYTHON_TASK: &str = "python";
-
-/// Returns the bytes that each tenant's files may take.
-pub fn task_quota(state: &State) -> u64 {
-    let quota = QUOTA.read_or_default(state).0.saturating_mul(1 << 20);
-    let table = state.file_table();
-    let stores = || {
-        table
-            .stores()
-            .filter(|(node, _)| state.may_store_for_tenants(*node))
-    };
-    let copies = stores().count().min(2) as u64;
-    if state.setting(QUOTA.key).is_some() || copies == 0 {
-        // The largest value would mean a page of results, which has no limits.
-        return quota.min(u64::MAX - 1);
-    }
-    let budgets = stores().map(|(_, offer)| offer.budget);
-    quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
-}
 
 /// Returns the job and fencing token of a worker's report.
 fn report_of(body: &Body) -> Option<(JobId, FencingToken)> {

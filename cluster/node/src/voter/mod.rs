@@ -24,11 +24,11 @@ use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::task::TaskVerb;
 use riftmesh_statemachine::trust::TrustVerb;
-use riftmesh_statemachine::trust::keys::KeyVerb;
-
+use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
 use riftmesh_statemachine::{Reply, State};
 use riftmesh_transport::link::BoxFuture;
 use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 
 pub use self::admission::Admission;
 use self::admission::error_bytes_max;
@@ -37,8 +37,9 @@ use super::client::{Caller, LocalService};
 use super::gossip::SharedMesh;
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response};
 use super::queries::QueryHandler;
-use super::trust::{Issuer, authority_state, blob_right, keys_response, task_quota};
+use super::trust::{Issuer, authority_state, blob_right, keys_response};
 use crate::event_history::key_uses::KeyUses;
+use crate::event_history::task_events::TaskEventLog;
 use crate::protocol::files::FileRequest;
 use crate::queries::to_response;
 use crate::sessions::KeepAlives;
@@ -54,6 +55,7 @@ pub struct VoterService {
     mesh: SharedMesh,
     answers: Arc<QueryHandler>,
     admission: Admission,
+    task_events: TaskEventLog,
     keep_alives: Arc<KeepAlives>,
     waiting: Arc<WaitingRoom>,
     key_uses: KeyUses,
@@ -73,6 +75,7 @@ impl VoterService {
         clock: Arc<dyn Clock>,
         answers: Arc<QueryHandler>,
         admission: Admission,
+        task_events: TaskEventLog,
         introduction: Box<dyn Fn() -> SeedFact + Send + Sync>,
     ) -> Self {
         Self {
@@ -84,6 +87,7 @@ impl VoterService {
             mesh,
             answers,
             admission,
+            task_events,
             introduction,
             issuer: OnceLock::new(),
         }
@@ -151,19 +155,41 @@ impl VoterService {
         }
         self.check_admission(&command.body).await?;
         if let Body::Trust(TrustVerb::Key(KeyVerb::Create(new))) = &mut command.body {
-            self.catch_up().await?;
-            self.raft.read(|_, state| state.settle_tenant(new));
+            self.settle_tenant(new).await?;
         }
         command.body = command.body.ordered_at(self.node_of(caller));
-        if let Body::Task(TaskVerb::Upload { holder, quota, .. }) = &mut command.body {
+        if let Body::Task(TaskVerb::Upload {
+            by, holder, quota, ..
+        }) = &mut command.body
+        {
             *holder = self.node_of(caller);
             // Only the leader's own pages of results are exempt, because an array cannot go on without them.
             if (caller, *quota) != (Caller::Own, u64::MAX) {
-                *quota = self.raft.read(|_, state| task_quota(state));
+                *quota = self.quota_for(by, *quota)?;
             }
         }
         crate::protocol::trace::attach(&mut command.body);
         Ok(command)
+    }
+
+    /// Gives a new `submit` key without a tenant one that nobody has used. Events outlast their jobs in the state.
+    async fn settle_tenant(&self, new: &mut KeyRecord) -> Result<(), Response> {
+        if !new.lacks_tenant() {
+            return Ok(());
+        }
+        self.catch_up().await?;
+        let (events, name) = (self.task_events.clone(), new.name.clone());
+        let has_events = spawn_blocking(move || events.has_tenant(&name)).await;
+        let has_events = has_events.map_err(|_| self.not_leader())?;
+        let has_events = has_events.map_err(|error| Response::Invalid {
+            reason: format!("the leader cannot read its events of tasks: {error}"),
+        })?;
+        let settled = self
+            .raft
+            .read(|_, state| state.settle_tenant(new, has_events));
+        settled.map_err(|taken| Response::Invalid {
+            reason: taken.to_string(),
+        })
     }
 
     /// Refuses work that could not be kept, and retries that must not run.

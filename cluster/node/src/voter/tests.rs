@@ -263,6 +263,7 @@ impl Machines {
                 settings,
                 configurations: vec!["hex8_2p".parse().unwrap()],
             },
+            TaskEventLog::new("/nonexistent".as_ref()),
             introduction,
         ));
         let raising = Arc::clone(&service).raise_old_level();

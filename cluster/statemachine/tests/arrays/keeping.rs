@@ -6,6 +6,8 @@ use riftmesh_statemachine::bounds::{
 use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::form;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
+use riftmesh_statemachine::setting::{Expected, SettingWrite};
+use riftmesh_statemachine::task::QUOTA_KEY;
 
 use super::*;
 
@@ -236,6 +238,34 @@ fn a_repeated_upload_leaves_the_quota_with_its_job() {
     cluster.delete(FIRST);
     assert_eq!(cluster.state.check_quota("", 45, 45), Ok(()));
     assert!(cluster.state.check_quota("", 46, 45).is_err());
+}
+
+#[test]
+fn a_tenant_beyond_its_quota_waits_and_is_refused_until_there_is_room() {
+    let set_quota = |value: &str| {
+        Body::WriteSetting(SettingWrite {
+            key: QUOTA_KEY.to_owned(),
+            value: Some(value.to_owned()),
+            expected: Expected::Any,
+            author: "ana".to_owned(),
+            guard: None,
+        })
+    };
+    for (level, is_held) in [(9, false), (LEVEL, true)] {
+        let mut cluster = Cluster::at(level);
+        cluster.upload("lab", "output", &[]);
+        cluster.submit(task_of("lab"));
+        cluster.submit(task_of("other"));
+        cluster.apply(set_quota("0"));
+        let admitted = cluster.state.check_admission(&submission(task_of("lab")));
+        assert_eq!(matches!(admitted, Err(Cause::OverQuota { .. })), is_held);
+        cluster.drain(|_| done());
+        assert_eq!(cluster.phase(FIRST) == Some(JobPhase::Ready), is_held);
+        assert_eq!(cluster.phase(SECOND), Some(JobPhase::Done));
+        cluster.apply(set_quota("1 GB"));
+        cluster.drain(|_| done());
+        assert_eq!(cluster.phase(FIRST), Some(JobPhase::Done));
+    }
 }
 
 #[test]

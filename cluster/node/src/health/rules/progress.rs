@@ -20,6 +20,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
     found.extend(dead_jobs(facts));
     found.extend(growing_queue(facts, memory));
     found.extend(full_rooms(facts));
+    found.extend(full_file_rooms(facts));
     // Without workers, this would only repeat `no-workers`.
     if facts.nodes.iter().any(NodeFacts::takes_jobs) {
         found.extend(unschedulable(facts));
@@ -61,6 +62,20 @@ fn full_rooms(facts: &HealthFacts) -> Option<RuleFinding> {
         CLUSTER,
         summary,
         advice,
+    ))
+}
+
+fn full_file_rooms(facts: &HealthFacts) -> Option<RuleFinding> {
+    let (tenant, cause) = facts.full_file_rooms.first()?;
+    let summary = format!(
+        "{} tenant(s), such as {tenant:?}, have no room for more files; their tasks wait, and new ones are refused",
+        facts.full_file_rooms.len()
+    );
+    Some(RuleFinding::new(
+        Code::ResultsFull,
+        "files",
+        summary,
+        cause.to_string(),
     ))
 }
 

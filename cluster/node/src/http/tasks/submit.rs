@@ -42,7 +42,6 @@ use super::views::has_ended;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::blobs::NewFiles;
 use crate::job::fault::MachineFault;
-use crate::trust::task_quota;
 
 /// The largest submission. It has room for the longest list of files.
 const TEXT_BYTES_MAX: usize = 16 << 20;
@@ -165,7 +164,7 @@ async fn upload(
     let fits = raft.read(
         |_, state| match state.upload_by_sha256(&tenant, BlobHash(sha256.0)) {
             Some(_) => Ok(()),
-            None => state.check_quota(&tenant, piece.len() as u64, task_quota(state)),
+            None => state.check_quota(&tenant, piece.len() as u64, state.task_quota()),
         },
     );
     fits.map_err(|cause| AnswerError::Refused(cause.to_string()))?;

@@ -160,10 +160,10 @@ impl Programs {
         let ending = tokio::select! {
             biased;
             ending = self.publish(grant, checked(result), log, &workspace, [output, state]) => ending,
-            _ = signal.wait_for(is_leaving) => TaskResult::Cancelled.into(),
+            _ = signal.wait_for(is_leaving) => Ok(TaskResult::Cancelled.into()),
         };
         self.put_back(slot, workspace, has_used_files).await;
-        Ok(ending)
+        Ok(ending?)
     }
 
     /// Makes the slot ready for another job. The folder of a warm program is looked at only if it may have changed.

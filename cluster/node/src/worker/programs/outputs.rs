@@ -1,5 +1,6 @@
 //! Stores the folders and the log that an attempt leaves.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use riftmesh_api::client::CallFailure;
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::bounds::LOG_TEXT_BYTES_MAX;
 use riftmesh_statemachine::job::TaskGrant;
+use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding, TaskResult, Uploader};
 use riftmesh_tasks::folder::{FolderError, FolderLayout, FolderPacker};
 use riftmesh_tasks::log::{OpenLog, TaskLog};
@@ -71,7 +73,8 @@ fn is_long(log: &TaskLog) -> bool {
 }
 
 impl Programs {
-    /// Returns the ending once its files have their second copy. If they cannot get one, the attempt has failed.
+    /// Returns the ending once its files have their second copy. It fails if the cluster cannot take them now, and
+    /// the job is then given back without using an attempt.
     pub(super) async fn publish(
         &self,
         grant: &TaskGrant,
@@ -79,11 +82,11 @@ impl Programs {
         log: &OpenLog,
         workspace: &Workspace,
         folders: [Option<PathBuf>; 2],
-    ) -> TaskEnding {
+    ) -> io::Result<TaskEnding> {
         let (log, mut ending) = (log.copy(), TaskEnding::from(result));
         ending.log = tail_of(&log);
         if !is_long(&log) && folders == [None, None] {
-            return ending;
+            return Ok(ending);
         }
         let is_done = matches!(ending.result, TaskResult::Done(_));
         match self.store(grant, log, workspace.clone(), folders).await {
@@ -100,18 +103,19 @@ impl Programs {
             }
             // Any other ending matters more than the files that come with it.
             Err(error) if is_done => {
-                let is_refused = matches!(
-                    error.downcast_ref::<CallFailure>(),
-                    Some(CallFailure::Refused(_))
-                ) || matches!(error.downcast_ref(), Some(FolderError::Invalid(_)));
-                ending.result =
-                    TaskResult::failed(format!("cannot store its files: {error:#}"), !is_refused);
+                let why = format!("cannot store its files: {error:#}");
+                let retry = match error.downcast_ref::<CallFailure>() {
+                    Some(CallFailure::Refused(Refusal::Invalid(_) | Refusal::Unknown(_))) => false,
+                    Some(_) => return Err(io::Error::new(io::ErrorKind::StorageFull, why)),
+                    None => !matches!(error.downcast_ref(), Some(FolderError::Invalid(_))),
+                };
+                ending.result = TaskResult::failed(why, retry);
             }
             Err(error) => {
                 tracing::warn!(job = %grant.job, "cannot store the job's log or state: {error:#}")
             }
         }
-        ending
+        Ok(ending)
     }
 
     async fn store(

@@ -22,6 +22,8 @@ use crate::worker::grant::WORK_DIR;
 /// fails. Otherwise a script that saves each result there would make every job start a process.
 const LIST_REST: Duration = Duration::from_secs(10);
 const IDLE_MAX: Duration = Duration::from_secs(600);
+/// Surveys that find nothing new take at most the inverse of this share of a warm program's time.
+const SURVEY_REST_FACTOR: u32 = 20;
 
 /// A reaper for one task, tenant and device.
 pub struct PooledSlot {
@@ -99,11 +101,13 @@ impl SlotPool {
             let (has_new_code, may_be_outdated) = spawn_blocking(look).await?;
             let mut is_current = !has_new_code;
             if is_current && may_be_outdated {
+                let began = Instant::now();
                 let survey = self.survey(settings).await?;
                 let known = std::mem::replace(&mut slot.survey, survey);
                 is_current = known.allows_the_same(&slot.survey);
                 if settings.warm {
                     keeps_list_until += LIST_REST;
+                    slot.keeps_list_until = began + began.elapsed() * SURVEY_REST_FACTOR;
                 }
                 // The new survey takes an edit that was made meanwhile for the program's own code.
                 is_current &= !spawn_blocking(move || known.has_code_changed()).await?;

@@ -34,7 +34,7 @@ pub struct KeyRecord {
     /// The requests that the key may make.
     pub scope: Scope,
     /// The tenant whose tasks the key sees, and to whom its jobs belong. A `submit` key that is made without one gets
-    /// its name, or its id if a tenant has that name.
+    /// its name, or its id if that is no name for a tenant.
     pub tenant: Option<String>,
     /// The limit on requests, which each server counts by itself.
     pub rate: Option<RequestRate>,
@@ -59,9 +59,13 @@ impl KeyRecord {
         }
     }
 
+    pub fn lacks_tenant(&self) -> bool {
+        self.scope == Scope::Submit && self.tenant.is_none()
+    }
+
     /// Gives a `submit` key without a tenant one of its own: its name, or its id if that is taken or no tenant's name.
     pub(super) fn settle_tenant(&mut self, taken: &BTreeSet<String>) {
-        if self.scope != Scope::Submit || self.tenant.is_some() {
+        if !self.lacks_tenant() {
             return;
         }
         let fits = check_label(NameKind::Tenant, &self.name).is_ok() && !taken.contains(&self.name);
@@ -141,6 +145,13 @@ pub enum KeyFault {
     )]
     AdminWithTenant,
 }
+
+/// A new key is named like a tenant, and its maker has not said whether it belongs there.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "there is a tenant {0} already; add `--tenant {0}` to give the key its jobs and limits, or name another tenant"
+)]
+pub struct TenantTaken(String);
 
 /// Encoded as a list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -259,18 +270,29 @@ impl State {
         &self.keys
     }
 
-    /// Gives a new `submit` key without a tenant one that nobody has yet. A repeated key gets the same again.
-    pub fn settle_tenant(&self, new: &mut KeyRecord) {
-        if let Some(known) = self.keys.0.get(&new.id).filter(|_| new.tenant.is_none()) {
+    /// Gives a new `submit` key without a tenant its name as one, unless the state knows that tenant or it
+    /// `has_events`. A repeated key gets the same again.
+    pub fn settle_tenant(&self, new: &mut KeyRecord, has_events: bool) -> Result<(), TenantTaken> {
+        if let Some(known) = self.keys.0.get(&new.id) {
             new.tenant.clone_from(&known.tenant);
+            return Ok(());
         }
-        new.settle_tenant(&self.tenants_in_use());
+        new.settle_tenant(&BTreeSet::new());
+        let is_named = new.tenant.as_ref() == Some(&new.name);
+        if is_named && (has_events || self.tenants_in_use().contains(&new.name)) {
+            return Err(TenantTaken(new.name.clone()));
+        }
+        Ok(())
     }
 
     pub(super) fn tenants_in_use(&self) -> BTreeSet<String> {
         let of_jobs = self.queue.records().map(|job| &job.terms.tenant);
         let of_keys = self.keys.0.values().filter_map(|key| key.tenant.as_ref());
-        let all = of_jobs.chain(self.tenants.shares().keys()).chain(of_keys);
+        let of_removed = self.tasks.deleted.iter().map(|label| &label.tenant);
+        let all = of_jobs
+            .chain(of_removed)
+            .chain(self.tenants.shares().keys())
+            .chain(of_keys);
         BTreeSet::from_iter(all).into_iter().cloned().collect()
     }
 

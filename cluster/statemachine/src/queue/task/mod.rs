@@ -24,7 +24,7 @@ pub use self::ending::{EndingLog, MemberEnding, TaskEnding, TaskResult, decode_p
 pub use self::label::TaskLabel;
 pub use self::room::TenantRoom;
 pub use self::setup::{ArrayMember, ArraySpec, TaskInput, TaskSetup};
-pub use self::uploads::{NewUpload, Upload, Uploader};
+pub use self::uploads::{NewUpload, QUOTA_KEY, QUOTA_MIB, Upload, Uploader};
 pub use self::why::Obstacle;
 use crate::cause::Cause;
 use crate::display::token_position;
@@ -51,7 +51,8 @@ pub enum TaskVerb {
         files: Vec<NewUpload>,
         /// The node that has them. The leader fills it in.
         holder: NodeId,
-        /// The most bytes that the tenant may have. The leader fills it in.
+        /// The most bytes that the tenant may have. The leader fills it in. An attempt sends the size of all its files
+        /// here, which may take several commands.
         quota: u64,
     },
     End {

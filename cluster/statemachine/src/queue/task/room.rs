@@ -110,9 +110,12 @@ impl State {
         tenants.map(|tenant| self.room_of(tenant))
     }
 
-    /// True if no further task of a tenant may start, because its result could not be kept. Results may take a larger
-    /// part than submissions, so that a queue which has filled the room can run.
+    /// True if no further task of a tenant may start, because its result or its files could not be kept. Results may
+    /// take a larger part than submissions, so that a queue which has filled the room can run.
     pub fn are_results_full(&self, tenant: &str) -> bool {
+        if self.check_file_room(tenant).is_err() {
+            return true;
+        }
         let (records, arrays) = (&self.queue.index().room, &self.tasks.array_bytes);
         let all = records.total.taken + records.total.promised + arrays.total;
         if all <= TASK_ROOM_BYTES / 8 * 7 || !self.has_level_10() {
@@ -128,7 +131,7 @@ impl State {
         if used + more > limit {
             return Err(Cause::NoRoom { limit });
         }
-        Ok(())
+        self.check_file_room(tenant)
     }
 
     /// A tenant may have three quarters of what the others leave, so that some room stays for the next one.

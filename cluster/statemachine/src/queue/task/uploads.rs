@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 
 use imbl::{OrdMap, OrdSet};
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
+use riftmesh_userio::size::parse_mebibytes;
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{UPLOAD_LEASE, UPLOADS_MAX};
+use crate::bounds::{COPIES, FILES_NAMED_MAX, UPLOAD_LEASE, UPLOADS_MAX};
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::files::table::OwnedFile;
 use crate::files::{FileOwner, FileRecord};
@@ -20,6 +21,10 @@ use crate::queue::job::lifecycle::check_full;
 use crate::queue::tenants::check_label;
 use crate::reply::Reply;
 use crate::state::State;
+
+/// The setting that bounds each tenant's files, and its default.
+pub const QUOTA_KEY: &str = "tasks.quota-mib";
+pub const QUOTA_MIB: u64 = 102_400;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Uploader {
@@ -309,6 +314,35 @@ impl State {
         let count = self.tasks.uploads.files.len() + new.len();
         check_full(Capacity::Uploads, count as u64, UPLOADS_MAX as u64)?;
         self.check_quota(tenant, new.values().sum(), quota)
+    }
+
+    /// Returns the bytes that each tenant's files may take.
+    pub fn task_quota(&self) -> u64 {
+        let set = self.setting(QUOTA_KEY);
+        let mebibytes = set.and_then(|set| parse_mebibytes(&set.value).ok());
+        let quota = mebibytes.unwrap_or(QUOTA_MIB).saturating_mul(1 << 20);
+        let stores = || {
+            self.files
+                .stores()
+                .filter(|(node, _)| self.may_store_for_tenants(*node))
+        };
+        let copies = stores().take(COPIES).count() as u64;
+        if set.is_some() || copies == 0 {
+            // Twice this stays below the largest value, which would mean a page of results without limits.
+            return quota.min(u64::MAX / 2);
+        }
+        let budgets = stores().map(|(_, offer)| offer.budget);
+        quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
+    }
+
+    /// Checks that the outputs of a tenant's further tasks could be kept. From level 10 on, its tasks otherwise wait.
+    pub fn check_file_room(&self, tenant: &str) -> Result<(), Cause> {
+        if !self.has_level_10() || self.uploaded_bytes(tenant) == 0 {
+            return Ok(());
+        }
+        let count = self.tasks.uploads.files.len() + FILES_NAMED_MAX;
+        check_full(Capacity::Uploads, count as u64, UPLOADS_MAX as u64)?;
+        self.check_quota(tenant, 0, self.task_quota())
     }
 
     /// Checks that a tenant may have `more` bytes. What is left over from its deleted jobs does not count, up to the
