@@ -8,9 +8,8 @@ use std::path::PathBuf;
 
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_transport::relayed;
+use riftmesh_userio::output::replace_file;
 use serde::{Deserialize, Serialize};
-
-use crate::durable;
 
 /// One generation of a node and its address. A higher generation replaces a lower one, regardless of the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -97,7 +96,7 @@ impl Generations for GenerationFile {
     fn advance(&mut self, floor: u64) -> io::Result<u64> {
         let next = self.last()?.saturating_add(1);
         let generation = next.max(floor).max((self.wall_clock)().0);
-        let kept = durable::replace(&self.path, &format!("{generation}\n"));
+        let kept = replace_file(&self.path, format!("{generation}\n").as_bytes(), 0o666);
         kept.map_err(|error| self.named(&error))?;
         Ok(generation)
     }

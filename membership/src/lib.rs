@@ -7,7 +7,7 @@ pub mod agent;
 pub mod bodies;
 pub mod config;
 pub mod driver;
-mod durable;
+
 pub mod effect;
 mod health;
 pub mod identity;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use riftmesh_base::NodeId;
 use riftmesh_transport::{Target, relayed};
+use riftmesh_userio::output::replace_file;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::driver::Membership;
-use crate::durable;
 use crate::metadata::AdvertisedRole;
 use crate::view::{MembershipView, NodeState};
 
@@ -92,7 +92,8 @@ impl PeerFile {
             let now = remember(present(&views.borrow_and_update()), &known);
             if now != known {
                 let (path, text) = (self.path.clone(), text(&now));
-                let written = spawn_blocking(move || durable::replace(&path, &text)).await;
+                let written =
+                    spawn_blocking(move || replace_file(&path, text.as_bytes(), 0o666)).await;
                 match written {
                     Ok(Ok(())) => known = now,
                     Ok(Err(error)) => {
@@ -216,7 +217,7 @@ mod tests {
             .map(|n| target(n, 7_000 + n as u16))
             .collect();
         let good = text(&peers);
-        durable::replace(&path, &good).unwrap();
+        std::fs::write(&path, &good).unwrap();
         assert_eq!(file.read(), peers);
         let longer = text(&[&peers[..], &[target(99, 99)]].concat());
         let node = NodeId(1);
@@ -237,7 +238,7 @@ mod tests {
         }
         fs::write(&path, [0xff; 40]).unwrap();
         assert_eq!(file.read(), []);
-        durable::replace(&path, &good).unwrap();
+        std::fs::write(&path, &good).unwrap();
         assert_eq!(file.read(), peers);
     }
 

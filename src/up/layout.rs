@@ -13,6 +13,7 @@ use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
 use riftmesh_selfplay::planner::tuning::Tuning;
 use riftmesh_storage::format::{is_user_file, make_private};
+use riftmesh_userio::output::replace_file;
 use serde::{Deserialize, Serialize};
 
 use super::first_networks::FirstNetworks;
@@ -24,7 +25,7 @@ const FREE_BYTES_MIN: u64 = 512 << 20;
 const MARKER: &str = "up.json";
 
 /// The temporary name of [`MARKER`] while it is written. A full disk may leave it behind.
-const MARKER_TEMPORARY: &str = "up.json.new";
+const MARKER_TEMPORARY: &str = "up.json.part";
 
 /// The settings saved in an `up` directory, so that a later run can resume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -202,14 +203,8 @@ fn read_marker(dir: &Path) -> anyhow::Result<Option<ClusterLayout>> {
 }
 
 fn write_marker(dir: &Path, layout: &ClusterLayout) -> anyhow::Result<()> {
-    let (aside, marker) = (dir.join(MARKER_TEMPORARY), dir.join(MARKER));
-    let file = File::create(&aside).with_context(|| unwritable(dir))?;
-    serde_json::to_writer_pretty(&file, layout).with_context(|| unwritable(dir))?;
-    file.sync_all().with_context(|| unwritable(dir))?;
-    std::fs::rename(&aside, &marker).with_context(|| unwritable(dir))?;
-    File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .with_context(|| unwritable(dir))
+    let text = serde_json::to_vec_pretty(layout)?;
+    replace_file(&dir.join(MARKER), &text, 0o666).with_context(|| unwritable(dir))
 }
 
 fn lock(dir: &Path) -> anyhow::Result<File> {

@@ -145,7 +145,7 @@ fn http_takes_what_a_job_file_holds() {
             json,
             format!("[{plain},\n{{\"prio\": 1}}]"),
             400,
-            "job 2: line 2, column 2: unknown field `prio`",
+            "job 2: line 2, column 7: unknown field `prio`",
         ),
         (
             "",

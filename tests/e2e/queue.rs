@@ -1,14 +1,10 @@
 //! Tests of user-submitted jobs: scheduling terms, preemption and history.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::UNIX_EPOCH;
 
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use riftmesh::orders::{Order, OrderId};
 use riftmesh_base::{BlobHash, Millis, Seed};
 use riftmesh_learning::net::weights::NetShape;
@@ -168,10 +164,8 @@ fn check_model_import(cluster: &ManualCluster) {
     let model = entered.split(' ').next().unwrap();
     check_model_export(cluster, model, &net);
     let manifest = Path::new(&net).join("manifest");
-    let text = std::fs::read(&manifest).unwrap();
-    let mut gzipped = GzEncoder::new(File::create(&manifest).unwrap(), Compression::fast());
-    gzipped.write_all(&text).unwrap();
-    gzipped.finish().unwrap();
+    let text = std::fs::read_to_string(&manifest).unwrap();
+    std::fs::write(&manifest, format!("\u{feff}{text}")).unwrap();
     assert_eq!(order(cluster, &import), again);
     cluster.wait("all voters have it", || {
         let known = cluster.ask(&format!("/v1/models/{model}"))?;

@@ -187,7 +187,8 @@ fn a_file_that_was_saved_again_is_read_or_its_fault_is_named() {
         ),
     ] {
         let clean = fs::read_to_string(desk.at(file)).unwrap();
-        let wide: Vec<_> = clean.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let marked = format!("\u{feff}{clean}");
+        let wide: Vec<_> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         fs::write(desk.at(file), wide).unwrap();
         desk.done(line);
         assert!(String::from_utf8_lossy(&desk.done("report net").stdout).contains("1 network"));

@@ -126,7 +126,6 @@ fn mebibytes<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error
         .transpose()
 }
 
-/// Quotes the value, by which the error's field is found.
 fn invalid<E: serde::de::Error>(value: &str, reason: impl std::fmt::Display) -> E {
     E::custom(format!("`{value}` is invalid: {reason}"))
 }

@@ -1,12 +1,13 @@
 //! Files that only their owner may read.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use pem::{EncodeConfig, LineEnding, Pem};
-use riftmesh_base::text::to_utf8;
+use riftmesh_userio::output::replace_file;
+use riftmesh_userio::text::decode_text;
 use rustix::fs::{StatVfsMountFlags, fstatvfs};
 use rustix::process::geteuid;
 
@@ -19,30 +20,10 @@ const SECRET_BYTES_MAX: u64 = 64 << 10;
 
 /// Atomically and durably writes `text` to `path` with mode 0600.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), CredentialError> {
-    let temporary = path.with_extension("part");
-    write_atomically(&temporary, path, text).map_err(|error| CredentialError::Disk {
+    replace_file(path, text.as_bytes(), 0o600).map_err(|error| CredentialError::Disk {
         path: path.to_owned(),
         error: error.to_string(),
     })
-}
-
-fn write_atomically(temporary: &Path, path: &Path, text: &str) -> io::Result<()> {
-    match std::fs::remove_file(temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    std::fs::rename(temporary, path)?;
-    match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => File::open(folder)?.sync_all(),
-        _ => File::open(".")?.sync_all(),
-    }
 }
 
 /// Returns true if `mode` is private enough. Group read is allowed if this process cannot change the mode, because
@@ -86,8 +67,8 @@ pub(crate) fn read(path: &Path) -> Result<String, CredentialError> {
         )));
     }
     let mut bytes = Vec::new();
-    (&file).read_to_end(&mut bytes).map_err(disk)?;
-    String::from_utf8(to_utf8(bytes)).map_err(|_| {
+    decode_text(file).read_to_end(&mut bytes).map_err(disk)?;
+    String::from_utf8(bytes).map_err(|_| {
         CredentialError::Malformed(format!(
             "{} is not text; unpack it, or copy it again",
             path.display()

@@ -1,4 +1,4 @@
-//! Reads files of recorded games and single-move test cases. The format is detected from the contents, not the name.
+//! Reads files of recorded games and single-move test cases. The contents decide which of the two a file has.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::string::FromUtf8Error;
 use anyhow::Context;
 use riftmesh_rules::record::RecordedGame;
 use riftmesh_userio::json::{JsonTextError, parse, parts};
-use riftmesh_userio::text::decode_text;
+use riftmesh_userio::text::{decode_file, open_text};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -64,12 +64,12 @@ fn is_case_file(text: &str) -> bool {
 impl RecordFile {
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
-        Self::read(file).with_context(|| path.display().to_string())
+        Self::read(path, file).with_context(|| path.display().to_string())
     }
 
-    pub fn read(file: impl Read + 'static) -> anyhow::Result<Self> {
+    pub fn read(name: &Path, file: impl Read + 'static) -> anyhow::Result<Self> {
         let mut lines = Lines {
-            text: decode_text(file)?,
+            text: decode_file(name, file),
             number: 0,
         };
         let Some(first) = lines.next_line()? else {
@@ -242,8 +242,7 @@ pub fn is_record_file(path: &Path) -> bool {
     }
     let start = || {
         let mut start = Vec::new();
-        let text = decode_text(File::open(path)?)?;
-        text.take(START_BYTES).read_to_end(&mut start)?;
+        open_text(path)?.take(START_BYTES).read_to_end(&mut start)?;
         Ok::<_, std::io::Error>(start)
     };
     // A file that cannot be read as text has no records.

@@ -152,7 +152,7 @@ fn errors_name_job_position_and_field() {
         ),
         (
             &job.replace("tiny", "tinyy"),
-            &["`payload.shape`: unknown variant `tinyy`, expected one of `tiny`"],
+            &["`payload`: unknown variant `tinyy`, expected one of `tiny`"],
         ),
         (
             &format!(
@@ -161,7 +161,7 @@ fn errors_name_job_position_and_field() {
             ),
             &[
                 "job 2: line 2, column ",
-                r#"`payload.games`: invalid type: string "16""#,
+                r#"`payload`: invalid type: string "16""#,
             ],
         ),
         (

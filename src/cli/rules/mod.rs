@@ -18,7 +18,7 @@ pub enum RulesCommand {
         after_help = "Example:\n  riftmesh rules verify games/ more.jsonl.gz contract/vectors.json"
     )]
     Verify {
-        /// Files of recorded games (JSON Lines) or single-move test cases, or folders of them; may be gzipped
+        /// Files of recorded games (JSON Lines) or single-move test cases, or folders of them; a .gz is unpacked
         #[arg(required = true)]
         files: Vec<PathBuf>,
         /// Print the result as JSON

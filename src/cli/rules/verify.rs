@@ -136,7 +136,7 @@ impl LateBar {
 
 fn verify_file(path: &Path, found: &mut Verification, bar: &LateBar) -> anyhow::Result<()> {
     let file = File::open(path).context("cannot be opened")?;
-    match RecordFile::read(bar.bar.wrap_read(file))? {
+    match RecordFile::read(path, bar.bar.wrap_read(file))? {
         RecordFile::Games(games) => verify_games(path, games, found, bar),
         RecordFile::Cases(text) => {
             let cases: ContractCases = parse(&text)?;

@@ -60,9 +60,8 @@ fn tasks(input: &[u8]) {
 /// Every value that is accepted is printed in a form that reads back.
 fn values(input: &[u8]) {
     named_file(OsStr::from_bytes(input)).ok();
-    if let Ok(text) = decode_text(Cursor::new(input.to_vec())) {
-        text.take(1 << 16).read_to_end(&mut Vec::new()).ok();
-    }
+    let decoded = decode_text(Cursor::new(input.to_vec()));
+    decoded.take(1 << 16).read_to_end(&mut Vec::new()).ok();
     let text = &*String::from_utf8_lossy(input);
     if let Ok(duration) = parse_duration(text) {
         let printed = Millis::from(duration).to_string();

@@ -4,14 +4,15 @@
 //! the architecture, with the right shapes.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{Cursor, Read, Write};
+use std::fs::File;
+use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, Recipe, Seed};
 use riftmesh_userio::json::{self, JsonTextError};
-use riftmesh_userio::text::decode_text;
+use riftmesh_userio::output::replace_file;
+use riftmesh_userio::text::decode_file;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
 use serde::{Deserialize, Serialize};
 
@@ -200,12 +201,9 @@ impl Checkpoint {
 pub fn read_manifest_bytes(path: &Path) -> Result<Vec<u8>, CheckpointError> {
     let stored = read_bounded(path, "the manifest", MANIFEST_BYTES_MAX)?;
     let mut text = Vec::new();
-    decode_text(Cursor::new(stored))
-        .and_then(|decoded| {
-            decoded
-                .take(MANIFEST_BYTES_MAX as u64 + 1)
-                .read_to_end(&mut text)
-        })
+    decode_file(path, Cursor::new(stored))
+        .take(MANIFEST_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut text)
         .map_err(|reason| CheckpointError::Io {
             act: "read",
             path: path.to_owned(),
@@ -396,16 +394,9 @@ fn read_bounded(path: &Path, what: &'static str, limit: usize) -> Result<Vec<u8>
 
 /// Writes a file under a temporary name, syncs and renames it.
 pub fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
-    let io = |reason| CheckpointError::Io {
+    replace_file(path, bytes, 0o666).map_err(|reason| CheckpointError::Io {
         act: "write",
         path: path.to_owned(),
         reason,
-    };
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".part");
-    let temporary = PathBuf::from(temporary);
-    let mut file = File::create(&temporary).map_err(io)?;
-    file.write_all(bytes).map_err(io)?;
-    file.sync_all().map_err(io)?;
-    fs::rename(&temporary, path).map_err(io)
+    })
 }

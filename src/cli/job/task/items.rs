@@ -1,12 +1,11 @@
 //! `job submit --items`: checks the whole file before any of it is uploaded.
 
-use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
 use riftmesh_api::tasks::ItemReader;
-use riftmesh_userio::text::decode_text;
+use riftmesh_userio::text::open_text;
 
 use crate::output::eprint_line;
 
@@ -17,14 +16,7 @@ pub fn checked(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
 
 fn check_and_reopen(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
     let is_stdin = path == Path::new("-");
-    let open = || {
-        let lines = if is_stdin {
-            decode_text(io::stdin())
-        } else {
-            File::open(path).and_then(decode_text)
-        };
-        lines.context("cannot read it")
-    };
+    let open = || open_text(path).context("cannot read it");
     if !is_stdin && path.is_file() {
         check(open()?, io::sink())?;
         return open();
