@@ -286,7 +286,7 @@ fn preempted_job_resumes_from_checkpoint() {
     let second = page(&["--from", first["next"].as_str().unwrap()]);
     assert_ne!(first["jobs"][0]["id"], second["jobs"][0]["id"]);
     let nowhere = refused(&cluster, &["job", "history", "j999999"]);
-    assert!(nowhere.contains("no built-in job j999999"), "{nowhere}");
+    assert!(nowhere.contains("no job j999999"), "{nowhere}");
 
     cluster.voters[0].kill();
     let data = cluster.voters[0].dir.join("data");

@@ -4,9 +4,7 @@ import array
 import asyncio
 import collections
 import concurrent.futures
-import contextlib
 import getpass
-import http.client
 import json
 import multiprocessing
 import os
@@ -23,7 +21,6 @@ import joblib
 import numpy
 import pytest
 from harness import BINARY, ROOT, TIMEOUT_SECONDS, free_port, program, wait_for
-from local_http import owner_headers
 
 import riftmesh
 from riftmesh.joblib import ClusterBackend
@@ -395,20 +392,6 @@ def test_every_client_gets_a_large_result(cluster, length):
             (value, False) if length < 1 << 20 else (None, True)
         )
         assert not record["has_files"]
-
-
-def test_a_client_without_a_name_finds_a_result_that_is_left_out(cluster):
-    """The package of version 0.2.0 is such a client, and would take a missing result for None."""
-
-    def ask(path):
-        with contextlib.closing(http.client.HTTPConnection(cluster.url.removeprefix("http://"))) as connection:
-            connection.request("GET", path, headers=owner_headers(cluster.url))
-            return json.load(connection.getresponse())["answer"]
-
-    job = cluster.submit("count", {"length": 17 << 20})
-    record = ask(f"/v1/tasks/{job}?wait=60s")
-    assert (record["result"], record["has_files"]) == (STAND_IN, True)
-    assert [file["name"] for file in ask(f"/v1/tasks/{job}/files")] == [STAND_IN["$file"]]
 
 
 def test_a_large_result_is_none_of_the_jobs_files(cluster, tmp_path):

@@ -81,6 +81,42 @@ def test_files_go_in_and_out_on_the_command_line(nodes, tmp_path):
     assert "has been deleted" in failing(voter, "job", "show", first)
 
 
+def test_lists_and_changes_take_tasks_arrays_and_members(nodes, cluster):
+    voter = nodes[0]
+
+    def listed(*words):
+        return [line.split()[0] for line in voter.run("job", *words).splitlines() if line.startswith("j")]
+
+    failed = shell(cluster, "exit 3", tenant="mixed")
+    assert failed.exception(TIMEOUT_SECONDS)
+    waiting = cluster.submit("quiet", labels=["nobody"], tenant="mixed")
+    array = cluster.map("shell", [0], files={"run.sh": b"sleep 600"}, tenant="mixed")
+    member = f"{array.id}.0"
+    wait_for("its member", lambda: member in listed("list", "--node", "w"))
+    assert listed("list", "--tenant", "mixed") == [array.id, waiting.id, failed.id]
+    assert listed("list", "--task", "shell", "--tenant", "mixed", "--state", "running") == [array.id]
+    assert listed("history", "--tenant", "mixed") == listed("history", failed.id) == [failed.id]
+    assert "  attempts" in voter.run("job", "show", failed.id)
+    as_json = json.loads(voter.run("job", "list", "--tenant", "mixed", "--json"))
+    assert (as_json["answer"], len(as_json["tasks"])) == ([], 3)
+
+    # Programs that do not ask for tasks, and keys that may not see them, get none.
+    assert voter.ask("/v1/jobs?tenant=mixed") == []
+    for tenant in ([], ["--tenant", "other"]):
+        key = voter.run("key", "create", "--scope", "read", *tenant).strip()
+        assert listed("list", "--tenant", "mixed", "--key", key) == []
+        assert listed("history", "--tenant", "mixed", "--key", key) == []
+        assert "is a task" in failing(voter, "job", "show", failed.id, "--key", key)
+
+    assert "cancelled 1 of 1 job" in voter.run("job", "cancel", "--tenant", "mixed", "--state", "ready", "--yes")
+    assert "has no member 0" in failing(voter, "job", "cancel", f"{waiting.id}.0")
+    voter.run("job", "cancel", member)
+    wait_for("its end", lambda: array.id in listed("history", "--tenant", "mixed"))
+    assert listed("history", member) == [member]
+    voter.run("job", "retry", member)
+    voter.run("job", "cancel", array.id)
+
+
 def test_jobs_are_futures(cluster):
     values = [2**100, 0.1 + 0.2, "é" * 3000, {"z": 1, "a": [None]}]
     jobs = [cluster.submit("echo", {"value": value}) for value in values]

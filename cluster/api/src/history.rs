@@ -1,17 +1,13 @@
-//! Pages through finished jobs, most recently finished first: first those in the state, then the archive's batches.
+//! Pages of finished jobs, most recently finished first: first those in the state, then the archive's batches.
 
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
-use riftmesh_statemachine::State;
-use riftmesh_statemachine::archive::{ArchiveLink, walk};
-use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord, StoredJob};
-
+use riftmesh_base::{BlobHash, ConfigurationName, JobId};
+use riftmesh_statemachine::archive::ArchiveLink;
+use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::filter::{ListFilter, ResolvedFilter, last_node};
 
 /// The maximum number of jobs in one page.
 pub const HISTORY_JOBS_MAX: u32 = 200;
@@ -50,10 +46,10 @@ pub struct HistoryAnswer<J = JobRecord> {
 }
 
 impl<J> HistoryAnswer<J> {
-    /// Converts each job and keeps the other fields.
-    pub fn map<K>(self, convert: impl FnMut(J) -> K) -> HistoryAnswer<K> {
+    /// Converts or drops each job, and keeps the other fields.
+    pub fn filter_map<K>(self, convert: impl FnMut(J) -> Option<K>) -> HistoryAnswer<K> {
         HistoryAnswer {
-            jobs: self.jobs.into_iter().map(convert).collect(),
+            jobs: self.jobs.into_iter().filter_map(convert).collect(),
             archived: self.archived,
             next: self.next,
             broken: self.broken,
@@ -122,162 +118,3 @@ impl TryFrom<String> for HistoryPlace {
         text.parse()
     }
 }
-
-/// A history scan in progress. It reads the state first and then the archive, for which it no longer needs the state.
-#[derive(Debug)]
-pub struct HistoryLook {
-    job: Option<JobId>,
-    filter: ResolvedFilter,
-    limit: usize,
-    /// Skip everything up to this job.
-    skip_through: Option<JobId>,
-    /// The next batch to read.
-    at: Option<ArchiveLink>,
-    /// The batches up to this number have been deleted.
-    trimmed: u64,
-    answer: HistoryAnswer,
-}
-
-impl HistoryLook {
-    /// Starts a scan with the jobs that are still in `state`. Finish it with [`HistoryLook::through_archive`].
-    ///
-    /// # Errors
-    /// Fails if the cursor's job is being retried, which invalidates the cursor.
-    pub fn through_state(query: &HistoryQuery, state: &State) -> Result<Self, String> {
-        Self::filtered(query, &ListFilter::default(), state)
-    }
-
-    /// Like [`HistoryLook::through_state`], but also applies the tenant, node and date of `filter`.
-    ///
-    /// # Errors
-    /// Also fails as [`ListFilter::resolve`] does.
-    pub fn filtered(
-        query: &HistoryQuery,
-        filter: &ListFilter,
-        state: &State,
-    ) -> Result<Self, String> {
-        let filter = ListFilter {
-            kind: query.kind,
-            state: query.state,
-            configuration: query.configuration.clone(),
-            ..filter.clone()
-        };
-        let limit = match query.limit {
-            0 => HISTORY_JOBS_MAX,
-            limit => limit.min(HISTORY_JOBS_MAX),
-        };
-        let mut scan = Self {
-            job: query.job,
-            filter: filter.resolve(state)?,
-            limit: limit as usize,
-            skip_through: None,
-            at: state.archive_head(),
-            trimmed: state.archive_trimmed(),
-            answer: HistoryAnswer {
-                jobs: Vec::new(),
-                archived: state.archived_jobs(),
-                next: None,
-                broken: None,
-            },
-        };
-        match query.from {
-            None => scan.state(state),
-            Some(HistoryPlace::After(job)) => {
-                scan.skip_through = Some(job);
-                let known = state.job_record(job);
-                if known.is_some_and(|record| !record.state.phase().is_final()) {
-                    return Err(format!(
-                        "{job} is being retried, so the cursor is invalid; start from the first page"
-                    ));
-                }
-                // If the job has moved to the archive, so have all jobs that finished before it.
-                if state.ended().any(|record| record.id == job) {
-                    scan.state(state);
-                }
-            }
-            Some(HistoryPlace::Batch(link)) => scan.at = Some(link),
-            Some(HistoryPlace::Within(job, link)) => {
-                (scan.skip_through, scan.at) = (Some(job), Some(link));
-            }
-        }
-        Ok(scan)
-    }
-
-    fn state(&mut self, state: &State) {
-        for record in state.ended() {
-            if self.visit(record, last_node(state, record)) {
-                self.answer.next = Some(HistoryPlace::After(record.id));
-                self.at = None;
-                return;
-            }
-        }
-    }
-
-    /// Adds the job to the page if it matches. Returns true if the page is full.
-    fn visit(&mut self, record: &StoredJob, node: Option<NodeId>) -> bool {
-        if let Some(skip_through) = self.skip_through {
-            if record.id == skip_through {
-                self.skip_through = None;
-            }
-            return false;
-        }
-        let id_matches = self.job.is_none_or(|job| job == record.id);
-        if id_matches && self.filter.admits(record, node) {
-            self.answer.jobs.extend(record.rendered());
-        }
-        self.answer.jobs.len() >= self.limit
-    }
-
-    /// Continues the scan in the archive, for at most [`HISTORY_BATCHES`] batches. `read` loads a batch by its hash.
-    ///
-    /// # Errors
-    /// Fails if the cursor's job is not in the history.
-    pub fn through_archive(
-        mut self,
-        mut read: impl FnMut(&BlobHash) -> Result<Vec<u8>, String>,
-    ) -> Result<HistoryAnswer, String> {
-        for _ in 0..HISTORY_BATCHES {
-            self.at.take_if(|link| link.number <= self.trimmed);
-            let Some(link) = self.at else {
-                break;
-            };
-            let walked = walk(Some(link), 1, &mut read);
-            if let Some((link, problem)) = walked.broken {
-                self.answer.broken = Some(format!("{link}: {problem}"));
-                return Ok(self.answer);
-            }
-            for record in walked
-                .batches
-                .iter()
-                .flat_map(|batch| batch.jobs.iter().rev())
-            {
-                if self.visit(record, None) {
-                    self.answer.next = Some(HistoryPlace::Within(record.id, link));
-                    return Ok(self.answer);
-                }
-            }
-            // Batches are in the order in which their jobs ended, and record no nodes.
-            let mut jobs = walked.batches.iter().flat_map(|batch| &batch.jobs);
-            let is_hopeless =
-                !self.filter.admits_node(None) || jobs.all(|job| job.changed < self.filter.since);
-            self.at = walked
-                .next
-                .filter(|_| !is_hopeless || self.skip_through.is_some());
-        }
-        match (self.at, self.skip_through) {
-            (None, Some(job)) => {
-                return Err(format!(
-                    "{job} is not in the history; start from the first page"
-                ));
-            }
-            (None, None) => {}
-            (Some(link), None) => self.answer.next = Some(HistoryPlace::Batch(link)),
-            (Some(link), Some(job)) => self.answer.next = Some(HistoryPlace::Within(job, link)),
-        }
-        Ok(self.answer)
-    }
-}
-
-#[cfg(test)]
-#[path = "history_tests.rs"]
-mod tests;

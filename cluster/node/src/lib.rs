@@ -27,7 +27,6 @@ pub mod metrics;
 pub mod protocol;
 pub mod queries;
 pub mod restart;
-pub mod service;
 mod sessions;
 pub mod settings;
 pub mod tasks;

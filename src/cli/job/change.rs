@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use anyhow::ensure;
 use clap::Args;
-use riftmesh_api::answers::Envelope;
+use riftmesh_api::answers::{AnyJob, Envelope};
 use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
-use riftmesh_base::JobId;
+use riftmesh_api::tasks::TaskRef;
 use riftmesh_statemachine::job::JobPhase;
 
 use super::matching::{confirm, matching, summary};
-use super::select::JobSelection;
+use super::row::JobRow;
+use super::select::{JobSelection, find};
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, order_client, report_failure, report_outcome};
 use crate::cli::common::query::AskArgs;
@@ -52,9 +54,9 @@ its state does not allow it, 3 no node answered, 4 outcome unknown"
 /// Options of `job cancel`, `job retry` and `job release`.
 #[derive(Debug, Args)]
 pub struct JobsArgs {
-    /// Job ids, such as `j42 j43`; without them, filters select the jobs
+    /// Job ids, such as `j42 j43`, or `j42.7` for a member of an array; without them, filters select the jobs
     #[arg(required_unless_present_any = JobSelection::OPTIONS, conflicts_with_all = JobSelection::OPTIONS)]
-    ids: Vec<JobId>,
+    ids: Vec<TaskRef>,
     #[command(flatten)]
     selection: JobSelection,
     /// Change the jobs that match the filters without asking
@@ -72,11 +74,11 @@ pub enum JobChange {
 }
 
 impl JobChange {
-    fn order(self, job: JobId) -> Order {
+    fn order(self, job: TaskRef) -> Order {
         match self {
-            Self::Cancel => Order::CancelJob(job),
-            Self::Retry => Order::RetryJob(job),
-            Self::Release => Order::TakeJobBack(job),
+            Self::Cancel => Order::CancelJob(job.own_id()),
+            Self::Retry => Order::RetryJob(job.id),
+            Self::Release => Order::TakeJobBack(job.own_id()),
         }
     }
 
@@ -99,7 +101,7 @@ impl JobChange {
         }
     }
 
-    fn done(self, job: JobId) -> String {
+    fn done(self, job: TaskRef) -> String {
         match self {
             Self::Cancel => {
                 format!("{job} is cancelled, or will be as soon as its worker has stopped")
@@ -133,6 +135,9 @@ impl Sent {
 
 pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
     let ask = &args.order.ask;
+    for member in args.ids.iter().filter(|job| job.index.is_some()) {
+        check_member(change, *member, ask)?;
+    }
     if let [job] = args.ids[..] {
         return order(&args.order, change.order(job), |_| change.done(job));
     }
@@ -145,10 +150,7 @@ pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
         eprint_line(&format!("error: {mistake}"));
         return Ok(Exit::Usage);
     }
-    let found = match matching(change, &args.selection, ask) {
-        Ok(found) => found,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let found = matching(change, &args.selection, ask)?;
     if found.is_empty() {
         eprint_line(&format!("there is no matching job to {verb}"));
         return Ok(Exit::Ok);
@@ -159,16 +161,52 @@ pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
         return Ok(Exit::Failed);
     }
     // A job is cancelled before the jobs that it waits for, so that it does not start, and requeued after them.
-    let mut jobs: Vec<_> = found.into_keys().collect();
+    let mut jobs: Vec<_> = found.iter().map(|job| job.id).collect();
     if change == JobChange::Cancel {
         jobs.reverse();
     }
     report(change, args, &jobs, send(change, ask, &jobs))
 }
 
+/// Checks that an order for a member changes that member alone. Its own id could otherwise be any job's, and a retry
+/// goes to its whole array.
+fn check_member(change: JobChange, member: TaskRef, ask: &AskArgs) -> anyhow::Result<()> {
+    let (job, array, verb) = (
+        JobRow::from(&find(ask, member)?.answer),
+        member.id,
+        change.verb().0,
+    );
+    let state = job_state(job.phase);
+    ensure!(
+        change.phases().contains(&job.phase),
+        "{member} is {state}, and `job {verb}` does not apply to that"
+    );
+    if change == JobChange::Retry {
+        let whole = find(ask, array.into())?.answer;
+        let is_alone = matches!(whole, AnyJob::Task(whole)
+            if whole.array.is_some_and(|counts| counts.completed + 1 == counts.count));
+        ensure!(
+            is_alone,
+            "members are retried together, and {member} is not the only one that is not done; `riftmesh job retry \
+             {array}` runs them all"
+        );
+    } else {
+        ensure!(
+            job.node.is_some(),
+            "{member} has not started; `riftmesh job {verb} {array}` takes its whole array"
+        );
+    }
+    Ok(())
+}
+
 fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {
     let (verb, phases) = (change.verb().0, change.phases());
-    if let Some(state) = args.selection.state.filter(|state| !phases.contains(state)) {
+    if let Some(state) = args
+        .selection
+        .filter
+        .state
+        .filter(|state| !phases.contains(state))
+    {
         let names: Vec<_> = phases.iter().copied().map(job_state).collect();
         return Err(format!(
             "`job {verb}` does not apply to jobs that are {};\n--state takes: {}",
@@ -187,7 +225,7 @@ fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {
 }
 
 /// Sends the orders, several at a time, until one gets no answer. Returns the outcomes by the jobs' positions.
-fn send(change: JobChange, ask: &AskArgs, jobs: &[JobId]) -> BTreeMap<usize, Sent> {
+fn send(change: JobChange, ask: &AskArgs, jobs: &[TaskRef]) -> BTreeMap<usize, Sent> {
     let client = order_client(ask);
     let (next, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let work = || {
@@ -231,7 +269,7 @@ fn send(change: JobChange, ask: &AskArgs, jobs: &[JobId]) -> BTreeMap<usize, Sen
 fn report(
     change: JobChange,
     args: &JobsArgs,
-    jobs: &[JobId],
+    jobs: &[TaskRef],
     sent: BTreeMap<usize, Sent>,
 ) -> anyhow::Result<Exit> {
     let ask = &args.order.ask;
@@ -284,14 +322,15 @@ fn report(
         .unwrap_or(exit))
 }
 
-fn named(jobs: &[JobId]) -> String {
-    let names: Vec<_> = jobs.iter().map(JobId::to_string).collect();
+fn named(jobs: &[TaskRef]) -> String {
+    let names: Vec<_> = jobs.iter().map(TaskRef::to_string).collect();
     names.join(" ")
 }
 
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use riftmesh_base::JobId;
 
     use super::*;
     use crate::cli::common::fake_node::fake_node as node;

@@ -1,25 +1,17 @@
 //! `job history`: lists finished jobs, page by page.
 
-use clap::{Args, ValueEnum};
-use riftmesh_api::answers::{Envelope, JobAnswer};
+use clap::Args;
+use riftmesh_api::answers::{AnyJob, Envelope};
 use riftmesh_api::client::AskError;
 use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace};
-use riftmesh_base::{ConfigurationName, JobId};
-use riftmesh_statemachine::job::JobPhase;
+use riftmesh_api::tasks::TaskRef;
 
-use super::KindArg;
-use super::filter::{JobFilterArgs, parameter};
-use super::list::tenant;
-use super::show::node_name;
+use super::row::{JobRow, list_as_json};
+use super::select::{JobFilterArgs, find, parameter};
 use crate::cli::Exit;
-use crate::cli::common::dates::format_date;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, missing};
-use crate::cli::common::values::parse_configuration;
 use crate::output::Column::{Cut, Spare, Whole, Wide};
-use crate::output::{
-    count, eprint_line, job_state, json, or_dash, print_freshness, print_line, table_lines,
-};
+use crate::output::{count, job_state, or_dash, print_freshness, print_line, table};
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -28,26 +20,14 @@ Examples:
   riftmesh job history --kind train --state dead --limit 500
   riftmesh job history --tenant lab --node gpu-1 --since 12h
   riftmesh job history --from j42               continue an earlier listing
-The state keeps the last ten thousand jobs that ended; older ones are read from the archive of the voter that answers.
+The state keeps tasks for their --keep, and the last ten thousand built-in jobs that ended.
+Older ones are read from the archive of the voter that answers, which names no node.
 Exit codes: 0 done, 1 there is no such job, or a part of the archive is missing or damaged there, 3 no node answered";
 
-/// Options of `job history`.
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
-    /// Only this job, such as `j42`
-    id: Option<JobId>,
-    /// Only jobs of this kind
-    #[arg(long)]
-    kind: Option<KindArg>,
-    /// Only jobs that ended in this state: done, cancelled, dead
-    #[arg(long)]
-    state: Option<JobPhase>,
-    /// Only jobs of this configuration, such as `hex8_2p`
-    #[arg(long, value_parser = parse_configuration)]
-    configuration: Option<ConfigurationName>,
-    /// Only jobs that this node (name or id) ran last; archived jobs name no node
-    #[arg(long)]
-    node: Option<String>,
+    /// Only this job, such as `j42`, or `j42.7` for a member of an array
+    id: Option<TaskRef>,
     #[command(flatten)]
     filter: JobFilterArgs,
     /// Maximum number of jobs to list
@@ -60,79 +40,71 @@ pub struct HistoryArgs {
     ask: AskArgs,
 }
 
-impl HistoryArgs {
-    fn path(&self, from: Option<HistoryPlace>, left: u32) -> String {
-        let kind = self.kind.and_then(|kind| kind.to_possible_value());
-        [
-            format!("/v1/history?limit={}", left.min(HISTORY_JOBS_MAX)),
-            parameter("kind", kind.as_ref().map(|kind| kind.get_name())),
-            parameter("state", self.state),
-            parameter("configuration", self.configuration.as_ref()),
-            parameter("node", self.node.as_ref()),
-            parameter("job", self.id),
-            parameter("from", from),
-            self.filter.parameters(),
-        ]
-        .concat()
-    }
-}
-
 pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
-    let envelope = match collect(args) {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let mut envelope = collect(args)?;
     let answer = &envelope.answer;
+    let failure = match (&answer.broken, args.id) {
+        (Some(broken), _) => Some(AskError::Refused(format!(
+            "the archive of {} cannot be read past {broken}; ask another voter with --addr, or see what is wrong \
+             there with `inspect archive`",
+            envelope.name
+        ))),
+        (None, Some(job)) if answer.jobs.is_empty() => Some(missing(
+            &envelope,
+            format!("the history has no job {job}; `job show {job}` shows an unfinished one"),
+        )),
+        (None, _) => None,
+    };
     if args.ask.json {
-        json(&envelope)?;
+        list_as_json(std::mem::take(&mut envelope.answer.jobs), |jobs| {
+            let HistoryAnswer { archived, next, .. } = envelope.answer;
+            let broken = envelope.answer.broken.take();
+            envelope.with(HistoryAnswer {
+                jobs,
+                archived,
+                next,
+                broken,
+            })
+        })?;
     } else {
-        lines(answer).iter().for_each(|line| print_line(line));
+        print(answer);
         print_freshness(&envelope);
     }
-    if let Some(broken) = &answer.broken {
-        eprint_line(&format!(
-            "error: the archive of {} cannot be read past {broken}; ask another voter with --addr, or see what is \
-             wrong there with `inspect archive`",
-            envelope.name
-        ));
-    }
-    match args.id {
-        Some(job) if answer.jobs.is_empty() && answer.broken.is_none() => {
-            let why = format!(
-                "the history has no built-in job {job}; `job show {job}` shows tasks and unfinished jobs"
-            );
-            Ok(report_failure(&missing(&envelope, why)))
-        }
-        _ => Ok(Exit::of(answer.broken.is_none())),
-    }
+    failure.map_or(Ok(Exit::Ok), |failure| Err(failure.into()))
 }
 
 /// Fetches pages until the limit is reached or no jobs are left.
-fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<JobAnswer>>, AskError> {
-    let client = args.ask.client();
-    let limit = args.id.map_or(args.limit, |_| 1);
+fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<AnyJob>>, AskError> {
+    let client = args.ask.client().with_tasks();
+    let limit = args.id.map_or(args.limit, |_| 1) as usize;
+    let filter = args.filter.parameters() + &parameter("job", args.id.map(|job| job.id));
     let (mut jobs, mut from) = (Vec::new(), args.from);
     loop {
-        let left = limit - u32::try_from(jobs.len()).unwrap_or(limit).min(limit);
-        let path = args.path(from, left);
-        let envelope: Envelope<HistoryAnswer<JobAnswer>> = client.get(&path)?;
-        jobs.extend_from_slice(&envelope.answer.jobs);
-        from = envelope.answer.next;
-        if from.is_none() || jobs.len() >= limit as usize {
-            let answer = HistoryAnswer {
-                jobs,
-                ..envelope.answer.clone()
-            };
-            return Ok(envelope.with(answer));
+        let left = (limit - jobs.len()).min(HISTORY_JOBS_MAX as usize);
+        let path = format!(
+            "/v1/history?limit={left}{filter}{}",
+            parameter("from", from)
+        );
+        let mut page = client.get::<HistoryAnswer<AnyJob>>(&path)?;
+        jobs.append(&mut page.answer.jobs);
+        from = page.answer.next;
+        // A member is kept with its array, and may end long before it.
+        if let Some(member) = args.id.filter(|job| job.index.is_some()) {
+            (jobs, from) = (vec![find(&args.ask, member)?.answer], None);
+            jobs.retain(|job| JobRow::from(job).phase.is_final());
+        }
+        if from.is_none() || jobs.len() >= limit {
+            (page.answer.jobs, page.answer.next) = (jobs, from);
+            return Ok(page);
         }
     }
 }
 
-fn lines(answer: &HistoryAnswer<JobAnswer>) -> Vec<String> {
+fn print(answer: &HistoryAnswer<AnyJob>) {
     let header = [
         Whole("JOB"),
         Whole("KIND"),
-        Whole("CONFIGURATION"),
+        Spare("CONFIGURATION", 0),
         Whole("STATE"),
         Spare("ENDED AT", 1),
         Spare("FAILURES", 4),
@@ -142,29 +114,27 @@ fn lines(answer: &HistoryAnswer<JobAnswer>) -> Vec<String> {
         Spare("TENANT", 3),
         Cut("NOTE"),
     ];
-    let rows = answer.jobs.iter().map(|reported| {
-        let job = &reported.record;
+    let rows = answer.jobs.iter().map(JobRow::from).map(|job| {
         vec![
             job.id.to_string(),
-            job.spec.kind.to_string(),
-            job.spec.configuration.to_string(),
-            job_state(job.state.phase()).to_owned(),
-            format_date(reported.changed_date.as_deref(), job.changed),
+            job.kind,
+            or_dash(job.configuration),
+            job_state(job.phase).to_owned(),
+            or_dash(job.ended),
             job.failures.to_string(),
             job.losses.to_string(),
-            job.outputs.len().to_string(),
-            or_dash(reported.attempts.last().map(node_name)),
-            tenant(job),
-            job.note.clone(),
+            job.outputs.to_string(),
+            or_dash(job.node),
+            or_dash(job.tenant),
+            job.note,
         ]
     });
-    let mut lines = table_lines(&header, rows);
-    lines.push(format!(
+    table(&header, rows);
+    print_line(&format!(
         "{} in the archive",
         count(answer.archived as usize, "job")
     ));
     if let Some(next) = answer.next {
-        lines.push(format!("more: --from {next}"));
+        print_line(&format!("more: --from {next}"));
     }
-    lines
 }

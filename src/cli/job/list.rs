@@ -1,43 +1,66 @@
-//! `job list`: lists the newest jobs.
-
-use std::collections::BTreeMap;
+//! `job list`: lists the newest jobs. `job tasks` is its filter `--tasks` with other options.
 
 use clap::Args;
-use riftmesh_api::answers::Envelope;
-use riftmesh_api::client::AskError;
-use riftmesh_api::filter::ListedJob;
+use riftmesh_api::tasks::{OfferedTask, TaskFilter, TaskList, TaskStatus};
+use riftmesh_base::JobId;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{JobId, NodeId};
-use riftmesh_statemachine::job::JobRecord;
+use riftmesh_statemachine::job::JobPhase;
+use serde::Serialize;
 
-use super::select::{JobSelection, LISTED_MAX};
-use super::show::progress;
+use super::row::{JobRow, list_as_json};
+use super::select::{JobSelection, LISTED_MAX, fetch_page};
+use super::task;
 use crate::cli::Exit;
 use crate::cli::common::dates::time_since;
-use crate::cli::common::nodes::fetch_members;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Spare, Whole, Wide};
-use crate::output::{eprint_line, job_state, json, or_dash, print_freshness, table};
+use crate::output::{
+    count, eprint_line, job_state, json, or_dash, print_freshness, print_text, table,
+};
 
 pub const EXAMPLES: &str = "\
-NODE runs the job now, and AGE counts from its submission. FAILURES are attempts
-in which the job failed, and LOST those that it lost with its worker.
-`job tasks` lists the jobs of your own programs.
+KIND is the name of a task, or the kind of a built-in job. NODE runs the job now,
+and AGE counts from its submission. FAILURES are attempts in which the job
+failed, and LOST those that it lost with its worker.
+Only a voter lists tasks, and only those that your key may see.
 
 Examples:
   riftmesh job list
+  riftmesh job list --tasks                      and what the workers offer
+  riftmesh job list --task resize --state dead
   riftmesh job list --kind train --state dead --limit 200
   riftmesh job list --node gpu-1                 what it is doing
   riftmesh job list --tenant lab --since 2h
   riftmesh job list --before j4200               the next page
 Exit codes: 0 listed, 1 there is no such node, 3 no node answered";
 
-/// Options of `job list`.
 #[derive(Debug, Args)]
 pub struct JobListArgs {
     #[command(flatten)]
     selection: JobSelection,
+    /// Only tasks and arrays, and then the tasks that workers offer
+    #[arg(long, conflicts_with_all = ["kind", "configuration"])]
+    tasks: bool,
+    #[command(flatten)]
+    page: PageArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct TasksArgs {
+    /// Only the jobs of this task
+    task: Option<String>,
+    /// Only jobs with this status: queued, processing, completed, error
+    #[arg(long)]
+    status: Option<TaskStatus>,
+    /// Only jobs of this tenant; "" is the default tenant
+    #[arg(long)]
+    tenant: Option<String>,
+    #[command(flatten)]
+    page: PageArgs,
+}
+
+#[derive(Debug, Args)]
+struct PageArgs {
     /// Only jobs older than this job, to continue an earlier listing
     #[arg(long, value_name = "JOB")]
     before: Option<JobId>,
@@ -49,68 +72,83 @@ pub struct JobListArgs {
 }
 
 pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
-    let (envelope, rest) = match fetch_jobs(args) {
-        Ok(found) => found,
-        Err(error) => return Ok(report_failure(&error)),
-    };
-    if args.ask.json {
-        json(&envelope)?;
+    let PageArgs {
+        before,
+        limit,
+        ref ask,
+    } = args.page;
+    let mut selection = args.selection.resolved(ask)?;
+    if selection.filter.node.is_some() {
+        selection.filter.state.get_or_insert(JobPhase::Leased);
+    }
+    if args.tasks || selection.task.is_some() {
+        return list_tasks(&selection.of_tasks(before, limit), ask);
+    }
+    let mut envelope = fetch_page(ask, &selection.filter, before, LISTED_MAX.min(limit + 1))?;
+    let mut jobs = std::mem::take(&mut envelope.answer);
+    let found = jobs.len();
+    jobs.truncate(limit as usize);
+    let last = jobs
+        .last()
+        .map(|last| last.id().own_id())
+        .unwrap_or_default();
+    if ask.json {
+        list_as_json(jobs, |jobs| envelope.with(jobs))?;
     } else {
-        print(&envelope.answer, &node_names(&envelope.answer, &args.ask));
+        print(jobs.iter().map(JobRow::from));
         print_freshness(&envelope);
     }
-    if let Some(rest) = rest {
-        eprint_line(&rest);
+    if found > limit as usize {
+        eprint_line(&format!(
+            "there are more: --limit takes up to {LISTED_MAX}; --before {last} continues"
+        ));
+    } else if found == LISTED_MAX as usize {
+        eprint_line(&format!(
+            "these are from the newest {LISTED_MAX}; there may be older ones; --before {last} continues"
+        ));
     }
     Ok(Exit::Ok)
 }
 
-/// Returns the matching jobs, and a hint for the user if the list may be incomplete.
-fn fetch_jobs(args: &JobListArgs) -> Result<(Envelope<Vec<ListedJob>>, Option<String>), AskError> {
-    let selection = &args.selection;
-    let limit = LISTED_MAX.min(args.limit + 1);
-    let (mut envelope, unread) =
-        selection.fetch(&args.ask, selection.phase(), args.before, limit)?;
-    let jobs = &mut envelope.answer;
-    let has_more = jobs.len() > args.limit as usize;
-    jobs.truncate(args.limit as usize);
-    let next = jobs
-        .last()
-        .map(|last| format!("; --before {} continues", last.record.id))
-        .unwrap_or_default();
-    let rest = match has_more {
-        true => Some(format!(
-            "there are more: --limit takes up to {LISTED_MAX}{next}"
-        )),
-        false => unread.map(|_| {
-            format!("these are from the newest {LISTED_MAX}; there may be older ones{next}")
-        }),
-    };
-    Ok((envelope, rest))
+pub fn run_tasks(args: TasksArgs) -> anyhow::Result<Exit> {
+    let mut filter = TaskFilter::default();
+    (filter.task, filter.status, filter.tenant) = (args.task, args.status, args.tenant);
+    (filter.before, filter.limit) = (args.page.before, Some(args.page.limit as usize));
+    list_tasks(&filter, &args.page.ask)
 }
 
-/// Returns the names of the nodes, if any of the jobs is running.
-fn node_names(jobs: &[ListedJob], ask: &AskArgs) -> BTreeMap<NodeId, String> {
-    if jobs.iter().all(|job| job.record.state.lease().is_none()) {
-        return BTreeMap::new();
+fn list_tasks(filter: &TaskFilter, ask: &AskArgs) -> anyhow::Result<Exit> {
+    #[derive(Serialize)]
+    struct Listing {
+        #[serde(flatten)]
+        list: TaskList,
+        offers: Vec<OfferedTask>,
     }
-    match fetch_members(ask) {
-        Ok(members) => {
-            let members = members.answer.into_iter();
-            members.map(|member| (member.node, member.name)).collect()
-        }
-        Err(error) => {
-            eprint_line(&format!("nodes are shown by id: {error}"));
-            BTreeMap::new()
-        }
+    let client = task::client(ask);
+    let (list, offers) = (client.list(filter)?, client.offers()?);
+    if ask.json {
+        return json(&Listing { list, offers }).map(|()| Exit::Ok);
     }
+    print(list.jobs.iter().map(JobRow::from));
+    let offered =
+        |offer: &OfferedTask| format!("{} ({})", offer.task, count(offer.slots as usize, "slot"));
+    if offers.is_empty() {
+        print_text("no worker offers a task; add a table such as [task.resize] to its --config");
+    } else {
+        let offers = Vec::from_iter(offers.iter().map(offered));
+        print_text(&format!("workers offer {}", offers.join(", ")));
+    }
+    if let Some(next) = list.next {
+        eprint_line(&format!("there are more: --before {next} continues"));
+    }
+    Ok(Exit::Ok)
 }
 
-fn print(jobs: &[ListedJob], names: &BTreeMap<NodeId, String>) {
+fn print(jobs: impl Iterator<Item = JobRow>) {
     let header = [
         Whole("JOB"),
         Whole("KIND"),
-        Whole("CONFIGURATION"),
+        Spare("CONFIGURATION", 0),
         Whole("STATE"),
         Spare("PROGRESS", 4),
         Wide("PRIORITY"),
@@ -122,27 +160,22 @@ fn print(jobs: &[ListedJob], names: &BTreeMap<NodeId, String>) {
         Cut("NOTE"),
     ];
     let now = wall_clock();
-    let name = |node: NodeId| names.get(&node).cloned().unwrap_or(node.to_string());
-    let rows = jobs.iter().map(|listed| {
-        let job = &listed.record;
+    let rows = jobs.map(|job| {
+        let holder = job.node.clone().filter(|_| job.is_held());
         vec![
             job.id.to_string(),
-            job.spec.kind.to_string(),
-            job.spec.configuration.to_string(),
-            job_state(job.state.phase()).to_owned(),
-            progress(job),
-            job.spec.priority.to_string(),
+            job.kind,
+            or_dash(job.configuration),
+            job_state(job.phase).to_owned(),
+            or_dash(job.progress),
+            job.priority.to_string(),
             job.failures.to_string(),
             job.losses.to_string(),
-            or_dash(job.state.lease().map(|lease| name(lease.node))),
-            tenant(job),
-            or_dash(time_since(listed.submitted_date.as_deref(), now)),
-            job.note.clone(),
+            or_dash(holder),
+            or_dash(job.tenant),
+            or_dash(time_since(job.submitted_date.as_deref(), now)),
+            job.note,
         ]
     });
     table(&header, rows);
-}
-
-pub fn tenant(job: &JobRecord) -> String {
-    or_dash(Some(&job.terms.tenant).filter(|tenant| !tenant.is_empty()))
 }

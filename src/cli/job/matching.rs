@@ -5,68 +5,63 @@ use std::io::{IsTerminal, stdin};
 
 use anyhow::{Context, ensure};
 use riftmesh_api::client::AskError;
-use riftmesh_base::JobId;
-use riftmesh_statemachine::job::{JobKind, JobPhase};
 
 use super::change::JobChange;
-use super::select::{JobSelection, LISTED_MAX};
+use super::row::JobRow;
+use super::select::{JobSelection, LISTED_MAX, fetch_page};
+use super::task;
 use crate::cli::common::query::AskArgs;
 use crate::output::{count, eprint_line, job_state};
 
-/// The facts about a selected job that are counted before the change.
-pub struct SelectedJob {
-    phase: JobPhase,
-    kind: JobKind,
-    tenant: String,
-}
-
-/// Returns the jobs that match the filters and whose state allows the change.
+/// Returns the jobs that match the filters and whose state allows the change, oldest first.
 pub fn matching(
     change: JobChange,
     selection: &JobSelection,
     ask: &AskArgs,
-) -> Result<BTreeMap<JobId, SelectedJob>, AskError> {
+) -> Result<Vec<JobRow>, AskError> {
+    let selection = selection.resolved(ask)?;
+    let filter = &selection.filter;
     // A node alone selects the jobs that it runs, except for a retry, which needs jobs that have ended.
-    let is_placed = selection.phase() != selection.state && change != JobChange::Retry;
+    let is_placed = filter.node.is_some() && filter.state.is_none() && change != JobChange::Retry;
+    let must_be_held = is_placed || change == JobChange::Release;
     // One pass over all states cannot miss a job that changes its state meanwhile.
-    let (mut found, mut before) = (BTreeMap::new(), None);
+    let mut found: Vec<JobRow> = Vec::new();
+    let mut before = None;
     loop {
-        let (page, unread) = selection.fetch(ask, selection.state, before, LISTED_MAX)?;
-        let jobs = page.answer.into_iter().map(|job| job.record);
-        let jobs = jobs.filter(|job| !is_placed || job.state.lease().is_some());
-        for job in jobs.filter(|job| change.phases().contains(&job.state.phase())) {
-            let selected = SelectedJob {
-                phase: job.state.phase(),
-                kind: job.spec.kind,
-                tenant: job.terms.tenant,
-            };
-            found.insert(job.id, selected);
-        }
-        before = unread;
+        let page: Vec<_> = if selection.task.is_some() {
+            let list = task::client(ask).list(&selection.clone().of_tasks(before, LISTED_MAX))?;
+            list.jobs.iter().map(JobRow::from).collect()
+        } else {
+            let list = fetch_page(ask, filter, before, LISTED_MAX)?;
+            list.answer.iter().map(JobRow::from).collect()
+        };
+        before = page
+            .get(LISTED_MAX as usize - 1)
+            .map(|last| last.id.own_id());
+        found.extend(page.into_iter().filter(|job| {
+            change.phases().contains(&job.phase) && (!must_be_held || job.is_held())
+        }));
         if before.is_none() {
+            found.reverse();
             return Ok(found);
         }
     }
 }
 
 /// Says how many jobs are selected, and counts them by state, kind and tenant.
-pub fn summary(found: &BTreeMap<JobId, SelectedJob>) -> String {
-    let ids: Vec<_> = found.keys().copied().collect();
-    let which = match ids[..] {
-        [first, .., last] => format!("from {first} to {last}"),
-        _ => ids.iter().map(JobId::to_string).collect(),
+pub fn summary(found: &[JobRow]) -> String {
+    let which = match found {
+        [first, .., last] => format!("from {} to {}", first.id, last.id),
+        _ => found.iter().map(|job| job.id.to_string()).collect(),
     };
-    let jobs = || found.values();
-    let tenant = |tenant: &str| match tenant {
-        "" => "of the default tenant".to_owned(),
-        name => format!("of {name}"),
-    };
+    let jobs = || found.iter();
+    let tenant = |name: Option<&str>| format!("of {}", name.unwrap_or("the default tenant"));
     format!(
         "found {}, {which}: {}\n  {}\n  {}",
-        count(ids.len(), "job"),
+        count(found.len(), "job"),
         tally(jobs().map(|job| job.phase), |phase| job_state(phase).into()),
-        tally(jobs().map(|job| job.kind), |kind| kind.to_string()),
-        tally(jobs().map(|job| job.tenant.as_str()), tenant),
+        tally(jobs().map(|job| job.kind.as_str()), str::to_owned),
+        tally(jobs().map(|job| job.tenant.as_deref()), tenant),
     )
 }
 

@@ -2,10 +2,10 @@
 
 mod change;
 mod exec;
-mod filter;
 mod history;
 mod list;
 mod matching;
+mod row;
 mod select;
 mod show;
 mod submit;
@@ -13,8 +13,8 @@ mod task;
 mod watch;
 
 use clap::{Subcommand, ValueEnum};
+use riftmesh_api::client::AskError;
 use riftmesh_api::tasks::TaskRef;
-use riftmesh_base::JobId;
 use riftmesh_statemachine::job::JobKind;
 
 use self::change::{JobChange, JobsArgs, change_help};
@@ -22,17 +22,18 @@ use self::history::HistoryArgs;
 use self::list::JobListArgs;
 use self::submit::SubmitArgs;
 use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 
 /// The `job` family.
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
-    /// List self-play, training and matches, newest first
+    /// List tasks, arrays, self-play, training and matches, newest first
     #[command(after_help = list::EXAMPLES)]
     List(JobListArgs),
-    /// List the jobs of your own programs, and the tasks that workers offer
-    #[command(after_help = task::list::EXAMPLES)]
-    Tasks(task::list::TasksArgs),
+    /// List only tasks and arrays, like `job list --tasks`
+    #[command(hide = true)]
+    Tasks(list::TasksArgs),
     /// Show the details of one job
     #[command(after_help = "\
 Example:
@@ -67,8 +68,8 @@ Examples:
   riftmesh job watch --json                      the newest thousand, an object for each change
 Exit codes: 0 all are done, 1 one is dead or cancelled, or there is none, 3 no node answered")]
     Watch {
-        /// Job ids, such as `j42 j43`
-        ids: Vec<JobId>,
+        /// Job ids, such as `j42 j43`, or `j42.7` for a member of an array
+        ids: Vec<TaskRef>,
         #[command(flatten)]
         ask: AskArgs,
     },
@@ -99,7 +100,7 @@ Exit codes: 0 all are done, 1 one has failed, or there is no such task, 3 no vot
     #[command(after_help = "\
 Examples:
   riftmesh job delete j42
-  riftmesh job delete $(riftmesh job tasks --status completed --json | jq -r '.jobs[].id')
+  riftmesh job delete $(riftmesh job list --tasks --state done --json | jq -r '.jobs[].id')
 Exit codes: 0 deleted, 1 there is no such task, or it has not ended, 3 no voter answered")]
     Delete(task::DeleteArgs),
     /// Start a task's program, and end all that it starts (used by nodes)
@@ -138,7 +139,7 @@ impl From<KindArg> for JobKind {
 }
 
 pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
-    match command {
+    let outcome = match command {
         JobCommand::List(args) => list::run(&args),
         JobCommand::Show { id, ask } => show::run(id, &ask),
         JobCommand::History(args) => history::run(&args),
@@ -147,14 +148,16 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Retry(args) => change::run(JobChange::Retry, &args),
         JobCommand::Release(args) => change::run(JobChange::Release, &args),
         JobCommand::Watch { ids, ask } => watch::run(&ids, &ask),
-        JobCommand::Tasks(args) => task::finish(task::list::run(&args)),
-        JobCommand::Why(args) => task::finish(task::show::why(&args)),
-        JobCommand::Results(args) => task::finish(task::results::run(&args)),
-        JobCommand::Logs(args) => task::finish(task::logs::run(&args)),
-        JobCommand::Files(args) => task::finish(task::files::list(&args)),
-        JobCommand::Fetch(args) => task::finish(task::files::fetch(&args)),
-        JobCommand::Delete(args) => task::finish(task::delete(&args)),
+        JobCommand::Tasks(args) => list::run_tasks(args),
+        JobCommand::Why(args) => task::show::why(&args),
+        JobCommand::Results(args) => task::results::run(&args),
+        JobCommand::Logs(args) => task::logs::run(&args),
+        JobCommand::Files(args) => task::files::list(&args),
+        JobCommand::Fetch(args) => task::files::fetch(&args),
+        JobCommand::Delete(args) => task::delete(&args),
         JobCommand::Reap => Ok(riftmesh_tasks::process::reaper::run().map(|()| Exit::Ok)?),
         JobCommand::Exec(args) => exec::run(args),
-    }
+    };
+    // A failed request gets the exit code of its kind.
+    outcome.or_else(|error| Ok(report_failure(&error.downcast::<AskError>()?)))
 }

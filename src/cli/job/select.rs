@@ -1,19 +1,20 @@
-//! Selects jobs by the filters of `job list`, which `job cancel`, `job retry` and `job release` take too.
+//! Finds jobs by their id or by filters, whether they are built in, tasks, arrays or members.
 
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use riftmesh_api::answers::Envelope;
+use riftmesh_api::answers::{AnyJob, Envelope};
 use riftmesh_api::client::AskError;
-use riftmesh_api::filter::ListedJob;
-use riftmesh_base::{ConfigurationName, JobId};
+use riftmesh_api::dates::rfc3339;
+use riftmesh_api::tasks::{TaskFilter, TaskRef};
+use riftmesh_base::{ConfigurationName, JobId, Millis};
 use riftmesh_statemachine::job::JobPhase;
+use riftmesh_userio::time::parse_moment;
 use serde::de::IgnoredAny;
 
-use super::KindArg;
-use super::filter::{JobFilterArgs, parameter};
+use super::{KindArg, task};
 use crate::cli::common::nodes::fetch_named_member;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, percent_encode};
 use crate::cli::common::values::parse_configuration;
 
 /// The maximum number of jobs that a node returns in one list.
@@ -23,66 +24,117 @@ pub const LISTED_MAX: u32 = 1_000;
 const SHORT_LIST_MAX: u32 = 128;
 const LONG_LIST_DEADLINE: Duration = Duration::from_secs(15);
 
-type Jobs = Envelope<Vec<ListedJob>>;
-
-/// Options that select jobs of the queue.
-#[derive(Debug, Args)]
-pub struct JobSelection {
-    /// Only jobs of this kind
+/// The filters of every list of jobs.
+#[derive(Debug, Clone, Default, Args)]
+pub struct JobFilterArgs {
+    /// Only built-in jobs of this kind
     #[arg(long)]
     kind: Option<KindArg>,
     /// Only jobs in this state: waiting, delayed, ready, running (or leased), cancelling, done, cancelled, dead
     #[arg(long)]
     pub state: Option<JobPhase>,
-    /// Only jobs of this configuration, such as `hex8_2p`
+    /// Only built-in jobs of this configuration, such as `hex8_2p`
     #[arg(long, value_parser = parse_configuration)]
     configuration: Option<ConfigurationName>,
-    /// Only jobs that this node (name or id) runs; with --state, those that it ran last
+    /// Only jobs that this node (name or id) runs; with --state or in the history, those that it ran last
     #[arg(long)]
-    node: Option<String>,
+    pub node: Option<String>,
+    /// Only jobs of this tenant; "" is the default tenant
+    #[arg(long)]
+    pub tenant: Option<String>,
+    /// Only jobs that last changed since this time, such as `2h`, `03:00` or `2026-12-24`
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    since: Option<Millis>,
+}
+
+impl JobFilterArgs {
+    /// Returns the options as a continuation of a query string.
+    pub fn parameters(&self) -> String {
+        let kind = self.kind.and_then(|kind| kind.to_possible_value());
+        [
+            parameter("kind", kind.as_ref().map(|kind| kind.get_name())),
+            parameter("state", self.state),
+            parameter("configuration", self.configuration.as_ref()),
+            parameter("node", self.node.as_ref()),
+            parameter("tenant", self.tenant.as_ref()),
+            parameter("since", self.since.and_then(rfc3339)),
+        ]
+        .concat()
+    }
+}
+
+/// Options that select jobs of the queue.
+#[derive(Debug, Clone, Args)]
+pub struct JobSelection {
     #[command(flatten)]
     pub filter: JobFilterArgs,
+    /// Only jobs of the task with this name
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["kind", "configuration"])]
+    pub task: Option<String>,
 }
 
 impl JobSelection {
-    pub const OPTIONS: [&str; 6] = ["kind", "state", "configuration", "node", "tenant", "since"];
+    /// The ids of the options.
+    pub const OPTIONS: [&str; 7] = [
+        "kind",
+        "state",
+        "configuration",
+        "node",
+        "tenant",
+        "since",
+        "task",
+    ];
 
-    /// Returns the state that the options select. A node alone selects the jobs that it runs.
-    pub fn phase(&self) -> Option<JobPhase> {
-        self.state.or(self.node.as_ref().map(|_| JobPhase::Leased))
+    /// Returns the selection with the id of its node.
+    pub fn resolved(&self, ask: &AskArgs) -> Result<Self, AskError> {
+        let mut resolved = self.clone();
+        if let Some(node) = &mut resolved.filter.node {
+            *node = fetch_named_member(ask, node)?.node.to_string();
+        }
+        Ok(resolved)
     }
 
-    /// Returns the newest jobs that are in `state` and meet the other options, and the next `before` if older jobs may
-    /// match too.
-    pub fn fetch(
-        &self,
-        ask: &AskArgs,
-        state: Option<JobPhase>,
-        before: Option<JobId>,
-        limit: u32,
-    ) -> Result<(Jobs, Option<JobId>), AskError> {
-        let holder = self.node.as_ref();
-        let holder = holder.map(|wanted| fetch_named_member(ask, wanted));
-        let holder = holder.transpose()?.map(|member| member.node);
-        let kind = self.kind.and_then(|kind| kind.to_possible_value());
-        let configuration = self.configuration.as_ref();
-        let parameters = parameter("kind", kind.as_ref().map(|kind| kind.get_name()))
-            + &parameter("state", state)
-            + &parameter("before", before)
-            + &self.filter.parameters()
-            + &parameter("configuration", configuration)
-            + &parameter("node", holder);
-        let envelope = fetch_page(ask, limit, &parameters)?;
-        let jobs = &envelope.answer;
-        let last = jobs.last().map(|job| job.record.id);
-        let unread = last.filter(|_| jobs.len() >= limit as usize);
-        Ok((envelope, unread))
+    /// Returns the request for a page that has no built-in jobs.
+    pub fn of_tasks(self, before: Option<JobId>, limit: u32) -> TaskFilter {
+        let (given, mut filter) = (self.filter, TaskFilter::default());
+        (filter.task, filter.tenant) = (self.task, given.tenant);
+        (filter.state, filter.node) = (given.state, given.node);
+        filter.since = given.since.and_then(rfc3339);
+        (filter.before, filter.limit) = (before, Some(limit as usize));
+        filter
     }
 }
 
-fn fetch_page(ask: &AskArgs, limit: u32, parameters: &str) -> Result<Jobs, AskError> {
-    let path = format!("/v1/jobs?limit={limit}{parameters}");
-    let client = ask.client();
+/// Returns `&name=value`, or nothing without a value.
+pub fn parameter(name: &str, value: Option<impl ToString>) -> String {
+    value.map_or_else(String::new, |value| {
+        format!("&{name}={}", percent_encode(&value.to_string()))
+    })
+}
+
+pub fn find(ask: &AskArgs, job: TaskRef) -> Result<Envelope<AnyJob>, AskError> {
+    let mut found = ask.client().with_tasks().get(&format!("/v1/jobs/{job}"))?;
+    if let AnyJob::Task(job) = &mut found.answer
+        && job.result_in_file
+    {
+        **job = task::client(ask).with_result((**job).clone())?;
+    }
+    Ok(found)
+}
+
+/// Returns the newest jobs that meet the filters. A page with fewer than `limit` is the last.
+pub fn fetch_page(
+    ask: &AskArgs,
+    filter: &JobFilterArgs,
+    before: Option<JobId>,
+    limit: u32,
+) -> Result<Envelope<Vec<AnyJob>>, AskError> {
+    let path = format!(
+        "/v1/jobs?limit={limit}{}{}",
+        filter.parameters(),
+        parameter("before", before)
+    );
+    let client = ask.client().with_tasks();
     if limit <= SHORT_LIST_MAX {
         return client.get(&path);
     }

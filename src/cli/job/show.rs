@@ -1,18 +1,15 @@
 //! `job show`: prints the details of one job.
 
-use std::time::Duration;
-
-use riftmesh_api::answers::{AttemptAnswer, Envelope, JobAnswer};
-use riftmesh_api::client::{AskError, CallFailure};
+use riftmesh_api::answers::{AnyJob, AttemptAnswer, JobAnswer};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 use riftmesh_statemachine::terms::Terms;
 
+use super::select::find;
 use super::task;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::{count, job_state, json, print_freshness, print_line, wrapped};
 
@@ -20,48 +17,37 @@ use crate::output::{count, job_state, json, print_freshness, print_line, wrapped
 const WIDTH: usize = 80;
 
 pub fn run(job: TaskRef, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let path = format!("/v1/jobs/{}", job.id);
-    let may_be_task = |error: &AskError| matches!(error, CallFailure::Refused(_));
-    let envelope: Envelope<JobAnswer> = match ask.client().get(&path) {
-        Ok(_) if job.index.is_some() => anyhow::bail!("{} is no array", job.id),
-        Ok(envelope) => envelope,
-        Err(error) => {
-            return match may_be_task(&error).then(|| task::client(ask).show(job, Duration::ZERO)) {
-                Some(Ok(found)) => task::show::print(&found, ask),
-                Some(Err(other @ CallFailure::Refused(_))) if job.index.is_some() => {
-                    Ok(report_failure(&other))
-                }
-                _ => Ok(report_failure(&error)),
-            };
-        }
+    let found = find(ask, job)?;
+    let lines = match &found.answer {
+        AnyJob::BuiltIn(_) if ask.json => return json(&found).map(|()| Exit::Ok),
+        AnyJob::Task(job) if ask.json => return json(job).map(|()| Exit::Ok),
+        AnyJob::BuiltIn(job) => lines(job),
+        AnyJob::Task(job) => task::show::lines(job),
     };
-    if ask.json {
-        json(&envelope)?;
-    } else {
-        print(&envelope.answer);
-        print_freshness(&envelope);
-    }
+    lines.iter().for_each(|line| print_line(line));
+    print_freshness(&found);
     Ok(Exit::Ok)
 }
 
-fn print(job: &JobAnswer) {
-    lines(job).iter().for_each(|line| print_line(line));
+/// Lays out the details of any job.
+pub fn layout(title: String, fields: Vec<Vec<String>>, attempts: &[AttemptAnswer]) -> Vec<String> {
+    let mut lines = vec![title];
+    lines.extend(wrapped(fields, 2, WIDTH));
+    if !attempts.is_empty() {
+        lines.push("  attempts".to_owned());
+        lines.extend(wrapped(attempts.iter().map(attempt), 4, WIDTH));
+    }
+    lines
 }
 
 fn lines(job: &JobAnswer) -> Vec<String> {
     let (record, spec) = (&job.record, &job.record.spec);
     let phase = job_state(record.state.phase());
-    let mut lines = vec![format!(
+    let title = format!(
         "{} {} of {}: {phase}",
         record.id, spec.kind, spec.configuration
-    )];
-    lines.extend(wrapped(fields(job), 2, WIDTH));
-    if !job.attempts.is_empty() {
-        lines.push("  attempts".to_owned());
-        let attempts = job.attempts.iter().map(attempt);
-        lines.extend(wrapped(attempts, 4, WIDTH));
-    }
-    lines
+    );
+    layout(title, fields(job), &job.attempts)
 }
 
 fn fields(job: &JobAnswer) -> Vec<Vec<String>> {

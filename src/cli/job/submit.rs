@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Command, Id};
-use riftmesh_api::client::AskError;
 use riftmesh_api::job_text::{JOB_FILE_BYTES_MAX, JobText, parse_jobs, submission};
 use riftmesh_api::orders::OrderAnswer;
 use riftmesh_api::payload::Payload;
@@ -16,12 +15,10 @@ use riftmesh_statemachine::reply::Reply;
 use riftmesh_userio::json::parse;
 use riftmesh_userio::text::{named_file, read_text};
 
-use super::task;
 use super::task::submit::TaskArgs;
 use crate::cli::Exit;
 use crate::cli::common::access::only_as_api_key;
-use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::cli::common::values::parse_configuration;
 use crate::output::eprint_line;
 
@@ -90,7 +87,7 @@ fn read_payload(text: &OsStr) -> anyhow::Result<Payload> {
 pub fn run(mut args: SubmitArgs) -> anyhow::Result<Exit> {
     args.order.ask.access.take_key(&mut args.job.key)?;
     if args.task.is_given() {
-        return task::finish(args.task.submit(args.job, args.gives_way, &args.order.ask));
+        return args.task.submit(args.job, args.gives_way, &args.order.ask);
     }
     if args.file.is_some() && args.job.key.is_some() {
         eprint_line(
@@ -105,10 +102,8 @@ pub fn run(mut args: SubmitArgs) -> anyhow::Result<Exit> {
         None => vec![args.job],
     };
     let now = if texts.iter().any(|text| text.delay.is_some()) {
-        match cluster_time(&args.order.ask) {
-            Ok(now) => now,
-            Err(error) => return Ok(report_failure(&error)),
-        }
+        let queue: QueueView = args.order.ask.client().get("/v1/queue")?.answer;
+        queue.now + queue.idle
     } else {
         Millis(0)
     };
@@ -125,11 +120,6 @@ fn ids(answer: &OrderAnswer) -> String {
         }
         _ => outcome_text(answer),
     }
-}
-
-fn cluster_time(ask: &AskArgs) -> Result<Millis, AskError> {
-    let queue = ask.client().get::<QueueView>("/v1/queue")?;
-    Ok(queue.answer.now + queue.answer.idle)
 }
 
 fn read_file(path: &Path) -> std::io::Result<String> {

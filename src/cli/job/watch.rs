@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use riftmesh_api::client::{ApiClient, AskError, CallFailure};
-use riftmesh_base::JobId;
-use riftmesh_statemachine::job::{JobRecord, JobState};
+use riftmesh_api::answers::AnyJob;
+use riftmesh_api::client::{AskError, CallFailure};
+use riftmesh_api::tasks::TaskRef;
+use riftmesh_statemachine::job::JobPhase;
 
-use super::select::LISTED_MAX;
-use super::task;
+use super::row::JobRow;
+use super::select::{JobFilterArgs, LISTED_MAX, fetch_page, find};
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, job_state, print_line};
@@ -18,88 +18,63 @@ use crate::output::{eprint_line, is_open, job_state, print_line};
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// The last status line of each job.
-type Seen = BTreeMap<JobId, String>;
+type Seen = BTreeMap<TaskRef, String>;
 
-pub fn run(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
+pub fn run(ids: &[TaskRef], ask: &AskArgs) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
-    let client = ask.client();
-    let (mut seen, mut done) = (Seen::new(), BTreeMap::new());
-    loop {
-        match fetch_jobs(&client, ids, &done) {
+    // A job that is done is not asked for again, because the cluster may no longer have it.
+    let (mut open, mut seen) = (ids.to_vec(), Seen::new());
+    while is_open() {
+        match fetch_jobs(ask, &open) {
             Ok(jobs) => {
-                // Without ids the watch never ends, so caching finished jobs would grow without bound.
-                let ended = jobs
-                    .iter()
-                    .filter(|job| !ids.is_empty() && job.state == JobState::Done);
-                done.extend(ended.map(|job| (job.id, job.clone())));
                 seen = print_changes(&jobs, &seen, ask.json)?;
-                if !is_open() {
-                    return Ok(Exit::Ok);
+                if !ids.is_empty() {
+                    let mut undone = Vec::from_iter(jobs.iter().map(JobRow::from));
+                    undone.retain(|job| job.phase != JobPhase::Done);
+                    if undone.iter().all(|job| job.phase.is_final()) {
+                        return Ok(Exit::of(undone.is_empty()));
+                    }
+                    open = undone.iter().map(|job| job.id).collect();
                 }
-                let over = |job: &JobRecord| {
-                    use JobState as S;
-                    matches!(job.state, S::Done | S::Dead | S::Cancelled)
-                };
-                if !ids.is_empty() && jobs.iter().all(over) {
-                    return Ok(Exit::of(jobs.iter().all(|job| job.state == JobState::Done)));
-                }
-            }
-            Err(CallFailure::Refused(_)) if seen.is_empty() && task::are_tasks(ids, ask) => {
-                return task::finish(task::show::watch(ids, ask));
             }
             // Retry if the cluster has responded before. A refusal is permanent.
             Err(error) if seen.is_empty() || matches!(error, CallFailure::Refused(_)) => {
-                return Ok(report_failure(&error));
+                return Err(error.into());
             }
-            Err(error) => eprint_line(&format!("{error}")),
+            Err(error) => eprint_line(&error.to_string()),
         }
         std::thread::park_timeout(WATCH_EVERY);
     }
+    Ok(Exit::Ok)
 }
 
-/// Fetches the jobs in `ids`, or the newest jobs if it is empty. Jobs in `done` come from that cache, because the
-/// cluster may no longer list them.
-fn fetch_jobs(
-    client: &ApiClient,
-    ids: &[JobId],
-    done: &BTreeMap<JobId, JobRecord>,
-) -> Result<Vec<JobRecord>, AskError> {
+/// Fetches the jobs in `ids`, or else the newest jobs with the oldest first.
+fn fetch_jobs(ask: &AskArgs, ids: &[TaskRef]) -> Result<Vec<AnyJob>, AskError> {
     if ids.is_empty() {
-        let path = format!("/v1/jobs?limit={LISTED_MAX}");
-        return client.get(&path).map(|envelope| envelope.answer);
+        let newest = fetch_page(ask, &JobFilterArgs::default(), None, LISTED_MAX)?;
+        return Ok(newest.answer.into_iter().rev().collect());
     }
-    let one = |id: &JobId| {
-        if let Some(job) = done.get(id) {
-            return Ok(job.clone());
-        }
-        let envelope = client.get(&format!("/v1/jobs/{id}"))?;
-        Ok(envelope.answer)
-    };
-    ids.iter().map(one).collect()
+    ids.iter().map(|id| Ok(find(ask, *id)?.answer)).collect()
 }
 
-/// Prints the jobs whose state has changed, and returns the current status lines.
-fn print_changes(jobs: &[JobRecord], before: &Seen, json: bool) -> anyhow::Result<Seen> {
-    let line = |job: &JobRecord| {
-        format!(
-            "{} {} {}",
-            job.id,
-            job.spec.kind,
-            job_state(job.state.phase())
-        )
-    };
-    let now: Seen = jobs.iter().map(|job| (job.id, line(job))).collect();
-    // The list is newest first; print oldest first.
-    for job in jobs.iter().rev() {
-        let line = &now[&job.id];
-        if before.get(&job.id) == Some(line) {
-            continue;
+/// Prints the jobs whose status line has changed, and returns the current lines.
+fn print_changes(jobs: &[AnyJob], before: &Seen, as_json: bool) -> anyhow::Result<Seen> {
+    let mut now = Seen::new();
+    for job in jobs {
+        let row = JobRow::from(job);
+        let mut line = format!("{} {} {}", row.id, row.kind, job_state(row.phase));
+        // Built-in jobs report progress so often that it would drown their changes of state.
+        if let (AnyJob::Task(_), Some(progress)) = (job, &row.progress) {
+            line = format!("{line} {progress}");
         }
-        if json {
-            print_line(&serde_json::to_string(job)?);
-        } else {
-            print_line(format!("{line} {}", job.note).trim_end());
+        if before.get(&row.id) != Some(&line) {
+            print_line(&match job {
+                _ if !as_json => format!("{line} {}", row.note).trim_end().to_owned(),
+                AnyJob::BuiltIn(job) => serde_json::to_string(&job.record)?,
+                AnyJob::Task(job) => serde_json::to_string(job)?,
+            });
         }
+        now.insert(row.id, line);
     }
     Ok(now)
 }

@@ -64,7 +64,7 @@ fn print_queue(queue: &QueueView) {
     let built_in = unfinished.map(|count| count.jobs).sum();
     if let tasks @ 1.. = queue.live.saturating_sub(built_in) {
         print_text(&format!(
-            "{tasks} unfinished job(s) are users' tasks, arrays or their started members; see `riftmesh job tasks`"
+            "{tasks} unfinished job(s) are users' tasks, arrays or their started members; see `riftmesh job list --tasks`"
         ));
     }
 }

@@ -5,7 +5,48 @@ use riftmesh_statemachine::job::JobRecord;
 use riftmesh_statemachine::lock::LockRecord;
 use riftmesh_statemachine::setting::{SettingChange, SettingRecord};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::{Error, IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+
+use crate::tasks::{TaskJob, TaskRef};
+
+/// A job as `/v1/jobs` and `/v1/history` give it to a request with `Prefer: tasks`. Other requests get only built-in
+/// jobs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+pub enum AnyJob {
+    /// Self-play, a training or a match.
+    BuiltIn(Box<JobAnswer>),
+    /// A task, an array or a member.
+    Task(Box<TaskJob>),
+}
+
+impl AnyJob {
+    /// Returns the id that users type.
+    pub fn id(&self) -> TaskRef {
+        match self {
+            Self::BuiltIn(job) => job.record.id.into(),
+            Self::Task(job) => TaskRef::new(job.id, job.index),
+        }
+    }
+}
+
+/// The derived code would buffer the fields, which a task's raw JSON does not survive.
+impl<'de> Deserialize<'de> for AnyJob {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Head {
+            task: Option<IgnoredAny>,
+        }
+        let json = Box::<RawValue>::deserialize(from)?;
+        let job = serde_json::from_str(json.get()).and_then(|head: Head| match head.task {
+            Some(_) => serde_json::from_str(json.get()).map(Self::Task),
+            None => serde_json::from_str(json.get()).map(Self::BuiltIn),
+        });
+        job.map_err(D::Error::custom)
+    }
+}
 
 /// A job's record, with its dates, time limit and attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{ReportAnswer, WorkAnswer};
 
 /// One member of the mesh.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberAnswer {
     /// The member's node id.
     pub node: NodeId,

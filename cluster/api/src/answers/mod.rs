@@ -10,7 +10,6 @@ mod shares;
 mod trust;
 
 use riftmesh_base::{JobId, NodeId};
-use riftmesh_statemachine::job::JobKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +20,7 @@ use super::history::HistoryQuery;
 use super::problem::{ProblemEntry, SilenceEntry};
 
 pub use job::{
-    AttemptAnswer, JobAnswer, LockAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer,
+    AnyJob, AttemptAnswer, JobAnswer, LockAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer,
 };
 pub use learning::{
     ChampionAnswer, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, ProgressDetails,
@@ -47,15 +46,6 @@ pub enum Query {
     Quorum,
     /// Returns a `Vec<MemberAnswer>`.
     Members,
-    /// Returns a `Vec<JobRecord>`, newest first.
-    Jobs {
-        /// Selects only jobs of this kind.
-        kind: Option<JobKind>,
-        /// Selects only jobs in this state, such as `ready`.
-        state: Option<String>,
-        /// The maximum number of jobs to return.
-        limit: u32,
-    },
     /// Returns a [`JobAnswer`].
     Job(JobId),
     /// Returns a `Vec<ModelAnswer>`, newest first.
@@ -82,17 +72,17 @@ pub enum Query {
     Certificates,
     /// Returns an [`AuthorityAnswer`].
     Authority,
-    /// Returns a [`HistoryAnswer`](super::history::HistoryAnswer) of [`JobAnswer`].
+    /// A [`Query::FilteredHistory`] without a filter. Workers of the last release send it during a rollout.
     History(HistoryQuery),
     /// Returns an [`OrderMark`](super::orders::OrderMark).
     OrderMark,
-    /// Returns a `Vec<ListedJob>`, newest first.
+    /// Returns a `Vec<JobAnswer>`, newest first.
     JobList(JobListQuery),
-    /// Like [`Query::History`], but also filters by tenant, node and date.
+    /// Returns a [`HistoryAnswer`](super::history::HistoryAnswer). The filter adds tenant, node and date.
     FilteredHistory(HistoryQuery, Box<ListFilter>),
     /// Returns an [`EventPage`](super::events::EventPage).
     Events(EventPageQuery),
-    /// Returns games, ratings or curves. Voters of the first release reject it as malformed.
+    /// Returns games, ratings or curves.
     Data(DataQuery),
 }
 
@@ -255,7 +245,7 @@ pub struct JobCounts {
 }
 
 /// The response to `leader`: the current leader and its last confirmation by a quorum.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaderAnswer {
     /// The leader, none when unknown.
     pub node: Option<NodeId>,

@@ -66,6 +66,7 @@ pub struct ApiClient {
     owner_agents: Arc<Mutex<HashMap<SocketAddr, (ApiKey, ureq::Agent)>>>,
     trace: TraceId,
     patience: Option<RatePatience>,
+    prefers_tasks: bool,
 }
 
 impl ApiClient {
@@ -79,6 +80,7 @@ impl ApiClient {
             owner_agents: Arc::default(),
             trace: inherited_or_new(),
             patience: None,
+            prefers_tasks: false,
         }
     }
 
@@ -119,13 +121,24 @@ impl ApiClient {
         self
     }
 
+    /// Asks `/v1/jobs` and `/v1/history` for tasks too, so that their jobs are [`AnyJob`](crate::answers::AnyJob). A
+    /// voter with a quorum adds the tasks that the key may see.
+    #[must_use]
+    pub fn with_tasks(mut self) -> Self {
+        self.prefers_tasks = true;
+        self
+    }
+
     /// Returns the trace id under which nodes log this client's requests.
     pub fn trace(&self) -> TraceId {
         self.trace
     }
 
     fn with_headers<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
-        let request = request.header("traceparent", traceparent(self.trace));
+        let mut request = request.header("traceparent", traceparent(self.trace));
+        if self.prefers_tasks {
+            request = request.header("prefer", "tasks");
+        }
         match &self.key {
             Some(key) => request.header("authorization", format!("Bearer {}", key.to_text())),
             None => request,

@@ -9,9 +9,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{JsonText, TASKS_NAMED_MAX};
+use crate::answers::AttemptAnswer;
 
 /// A job, an array, or one member of an array.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TaskRef {
     /// The job or the array.
@@ -24,6 +25,12 @@ impl TaskRef {
     /// Names a member if there is an index, and else the job or the array.
     pub fn new(id: JobId, index: Option<u64>) -> Self {
         Self { id, index }
+    }
+
+    /// Returns the id that orders take. The members of an array have the ids that follow its own.
+    pub fn own_id(self) -> JobId {
+        let offset = self.index.map_or(0, |index| index.saturating_add(1));
+        JobId(self.id.0.saturating_add(offset))
     }
 }
 
@@ -159,6 +166,15 @@ pub struct TaskJob {
     pub retry_count: u32,
     /// The limit on that number.
     pub max_retries: u32,
+    /// The number of its attempts that have failed.
+    #[serde(default)]
+    pub failures: u32,
+    /// The number of attempts that it has lost with its worker.
+    #[serde(default)]
+    pub losses: u32,
+    /// The most recent attempts, oldest first, including the running one. A member has them until it ends.
+    #[serde(default)]
+    pub attempts: Vec<AttemptAnswer>,
     /// True if it has output files.
     pub has_files: bool,
     /// True if it has a stored log.
@@ -194,6 +210,9 @@ impl TaskJob {
             completed_at: None,
             retry_count: 0,
             max_retries: 0,
+            failures: 0,
+            losses: 0,
+            attempts: Vec::new(),
             has_files: false,
             has_log: false,
             lost_files: 0,
@@ -229,6 +248,12 @@ pub struct TaskFilter {
     pub task: Option<String>,
     /// Selects the jobs with this status.
     pub status: Option<TaskStatus>,
+    /// Selects the jobs in this state.
+    pub state: Option<JobPhase>,
+    /// Selects the jobs and members that the node with this name or id runs or ran last.
+    pub node: Option<String>,
+    /// Selects the jobs that last changed at or after this RFC 3339 date.
+    pub since: Option<String>,
     /// Selects the job that was submitted under this name.
     pub name: Option<String>,
     /// Selects the jobs of this tenant.

@@ -38,7 +38,6 @@ use super::blobs::BlobAccess;
 use super::client::LocalService;
 use super::gossip::{SharedMesh, address_watch, duplicates};
 use super::http::HttpHandlers;
-use super::service::{CertificateService, QueryService};
 use super::trust::{
     self, AuthorityRing, CertificateKeeper, Issuer, RightsSource, poll_authorities,
     poll_revocations,
@@ -54,14 +53,13 @@ use crate::gossip::metadata::{MetadataBody, PROTOCOLS};
 use crate::gossip::view::Gossip;
 use crate::health::VitalsService;
 use crate::http::commands::CommandHandler;
-use crate::http::events::Watchers;
 use crate::http::files::FileHandler;
 use crate::http::mesh::MeshHandler;
 use crate::logging::recent as recent_log;
 use crate::metrics::node::NodeMetrics;
 use crate::protocol::files::FilePolicy;
-use crate::queries::forward::QueryForwarder;
 use crate::queries::inspector::Inspector;
+use crate::queries::{QueryHandler, QueryService};
 use crate::restart::Restarts;
 use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
@@ -89,7 +87,7 @@ pub struct Node {
     departure: CancellationToken,
     leaving: watch::Receiver<bool>,
     pub(crate) restarts: Arc<Restarts>,
-    queries: Arc<dyn QueryService>,
+    queries: Arc<QueryService>,
     files: Arc<FileHandler>,
     devices: Arc<WorkerDevices>,
     stop_grace: Millis,
@@ -397,12 +395,7 @@ impl Parts {
             let rights = RightsSource::new(clients.make(), None);
             self.tasks.spawn(rights.report_withheld(self.node, offers));
         }
-        let forwarder = QueryForwarder {
-            responder: self.responder.clone(),
-            client: Arc::new(clients.make()),
-            mesh: Arc::clone(&self.mesh),
-        };
-        let http_handlers = self.http_handlers(Arc::new(forwarder), &clients);
+        let http_handlers = self.http_handlers(None, &clients);
         Started {
             voter: None,
             clients,
@@ -446,7 +439,7 @@ impl Parts {
 
     pub(super) fn http_handlers(
         &self,
-        queries: Arc<dyn QueryService>,
+        own: Option<Arc<QueryHandler>>,
         clients: &ClientFactory,
     ) -> HttpHandlers {
         let commands = CommandHandler {
@@ -454,13 +447,18 @@ impl Parts {
             client: Arc::new(clients.make()),
             settings: self.settings.clone(),
             raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
-            watchers: Watchers::default(),
             jobs: self.workload.jobs(),
         };
+        let queries = QueryService {
+            responder: self.responder.clone(),
+            client: Arc::new(clients.make()),
+            mesh: Arc::clone(&self.mesh),
+            own,
+        };
         HttpHandlers {
-            queries,
+            queries: Arc::new(queries),
             commands: Arc::new(commands),
-            certificates: Arc::clone(&self.keeper) as Arc<dyn CertificateService>,
+            certificates: Arc::clone(&self.keeper),
             mesh: Arc::clone(&self.mesh_handler),
         }
     }

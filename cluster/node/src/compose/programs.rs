@@ -53,7 +53,7 @@ impl Parts {
     }
 
     pub(super) fn task_routes(&self, services: &NodeServices) -> Vec<Route> {
-        tasks::routes(&Arc::new(TaskHandler {
+        let handler = TaskHandler {
             responder: self.responder.clone(),
             progress: self.progress.clone(),
             raft: services.voter.as_ref().map(|voter| voter.raft.clone()),
@@ -64,6 +64,7 @@ impl Parts {
             events: TaskEventLog::new(self.data.path()),
             uploads: Semaphore::new(tasks::UPLOADS_AT_ONCE),
             recent: tasks::RecentReads::default(),
-        }))
+        };
+        tasks::routes(&Arc::new(handler), &services.handlers)
     }
 }

@@ -102,7 +102,7 @@ impl Parts {
         };
         self.tasks.spawn(autopilot.run());
         self.start_monitoring(&raft, Arc::clone(&answers), service.key_uses());
-        let http_handlers = self.http_handlers(answers, &clients);
+        let http_handlers = self.http_handlers(Some(answers), &clients);
         Ok(Started {
             voter: Some(voter),
             clients,

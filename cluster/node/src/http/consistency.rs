@@ -9,20 +9,25 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::HttpHandlers;
-use crate::service::QueryService;
+use crate::queries::QueryService;
+use crate::queries::filter::Viewer;
 use riftmesh_api::answers::{Query, ReadConsistency};
 use riftmesh_httpd::answer::AnswerError;
 
 /// An extractor that answers a `GET` at the requested consistency. It removes `read` from the query string, so it must
 /// precede extractors that parse the rest.
 pub struct Reader {
-    queries: Arc<dyn QueryService>,
+    queries: Arc<QueryService>,
     pub(super) consistency: ReadConsistency,
+    /// The caller, if it has sent `Prefer: tasks` and its key may see any.
+    pub(super) viewer: Option<Viewer>,
 }
 
 impl Reader {
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
-        self.queries.answer(query, self.consistency).await
+        self.queries
+            .answer_to(self.viewer.clone(), query, self.consistency)
+            .await
     }
 }
 
@@ -33,7 +38,18 @@ impl FromRequestParts<HttpHandlers> for Reader {
         parts: &mut Parts,
         node: &HttpHandlers,
     ) -> Result<Self, AnswerError> {
+        let prefers_tasks = parts
+            .headers
+            .get_all("prefer")
+            .iter()
+            .any(|it| it == "tasks");
+        let viewer = if prefers_tasks {
+            Viewer::from_request_parts(parts, node).await.ok()
+        } else {
+            None
+        };
         Ok(Self {
+            viewer,
             queries: Arc::clone(&node.queries),
             consistency: take_consistency(&mut parts.uri).map_err(AnswerError::Invalid)?,
         })

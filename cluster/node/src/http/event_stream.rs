@@ -24,8 +24,7 @@ use tokio::time::{Instant, sleep};
 use super::HttpHandlers;
 use super::events::{DatedLine, Watchers};
 use super::lists::Since;
-use super::routes::{as_lines, job_id};
-use crate::service::QueryService;
+use crate::queries::{QueryService, invalid, unavailable, unconfirmed};
 use riftmesh_httpd::answer::{AnswerError, LINES, from_json, live_stream};
 use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::{EVENT_STREAM, Route};
@@ -38,10 +37,11 @@ const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
 /// The age of a voter's state beyond which its streams count as out of contact.
 const STALENESS_MAX: Millis = Millis::from_secs(3);
 
-type Streams = State<(HttpHandlers, Watchers)>;
+/// Server-sent events and JSON lines each have their own limit of streams.
+type Streams = State<(HttpHandlers, Watchers, Watchers)>;
 
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
-    let state = (node.clone(), Watchers::default());
+    let state = (node.clone(), Watchers::default(), Watchers::default());
     vec![
         Route::get(
             "/v1/events",
@@ -92,33 +92,25 @@ struct JobStreamParameters {
 }
 
 async fn cluster_events(
-    State((node, watchers)): Streams,
+    State((node, watchers, line_streams)): Streams,
     headers: HeaderMap,
     UrlQuery(given): UrlQuery<StreamParameters>,
 ) -> Result<Response, AnswerError> {
-    let StreamParameters {
-        after,
-        kind,
-        state,
-        configuration,
-        tenant,
-        node: name,
-        since,
-    } = given;
+    let (after, state, since) = (given.after, given.state, given.since);
     let filter = ListFilter {
-        kind,
+        kind: given.kind,
         state,
-        configuration,
-        tenant,
-        node: name,
+        configuration: given.configuration,
+        tenant: given.tenant,
+        node: given.node,
         since: since.map(|since| since.0),
     };
-    let is_new_form =
+    let needs_pages =
         filter != ListFilter::default() || after.is_some_and(|after| after.effects.is_some());
-    if !is_new_form && !accepts(&headers, EVENT_STREAM) {
-        return Ok(as_lines(
-            node.commands.events(after.map(|after| after.index))?,
-        ));
+    if !needs_pages && !accepts(&headers, EVENT_STREAM) {
+        let lines =
+            line_streams.watch(node.commands.own_raft()?, after.map(|after| after.index))?;
+        return Ok(live_stream(LINES, Body::from_stream(lines)));
     }
     if let Some(state @ (JobPhase::Waiting | JobPhase::Delayed)) = state {
         let reason =
@@ -137,7 +129,7 @@ async fn cluster_events(
 }
 
 async fn job_events(
-    State((node, watchers)): Streams,
+    State((node, watchers, _)): Streams,
     Path(id): Path<String>,
     headers: HeaderMap,
     UrlQuery(given): UrlQuery<JobStreamParameters>,
@@ -145,7 +137,7 @@ async fn job_events(
     let query = EventPageQuery {
         after: last_event_id(&headers)?.or(given.after),
         filter: ListFilter::default(),
-        job: Some(job_id(&id)?),
+        job: Some(id.parse().map_err(invalid)?),
         with_jobs: true,
     };
     open(node.queries, query, watchers.admit()?).await
@@ -162,7 +154,7 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, AnswerError> {
 
 /// Starts a stream. A missing quorum is an event and not an error, because browsers give up after an error status.
 async fn open(
-    queries: Arc<dyn QueryService>,
+    queries: Arc<QueryService>,
     query: EventPageQuery,
     permit: OwnedSemaphorePermit,
 ) -> Result<Response, AnswerError> {
@@ -181,7 +173,7 @@ async fn open(
 }
 
 struct Poller {
-    queries: Arc<dyn QueryService>,
+    queries: Arc<QueryService>,
     position: Position,
     jobs_read: Instant,
     _permit: OwnedSemaphorePermit,
@@ -222,13 +214,12 @@ impl Poller {
             Some(false) | None => ReadConsistency::Linearizable,
         };
         let query = Query::Events(self.position.query.clone());
-        let unavailable = |error: serde_json::Error| AnswerError::Unavailable(error.to_string());
         let events = match self.queries.answer(query, consistency).await {
             Ok(json) => {
                 let page: Envelope<EventPage> = from_json(&json)?;
                 self.position.advance(page.answer)?
             }
-            Err(error) if error == crate::service::unconfirmed() => self
+            Err(error) if error == unconfirmed() => self
                 .position
                 .interrupt("no quorum of voters answers".to_owned()),
             Err(AnswerError::Unavailable(reason)) => self.position.interrupt(reason),

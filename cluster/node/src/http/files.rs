@@ -23,6 +23,7 @@ use crate::blobs::{BlobAccess, BorrowedBlob};
 use crate::client::deadlines;
 use crate::job::fault::MissingBlob;
 use crate::protocol::BlobRight;
+use crate::queries::{invalid, unavailable};
 use crate::trust::RightsSource;
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -83,14 +84,6 @@ pub(crate) fn routes(handler: &Arc<FileHandler>) -> Vec<Route> {
         )
         .answers_with(FILE),
     ]
-}
-
-fn invalid(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Invalid(error.to_string())
-}
-
-fn unavailable(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Unavailable(format!("{error:#}"))
 }
 
 async fn risk(

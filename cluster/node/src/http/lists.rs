@@ -1,10 +1,9 @@
-//! The lists that can be long, with their filters and cursors. A request that the first release could answer is sent
-//! to the voters in the form that it knows.
+//! The lists of jobs, with their filters and cursors.
 
 use axum::extract::Query as UrlQuery;
 use axum::response::Response;
 use riftmesh_api::answers::{Envelope, JobAnswer, Query};
-use riftmesh_api::filter::{JobListQuery, ListFilter, ListedJob};
+use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::history::{HistoryAnswer, HistoryPlace, HistoryQuery};
 use riftmesh_base::Scope::Read;
 use riftmesh_base::{ConfigurationName, JobId, Millis};
@@ -15,7 +14,7 @@ use serde::Deserialize;
 
 use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
-use crate::queries::{JOBS_LISTED_MAX, job_page};
+use crate::queries::jobs::JOBS_LISTED_MAX;
 use riftmesh_httpd::answer::{AnswerError, json};
 use riftmesh_httpd::route::Route;
 
@@ -32,7 +31,7 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
             node.clone(),
         )
         .query::<JobParameters>()
-        .answers::<Envelope<Vec<ListedJob>>>(),
+        .answers::<Envelope<Vec<JobAnswer>>>(),
         Route::get(
             "/v1/history",
             Read,
@@ -87,40 +86,25 @@ async fn jobs(
     reader: Reader,
     UrlQuery(given): UrlQuery<JobParameters>,
 ) -> Result<Response, AnswerError> {
-    let JobParameters {
-        kind,
-        state,
-        configuration,
-        tenant,
-        node,
-        since,
-        before,
-        limit,
-    } = given;
-    let limit = limit.unwrap_or(JOBS_LISTED);
+    let (before, limit) = (given.before, given.limit.unwrap_or(JOBS_LISTED));
     if limit > JOBS_LISTED_MAX {
         let reason = format!("limit={limit}: one answer lists at most {JOBS_LISTED_MAX} jobs");
         return Err(AnswerError::Invalid(reason));
     }
-    let state = state.map(|state| state.to_string());
-    let plain = job_page::unfiltered_query(kind, state.as_deref(), limit)?;
-    let since = since.map(|since| since.0);
     let filter = ListFilter {
-        configuration,
-        tenant,
-        node,
-        since,
-        ..plain.filter
+        kind: given.kind,
+        state: given.state,
+        configuration: given.configuration,
+        tenant: given.tenant,
+        node: given.node,
+        since: given.since.map(|since| since.0),
     };
-    let query = match (JobListQuery {
+    let query = JobListQuery {
         filter,
         before,
         limit,
-    }) {
-        query if query == plain => Query::Jobs { kind, state, limit },
-        query => Query::JobList(query),
     };
-    Ok(json(reader.answer(query).await?))
+    reader.answer(Query::JobList(query)).await.map(json)
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -150,34 +134,22 @@ async fn history(
     reader: Reader,
     UrlQuery(given): UrlQuery<HistoryParameters>,
 ) -> Result<Response, AnswerError> {
-    let HistoryParameters {
-        kind,
-        state,
-        configuration,
-        tenant,
-        node,
-        since,
-        job,
-        from,
-        limit,
-    } = given;
     let query = HistoryQuery {
-        kind,
-        state,
-        configuration,
-        job,
-        from,
-        limit: limit.unwrap_or(0),
+        kind: given.kind,
+        state: given.state,
+        configuration: given.configuration,
+        job: given.job,
+        from: given.from,
+        limit: given.limit.unwrap_or(0),
     };
-    let filter = ListFilter {
-        tenant,
-        node,
-        since: since.map(|since| since.0),
+    let filter = Box::new(ListFilter {
+        tenant: given.tenant,
+        node: given.node,
+        since: given.since.map(|since| since.0),
         ..ListFilter::default()
-    };
-    let query = match filter == ListFilter::default() {
-        true => Query::History(query),
-        false => Query::FilteredHistory(query, Box::new(filter)),
-    };
-    Ok(json(reader.answer(query).await?))
+    });
+    reader
+        .answer(Query::FilteredHistory(query, filter))
+        .await
+        .map(json)
 }

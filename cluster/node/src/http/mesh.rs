@@ -1,26 +1,35 @@
 //! The `/v1/mesh` routes: ping, events, timing and leave.
 
-use std::convert::Infallible;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use bytes::Bytes;
+use axum::body::Body;
+use axum::extract::{Query, State};
+use axum::http::HeaderMap;
+use axum::response::Response;
 use futures::stream::{self, StreamExt};
+use riftmesh_api::answers::{Envelope, MeshLine, PingAnswer, PingRequest, ReadMode, TimingAnswer};
+use riftmesh_base::Scope::{Admin, Read};
 use riftmesh_base::limits::{SESSION_GRACE, SESSION_TTL};
 use riftmesh_base::{Millis, NodeId};
+use riftmesh_httpd::answer::{Answer, AnswerError, LINES, Responder, live_stream};
+use riftmesh_httpd::error::accepts;
+use riftmesh_httpd::route::Route;
 use riftmesh_membership::MembershipSettings;
 use riftmesh_statemachine::expiry::SILENCE_WITH_EVIDENCE;
 use riftmesh_transport::link::SharedLink;
 use riftmesh_transport::{CallError, Target};
-use tokio::sync::{Semaphore, watch};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::events::{Lines, as_line};
+use super::HttpHandlers;
+use super::events::{Watchers, as_line};
 use crate::gossip::SharedMesh;
 use crate::gossip::event_log::MeshLog;
-use riftmesh_api::answers::{Envelope, MeshLine, PingAnswer, PingRequest, ReadMode, TimingAnswer};
-use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 
 /// The maximum ping timeout, which leaves time to answer the user within two seconds.
 const PING_MAX: Duration = Duration::from_millis(1_400);
@@ -28,7 +37,8 @@ const PING_MAX: Duration = Duration::from_millis(1_400);
 const NOTICED_WITHIN: Millis = Millis::from_secs(4);
 /// The time for the leader to requeue the jobs of a member that is down.
 const TAKEN_BACK_WITHIN: Millis = Millis::from_secs(4);
-const FOLLOWERS_MAX: usize = 64;
+/// The content type of the same lines for clients that do not know [`LINES`], such as generated ones.
+const TEXT: &str = "text/plain";
 
 pub struct MeshHandler {
     responder: Responder,
@@ -36,7 +46,7 @@ pub struct MeshHandler {
     mesh: SharedMesh,
     log: MeshLog,
     settings: MembershipSettings,
-    followers: Arc<Semaphore>,
+    followers: Watchers,
     leaving: watch::Sender<bool>,
 }
 
@@ -54,7 +64,7 @@ impl MeshHandler {
             mesh,
             log,
             settings,
-            followers: Arc::new(Semaphore::new(FOLLOWERS_MAX)),
+            followers: Watchers::default(),
             leaving: watch::Sender::new(false),
         }
     }
@@ -62,69 +72,120 @@ impl MeshHandler {
     pub fn leaving(&self) -> watch::Receiver<bool> {
         self.leaving.subscribe()
     }
+}
 
-    /// Pings another node over the same path as gossip. A lost ping is reported in the answer, not as an error.
-    pub async fn ping(&self, request: &PingRequest) -> Answer<PingAnswer> {
-        if request.node == self.responder.node {
-            let reason = format!("{} is the node that was asked", self.responder.name);
-            return Err(AnswerError::Invalid(reason));
-        }
-        let members = self.mesh.members();
-        let member = members.iter().find(|member| member.node == request.node);
-        let member = member.ok_or_else(|| {
-            AnswerError::NotFound(format!("the mesh does not know node {}", request.node))
-        })?;
-        let wait = Duration::from_millis(request.timeout_ms).min(PING_MAX);
-        let sent = Instant::now();
-        let target = Target {
-            node: Some(request.node),
-            address: member.address,
-        };
-        let answered = self.link.identify(target, wait).await;
-        let took = sent.elapsed();
-        let lost = answered.err().map(|error| in_short(&error));
-        let rtt_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let answer = PingAnswer {
-            node: request.node,
-            address: member.address.to_string(),
-            rtt_us: lost.is_none().then_some(rtt_us),
-            lost,
-            traffic: self.mesh.traffic(request.node),
-        };
-        Ok(self.responder.answer(ReadMode::Gossip, answer))
+type Handler = State<Arc<MeshHandler>>;
+
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+    vec![
+        Route::post(
+            "/v1/mesh/ping",
+            Admin,
+            "Measures round trips to a node.",
+            ping,
+            Arc::clone(&node.mesh),
+        )
+        .body::<PingRequest>()
+        .answers::<Envelope<PingAnswer>>(),
+        Route::get(
+            "/v1/mesh/events",
+            Read,
+            "Streams changes of the mesh.",
+            events,
+            Arc::clone(&node.mesh),
+        )
+        .query::<Following>()
+        .streams::<MeshLine>(LINES)
+        .streams::<MeshLine>(TEXT),
+        Route::get(
+            "/v1/mesh/timing",
+            Read,
+            "Returns the mesh's timeouts.",
+            timeouts,
+            Arc::clone(&node.mesh),
+        )
+        .answers::<Envelope<TimingAnswer>>(),
+        Route::post(
+            "/v1/mesh/leave",
+            Admin,
+            "Makes this node leave and stop.",
+            leave,
+            Arc::clone(&node.mesh),
+        )
+        .body::<()>()
+        .answers::<Envelope<NodeId>>(),
+    ]
+}
+
+/// Pings another node over the same path as gossip. A lost ping is reported in the answer, not as an error.
+async fn ping(State(node): Handler, Json(request): Json<PingRequest>) -> Answer<PingAnswer> {
+    if request.node == node.responder.node {
+        let reason = format!("{} is the node that was asked", node.responder.name);
+        return Err(AnswerError::Invalid(reason));
     }
+    let members = node.mesh.members();
+    let member = members.iter().find(|member| member.node == request.node);
+    let member = member.ok_or_else(|| {
+        AnswerError::NotFound(format!("the mesh does not know node {}", request.node))
+    })?;
+    let wait = Duration::from_millis(request.timeout_ms).min(PING_MAX);
+    let sent = Instant::now();
+    let target = Target {
+        node: Some(request.node),
+        address: member.address,
+    };
+    let answered = node.link.identify(target, wait).await;
+    let took = sent.elapsed();
+    let lost = answered.err().map(|error| in_short(&error));
+    let rtt_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    let answer = PingAnswer {
+        node: request.node,
+        address: member.address.to_string(),
+        rtt_us: lost.is_none().then_some(rtt_us),
+        lost,
+        traffic: node.mesh.traffic(request.node),
+    };
+    Ok(node.responder.answer(ReadMode::Gossip, answer))
+}
 
-    pub fn timing(&self) -> Json<Envelope<TimingAnswer>> {
-        self.responder
-            .answer(ReadMode::Gossip, timing(&self.settings))
-    }
+async fn timeouts(State(node): Handler) -> Json<Envelope<TimingAnswer>> {
+    node.responder
+        .answer(ReadMode::Gossip, timing(&node.settings))
+}
 
-    /// Streams the buffered mesh events and, with `follow`, future events too.
-    pub fn events(&self, follow: bool) -> Result<Lines, AnswerError> {
-        let mut reader = self.log.read();
-        let first = stream::iter(reader.unread());
-        if !follow {
-            return Ok(first.filter_map(line).boxed());
-        }
-        let place = Arc::clone(&self.followers).try_acquire_owned();
-        let place = place.map_err(|_| {
-            AnswerError::Unavailable(format!(
-                "{FOLLOWERS_MAX} clients are already following this node"
-            ))
-        })?;
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Following {
+    /// True to keep the stream open for further changes.
+    #[serde(default)]
+    follow: bool,
+}
+
+async fn events(
+    State(node): Handler,
+    Query(Following { follow }): Query<Following>,
+    headers: HeaderMap,
+) -> Result<Response, AnswerError> {
+    let mut reader = node.log.read();
+    let mut lines = stream::iter(reader.unread()).boxed();
+    if follow {
+        let place = node.followers.admit()?;
         let next = stream::unfold((reader, place), |(mut reader, place)| async move {
             let lines = reader.next_lines().await?;
             Some((stream::iter(lines), (reader, place)))
         });
-        Ok(first.chain(next.flatten()).filter_map(line).boxed())
+        lines = lines.chain(next.flatten()).boxed();
     }
+    let lines = lines.filter_map(|line| ready(as_line(&line)));
+    let content_type = if accepts(&headers, TEXT) { TEXT } else { LINES };
+    Ok(live_stream(content_type, Body::from_stream(lines)))
+}
 
-    /// Asks the node to release its jobs, leave the mesh and exit.
-    pub fn leave(&self) -> Json<Envelope<NodeId>> {
-        tracing::info!("asked to leave");
-        self.leaving.send_replace(true);
-        self.responder.answer(ReadMode::Gossip, self.responder.node)
-    }
+/// It requires a JSON body, which a web page cannot send to another origin without asking first.
+async fn leave(State(node): Handler, Json(()): Json<()>) -> Json<Envelope<NodeId>> {
+    tracing::info!("asked to leave");
+    node.leaving.send_replace(true);
+    node.responder.answer(ReadMode::Gossip, node.responder.node)
 }
 
 /// The times added to the pause tolerance are measured values plus a margin; see `docs/reference/performance-mesh.md`.
@@ -148,10 +209,6 @@ fn in_short(error: &CallError) -> String {
         }
         other => other.to_string(),
     }
-}
-
-async fn line(line: MeshLine) -> Option<Result<Bytes, Infallible>> {
-    as_line(&line)
 }
 
 #[cfg(test)]

@@ -5,13 +5,14 @@ pub(crate) mod commands;
 pub mod consistency;
 pub(crate) mod departure;
 mod event_stream;
-pub mod events;
+mod events;
 pub mod files;
 pub(crate) mod keys;
 pub mod lists;
 pub(crate) mod mesh;
 pub mod monitoring;
 pub mod probes;
+mod raft;
 pub(crate) mod restart;
 pub mod routes;
 mod submit;
@@ -22,12 +23,13 @@ use std::sync::Arc;
 
 use self::commands::CommandHandler;
 use self::mesh::MeshHandler;
-use super::service::{CertificateService, QueryService};
+use crate::queries::QueryService;
+use crate::trust::CertificateKeeper;
 
 #[derive(Clone)]
 pub struct HttpHandlers {
-    pub queries: Arc<dyn QueryService>,
+    pub queries: Arc<QueryService>,
     pub commands: Arc<CommandHandler>,
-    pub certificates: Arc<dyn CertificateService>,
+    pub(crate) certificates: Arc<CertificateKeeper>,
     pub(crate) mesh: Arc<MeshHandler>,
 }

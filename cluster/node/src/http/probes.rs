@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::service::QueryService;
+use crate::queries::QueryService;
 use crate::tasks::Tasks;
 use riftmesh_httpd::connections;
 use riftmesh_httpd::error::{ApiError, with_json_errors};
@@ -33,7 +33,7 @@ const CONNECTIONS_MAX: usize = 32;
 type Finding = Result<(), String>;
 
 pub(crate) struct ProbedParts {
-    pub queries: Arc<dyn QueryService>,
+    pub queries: Arc<QueryService>,
     pub membership: Membership,
     pub consensus: Handle,
     pub tasks: Tasks,

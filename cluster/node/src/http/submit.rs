@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use axum::Json;
 use axum::extract::{Query as UrlQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use riftmesh_api::answers::{Envelope, Query, ReadConsistency};
+use riftmesh_api::answers::{Envelope, Query};
 use riftmesh_api::job_text::{JOB_FILE_BYTES_MAX, JobText, parse_jobs, submission};
 use riftmesh_api::orders::{OrderMark, OrderRequest};
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
@@ -16,7 +16,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use super::HttpHandlers;
-use riftmesh_httpd::answer::{AnswerError, LINES, from_json};
+use riftmesh_httpd::answer::{AnswerError, LINES};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{JSON, Route};
 
@@ -69,9 +69,11 @@ async fn submit(
 ) -> Result<Json<Envelope<Vec<JobId>>>, ApiError> {
     require_json(&headers)?;
     let texts = parse_jobs(body.trim_start_matches('\u{feff}')).map_err(AnswerError::Invalid)?;
-    let now = match texts.iter().any(|text| text.delay.is_some()) {
-        true => cluster_time(&node).await?,
-        false => Millis(0),
+    let now = if texts.iter().any(|text| text.delay.is_some()) {
+        let queue: QueueView = node.queries.get(Query::Queue).await?;
+        queue.now + queue.idle
+    } else {
+        Millis(0)
     };
     let request = OrderRequest {
         client: given.client.map_or_else(rand::random, |client| {
@@ -106,13 +108,4 @@ fn require_json(headers: &HeaderMap) -> Result<(), ApiError> {
         "wrong-content-type",
         format!("send the jobs with `Content-Type: {JSON}`"),
     ))
-}
-
-async fn cluster_time(node: &HttpHandlers) -> Result<Millis, AnswerError> {
-    let queue = node
-        .queries
-        .answer(Query::Queue, ReadConsistency::default())
-        .await?;
-    let queue: Envelope<QueueView> = from_json(&queue)?;
-    Ok(queue.answer.now + queue.answer.idle)
 }

@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 
 use riftmesh_api::answers::ProgressAnswer;
-use riftmesh_base::consensus::MemberStatus;
 use riftmesh_base::text::printable;
-use riftmesh_base::{Millis, NodeId};
+use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_raft::RaftStatus;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::query::{RosterRow, StateSummary};
 
-use super::name_of;
 use crate::gossip::{MemberMetadata, MeshMember, MeshState};
-use crate::health::HealthReport;
+use crate::health::{HealthReport, no_voter_answers};
 use riftmesh_api::answers::{
     ClusterStatus, Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer,
     VoterAnswer,
@@ -22,22 +20,28 @@ use riftmesh_api::answers::{
 /// longer to declare it down.
 const SILENCE_MAX: Millis = Millis::from_secs(2);
 
-/// Replaces the addresses in the Raft membership with those from gossip, because a member may have moved.
-pub fn locate(members: &mut [MemberStatus], mesh: &[MeshMember]) {
-    for member in members {
+/// Replaces the addresses in the Raft membership with those from gossip, because a member may have moved, and adds what
+/// only the leader knows.
+pub fn completed(
+    mut status: RaftStatus,
+    mesh: &[MeshMember],
+    at_leader: &[VoterAnswer],
+) -> RaftStatus {
+    for member in &mut status.members {
         if let Some(known) = mesh.iter().find(|known| known.node == member.node) {
             member.address = known.address.to_string();
         }
-    }
-}
-
-/// Adds to a follower's list of members what only the leader knows.
-pub fn add_contacts(members: &mut [MemberStatus], at_leader: &[VoterAnswer]) {
-    for member in members {
         if let Some(voter) = at_leader.iter().find(|voter| voter.node == member.node) {
             (member.lag, member.contact_age) = (voter.lag, voter.contact_ms.map(Millis));
         }
     }
+    status
+}
+
+/// Returns the name of a node, or its id if the roster lacks it.
+fn name_of(roster: &[RosterRow], node: NodeId) -> String {
+    let row = roster.iter().find(|row| row.node.record.id == node);
+    row.map_or_else(|| node.to_string(), |row| row.node.record.name.clone())
 }
 
 pub fn leader(roster: &[RosterRow], status: &RaftStatus, confirmed: bool) -> LeaderAnswer {
@@ -47,9 +51,7 @@ pub fn leader(roster: &[RosterRow], status: &RaftStatus, confirmed: bool) -> Lea
         .and_then(|leader| status.members.iter().find(|member| member.node == leader));
     LeaderAnswer {
         node: status.leader,
-        name: status
-            .leader
-            .map(|node| name_of(roster, node).unwrap_or_else(|| node.to_string())),
+        name: status.leader.map(|node| name_of(roster, node)),
         address: member.map(|member| member.address.clone()),
         term: status.term.0,
         quorum_ack_ms: status.quorum_ack_age.map(|age| age.0),
@@ -69,7 +71,7 @@ pub fn quorum(
         .filter(|member| member.voter)
         .map(|member| VoterAnswer {
             node: member.node,
-            name: name_of(roster, member.node).unwrap_or_else(|| member.node.to_string()),
+            name: name_of(roster, member.node),
             address: member.address.clone(),
             leader: status.leader == Some(member.node),
             up: mesh
@@ -114,68 +116,38 @@ fn from_roster(row: &RosterRow, known: Option<&MeshMember>, now: Millis) -> Memb
     let record = &row.node.record;
     let offer = row.session.as_ref().map(|session| &session.record);
     MemberAnswer {
-        node: record.id,
         name: printable(&record.name).into_owned(),
         role: Some(record.role),
-        address: known.map_or_else(
-            || record.address.clone(),
-            |member| member.address.to_string(),
-        ),
-        advertised: known.map_or_else(Vec::new, advertised),
-        relay: known.and_then(|member| Some(member.relay?.to_string())),
-        http: None,
-        state: known
-            .map_or("unknown", |member| member.state.name())
-            .to_owned(),
-        generation: known.map(|member| member.generation),
-        version: None,
-        rtt_us: known.and_then(rtt_us),
         draining: row.node.draining,
         drained_in_ms: row.drained_by.map(|by| by.since(now).0),
         labels: offer.map_or_else(Vec::new, |offer| offer.operator_labels()),
-        zone: None,
-        protocols: None,
-        report: None,
-        told_ms: None,
-        since_ms: known.map(|member| member.since.0),
         session: offer.map(|offer| offer.id),
         slots: offer.map_or(0, |offer| offer.slots),
         jobs: row.session.as_ref().map_or(0, |session| session.jobs.len()),
-        work: None,
-        resting: None,
-        rights: None,
-        withheld: None,
+        ..known.map_or_else(|| unseen(record.id, record.address.clone()), from_mesh)
     }
 }
 
 pub fn from_mesh(member: &MeshMember) -> MemberAnswer {
     MemberAnswer {
-        node: member.node,
         name: member.name.clone(),
         role: member.role,
-        address: member.address.to_string(),
-        advertised: advertised(member),
+        advertised: member.advertised.iter().map(ToString::to_string).collect(),
         relay: member.relay.map(|relay| relay.to_string()),
-        http: None,
         state: member.state.name().to_owned(),
         generation: Some(member.generation),
-        version: None,
-        rtt_us: rtt_us(member),
-        draining: false,
-        drained_in_ms: None,
-        labels: Vec::new(),
-        zone: None,
-        protocols: None,
-        report: None,
-        told_ms: None,
+        rtt_us: member.rtt.and_then(|rtt| rtt.as_micros().try_into().ok()),
         since_ms: Some(member.since.0),
-        session: None,
-        slots: 0,
-        jobs: 0,
-        work: None,
-        resting: None,
-        rights: None,
-        withheld: None,
+        ..unseen(member.node, member.address.to_string())
+    }
+}
+
+fn unseen(node: NodeId, address: String) -> MemberAnswer {
+    MemberAnswer {
+        node,
+        address,
+        state: "unknown".to_owned(),
+        ..MemberAnswer::default()
     }
 }
 
@@ -199,15 +171,6 @@ pub fn add_metadata(members: &mut [MemberAnswer], mut bodies: BTreeMap<NodeId, M
             report,
         });
     }
-}
-
-fn advertised(member: &MeshMember) -> Vec<String> {
-    member.advertised.iter().map(ToString::to_string).collect()
-}
-
-fn rtt_us(member: &MeshMember) -> Option<u64> {
-    let micros = member.rtt?.as_micros();
-    u64::try_from(micros).ok()
 }
 
 pub struct ClusterView<'a> {
@@ -268,5 +231,45 @@ fn counts(summary: &StateSummary) -> JobCounts {
         running: of(JobPhase::Leased) + of(JobPhase::Cancelling),
         done: of(JobPhase::Done),
         dead: of(JobPhase::Dead),
+    }
+}
+
+/// Returns the status according to a node that no voter answers.
+pub fn status_by_gossip(mesh: &[MeshMember], why: &str) -> ClusterStatus {
+    let voters = mesh
+        .iter()
+        .filter(|member| member.role == Some(Role::Voter));
+    let voters = Vec::from_iter(voters.map(|member| VoterAnswer {
+        node: member.node,
+        name: member.name.clone(),
+        address: member.address.to_string(),
+        leader: false,
+        up: Some(!member.state.is_gone()),
+        lag: None,
+        contact_ms: None,
+    }));
+    let problem = no_voter_answers(why);
+    ClusterStatus {
+        health: Health::NoQuorum,
+        problems: vec![problem.summary.clone()],
+        problem_details: vec![problem],
+        silences: Vec::new(),
+        cluster: None,
+        leader: LeaderAnswer::default(),
+        quorum: QuorumAnswer {
+            confirmed: false,
+            needed: voters.len() / 2 + 1,
+            failure_tolerance: None,
+            voters,
+        },
+        members: mesh.len(),
+        members_up: mesh
+            .iter()
+            .filter(|member| member.state == MeshState::Up)
+            .count(),
+        sessions: 0,
+        slots: 0,
+        jobs: JobCounts::default(),
+        progress: Vec::new(),
     }
 }

@@ -5,7 +5,7 @@ use futures::FutureExt;
 use riftmesh_api::answers::ReadMode;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::events::{ChangeEvent, EventId, EventPage, EventPageQuery, JobStatus};
-use riftmesh_api::filter::{ResolvedFilter, last_node, meets};
+use riftmesh_api::filter::meets;
 use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, NodeId};
 use riftmesh_raft::{Change, RaftNode};
 use riftmesh_statemachine::job::{JobPhase, StoredJob};
@@ -15,6 +15,7 @@ use riftmesh_statemachine::{Effect, State};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::filter::{ResolvedFilter, last_node};
 use super::unavailable;
 use crate::event_history::describe::effect_text;
 use crate::sessions::LiveProgress;
@@ -49,8 +50,9 @@ pub fn read(
     query: &EventPageQuery,
     mode: ReadMode,
 ) -> Result<EventPage, AnswerError> {
-    let (applied, filter) = raft.read(|index, state| (index, query.filter.resolve(state)));
-    let filter = filter.map_err(AnswerError::Invalid)?;
+    let (applied, filter) =
+        raft.read(|index, state| (index, ResolvedFilter::new(query.filter.clone(), state)));
+    let filter = filter?;
     let jobs = query
         .with_jobs
         .then(|| raft.read(|_, state| watched_jobs(state, progress, query.job, &filter)));
@@ -227,9 +229,7 @@ fn watched_jobs(
     // Progress is news, however long ago the job was granted.
     let mut filter = filter.clone();
     filter.since = Millis(0);
-    let matching = running
-        .into_iter()
-        .filter(|job| filter.admits(job, last_node(state, job)));
+    let matching = running.into_iter().filter(|job| filter.admits(state, job));
     matching
         .take(RUNNING_MAX)
         .filter_map(|job| status(state, progress, job))

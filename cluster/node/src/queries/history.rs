@@ -1,49 +1,166 @@
-//! Queries about finished jobs.
+//! Pages through finished jobs, most recently finished first: those in the state, and then the archive's batches.
+
+use std::cmp::Reverse;
 
 use riftmesh_api::filter::ListFilter;
-use riftmesh_base::BlobHash;
-use riftmesh_raft::RaftNode;
-
-use super::records;
-use super::sources::Sources;
-use riftmesh_api::answers::JobAnswer;
-use riftmesh_api::history::{HistoryAnswer, HistoryLook, HistoryQuery};
+use riftmesh_api::history::{
+    HISTORY_BATCHES, HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace, HistoryQuery,
+};
+use riftmesh_base::{BlobHash, JobId};
 use riftmesh_httpd::answer::AnswerError;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::archive::{ArchiveLink, walk};
+use riftmesh_statemachine::job::StoredJob;
 
-impl Sources {
-    /// Looks up finished jobs in the state and in the locally stored archive batches.
-    pub(super) fn history(
-        &self,
-        query: &HistoryQuery,
-        filter: &ListFilter,
-    ) -> Result<HistoryAnswer<JobAnswer>, AnswerError> {
-        let fate = |job| {
-            self.raft
-                .read(|_, state| Some(state.removed_task(job)?.fate()))
-        };
-        if let Some(fate) = query.job.and_then(fate) {
-            return Err(AnswerError::NotFound(fate));
+use super::filter::{ResolvedFilter, Viewer};
+
+/// Returns one page. `read` loads a batch of the archive. Tasks are never archived, so all of them precede its jobs.
+pub fn search(
+    state: &State,
+    query: &HistoryQuery,
+    filter: &ListFilter,
+    viewer: Option<&Viewer>,
+    read: impl FnMut(&BlobHash) -> Result<Vec<u8>, String>,
+) -> Result<HistoryAnswer<StoredJob>, AnswerError> {
+    if let Some(label) = query.job.and_then(|job| state.removed_task(job)) {
+        return Err(AnswerError::NotFound(label.fate()));
+    }
+    let filter = ListFilter {
+        kind: query.kind,
+        state: query.state,
+        configuration: query.configuration.clone(),
+        ..filter.clone()
+    };
+    let mut scan = Scan {
+        state,
+        job: query.job,
+        filter: ResolvedFilter::new(filter, state)?,
+        limit: match query.limit {
+            0 => HISTORY_JOBS_MAX,
+            limit => limit.min(HISTORY_JOBS_MAX),
+        },
+        skip_through: None,
+        page: HistoryAnswer {
+            jobs: Vec::new(),
+            archived: state.archived_jobs(),
+            next: None,
+            broken: None,
+        },
+    };
+    let batch = match query.from {
+        None => scan.through_state(viewer),
+        Some(HistoryPlace::After(job)) => {
+            scan.skip_through = Some(job);
+            let known = state.job_record(job).filter(|job| is_visible(job, viewer));
+            if known.is_some_and(|record| !record.state.phase().is_final()) {
+                return Err(AnswerError::Invalid(format!(
+                    "{job} is being retried, so the cursor is invalid; start from the first page"
+                )));
+            }
+            // If the job has moved to the archive, so have all that finished before it, and the state is skipped.
+            scan.through_state(viewer)
         }
-        let look = self
-            .raft
-            .read(|_, state| HistoryLook::filtered(query, filter, state))
-            .map_err(AnswerError::Invalid)?;
-        let looked = look.through_archive(|hash| {
-            // A newly closed batch may not have been written to disk yet.
-            let read = self.blobs.read_whole(hash);
-            read.or_else(|problem| in_outbox(&self.raft, hash).ok_or(problem))
-        });
-        let found = looked.map_err(AnswerError::Invalid)?;
-        Ok(self
-            .raft
-            .read(|_, state| found.map(|record| records::job(state, record))))
+        Some(HistoryPlace::Batch(link)) => Some(link),
+        Some(HistoryPlace::Within(job, link)) => {
+            scan.skip_through = Some(job);
+            Some(link)
+        }
+    };
+    if scan.page.next.is_none() {
+        scan.through_archive(batch, read)?;
+    }
+    Ok(scan.page)
+}
+
+fn is_visible(job: &StoredJob, viewer: Option<&Viewer>) -> bool {
+    job.spec.kind().is_some() || viewer.is_some_and(|viewer| viewer.sees(&job.terms.tenant))
+}
+
+struct Scan<'a> {
+    state: &'a State,
+    job: Option<JobId>,
+    filter: ResolvedFilter,
+    limit: u32,
+    /// The cursor's job, until the scan has passed it.
+    skip_through: Option<JobId>,
+    page: HistoryAnswer<StoredJob>,
+}
+
+impl Scan<'_> {
+    /// Returns the batch with which the scan goes on, unless the page is full.
+    fn through_state(&mut self, viewer: Option<&Viewer>) -> Option<ArchiveLink> {
+        let state = self.state;
+        let mut ended = Vec::from_iter(state.ended().filter(|job| is_visible(job, None)));
+        if viewer.is_some() {
+            let tasks = state.kept_tasks(JobId(u64::MAX));
+            ended.extend(
+                tasks.filter(|job| job.state.phase().is_final() && is_visible(job, viewer)),
+            );
+            ended.sort_by_key(|job| Reverse(job.changed));
+        }
+        match ended.into_iter().find(|job| self.fills_page(job)) {
+            Some(last) => {
+                self.page.next = Some(HistoryPlace::After(last.id));
+                None
+            }
+            None => state.archive_head(),
+        }
+    }
+
+    /// Adds the job to the page if it matches. Returns true if the page is then full.
+    fn fills_page(&mut self, job: &StoredJob) -> bool {
+        if self.skip_through.is_some() {
+            self.skip_through.take_if(|cursor| *cursor == job.id);
+            return false;
+        }
+        if self.job.is_none_or(|wanted| wanted == job.id) && self.filter.admits(self.state, job) {
+            self.page.jobs.push(job.clone());
+        }
+        self.page.jobs.len() >= self.limit as usize
+    }
+
+    fn through_archive(
+        &mut self,
+        mut next: Option<ArchiveLink>,
+        mut read: impl FnMut(&BlobHash) -> Result<Vec<u8>, String>,
+    ) -> Result<(), AnswerError> {
+        for _ in 0..HISTORY_BATCHES {
+            next.take_if(|link| link.number <= self.state.archive_trimmed());
+            let Some(link) = next else { break };
+            let walked = walk(Some(link), 1, &mut read);
+            if let Some((link, problem)) = walked.broken {
+                self.page.broken = Some(format!("{link}: {problem}"));
+                return Ok(());
+            }
+            let jobs = || {
+                walked
+                    .batches
+                    .iter()
+                    .flat_map(|batch| batch.jobs.iter().rev())
+            };
+            if let Some(last) = jobs().find(|job| is_visible(job, None) && self.fills_page(job)) {
+                self.page.next = Some(HistoryPlace::Within(last.id, link));
+                return Ok(());
+            }
+            // Batches are in the order in which their jobs ended, and record no nodes.
+            let is_hopeless =
+                !self.filter.admits_node(None) || jobs().all(|job| job.changed < self.filter.since);
+            next = walked
+                .next
+                .filter(|_| !is_hopeless || self.skip_through.is_some());
+        }
+        self.page.next = match (next, self.skip_through) {
+            (None, Some(job)) => {
+                let reason = format!("{job} is not in the history; start from the first page");
+                return Err(AnswerError::Invalid(reason));
+            }
+            (Some(link), Some(job)) => Some(HistoryPlace::Within(job, link)),
+            (link, None) => link.map(HistoryPlace::Batch),
+        };
+        Ok(())
     }
 }
 
-fn in_outbox(raft: &RaftNode, hash: &BlobHash) -> Option<Vec<u8>> {
-    raft.read(|_, state| {
-        let mut outbox = state.archive_outbox();
-        let found = outbox.find(|(link, ..)| link.hash == *hash);
-        found.map(|(_, bytes, _)| bytes.to_vec())
-    })
-}
+#[cfg(test)]
+#[path = "history_tests.rs"]
+mod tests;

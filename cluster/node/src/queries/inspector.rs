@@ -23,6 +23,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::{Answer, may_be_behind, to_response, unavailable};
 use crate::config::NodeConfig;
 use crate::event_history::store::EventStore;
 use crate::gossip::{MeshMember, SharedMesh};
@@ -33,9 +34,7 @@ use crate::metrics::cluster::VoterMetrics;
 use crate::metrics::node::NodeMetrics;
 use crate::protocol::call;
 use crate::protocol::{Inspection, Request, Response};
-use crate::queries::to_response;
 use crate::restart::Restarts;
-use crate::service::may_be_behind;
 use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_httpd::metrics::exposition::Exposition;
 
@@ -44,8 +43,6 @@ const CONCURRENCY: usize = 2;
 const DIAGNOSIS_LINES: u16 = 1_000;
 const BARRIER_WAIT: Duration = Duration::from_secs(1);
 const TASK_LOG_WAIT: Duration = Duration::from_secs(1);
-
-type Answer = Result<String, AnswerError>;
 
 pub struct InspectedVoter {
     pub raft: RaftNode,
@@ -322,8 +319,4 @@ fn find_member(mut members: Vec<MeshMember>, wanted: &str) -> Result<MeshMember,
         ))),
         [first, ..] => Ok(first.clone()),
     }
-}
-
-fn unavailable(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Unavailable(error.to_string())
 }

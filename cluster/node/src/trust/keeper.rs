@@ -9,7 +9,6 @@ use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis};
 use riftmesh_statemachine::rotation::RotationPhase;
-use riftmesh_transport::link::BoxFuture;
 use riftmesh_transport::{NodeCredential, QuicLink, RejectedPeers};
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
@@ -18,7 +17,6 @@ use super::join::Identity;
 use super::ring::AuthorityRing;
 use crate::client::NodeClient;
 use crate::protocol::{Request, Response};
-use crate::service::CertificateService;
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
 use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::client::CallFailure;
@@ -200,7 +198,7 @@ impl CertificateKeeper {
         }
     }
 
-    pub(super) async fn renew(&self) -> Result<(), String> {
+    pub(crate) async fn renew(&self) -> Result<(), String> {
         let mut credential = self.credential.lock().await;
         let renewed = match &self.renewal {
             Renewal::Own(ring) => {
@@ -233,7 +231,18 @@ impl CertificateKeeper {
         all
     }
 
-    async fn answer(&self) -> Result<String, AnswerError> {
+    /// Starts or continues a rotation of the certificate authority.
+    pub(crate) async fn rotate(&self) -> Result<(), AnswerError> {
+        let trusted: Vec<_> = {
+            let credential = self.credential.lock().await;
+            let authorities = credential.authorities();
+            authorities.iter().map(|one| BlobHash::of(one)).collect()
+        };
+        self.begin(&trusted).await
+    }
+
+    /// Returns the envelope of the node's certificates, as JSON text.
+    pub(crate) async fn answer(&self) -> Result<String, AnswerError> {
         let credential = self.credential.lock().await;
         let (facts, now) = (*credential.facts(), (self.wall)());
         let answer = CertificateAnswer {
@@ -277,33 +286,6 @@ async fn ask_voters(
         Ok(other) => Err(format!("unexpected answer {other:?}")),
         Err(CallFailure::Refused(refusal)) => Err(refusal.to_string()),
         Err(error) => Err(error.to_string()),
-    }
-}
-
-impl CertificateService for CertificateKeeper {
-    fn show(&self) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(self.answer())
-    }
-
-    fn renew(&self) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(async move {
-            CertificateKeeper::renew(self)
-                .await
-                .map_err(AnswerError::Unavailable)?;
-            self.answer().await
-        })
-    }
-
-    fn rotate(&self) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(async move {
-            let trusted: Vec<_> = {
-                let credential = self.credential.lock().await;
-                let authorities = credential.authorities();
-                authorities.iter().map(|one| BlobHash::of(one)).collect()
-            };
-            self.begin(&trusted).await?;
-            self.answer().await
-        })
     }
 }
 

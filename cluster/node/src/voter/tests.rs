@@ -49,12 +49,13 @@ use crate::gossip::{MemberMetadata, MeshMember, MeshView};
 use crate::instant_disk::{self, FirstEntries};
 use crate::protocol::exchange::Exchange;
 use crate::protocol::{Request, Response, call};
-use crate::queries::QueryHandler;
-use crate::service::QueryService;
+use crate::queries::{QueryHandler, QueryService};
 use crate::settings::SettingRegistry;
 use crate::trust::Expiries;
 use crate::view::VoterServices;
 use riftmesh_api::answers::{Envelope, Query, ReadConsistency, is_confirmed};
+use riftmesh_api::filter::JobListQuery;
+use riftmesh_httpd::answer::Responder;
 
 const ALL: [u64; 3] = [1, 2, 3];
 const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -410,11 +411,10 @@ async fn job_listing_is_capped() {
         let submit = Body::submit(jobs);
         client.propose(submit, deadlines::COMMAND).await.unwrap();
     }
-    let all = Request::Query(Query::Jobs {
-        kind: None,
-        state: None,
+    let all = Request::Query(Query::JobList(JobListQuery {
         limit: u32::MAX,
-    });
+        ..JobListQuery::default()
+    }));
     let answer = client.ask_leader(all, deadlines::COMMAND).await;
     let Ok(Response::Answer { json }) = answer else {
         panic!("{answer:?}");
@@ -438,10 +438,19 @@ async fn partitioned_voter_answers_unconfirmed_in_time() {
             machines.network.cut(NodeId(lonely), NodeId(other));
             machines.network.cut(NodeId(other), NodeId(lonely));
         }
-        let answers = &machines.voters[&lonely].0.answers;
+        let own = Arc::clone(&machines.voters[&lonely].0.answers);
+        let queries = QueryService {
+            responder: Responder {
+                node: NodeId(lonely),
+                name: String::new(),
+            },
+            client: Arc::clone(own.client.get().unwrap()),
+            mesh: Arc::new(EmptyMesh),
+            own: Some(own),
+        };
         for _ in 0..20 {
             let begin = Instant::now();
-            let answer = QueryService::answer(&**answers, Query::Leader, ReadConsistency::Newest);
+            let answer = queries.answer(Query::Leader, ReadConsistency::Newest);
             let answer = answer.await.unwrap();
             let took = begin.elapsed();
             assert!(took < Duration::from_millis(1_300), "{asked:?}: {took:?}");

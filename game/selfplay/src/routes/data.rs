@@ -36,6 +36,7 @@ use riftmesh_node::http::HttpHandlers;
 use riftmesh_node::http::consistency::{ReadParameter, Reader};
 use riftmesh_node::http::files::file_response;
 use riftmesh_node::protocol::Located;
+use riftmesh_node::queries::{invalid, unavailable};
 
 /// The files of games that are decoded at a time.
 const DECODERS_MAX: usize = 2;
@@ -131,14 +132,6 @@ struct CurvesOf {
     /// Thins each curve evenly to at most this many points, among them the first and the last.
     #[schemars(range(min = 2))]
     points: Option<u16>,
-}
-
-fn invalid(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Invalid(format!("{error:#}"))
-}
-
-fn unavailable(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Unavailable(format!("{error:#}"))
 }
 
 fn configuration(text: &str) -> Result<ConfigurationName, AnswerError> {

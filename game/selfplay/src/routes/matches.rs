@@ -1,6 +1,6 @@
 //! Submits a match that a person asks for, as jobs.
 
-use riftmesh_api::answers::{Envelope, MatchRequest, Query, ReadConsistency, SettingAnswer};
+use riftmesh_api::answers::{MatchRequest, Query, SettingAnswer};
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
@@ -12,7 +12,7 @@ use crate::planner::jobs::{job_spec, match_payload};
 use crate::planner::list::LearningList;
 use crate::planner::settings::LoopSettings;
 use crate::runner::judge::{job_sizes, match_terms, seating};
-use riftmesh_httpd::answer::{Answer, AnswerError, from_json};
+use riftmesh_httpd::answer::{Answer, AnswerError};
 
 /// Requested matches run before the learning loop's jobs, because a user is waiting.
 const PRIORITY: u8 = 200;
@@ -28,12 +28,8 @@ pub(crate) fn not_learned(name: &ConfigurationName) -> AnswerError {
 
 impl ModelHandler {
     async fn loop_settings(&self, name: &ConfigurationName) -> Result<LoopSettings, AnswerError> {
-        let settings = self
-            .queries
-            .answer(Query::Settings, ReadConsistency::default())
-            .await?;
-        let settings: Envelope<Vec<SettingAnswer>> = from_json(&settings)?;
-        let list = LearningList::new(settings.answer.iter().map(|setting| &setting.record));
+        let settings: Vec<SettingAnswer> = self.queries.get(Query::Settings).await?;
+        let list = LearningList::new(settings.iter().map(|setting| &setting.record));
         let entry = list.or_start(&self.start).entry(name);
         entry
             .map(|entry| entry.settings)

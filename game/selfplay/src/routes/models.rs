@@ -14,14 +14,14 @@ use riftmesh_statemachine::reply::Reply;
 use super::matches::not_learned;
 use crate::planner::start::StartOptions;
 use riftmesh_api::answers::{
-    Envelope, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadConsistency,
+    ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadConsistency,
 };
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
-use riftmesh_httpd::answer::{Answer, AnswerError, Responder, from_json};
+use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 use riftmesh_node::blobs::BlobAccess;
 use riftmesh_node::client::{NodeClient, deadlines};
 use riftmesh_node::protocol::Holder;
-use riftmesh_node::service::QueryService;
+use riftmesh_node::queries::QueryService;
 
 /// The timeout for registering a model once its files are stored, or for submitting a match.
 pub const DEADLINE: std::time::Duration = Millis(1_550).duration();
@@ -30,7 +30,7 @@ pub struct ModelHandler {
     pub responder: Responder,
     pub blobs: Arc<BlobAccess>,
     pub client: Arc<NodeClient>,
-    pub queries: Arc<dyn QueryService>,
+    pub queries: Arc<QueryService>,
     /// This node's own options, which count until the cluster has recorded some.
     pub start: StartOptions,
 }
@@ -78,13 +78,8 @@ impl ModelHandler {
     pub async fn export(&self, wanted: String) -> Result<Vec<u8>, AnswerError> {
         let away =
             |why: String| AnswerError::Unavailable(format!("the network is unavailable: {why}"));
-        let found = Query::Model(wanted);
-        let found = self
-            .queries
-            .answer(found, ReadConsistency::default())
-            .await?;
-        let found: Envelope<ModelAnswer> = from_json(&found)?;
-        let (of, record) = (found.answer.configuration, found.answer.entry.record);
+        let found: ModelAnswer = self.queries.get(Query::Model(wanted)).await?;
+        let (of, record) = (found.configuration, found.entry.record);
         if record.bytes > BUNDLE_BYTES_MAX as u64 {
             return Err(AnswerError::Invalid(format!(
                 "the network has {} bytes, over the download limit of {BUNDLE_BYTES_MAX}",
@@ -123,12 +118,9 @@ impl ModelHandler {
 
     /// Returns the current row count. Training continues from an imported model once enough rows are added to it.
     async fn rows(&self, configuration: &ConfigurationName) -> Result<u64, AnswerError> {
-        let progress = self
-            .queries
-            .answer(Query::Progress, ReadConsistency::default());
-        let progress: Envelope<Vec<ProgressAnswer>> = from_json(&progress.await?)?;
-        let is_listed = progress.answer.iter().any(|known| known.learning.is_some());
-        let mut learned = progress.answer.into_iter();
+        let progress: Vec<ProgressAnswer> = self.queries.get(Query::Progress).await?;
+        let is_listed = progress.iter().any(|known| known.learning.is_some());
+        let mut learned = progress.into_iter();
         let learned = learned.find(|learned| learned.configuration == *configuration);
         // This node's own options count only until the cluster has recorded its list.
         let rows = learned.map(|learned| learned.rows);

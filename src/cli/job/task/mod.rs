@@ -2,7 +2,6 @@
 
 pub mod files;
 mod items;
-pub mod list;
 pub mod logs;
 pub mod results;
 pub mod show;
@@ -12,14 +11,13 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use riftmesh_api::client::{AskError, TaskClient};
+use riftmesh_api::client::TaskClient;
 use riftmesh_api::tasks::{TaskJob, TaskRef, WAIT_MAX};
 use riftmesh_base::JobId;
 
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::{json, print_line};
+use crate::output::{job_state, json, print_line};
 
 /// Options of the commands about one whole job or array.
 #[derive(Debug, Args)]
@@ -42,17 +40,6 @@ pub struct DeleteArgs {
 
 pub fn client(ask: &AskArgs) -> TaskClient {
     TaskClient::new(ask.client())
-}
-
-/// Gives a failed request the exit code of its kind.
-pub fn finish(outcome: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
-    outcome.or_else(|error| Ok(report_failure(&error.downcast::<AskError>()?)))
-}
-
-/// True if the first of these jobs is a user's task.
-pub fn are_tasks(ids: &[JobId], ask: &AskArgs) -> bool {
-    let is_task = |id: &JobId| client(ask).show((*id).into(), Duration::ZERO).is_ok();
-    ids.first().is_some_and(is_task)
 }
 
 pub fn delete(DeleteArgs { ids, ask }: &DeleteArgs) -> anyhow::Result<Exit> {
@@ -94,7 +81,7 @@ fn wait_for_end(client: &TaskClient, job: TaskRef) -> anyhow::Result<TaskJob> {
         if found.status.is_ended() {
             return Ok(found);
         }
-        bar.set_message(format!("{job} is {}", show::state(&found)));
+        bar.set_message(format!("{job} is {}", job_state(found.state)));
         bar.set_position(found.progress.into());
     }
 }

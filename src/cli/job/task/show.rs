@@ -1,29 +1,16 @@
-//! `job show`, `job watch` and `job why` for tasks.
+//! `job show` for tasks, and `job why`.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use riftmesh_api::tasks::{ArrayCounts, JsonText, TaskJob, TaskRef};
 
-use riftmesh_api::dates::rfc3339;
-use riftmesh_api::tasks::{ArrayCounts, JsonText, TASKS_NAMED_MAX, TaskJob, TaskRef, TaskStatus};
-use riftmesh_base::{JobId, Millis};
-
-use super::results::last_line;
 use super::{JobArgs, client};
 use crate::cli::Exit;
-use crate::cli::common::dates::format_date;
-use crate::cli::common::query::AskArgs;
+use crate::cli::job::row::local_date;
+use crate::cli::job::show::layout;
 use crate::output::Column::{Cut, Whole};
-use crate::output::{is_open, job_state, json, print_line, print_text, table, wrapped};
+use crate::output::{count, job_state, json, print_text, table};
 
-const WIDTH: usize = 80;
 /// The characters of the parameters and the result that are shown.
 const SHOWN_MAX: usize = 200;
-const WATCH_EVERY: Duration = Duration::from_secs(1);
-
-/// Returns a job's state in the words of other jobs.
-pub fn state(job: &TaskJob) -> &'static str {
-    job_state(job.state)
-}
 
 /// Returns a job's progress, if that says more than its state.
 pub fn progress(job: &TaskJob) -> Option<String> {
@@ -57,12 +44,8 @@ fn shortened(json: &JsonText) -> String {
     }
 }
 
-pub fn print(job: &TaskJob, ask: &AskArgs) -> anyhow::Result<Exit> {
-    if ask.json {
-        return json(job).map(|()| Exit::Ok);
-    }
+pub fn lines(job: &TaskJob) -> Vec<String> {
     let id = TaskRef::new(job.id, job.index);
-    let date = |at: Millis| format_date(rfc3339(at).as_deref(), at);
     let retries = format!("{} of {}", job.retry_count, job.max_retries);
     let fields = [
         ("name", job.name.clone()),
@@ -71,9 +54,9 @@ pub fn print(job: &TaskJob, ask: &AskArgs) -> anyhow::Result<Exit> {
             Some(job.tenant.clone()).filter(|tenant| !tenant.is_empty()),
         ),
         ("parameters", Some(shortened(&job.params))),
-        ("submitted", Some(date(job.created_at))),
-        ("started", job.started_at.map(date)),
-        ("ended", job.completed_at.map(date)),
+        ("submitted", Some(local_date(job.created_at))),
+        ("started", job.started_at.map(local_date)),
+        ("ended", job.completed_at.map(local_date)),
         ("node", job.node.clone()),
         ("members", job.array.map(members)),
         ("progress", progress(job).filter(|_| job.array.is_none())),
@@ -86,7 +69,7 @@ pub fn print(job: &TaskJob, ask: &AskArgs) -> anyhow::Result<Exit> {
         (
             "lost",
             (job.lost_files > 0).then(|| {
-                let files = crate::output::count(job.lost_files as usize, "stored file");
+                let files = count(job.lost_files as usize, "stored file");
                 format!("{files}; see `riftmesh data risk`")
             }),
         ),
@@ -99,57 +82,16 @@ pub fn print(job: &TaskJob, ask: &AskArgs) -> anyhow::Result<Exit> {
             Some(job.note.clone()).filter(|note| !note.is_empty() && job.error.is_none()),
         ),
     ];
-    print_line(&format!("{id} task {}: {}", job.task, state(job)));
-    let rows = fields
+    let title = format!("{id} task {}: {}", job.task, job_state(job.state));
+    let fields = fields
         .into_iter()
         .filter_map(|(name, value)| Some(vec![name.to_owned(), value?]));
-    wrapped(rows, 2, WIDTH)
-        .iter()
-        .for_each(|line| print_line(line));
+    let mut lines = layout(title, fields.collect(), &job.attempts);
     if let Some(error) = &job.error {
-        print_line("  error");
-        error
-            .lines()
-            .for_each(|line| print_line(&format!("    {line}")));
+        lines.push("  error".to_owned());
+        lines.extend(error.lines().map(|line| format!("    {line}")));
     }
-    Ok(Exit::Ok)
-}
-
-/// Prints the changes of tasks until all have ended.
-pub fn watch(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
-    let (client, mut open) = (client(ask), ids.to_vec());
-    let (mut seen, mut are_done) = (BTreeMap::new(), true);
-    while is_open() {
-        for id in std::mem::take(&mut open) {
-            let job = client.show(id.into(), Duration::ZERO)?;
-            let (progress, error) = (
-                progress(&job).unwrap_or_default(),
-                job.error.as_deref().unwrap_or_default(),
-            );
-            let words = [
-                &id.to_string(),
-                &job.task,
-                state(&job),
-                &progress,
-                last_line(error),
-            ];
-            let line = Vec::from_iter(words.into_iter().filter(|word| !word.is_empty())).join(" ");
-            if seen.insert(id, line.clone()).as_ref() != Some(&line) {
-                print_line(&if ask.json {
-                    serde_json::to_string(&job)?
-                } else {
-                    line
-                });
-            }
-            are_done &= job.status != TaskStatus::Error;
-            open.extend((!job.status.is_ended()).then_some(id));
-        }
-        if open.is_empty() {
-            break;
-        }
-        client.wait_any(&open[..open.len().min(TASKS_NAMED_MAX)], WATCH_EVERY)?;
-    }
-    Ok(Exit::of(are_done))
+    lines
 }
 
 pub fn why(JobArgs { id, ask }: &JobArgs) -> anyhow::Result<Exit> {

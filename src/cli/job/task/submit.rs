@@ -204,7 +204,7 @@ impl TaskArgs {
         let offers = client.offers().ok().filter(|_| !job.status.is_ended());
         if offers.is_some_and(|offers| offers.iter().all(|offer| offer.task != job.task)) {
             eprint_line(&format!(
-                "{} waits until a worker offers the task {}; see `riftmesh job tasks`",
+                "{} waits until a worker offers the task {}; see `riftmesh job list --tasks`",
                 job.id, job.task
             ));
         }

@@ -54,7 +54,6 @@ const CRATES: &[Layers] = &[
             "logging",
             "tasks",
             "settings",
-            "service",
             "job",
             "gossip",
             "hardware",

@@ -8,7 +8,8 @@ use crate::tasks::{
 };
 
 impl TaskClient {
-    pub(super) fn with_result(&self, mut job: TaskJob) -> Result<TaskJob, AskError> {
+    /// Downloads the result of a job that has `result_in_file`.
+    pub fn with_result(&self, mut job: TaskJob) -> Result<TaskJob, AskError> {
         if std::mem::take(&mut job.result_in_file) {
             match self.large_result(TaskRef::new(job.id, job.index))? {
                 Ok(result) => job.result = Some(result),

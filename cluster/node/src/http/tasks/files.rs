@@ -25,10 +25,9 @@ use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::time::{Duration, Instant};
 
-use super::results::INLINE_BYTES_MAX;
-use super::views::{Found, has_ended};
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::protocol::Inspection;
+use crate::queries::task_view::{Found, has_ended};
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// The interval at which a reader looks whether a job has begun to print.
@@ -191,11 +190,6 @@ async fn list(
     ) {
         (Some(FolderKind::Result), Some((result, _))) => Arc::new(result),
         (Some(FolderKind::Result), None) => Arc::default(),
-        (None, Some((result, _)))
-            if viewer.needs_stand_ins && result.bytes() > INLINE_BYTES_MAX =>
-        {
-            stored
-        }
         (_, Some((_, others))) => Arc::new(others),
         (_, None) => stored,
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State as Extract};
 use riftmesh_api::answers::Envelope;
+use riftmesh_api::filter::{ListFilter, meets};
 use riftmesh_api::orders::{Order, OrderMark, OrderRequest};
 use riftmesh_api::tasks::{
     EndedTasks, OfferedTask, ResultPage, TASKS_NAMED_MAX, TaskFilter, TaskJob, TaskList, TaskRef,
@@ -20,15 +21,16 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::task::TaskVerb;
+use riftmesh_userio::time::parse_query_time;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::task::spawn_blocking;
 
-use super::views::{check_index, describe, describe_found, has_ended};
-use super::{
-    Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable, views,
-};
+use super::results::INLINE_BYTES_MAX;
+use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::event_history::task_events::array_counts;
+use crate::queries::filter::{ResolvedFilter, shown_phase};
+use crate::queries::task_view::{self, check_index, describe, has_ended};
 
 /// The time for which a waiting request watches a job before it asks a quorum.
 const WATCH_FIRST: Duration = Duration::from_millis(20);
@@ -143,40 +145,53 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
 async fn list(
     Extract(node): Handler,
     viewer: Viewer,
-    Query(filter): Query<TaskFilter>,
+    Query(given): Query<TaskFilter>,
 ) -> Answer<TaskList> {
-    let limit = filter.limit.unwrap_or(LISTED_DEFAULT);
+    let limit = given.limit.unwrap_or(LISTED_DEFAULT);
     if !(1..=TASKS_NAMED_MAX).contains(&limit) {
         return Err(invalid(format!("`limit` is 1 to {TASKS_NAMED_MAX}")));
     }
+    let filter = ListFilter {
+        state: given.state,
+        tenant: given.tenant.clone(),
+        node: given.node.clone(),
+        since: given
+            .since
+            .as_deref()
+            .map(parse_query_time)
+            .transpose()
+            .map_err(invalid)?,
+        ..ListFilter::default()
+    };
     let state = node.confirmed().await?;
-    let (progress, whole, asker) = (node.progress.clone(), state.clone(), viewer.clone());
+    let filter = ResolvedFilter::new(filter, &state)?;
+    let (progress, whole) = (node.progress.clone(), state.clone());
     let listed = spawn_blocking(move || {
-        let meets = |wanted: &Option<String>, found: Option<&str>| {
-            wanted.is_none() || wanted.as_deref() == found
-        };
-        let jobs = state
-            .kept_tasks(filter.before.unwrap_or(JobId(u64::MAX)))
-            .filter(|job| {
-                asker.sees(&job.terms.tenant)
-                    && meets(&filter.tenant, Some(&job.terms.tenant))
-                    && meets(&filter.task, job.spec.task.name())
-                    && meets(&filter.name, job.spec.unique_key.as_deref())
-            });
-        let jobs = jobs.map(|job| describe(&state, &progress, job));
-        let mut jobs = jobs.filter(|job| filter.status.is_none_or(|status| status == job.status));
-        let mut list = TaskList::default();
-        list.jobs = jobs.by_ref().take(limit).collect();
-        list.next = jobs.next().and(list.jobs.last()).map(|last| last.id);
+        let mut jobs = viewer.tasks(&state, &filter, given.before).filter(|job| {
+            meets(given.task.as_deref(), job.spec.task.name())
+                && meets(given.name.as_ref(), job.spec.unique_key.as_ref())
+                && given
+                    .status
+                    .is_none_or(|status| status == shown_phase(&state, job).into())
+        });
+        let (page, mut list) = (
+            Vec::from_iter(jobs.by_ref().take(limit)),
+            TaskList::default(),
+        );
+        list.next = jobs.next().and(page.last()).map(|last| last.id);
+        list.jobs = page
+            .iter()
+            .map(|job| describe(&state, &progress, job))
+            .collect();
         list
     });
     let mut list = listed.await.map_err(unavailable)?;
-    node.fill_list(&viewer, &whole, &mut list.jobs).await;
+    node.fill_list(&whole, &mut list.jobs).await;
     Ok(node.responder.linearizable(list))
 }
 
 async fn offers(Extract(node): Handler) -> Answer<Vec<OfferedTask>> {
-    let offers = views::offers(&node.confirmed().await?);
+    let offers = task_view::offers(&node.confirmed().await?);
     Ok(node.responder.linearizable(offers))
 }
 
@@ -204,7 +219,7 @@ async fn wait_any(
             Err(_) => answer.unknown.push(*job),
         }
     }
-    answer.ended = node.describe_ended(&viewer, &state, &ended).await;
+    answer.ended = node.describe_ended(&state, &ended).await;
     Ok(node.responder.linearizable(answer))
 }
 
@@ -230,20 +245,15 @@ async fn show(
         && index.is_none()
         && let Some(state) = sees_success(node.raft()?, id).await
     {
-        let job = node
-            .described(&viewer, &state, viewer.find(&state, id)?)
-            .await?;
+        let job = node.with_result(&state, viewer.find(&state, id)?).await?;
         return Ok(node.responder.linearizable(job));
     }
     check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
-    let state = node
-        .until(wait, |state| has_ended(state, TaskRef::new(id, index)))
+    let job = TaskRef::new(id, index);
+    let state = node.until(wait, |state| has_ended(state, job)).await?;
+    let job = node
+        .described(&viewer, &state, job, INLINE_BYTES_MAX)
         .await?;
-    let job = viewer.find(&state, id)?;
-    let found = node.locate(&state, job, index).await?;
-    let mut view = describe_found(&state, &node.progress, job, index, &found);
-    view.lost_files = node.lost_files(&state, job, &found);
-    let job = node.with_result(&viewer, view, found.ending()).await?;
     Ok(node.responder.linearizable(job))
 }
 
@@ -272,13 +282,11 @@ async fn results(
         Some(stored) => {
             let results = node.page(stored.file).await?;
             let rest = &results[results.partition_point(|result| result.seq < cursor)..];
-            node.add_results(&viewer, &mut page, run, rest.iter())
-                .await?;
+            node.add_results(&mut page, run, rest.iter()).await?;
         }
         None => {
             let rest = run.unpaged.skip((cursor - run.paged()) as usize);
-            node.add_results(&viewer, &mut page, run, rest.iter())
-                .await?;
+            node.add_results(&mut page, run, rest.iter()).await?;
         }
     }
     page.more = page.cursor < run.results();
@@ -296,7 +304,7 @@ async fn why(
     let state = node.confirmed().await?;
     let built_in = state.job_record(id).filter(|job| job.spec.setup.is_none());
     let job = built_in.map_or_else(|| viewer?.find(&state, id), Ok)?;
-    Ok(node.responder.linearizable(views::why(&state, job)))
+    Ok(node.responder.linearizable(task_view::why(&state, job)))
 }
 
 async fn cancel(
@@ -332,9 +340,7 @@ async fn order(
         .await?;
     let state = node.confirmed().await;
     let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
-    let job = node
-        .described(viewer, &state, viewer.find(&state, id)?)
-        .await?;
+    let job = node.with_result(&state, viewer.find(&state, id)?).await?;
     Ok(node.responder.linearizable(job))
 }
 

@@ -3,43 +3,43 @@
 mod events;
 mod files;
 mod jobs;
+mod lookup;
 mod results;
 mod stored;
 mod submit;
 mod text;
-mod views;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequestParts, Query as UrlQuery};
-use axum::http::header::USER_AGENT;
 use axum::http::request::Parts;
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::tasks::WAIT_MAX;
 use riftmesh_base::duration::parse_duration_or_zero;
-use riftmesh_base::{JobId, LogIndex, Scope};
+use riftmesh_base::{LogIndex, Scope};
 use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 use riftmesh_httpd::route::Route;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
-use riftmesh_statemachine::job::StoredJob;
 use riftmesh_statemachine::reply::{Refusal, Reply};
-use riftmesh_statemachine::task::TaskLabel;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 pub use self::stored::RecentReads;
-use super::commands::CommandHandler;
+use super::HttpHandlers;
+use super::commands::{CommandHandler, unexpected};
 use super::consistency::take_parameter;
 use crate::blobs::BlobAccess;
 use crate::client::{NodeClient, deadlines};
 use crate::event_history::task_events::TaskEventLog;
 use crate::protocol::{Request, Response};
+use crate::queries::filter::Viewer;
 use crate::queries::inspector::Inspector;
+use crate::queries::{invalid, unavailable};
 use crate::sessions::LiveProgress;
 
 /// The number of uploads that a node has in memory.
@@ -65,17 +65,10 @@ pub struct TaskHandler {
     pub recent: RecentReads,
 }
 
-pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
+pub fn routes(handler: &Arc<TaskHandler>, node: &HttpHandlers) -> Vec<Route> {
     let groups = [submit::routes, jobs::routes, files::routes, events::routes];
-    groups.iter().flat_map(|group| group(handler)).collect()
-}
-
-fn invalid(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Invalid(format!("{error:#}"))
-}
-
-fn unavailable(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Unavailable(format!("{error:#}"))
+    let routes = groups.iter().flat_map(|group| group(handler));
+    routes.chain([lookup::route(handler, node)]).collect()
 }
 
 impl TaskHandler {
@@ -124,7 +117,7 @@ impl TaskHandler {
             match self.client.ask_leader(request, deadlines::COMMAND).await? {
                 Response::Applied { index, reply } => (index, reply),
                 Response::Forbidden { reason } => return Err(AnswerError::Forbidden(reason)),
-                other => return Err(AnswerError::Unknown(format!("unexpected answer {other:?}"))),
+                other => return Err(unexpected(&other)),
             };
         match reply {
             Reply::Refused(Refusal::Invalid(why)) => Err(AnswerError::Invalid(why)),
@@ -140,16 +133,6 @@ impl TaskHandler {
             )),
         }
     }
-}
-
-/// The sender of a request. It sees the tasks of its tenant, and an admin sees all.
-#[derive(Debug, Clone)]
-struct Viewer {
-    tenant: String,
-    is_admin: bool,
-    /// True without a `User-Agent`. The Python package of version 0.2.0 sends none, and would mistake an omitted result
-    /// for `None`. It gets the placeholder that the state holds for such a result, and finds the file among the job's.
-    needs_stand_ins: bool,
 }
 
 impl<S: Sync> FromRequestParts<S> for Viewer {
@@ -169,54 +152,7 @@ impl<S: Sync> FromRequestParts<S> for Viewer {
             return Err(AnswerError::Forbidden(why.to_owned()));
         }
         let tenant = caller.tenant.unwrap_or_default();
-        let needs_stand_ins = !parts.headers.contains_key(USER_AGENT);
-        Ok(Self {
-            tenant,
-            is_admin,
-            needs_stand_ins,
-        })
-    }
-}
-
-impl Viewer {
-    fn sees(&self, tenant: &str) -> bool {
-        self.is_admin || self.tenant == tenant
-    }
-
-    fn acting_for(&self, named: Option<&str>) -> Result<String, AnswerError> {
-        match named {
-            Some(tenant) if !self.sees(tenant) => Err(AnswerError::Forbidden(
-                "this key is for another tenant; leave the tenant out".to_owned(),
-            )),
-            named => Ok(named.unwrap_or(&self.tenant).to_owned()),
-        }
-    }
-
-    /// Finds a task or an array. Another tenant's is as unknown as one that never was.
-    fn find<'a>(&self, state: &'a State, job: JobId) -> Result<&'a StoredJob, AnswerError> {
-        let record = state
-            .job_record(job)
-            .filter(|job| job.is_kept() && self.sees(&job.terms.tenant));
-        record.ok_or_else(|| {
-            AnswerError::NotFound(
-                match state
-                    .member_of(job)
-                    .filter(|(array, _)| self.sees(&array.terms.tenant))
-                {
-                    Some((array, index)) => format!(
-                        "{job} is a member of an array; ask for {}.{index}",
-                        array.id
-                    ),
-                    None => state
-                        .removed_task(job)
-                        .filter(|label| self.sees(&label.tenant))
-                        .map_or_else(
-                            || format!("there is no task {job}, or it is no longer kept"),
-                            TaskLabel::fate,
-                        ),
-                },
-            )
-        })
+        Ok(Self { tenant, is_admin })
     }
 }
 

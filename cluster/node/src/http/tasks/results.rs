@@ -1,4 +1,4 @@
-//! Puts the results that are stored as files into answers, so that no client sees what stands for them in the state.
+//! Puts the results that are stored as files into answers.
 //!
 //! A result that an answer has no room for is left out and marked with `result_in_file`. The clients download it.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use riftmesh_api::tasks::{
-    JsonText, MemberResult, PAGE_RESULTS_MAX, ResultPage, TaskJob, check_nesting,
+    JsonText, MemberResult, PAGE_RESULTS_MAX, ResultPage, TaskJob, TaskRef, check_nesting,
 };
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_statemachine::State;
@@ -19,8 +19,8 @@ use riftmesh_tasks::folder::{FolderManifest, FolderPiece, copy_file};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::views::{describe, describe_result};
 use super::{TaskHandler, Viewer, unavailable};
+use crate::queries::task_view::{describe, describe_found, describe_result, result_of};
 
 /// The largest result that a voter takes into its memory for an answer.
 pub(super) const INLINE_BYTES_MAX: u64 = 16 << 20;
@@ -46,34 +46,42 @@ impl<'a> From<&'a mut MemberResult> for ResultFields<'a> {
 }
 
 impl TaskHandler {
-    /// Gives a described job or member the result of its ending.
-    pub(super) async fn with_result(
-        &self,
-        viewer: &Viewer,
-        mut job: TaskJob,
-        ending: Option<&TaskEnding>,
-    ) -> Result<TaskJob, AnswerError> {
-        self.fill(viewer, (&mut job).into(), ending, INLINE_BYTES_MAX)
-            .await?;
-        Ok(job)
-    }
-
+    /// Describes a task, an array or a member, with its result if that has at most `room` bytes.
     pub(super) async fn described(
         &self,
         viewer: &Viewer,
         state: &State,
+        job: TaskRef,
+        room: u64,
+    ) -> Result<TaskJob, AnswerError> {
+        let record = viewer.find(state, job.id)?;
+        let found = self.locate(state, record, job.index).await?;
+        let mut view = describe_found(state, &self.progress, record, job.index, &found);
+        view.lost_files = self.lost_files(state, record, &found);
+        self.fill((&mut view).into(), found.ending(), room).await?;
+        Ok(view)
+    }
+
+    /// Describes a job with its result, and does not look for lost files.
+    pub(super) async fn with_result(
+        &self,
+        state: &State,
         job: &StoredJob,
     ) -> Result<TaskJob, AnswerError> {
-        let view = describe(state, &self.progress, job);
-        self.with_result(viewer, view, job.ending.as_deref()).await
+        let mut view = describe(state, &self.progress, job);
+        self.fill((&mut view).into(), job.ending.as_deref(), INLINE_BYTES_MAX)
+            .await?;
+        Ok(view)
     }
 
     /// Gives listed jobs the results that are quick to read. A list must also work while stores are down.
-    pub(super) async fn fill_list(&self, viewer: &Viewer, state: &State, jobs: &mut [TaskJob]) {
+    pub(super) async fn fill_list(&self, state: &State, jobs: &mut [TaskJob]) {
         let (end, mut room) = (Instant::now() + PAGE_TIME, PAGE_BYTES);
         for job in jobs {
-            let ending = state.job_record(job.id).and_then(|it| it.ending.as_deref());
-            room = match timeout_at(end, self.fill(viewer, job.into(), ending, room)).await {
+            let ending = state
+                .job_record(TaskRef::new(job.id, job.index).own_id())
+                .and_then(|it| it.ending.as_deref());
+            room = match timeout_at(end, self.fill(job.into(), ending, room)).await {
                 Ok(Ok(bytes)) => room.checked_sub(bytes).unwrap_or(room),
                 Ok(Err(_)) | Err(_) => 0,
             };
@@ -81,12 +89,7 @@ impl TaskHandler {
     }
 
     /// Describes a page of jobs that have ended. One whose result cannot be read now holds up no other.
-    pub(super) async fn describe_ended(
-        &self,
-        viewer: &Viewer,
-        state: &State,
-        jobs: &[&StoredJob],
-    ) -> Vec<TaskJob> {
+    pub(super) async fn describe_ended(&self, state: &State, jobs: &[&StoredJob]) -> Vec<TaskJob> {
         let (end, mut page, mut bytes) = (Instant::now() + PAGE_TIME, Vec::new(), 0);
         let mut jobs = jobs.to_vec();
         jobs.sort_by_key(|job| {
@@ -95,7 +98,7 @@ impl TaskHandler {
                 .and_then(|it| it.result_file())
                 .is_some()
         });
-        let reads = Vec::from_iter(jobs.iter().map(|job| self.described(viewer, state, job)));
+        let reads = Vec::from_iter(jobs.iter().map(|job| self.with_result(state, job)));
         let mut reads = stream::iter(reads).buffer_unordered(READS_AT_ONCE);
         while bytes < PAGE_BYTES {
             let read = if page.is_empty() {
@@ -124,7 +127,6 @@ impl TaskHandler {
     /// Adds the results that fit, without the failures that a retry has made obsolete.
     pub(super) async fn add_results<'a>(
         &self,
-        viewer: &Viewer,
         page: &mut ResultPage,
         run: &ArrayRun,
         results: impl Iterator<Item = &'a MemberEnding>,
@@ -134,7 +136,7 @@ impl TaskHandler {
             if result.phase == JobPhase::Done || result.seq >= run.retried_at {
                 let (mut view, ending) = (describe_result(result), Some(&result.ending));
                 match self
-                    .fill(viewer, (&mut view).into(), ending, INLINE_BYTES_MAX)
+                    .fill((&mut view).into(), ending, INLINE_BYTES_MAX)
                     .await
                 {
                     Ok(read) => bytes += read,
@@ -155,18 +157,11 @@ impl TaskHandler {
     /// Puts in a result from a file if it has at most `room` bytes, and returns the size of that file.
     async fn fill(
         &self,
-        viewer: &Viewer,
-        ResultFields(result, is_in_file, has_files): ResultFields<'_>,
+        fields: ResultFields<'_>,
         ending: Option<&TaskEnding>,
         room: u64,
     ) -> Result<u64, AnswerError> {
-        let stand_in = viewer.needs_stand_ins.then(|| result.clone());
-        let fields = ResultFields(result, is_in_file, has_files);
-        let read = self.read_result(fields, ending, room).await;
-        if let Some(stand_in) = stand_in.filter(|_| *is_in_file) {
-            (*result, *has_files) = (stand_in, true);
-        }
-        match read {
+        match self.read_result(fields, ending, room).await {
             // The file is lost for good. The job must still be seen, and its own download reports the loss.
             Err(AnswerError::Refused(_)) => Ok(0),
             read => read,
@@ -179,20 +174,17 @@ impl TaskHandler {
         ending: Option<&TaskEnding>,
         room: u64,
     ) -> Result<u64, AnswerError> {
-        let Some((folder, name)) = ending.and_then(TaskEnding::result_file) else {
+        let Some((folder, name)) = ending
+            .and_then(TaskEnding::result_file)
+            .filter(|_| room > 0)
+        else {
             return Ok(0);
         };
-        // However this call ends, the stand-in is gone.
-        let stand_in = result.take();
-        *is_in_file = true;
-        if room == 0 {
-            return Ok(0);
-        }
         let output = self.manifest(folder).await?;
         let split = output.split_result(name, RESULT_BYTES_MAX);
         let Some((only, others)) = split.map_err(unavailable)? else {
             // It was the program's own result, and only looked like a stand-in.
-            (*result, *is_in_file) = (stand_in, false);
+            (*result, *is_in_file) = (ending.and_then(result_of), false);
             return Ok(0);
         };
         *has_files = others.has_folder("");

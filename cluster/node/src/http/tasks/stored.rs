@@ -13,10 +13,10 @@ use riftmesh_statemachine::task::{MemberEnding, TaskEnding, decode_page};
 use riftmesh_tasks::folder::FolderManifest;
 use tokio::task::spawn_blocking;
 
-use super::views::Found;
 use super::{TaskHandler, unavailable};
 use crate::blobs::{BorrowedBlob, RecentFiles};
 use crate::client::deadlines;
+use crate::queries::task_view::{Found, check_index, member_record};
 
 /// The number of files of each kind that are cached, each for `LIFE`. A cached piece cannot be deleted.
 const FILES_KEPT: usize = 4;
@@ -42,6 +42,39 @@ impl Default for RecentReads {
 type Shared<T> = Result<Arc<T>, AnswerError>;
 
 impl TaskHandler {
+    /// Finds a job, or one of its members.
+    pub(super) async fn locate<'a>(
+        &self,
+        state: &'a State,
+        job: &'a StoredJob,
+        index: Option<u64>,
+    ) -> Result<Found<'a>, AnswerError> {
+        let Some((index, run)) = check_index(job, index)?.zip(state.array(job.id)) else {
+            return Ok(Found::Job(job));
+        };
+        if let Some(member) = member_record(state, job, index) {
+            return Ok(Found::Job(member));
+        }
+        if run.is_pending(index) {
+            return Ok(Found::Pending);
+        }
+        if let Some(result) = run.unpaged.iter().rfind(|result| result.index == index) {
+            return Ok(Found::Ended(result.clone()));
+        }
+        let pages = run.pages.iter().rev();
+        let pages: Vec<_> = pages
+            .filter(|page| (page.indexes.0..=page.indexes.1).contains(&index))
+            .copied()
+            .collect();
+        for page in pages {
+            let results = self.page(page.file).await?;
+            if let Some(result) = results.iter().rfind(|result| result.index == index) {
+                return Ok(Found::Ended(result.clone()));
+            }
+        }
+        Ok(Found::Pending)
+    }
+
     pub(super) async fn manifest(&self, file: BlobHash) -> Shared<FolderManifest> {
         let read = self.read(file, FolderManifest::decode);
         self.recent.manifests.get(file, read).await

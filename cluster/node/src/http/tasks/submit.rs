@@ -38,10 +38,10 @@ use serde_json::value::RawValue;
 use tokio::task::spawn_blocking;
 
 use super::text::{CheckedText, ItemLines};
-use super::views::has_ended;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::blobs::NewFiles;
 use crate::job::fault::MachineFault;
+use crate::queries::task_view::has_ended;
 
 /// The largest submission. It has room for the longest list of files.
 const TEXT_BYTES_MAX: usize = 16 << 20;
@@ -536,9 +536,7 @@ async fn submit_checked(
     let state = node.until(wait, |state| has_ended(state, id.into())).await;
     let state =
         state.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
-    let job = node
-        .described(viewer, &state, viewer.find(&state, id)?)
-        .await;
+    let job = node.with_result(&state, viewer.find(&state, id)?).await;
     let job =
         job.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
     Ok(node.responder.linearizable(job))

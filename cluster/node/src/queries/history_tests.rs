@@ -1,5 +1,6 @@
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::bounds::ARCHIVE_BATCH_JOBS;
+use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::script::{
     ArchiveFiles, apply_one, copy_archive, end_one_job, ended_jobs,
@@ -15,16 +16,17 @@ fn scan(
     query: &HistoryQuery,
     state: &State,
     files: &ArchiveFiles,
-) -> Result<HistoryAnswer, String> {
-    HistoryLook::through_state(query, state)?.through_archive(|hash| {
+) -> Result<HistoryAnswer<StoredJob>, String> {
+    let read = |hash: &BlobHash| {
         files
             .get(hash)
             .cloned()
             .ok_or_else(|| "it is not here".to_owned())
-    })
+    };
+    search(state, query, &ListFilter::default(), None, read).map_err(|error| error.to_string())
 }
 
-fn ids(answer: &HistoryAnswer) -> Vec<u64> {
+fn ids(answer: &HistoryAnswer<StoredJob>) -> Vec<u64> {
     answer.jobs.iter().map(|job| job.id.0).collect()
 }
 
@@ -123,12 +125,13 @@ fn the_tenant_filter_reaches_into_the_archive() {
             tenant: Some(tenant.to_owned()),
             ..ListFilter::default()
         };
-        let look = HistoryLook::filtered(&query, &filter, &state).unwrap();
-        assert_eq!(
-            ids(&look
-                .through_archive(|hash| Ok(files[hash].clone()))
-                .unwrap()),
-            expected
+        let found = search(
+            &state,
+            &query,
+            &filter,
+            None,
+            |hash| Ok(files[hash].clone()),
         );
+        assert_eq!(ids(&found.unwrap()), expected);
     }
 }

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use riftmesh_api::tasks::{
-    JsonText, MemberResult, OfferedTask, TaskJob, TaskRef, TaskStatus, WhyAnswer, WorkerVerdict,
+    JsonText, MemberResult, OfferedTask, TaskJob, TaskRef, WhyAnswer, WorkerVerdict,
 };
-use riftmesh_base::{JobId, Millis, NodeId};
+use riftmesh_base::{JobId, Millis};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{JobPhase, JobState, StoredJob};
 use riftmesh_statemachine::task::{MemberEnding, Obstacle, TaskEnding, TaskResult};
 
-use super::TaskHandler;
+use super::filter::shown_phase;
+use super::records::{self, node_name};
 use crate::event_history::task_events::array_counts;
 use crate::sessions::LiveProgress;
 
@@ -36,7 +37,7 @@ impl Found<'_> {
 }
 
 /// Returns the record of a member that is a job now.
-fn member_record<'a>(state: &'a State, array: &StoredJob, index: u32) -> Option<&'a StoredJob> {
+pub fn member_record<'a>(state: &'a State, array: &StoredJob, index: u32) -> Option<&'a StoredJob> {
     state.job_record(JobId(array.id.0 + 1 + u64::from(index)))
 }
 
@@ -64,50 +65,23 @@ pub fn check_index(job: &StoredJob, index: Option<u64>) -> Result<Option<u32>, A
         .transpose()
 }
 
-impl TaskHandler {
-    /// Finds a job, or one of its members.
-    pub(super) async fn locate<'a>(
-        &self,
-        state: &'a State,
-        job: &'a StoredJob,
-        index: Option<u64>,
-    ) -> Result<Found<'a>, AnswerError> {
-        let Some((index, run)) = check_index(job, index)?.zip(state.array(job.id)) else {
-            return Ok(Found::Job(job));
-        };
-        if let Some(member) = member_record(state, job, index) {
-            return Ok(Found::Job(member));
-        }
-        if run.is_pending(index) {
-            return Ok(Found::Pending);
-        }
-        if let Some(result) = run.unpaged.iter().rfind(|result| result.index == index) {
-            return Ok(Found::Ended(result.clone()));
-        }
-        let pages = run.pages.iter().rev();
-        let pages: Vec<_> = pages
-            .filter(|page| (page.indexes.0..=page.indexes.1).contains(&index))
-            .copied()
-            .collect();
-        for page in pages {
-            let results = self.page(page.file).await?;
-            if let Some(result) = results.iter().rfind(|result| result.index == index) {
-                return Ok(Found::Ended(result.clone()));
-            }
-        }
-        Ok(Found::Pending)
-    }
-}
-
 fn json(text: &str) -> JsonText {
     text.parse()
         .unwrap_or_else(|_| serde_json::Value::from(text).into())
 }
 
-fn result_of(ending: &TaskEnding) -> Option<JsonText> {
+pub fn result_of(ending: &TaskEnding) -> Option<JsonText> {
     match &ending.result {
         TaskResult::Done(text) if !text.is_empty() => Some(json(text)),
         _ => None,
+    }
+}
+
+/// Returns the result, or else true if it is stored as a file. No client sees what stands for such a file in the state.
+fn inline_result(ending: &TaskEnding) -> (Option<JsonText>, bool) {
+    match ending.result_file() {
+        Some(_) => (None, true),
+        None => (result_of(ending), false),
     }
 }
 
@@ -118,17 +92,12 @@ fn retries(failures: u32, last: Option<&TaskEnding>) -> u32 {
     failures.saturating_sub(is_final.into())
 }
 
-fn name_of(state: &State, node: NodeId) -> String {
-    let entry = state.node(node);
-    entry.map_or_else(|| node.to_string(), |entry| entry.record.name.clone())
-}
-
 fn date(state: &State, at: Millis) -> Millis {
     state.date_of(at).unwrap_or_default()
 }
 
 pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob {
-    let (spec, phase) = (&job.spec, job.state.phase());
+    let (spec, phase) = (&job.spec, shown_phase(state, job));
     let member = spec
         .member()
         .map(|member| TaskRef::new(member.array, Some(member.index.into())));
@@ -142,22 +111,15 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
         (json(&spec.payload), spec.priority, job.note.to_string());
     view.max_retries = spec.retry.attempts_max - 1;
     view.retry_count = retries(job.failures, job.ending.as_deref()).min(view.max_retries);
-    let ended = state
-        .attempts(job.id)
-        .iter()
-        .map(|attempt| (attempt.node, attempt.began));
-    let attempts: Vec<_> = ended
-        .chain(job.state.lease().map(|lease| (lease.node, lease.since)))
-        .collect();
-    view.node = attempts.last().map(|(node, _)| name_of(state, *node));
-    let (mut started, mut progress) = (attempts.first().map(|(_, began)| *began), live.of(job));
+    (view.failures, view.losses) = (job.failures, job.losses);
+    view.attempts = records::attempts(state, job);
+    view.node = view.attempts.last().map(|last| node_name(state, last.node));
+    let (mut started, mut progress) =
+        (view.attempts.first().map(|first| first.began), live.of(job));
     view.array = array_counts(state, job);
     if let Some(counts) = view.array {
         started = state.array(job.id).and_then(|run| run.started);
         progress = (counts.completed + counts.failed, counts.count);
-        if started.is_some() && !phase.is_final() {
-            (view.status, view.state) = (TaskStatus::Processing, JobPhase::Leased);
-        }
     }
     view.created_at = date(state, job.submitted);
     view.started_at = started.map(|at| date(state, at));
@@ -170,7 +132,7 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
     };
     if let Some(ending) = &job.ending {
         (view.has_files, view.has_log) = (ending.output.is_some(), ending.log.is_some());
-        view.result = result_of(ending);
+        (view.result, view.result_in_file) = inline_result(ending);
         // A job that has died of something else keeps the report of an earlier attempt.
         let is_current = phase != JobPhase::Dead || ending.token == job.last_token;
         view.error = ending
@@ -184,7 +146,7 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
     view
 }
 
-/// Describes whatever [`TaskHandler::locate`] has found of `job`.
+/// Describes what was found of `job` or of its member.
 pub fn describe_found(
     state: &State,
     live: &LiveProgress,
@@ -205,10 +167,11 @@ pub fn describe_found(
     view.error = (phase == JobPhase::Cancelled).then(|| "its array has ended first".to_owned());
     if let Found::Ended(result) = found {
         let ending = &result.ending;
-        (view.result, view.error) = (result_of(ending), ending.result.error());
+        (view.result, view.result_in_file) = inline_result(ending);
+        view.error = ending.result.error();
         (view.has_files, view.has_log) = (ending.output.is_some(), ending.log.is_some());
-        view.node = result.node.map(|node| name_of(state, node));
-        view.completed_at = Some(date(state, result.at));
+        view.node = result.node.map(|node| node_name(state, node));
+        (view.completed_at, view.failures) = (Some(date(state, result.at)), result.failures);
         view.retry_count = retries(result.failures, Some(ending)).min(view.max_retries);
         view.progress = 100 * u8::from(phase == JobPhase::Done);
     }
@@ -218,7 +181,8 @@ pub fn describe_found(
 pub fn describe_result(result: &MemberEnding) -> MemberResult {
     let (ending, mut view) = (&result.ending, MemberResult::default());
     (view.index, view.status) = (result.index.into(), result.phase.into());
-    (view.result, view.error) = (result_of(ending), ending.result.error());
+    (view.result, view.result_in_file) = inline_result(ending);
+    view.error = ending.result.error();
     (view.has_files, view.has_log) = (ending.output.is_some(), ending.log.is_some());
     view
 }
@@ -242,7 +206,7 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
         JobState::Delayed { until } => {
             format!("waits {} before its next attempt", until.since(job.changed))
         }
-        JobState::Leased(lease) => format!("runs on {}", name_of(state, lease.node)),
+        JobState::Leased(lease) => format!("runs on {}", node_name(state, lease.node)),
         JobState::Ready if state.are_results_full(&job.terms.tenant) => {
             "waits, because its tenant has no room for more results; `riftmesh job delete` makes some"
                 .to_owned()
@@ -270,7 +234,7 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
     }
     for (node, obstacle) in obstacles {
         let mut verdict = WorkerVerdict::default();
-        (verdict.node, verdict.can_run) = (name_of(state, node), obstacle.is_none());
+        (verdict.node, verdict.can_run) = (node_name(state, node), obstacle.is_none());
         verdict.reason =
             obstacle.map_or_else(|| "has room for it".to_owned(), |found| found.to_string());
         answer.workers.push(verdict);
@@ -286,7 +250,7 @@ pub fn offers(state: &State) -> Vec<OfferedTask> {
             let offer = offers.entry(task).or_default();
             let limit = session.abilities.task_slots.get(task).unwrap_or(&u16::MAX);
             offer.task.clone_from(task);
-            offer.nodes.push(name_of(state, session.node));
+            offer.nodes.push(node_name(state, session.node));
             offer.slots += u64::from(session.slots.min(*limit));
         }
     }

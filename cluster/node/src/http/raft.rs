@@ -1,0 +1,116 @@
+//! The routes for Raft's status, members and snapshots.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::response::Response;
+use riftmesh_api::answers::{
+    Envelope, MemberChangeAnswer, MemberRequest, Query, RaftAnswer, ReadConsistency, SnapshotAnswer,
+};
+use riftmesh_base::Scope::{Admin, Read};
+use riftmesh_httpd::answer::{Answer, AnswerError, FILE, file};
+use riftmesh_httpd::route::Route;
+use riftmesh_raft::MemberProgress;
+
+use super::HttpHandlers;
+use super::commands::{DEADLINE, unexpected};
+use super::consistency::{ReadParameter, Reader};
+use super::routes::query_route;
+use crate::protocol::{self, Request};
+use crate::queries::unavailable;
+
+const SAVE_MAX: Duration = Duration::from_secs(30);
+
+type Node = State<HttpHandlers>;
+
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+    vec![
+        query_route::<RaftAnswer>(
+            node,
+            "/v1/raft",
+            Read,
+            "Returns this node's Raft status.",
+            Query::Raft,
+        ),
+        Route::post(
+            "/v1/raft/members",
+            Admin,
+            "Changes the voters.",
+            change_members,
+            node.clone(),
+        )
+        .body::<MemberRequest>()
+        .answers::<Envelope<MemberChangeAnswer>>(),
+        Route::post(
+            "/v1/raft/snapshot",
+            Admin,
+            "Takes a snapshot.",
+            snapshot,
+            node.clone(),
+        )
+        .body::<()>()
+        .answers::<Envelope<SnapshotAnswer>>(),
+        Route::get(
+            "/v1/raft/snapshot",
+            Admin,
+            "Downloads a new snapshot.",
+            saved_snapshot,
+            node.clone(),
+        )
+        .query::<ReadParameter>()
+        .answers_with(FILE),
+    ]
+}
+
+/// Takes the next step of a change of the voters.
+async fn change_members(
+    State(node): Node,
+    Json(MemberRequest { order, expected }): Json<MemberRequest>,
+) -> Answer<MemberChangeAnswer> {
+    let request = Request::Members { order, expected };
+    match node.commands.client.ask_leader(request, DEADLINE).await? {
+        protocol::Response::Forbidden { reason } => Err(AnswerError::Forbidden(reason)),
+        protocol::Response::Members {
+            progress,
+            members_index,
+        } => {
+            let done = matches!(progress, MemberProgress::Done(_));
+            let (MemberProgress::Done(said) | MemberProgress::Waiting(said)) = progress;
+            let answer = MemberChangeAnswer {
+                done,
+                said,
+                members_index,
+            };
+            Ok(node.commands.responder.linearizable(answer))
+        }
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// It requires a JSON body, which a web page cannot send to another origin without asking first.
+async fn snapshot(State(node): Node, Json(()): Json<()>) -> Answer<SnapshotAnswer> {
+    let index = node
+        .commands
+        .own_raft()?
+        .snapshot(DEADLINE)
+        .await
+        .map_err(unavailable)?;
+    Ok(node
+        .commands
+        .responder
+        .linearizable(SnapshotAnswer { index }))
+}
+
+/// The snapshot has everything that was acknowledged before, unless the caller accepts a stale one.
+async fn saved_snapshot(State(node): Node, reader: Reader) -> Result<Response, AnswerError> {
+    let raft = node.commands.own_raft()?;
+    if reader.consistency != ReadConsistency::Stale && raft.linearizable(DEADLINE).await.is_err() {
+        return Err(AnswerError::Unavailable(format!(
+            "{} has no quorum and may be behind; `snapshot save --stale` (`?read=stale`) takes its state as it is",
+            node.commands.responder.name
+        )));
+    }
+    raft.snapshot(SAVE_MAX).await.map_err(unavailable)?;
+    Ok(file(raft.saved().await.map_err(unavailable)?.to_bytes()))
+}
