@@ -34,11 +34,15 @@ class Options(TypedDict, total=False):
     priority: int
     slots: int
     device: str
+    gpu_memory_mib: int
     labels: Sequence[str]
     tenant: str
     time_limit: Time
     attempts: int
     backoff: Time
+    backoff_max: Time
+    delay: Time
+    every: Time
     keep: Time
     gives_way: bool
 
@@ -188,7 +192,7 @@ class Cluster:
         # A name makes the request safe to repeat.
         text: dict[str, Any] = {"task": task, "params": params, **options, **(array or {})}
         text["name"] = options.get("name") or uuid.uuid4().hex
-        for key in ("time_limit", "backoff", "keep"):
+        for key in ("time_limit", "backoff", "backoff_max", "delay", "every", "keep"):
             if text.get(key) is not None:
                 text[key] = _duration(text[key])
         text["after"] = [str(job) for job in _listed(options.get("after"))]

@@ -117,6 +117,17 @@ def test_lists_and_changes_take_tasks_arrays_and_members(nodes, cluster):
     voter.run("job", "cancel", array.id)
 
 
+def test_a_task_waits_for_its_delay_and_recurs(nodes, cluster):
+    late = cluster.submit("quiet", delay="1h")
+    assert late.info()["state"] == "delayed"
+    late.cancel()
+    shell(cluster, "true", every="1h", name="hourly", tenant="series").result(TIMEOUT_SECONDS)
+    later, first = nodes[0].ask("/v1/tasks?tenant=series")["jobs"]
+    assert (first["name"], later["name"], later["state"]) == ("hourly", None, "delayed")
+    nodes[0].run("job", "cancel", later["id"])
+    assert "single job" in failing(nodes[0], "job", "submit", "--task", "quiet", "--count", "2", "--every", "1h")
+
+
 def test_jobs_are_futures(cluster):
     values = [2**100, 0.1 + 0.2, "é" * 3000, {"z": 1, "a": [None]}]
     jobs = [cluster.submit("echo", {"value": value}) for value in values]

@@ -173,6 +173,12 @@ impl TaskText {
                 "the name has {name_bytes} bytes; at most {NAME_BYTES_MAX} are allowed"
             ));
         }
+        let is_array = self.count.is_some() || self.items.is_some() || self.items_upload.is_some();
+        if self.every.is_some() && (is_array || !self.input_from.is_empty()) {
+            return Err(
+                "`every` repeats only a single job that reads no other job's output".to_owned(),
+            );
+        }
         self.check_quantities().map_err(|cause| cause.to_string())?;
         let mut items = self.items.iter().flatten().enumerate();
         items.try_for_each(|(index, item)| {
@@ -199,6 +205,7 @@ impl TaskText {
             (Quantity::Attempts, self.attempts.map(u64::from)),
             (Quantity::TimeLimit, self.time_limit.map(millis)),
             (Quantity::Keep, self.keep.map(millis)),
+            (Quantity::Period, self.every.map(millis)),
             (Quantity::Members, self.count),
             (Quantity::Members, uploaded),
         ];

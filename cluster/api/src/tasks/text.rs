@@ -37,6 +37,9 @@ pub struct TaskText {
     pub slots: Option<u16>,
     /// The device that the job needs.
     pub device: Option<DeviceNeed>,
+    /// The MiB of GPU memory to reserve, for a job that shares a GPU. The default is a whole GPU.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_memory_mib: Option<u32>,
     /// The labels that its worker must have.
     #[serde(default)]
     pub labels: Vec<String>,
@@ -53,6 +56,30 @@ pub struct TaskText {
     #[serde(default, with = "typed_duration")]
     #[schemars(with = "Option<String>")]
     pub backoff: Option<Duration>,
+    /// The longest delay between retries. The default is `1m`.
+    #[serde(
+        default,
+        with = "typed_duration",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "Option<String>")]
+    pub backoff_max: Option<Duration>,
+    /// The time to wait before starting, such as `10m`.
+    #[serde(
+        default,
+        with = "typed_duration",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "Option<String>")]
+    pub delay: Option<Duration>,
+    /// Repeats a single job at this interval, until one of the series is cancelled. Only the first has the name.
+    #[serde(
+        default,
+        with = "typed_duration",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "Option<String>")]
+    pub every: Option<Duration>,
     /// The time for which results, files and logs stay after the end, such as `7d`.
     #[serde(default, with = "typed_duration")]
     #[schemars(with = "Option<String>")]

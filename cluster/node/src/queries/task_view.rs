@@ -203,6 +203,9 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
     let summary = match &job.state {
         JobState::Waiting if unfinished.is_empty() => "waits for its last members".to_owned(),
         JobState::Waiting => format!("waits for {}", unfinished.join(", ")),
+        JobState::Delayed { until } if job.last_token.is_none() => {
+            format!("waits {} before it starts", until.since(job.changed))
+        }
         JobState::Delayed { until } => {
             format!("waits {} before its next attempt", until.since(job.changed))
         }

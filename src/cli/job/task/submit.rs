@@ -23,16 +23,12 @@ use crate::cli::common::query::AskArgs;
 use crate::output::{eprint_line, json, print_line};
 
 /// The options that only built-in jobs have.
-const BUILT_IN: [&str; 10] = [
+const BUILT_IN: [&str; 6] = [
     "file",
     "configuration",
     "payload",
     "scope",
     "after_policy",
-    "delay",
-    "every",
-    "gpu_memory_mib",
-    "backoff_max",
     "repeat",
 ];
 
@@ -187,6 +183,8 @@ impl TaskArgs {
             (job.after, job.label, job.priority, job.slots);
         (text.device, text.time_limit, text.attempts, text.backoff) =
             (job.device, job.time_limit, job.attempts, job.backoff);
+        (text.delay, text.every) = (job.delay, job.every);
+        (text.gpu_memory_mib, text.backoff_max) = (job.gpu_memory_mib, job.backoff_max);
         let mut paths = Vec::new();
         for input in self.input {
             match input {

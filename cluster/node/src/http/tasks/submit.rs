@@ -426,12 +426,15 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
     spec.needs.device = text.device.unwrap_or(spec.needs.device);
     spec.retry.attempts_max = text.attempts.unwrap_or(spec.retry.attempts_max);
     spec.retry.backoff = text.backoff.map_or(spec.retry.backoff, Millis::from);
-    spec.retry.backoff_max = spec.retry.backoff_max.max(spec.retry.backoff);
+    let backoff_max = spec.retry.backoff_max.max(spec.retry.backoff);
+    spec.retry.backoff_max = text.backoff_max.map_or(backoff_max, Millis::from);
     setup.keep = text.keep.map_or(setup.keep, Millis::from);
     let mut terms = Terms {
         tenant: setup.tenant.clone(),
         labels: text.labels.clone(),
         scope: KeyScope::Tenant,
+        gpu_memory_mib: text.gpu_memory_mib.unwrap_or_default(),
+        every: text.every.map(Millis::from),
         ..Terms::default()
     };
     terms.labels.sort_unstable();
@@ -494,6 +497,20 @@ async fn submit_checked(
         ..TaskSetup::default()
     };
     let mut task = new_task(&text, setup)?;
+    if let Some(delay) = text.delay {
+        let now = node.confirmed().await?.now() + node.raft()?.time_since_entry().into();
+        task.spec.not_before = now + delay.into();
+    }
+    if text.every.is_some()
+        && !node
+            .until(LEVEL_PATIENCE, State::has_level_10)
+            .await?
+            .has_level_10()
+    {
+        return Err(invalid(
+            "`every` needs level 10; run `riftmesh cluster upgrade`",
+        ));
+    }
     let submission = |task: &NewTask| Body::SubmitTasks {
         owner: JobOwner::User,
         jobs: vec![task.clone()],

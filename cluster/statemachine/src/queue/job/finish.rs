@@ -115,6 +115,10 @@ impl State {
         spec.not_before = next_time(record, every, context.now);
         // Dependencies apply only to the first job of a series.
         spec.after.clear();
+        if let Some(setup) = &mut spec.setup {
+            // A task holds its name for as long as it is kept, and each run starts without a saved state.
+            (spec.unique_key, setup.state) = (None, None);
+        }
         let successor = StoredJob {
             options: record.options.clone(),
             is_preemptible: record.is_preemptible,

@@ -48,7 +48,11 @@ impl State {
             return Ok(());
         };
         let terms = &job.terms;
-        let is_plain = terms.after == AfterPolicy::AllDone && terms.every.is_none();
+        // An array moves its own start at each turn, and another job's output may be missing for the next run.
+        let may_recur = self.has_level_10()
+            && setup.array.is_none()
+            && setup.inputs.iter().all(|input| input.from.is_none());
+        let is_plain = terms.after == AfterPolicy::AllDone && (terms.every.is_none() || may_recur);
         let is_new = setup.member.is_none() && setup.state.is_none();
         if !(is_plain && is_new && job.spec.kind().is_none() && setup.tenant == terms.tenant) {
             return Err(Cause::InvalidSetup);
@@ -98,7 +102,10 @@ impl State {
         };
         let (uploads, tenant) = (&mut self.tasks.uploads, &record.terms.tenant);
         uploads.hold(tenant, record.files());
-        uploads.end_leases(tenant, record.files());
+        // Nobody has uploaded for a later job of a series, so it must not end the lease of another submission.
+        if record.terms.every.is_none() || record.spec.unique_key.is_some() {
+            uploads.end_leases(tenant, record.files());
+        }
         if let Some(array) = record.spec.array() {
             self.queue.entered += u64::from(array.count);
             self.tasks.arrays.insert(job, ArrayRun::default());
