@@ -3,45 +3,26 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
-use std::path::Path;
-use std::process::Command;
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
-use crate::machine::{Machine, wait};
+use crate::command::{Folder, Shell, assert_has};
+use crate::machine::Machine;
 
-/// Starts a cluster of one voter with an `--api` listener on the next port. One more port is free for a worker.
-pub fn lone_voter(folder: &Path, variables: &[(&str, &str)]) -> Machine {
-    make_credential(&folder.join("credential"));
-    let mut voter = Machine::new(folder, "v", free_ports(3));
-    let options = format!(
-        "--credential ../credential --bootstrap-expect 1 --api 127.0.0.1:{}",
-        voter.port + 1
-    );
-    voter.start_with_variables(
-        variables,
-        &voter.address(),
-        &Vec::from_iter(options.split(' ')),
-    );
-    wait("a first key", &[&voter], || {
-        voter
-            .riftmesh(&["key", "create", "--scope", "read"])
-            .status
-            .success()
-            .then_some(())
-    });
+/// Starts a cluster of one voter with an `--api` listener at its spare address and only `variables` set.
+pub fn lone_voter(folder: &Folder, variables: &[(&str, &str)]) -> Machine {
+    let mut voter = Machine::new(folder, "v");
+    voter.found_with_variables(variables, &format!("--api {}", voter.spare_address()));
+    voter.until_success("key create --scope read");
     voter
 }
 
-/// Runs a command line at `node`, in the folder of all machines. Checks its exit code and returns all its output.
+/// Like [`Shell::exits`], with nothing but `variables` and the address of `node` in the environment.
 pub fn run_with(node: &Machine, variables: &[(&str, &str)], line: &str, code: i32) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-        .current_dir(node.dir.parent().unwrap())
+    let output = node
+        .command(line)
         .env_clear()
         .env("RIFTMESH_ADDR", node.address())
         .envs(variables.iter().copied())
-        .args(line.split(' '))
         .output()
         .unwrap();
     assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
@@ -50,11 +31,6 @@ pub fn run_with(node: &Machine, variables: &[(&str, &str)], line: &str, code: i3
 
 pub fn run(node: &Machine, line: &str, code: i32) -> String {
     run_with(node, &[], line, code)
-}
-
-#[track_caller]
-pub fn assert_has(text: &str, part: &str) {
-    assert!(text.contains(part), "no {part:?} in: {text}");
 }
 
 /// Starts a proxy that forwards nothing. It accepts plain requests, refuses tunnels, and reports each request.
@@ -94,13 +70,13 @@ fn mock_proxy() -> (String, Receiver<String>) {
 
 #[test]
 fn the_webhook_and_the_command_line_follow_the_machines_settings() {
-    let (folder, (proxy, requests)) = (tempfile::tempdir().unwrap(), mock_proxy());
+    let (folder, (proxy, requests)) = (Folder::new(), mock_proxy());
     let authority = folder.path().join("ca.pem");
     let variables = [
         ("ALL_PROXY", proxy.as_str()),
         ("SSL_CERT_FILE", authority.to_str().unwrap()),
     ];
-    let voter = lone_voter(folder.path(), &variables);
+    let voter = lone_voter(&folder, &variables);
     run(&voter, "config set notify.after 1h", 0);
     assert_has(&run(&voter, "config test-webhook", 1), "no webhook is set");
     let test = |address: &str, code| {

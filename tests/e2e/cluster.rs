@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,8 @@ use riftmesh::client::ApiClient;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::command::{Folder, Shell};
+
 /// Nodes started by `up` here: three voters and a worker.
 const NODES: u16 = 4;
 /// The number of ports to reserve, including one for a node that a test adds.
@@ -20,7 +22,7 @@ const PORTS: u16 = NODES + 1;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub struct Cluster {
-    dir: tempfile::TempDir,
+    pub folder: Folder,
     port: u16,
     up: Option<Child>,
     /// A node that was started without `up`.
@@ -33,7 +35,7 @@ pub struct Process(i32);
 impl Cluster {
     pub fn new() -> Self {
         Self {
-            dir: tempfile::tempdir().unwrap(),
+            folder: Folder::new(),
             port: free_ports(PORTS),
             up: None,
             added: None,
@@ -41,31 +43,22 @@ impl Cluster {
     }
 
     pub fn start(&mut self) {
-        self.start_with(&[]);
+        self.start_with("");
     }
 
-    pub fn start_with(&mut self, options: &[&str]) {
+    pub fn start_with(&mut self, options: &str) {
         let log = File::options()
             .create(true)
             .append(true)
-            .open(self.dir.path().join("up.out"))
+            .open(self.folder.join("up.out"))
             .unwrap();
-        let up = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-            .args([
-                "up",
-                "--preset",
-                "smoke",
-                "--voters",
-                "3",
-                "--workers",
-                "1",
-                "--slots",
-                "2",
-            ])
-            .args(["--port", &self.port.to_string(), "--dir"])
+        let (port, nodes) = (self.port, "--voters 3 --workers 1 --slots 2");
+        let up = self
+            .folder
+            .command(&format!(
+                "up --preset smoke {nodes} --port {port} {options} --dir"
+            ))
             .arg(self.data())
-            .args(options)
-            .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
             .spawn()
@@ -77,15 +70,17 @@ impl Cluster {
     pub fn add_voter(&mut self) {
         let own = self.added_address();
         let log = File::create(self.data().join("nodes/v4.log")).unwrap();
-        let node = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-            .args(["node", "run", "--name", "v4", "--preset", "smoke"])
-            .args(["--listen", &own, "--http", &own])
-            .args(["--seeds", &self.addresses()[..3].join(",")])
+        let seeds = self.addresses()[..3].join(",");
+        let line = format!(
+            "node run --name v4 --preset smoke --listen {own} --http {own} --seeds {seeds}"
+        );
+        let node = self
+            .folder
+            .command(&line)
             .arg("--credential")
             .arg(self.data().join("cluster.credential"))
             .arg("--dir")
             .arg(self.data().join("nodes/v4"))
-            .stdin(Stdio::null())
             .stderr(log)
             .spawn()
             .unwrap();
@@ -97,7 +92,7 @@ impl Cluster {
     }
 
     pub fn data(&self) -> PathBuf {
-        self.dir.path().join("data")
+        self.folder.join("data")
     }
 
     pub fn addresses(&self) -> Vec<String> {
@@ -165,15 +160,6 @@ impl Cluster {
         answer
             .and_then(|jobs| jobs.as_array().cloned())
             .unwrap_or_default()
-    }
-
-    pub fn riftmesh(&self, args: &[&str]) -> std::process::Output {
-        let addresses = self.addresses().join(",");
-        Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-            .args(args)
-            .env("RIFTMESH_ADDR", addresses)
-            .output()
-            .unwrap()
     }
 
     /// Polls `poll` until it returns a value. Panics with the nodes' logs on timeout.
@@ -251,7 +237,7 @@ impl Cluster {
     }
 
     pub fn printed(&self) -> String {
-        fs::read_to_string(self.dir.path().join("up.out")).unwrap()
+        fs::read_to_string(self.folder.join("up.out")).unwrap()
     }
 
     /// The last lines of every log, for a failed test.
@@ -263,7 +249,7 @@ impl Cluster {
             .map(|entry| entry.path());
         let logs = nodes.filter(|path| path.extension().is_some_and(|ext| ext == "log"));
         let mut text = String::new();
-        for path in logs.chain([self.dir.path().join("up.out")]) {
+        for path in logs.chain([self.folder.join("up.out")]) {
             let all = fs::read_to_string(&path).unwrap_or_default();
             let lines: Vec<_> = all.lines().collect();
             text.push_str(&format!(
@@ -273,6 +259,14 @@ impl Cluster {
             ));
         }
         text
+    }
+}
+
+impl Shell for Cluster {
+    fn command(&self, line: &str) -> Command {
+        let mut command = self.folder.command(line);
+        command.env("RIFTMESH_ADDR", self.addresses().join(","));
+        command
     }
 }
 

@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -26,8 +25,8 @@ use riftmesh_transport::{ClusterAuthority, QuicLink, QuicSettings, Target};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::cluster::free_ports;
-use crate::machine::{Machine, wait};
+use crate::command::Shell;
+use crate::machine::{Machine, TRUSTED, WORKER, wait};
 
 /// The size of each file. It exceeds the voter's store, and the eight files together fill the store of the node `nas`.
 const FILE_BYTES: usize = 1_200_000;
@@ -138,7 +137,7 @@ fn a_full_store_deletes_nothing_and_refuses_uploads(site: &Site, planted: &Plant
     assert_has(&site.nas.dir.join("data"), planted);
 
     site.run("config set tasks.quota-mib 100", 0);
-    fs::write(site.folder.path().join("more"), contents("more")).unwrap();
+    fs::write(site.voter.folder.join("more"), contents("more")).unwrap();
     let refusal = site.run("job submit --task copy --input more", 1);
     assert!(
         refusal.contains("the stores are full") && refusal.contains("--store"),
@@ -223,12 +222,11 @@ fn the_backup_has_all(site: &mut Site, planted: &Planted) {
         0,
     );
     assert_has(&data, planted);
-    site.voter
-        .start(&address, &["--credential", "../credential"]);
+    site.voter.start(&address, TRUSTED);
     site.run("status --wait quorum", 0);
     site.run("data risk", 0);
     site.run(&format!("job fetch {} --out fetched", site.task), 0);
-    assert!(fs::read(site.folder.path().join("fetched/input")).unwrap() == task_file());
+    assert!(fs::read(site.voter.folder.join("fetched/input")).unwrap() == task_file());
 }
 
 fn assert_has(data: &Path, planted: &Planted) {
@@ -273,41 +271,26 @@ struct Site {
     runtime: Runtime,
     /// The id of a task that has copied [`task_file`].
     task: String,
-    folder: tempfile::TempDir,
 }
 
 impl Site {
     fn start() -> Self {
-        let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(2));
+        let voter = Machine::founder("");
         let mut site = Self {
-            voter: Machine::new(folder.path(), "v", port),
-            nas: Machine::new(folder.path(), "nas", port + 1),
+            nas: Machine::new(&voter.folder, "nas"),
+            voter,
             peer: None,
             runtime: Runtime::new().unwrap(),
             task: String::new(),
-            folder,
         };
-        site.run("cluster create --out credential", 0);
-        let (seed, credential) = (site.voter.address(), ["--credential", "../credential"]);
-        let store = [&credential[..], &["--role", "worker", "--store", STORE]].concat();
-        site.voter.start(
-            &seed,
-            &[&credential[..], &["--bootstrap-expect", "1"]].concat(),
-        );
+        let (seed, store) = (site.voter.address(), format!("{WORKER} --store {STORE}"));
         site.run("status --wait quorum", 0);
-        site.wait("learning", || {
-            site.output("learn pause hex8_2p")
-                .status
-                .success()
-                .then_some(())
-        });
+        site.voter.until_success("learn pause hex8_2p");
         fs::write(site.nas.dir.join("node.toml"), TASKS).unwrap();
-        site.nas.start(
-            &seed,
-            &[&store[..], &["--slots", "1", "--config", "node.toml"]].concat(),
-        );
+        site.nas
+            .start(&seed, &format!("{store} --slots 1 --config node.toml"));
         site.wait_for_budgets("two stores", |budgets| budgets.len() == 2);
-        fs::write(site.folder.path().join("input"), task_file()).unwrap();
+        fs::write(site.voter.folder.join("input"), task_file()).unwrap();
         let submitted = site.run(
             "job submit --task copy --tenant lab --input input --wait",
             0,
@@ -321,10 +304,8 @@ impl Site {
         site.nas.wait_for_exit();
         site.voter.kill();
         fs::remove_dir_all(site.voter.dir.join("data/blobs")).unwrap();
-        site.voter
-            .start(&seed, &[&credential[..], &["--store", "1MiB"]].concat());
-        site.nas
-            .start(&seed, &[&store[..], &["--slots", "0"]].concat());
+        site.voter.start(&seed, &format!("{TRUSTED} --store 1MiB"));
+        site.nas.start(&seed, &format!("{store} --slots 0"));
         site.wait_for_budgets("a voter without room", |budgets| {
             budgets.iter().any(|it| *it <= 1 << 20)
         });
@@ -342,7 +323,7 @@ impl Site {
     }
 
     fn connect(&mut self) {
-        let authority = ClusterAuthority::read(&self.folder.path().join("credential")).unwrap();
+        let authority = ClusterAuthority::read(&self.voter.folder.join("credential")).unwrap();
         let day = Millis::from_secs(86_400);
         let identity = authority.issue(NodeId(1), Role::Voter, day, wall_clock());
         let _runtime = self.runtime.enter();
@@ -454,9 +435,7 @@ impl Site {
 
     fn id(&self, name: &str) -> NodeId {
         self.wait("the node's id", || {
-            let members = self.voter.ask("/v1/members")?;
-            let member = members.as_array()?.iter().find(|it| it["name"] == name)?;
-            member["node"].as_str()?.parse().ok()
+            self.voter.member(name)?["node"].as_str()?.parse().ok()
         })
     }
 
@@ -472,26 +451,7 @@ impl Site {
         wait(what, &[&self.voter, &self.nas], poll)
     }
 
-    fn output(&self, line: &str) -> Output {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
-        command
-            .args(line.split_whitespace())
-            .current_dir(&self.folder);
-        command
-            .env("RIFTMESH_ADDR", self.voter.address())
-            .output()
-            .unwrap()
-    }
-
-    /// Runs a command in the test's folder, and returns what it has printed.
-    fn run(&self, line: &str, exit: i32) -> String {
-        let Output {
-            status,
-            stdout,
-            stderr,
-        } = self.output(line);
-        let printed = String::from_utf8([stdout, stderr].concat()).unwrap();
-        assert_eq!(status.code(), Some(exit), "{line}: {printed}");
-        printed
+    fn run(&self, line: &str, code: i32) -> String {
+        self.voter.exits(line, code)
     }
 }

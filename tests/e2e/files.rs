@@ -2,31 +2,15 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 
 use serde_json::Value;
 
-use crate::cluster::free_ports;
-use crate::machine::{Machine, wait};
+use crate::command::{Shell, assert_has, stdout};
+use crate::machine::{Machine, TRUSTED, WORKER, wait};
 
-fn text(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
-}
-
-fn succeed(output: &Output) -> String {
-    assert!(output.status.success(), "{}", text(output));
-    text(output)
-}
-
-fn offline(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-        .args(arguments)
-        .output()
-        .unwrap()
-}
-
-fn json(output: &Output) -> Value {
-    serde_json::from_slice(&output.stdout).unwrap()
+/// Returns the JSON that a command prints, whatever its exit code.
+fn json(machine: &Machine, line: &str) -> Value {
+    serde_json::from_str(&stdout(&machine.output(&format!("{line} --json")))).unwrap()
 }
 
 fn blob(machine: &Machine, hash: &str) -> PathBuf {
@@ -35,8 +19,6 @@ fn blob(machine: &Machine, hash: &str) -> PathBuf {
 
 /// One voter, a worker that only stores, and a rental.
 struct Site {
-    folder: tempfile::TempDir,
-    credential: String,
     voter: Machine,
     nas: Machine,
     rental: Machine,
@@ -44,48 +26,13 @@ struct Site {
 
 impl Site {
     fn start() -> Self {
-        let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(3));
-        let credential = folder.path().join("credential").display().to_string();
-        succeed(&offline(&["cluster", "create", "--out", &credential]));
-        let [voter, nas, rental] = [("v", 0), ("nas", 1), ("rental", 2)]
-            .map(|(name, at)| Machine::new(folder.path(), name, port + at));
-        let mut site = Self {
-            folder,
-            credential,
+        let voter = Machine::founder("--zone office");
+        let store = "--store 1GB --zone cellar --slots 0 --download-limit 50MB/s";
+        let site = Self {
+            nas: voter.add_worker("nas", store),
+            rental: Machine::new(&voter.folder, "rental"),
             voter,
-            nas,
-            rental,
         };
-        let seed = site.voter.address();
-        site.voter.start(
-            &seed,
-            &[
-                "--credential",
-                &site.credential,
-                "--bootstrap-expect",
-                "1",
-                "--zone",
-                "office",
-            ],
-        );
-        let store = [
-            "--store",
-            "1GB",
-            "--zone",
-            "cellar",
-            "--slots",
-            "0",
-            "--download-limit",
-            "50MB/s",
-        ];
-        site.nas.start(
-            &seed,
-            &[
-                &["--credential", &site.credential, "--role", "worker"],
-                &store[..],
-            ]
-            .concat(),
-        );
         site.wait("two stores", || {
             (site.voter.ask("/v1/files/risk")?["stores"]
                 .as_array()?
@@ -96,17 +43,9 @@ impl Site {
         site
     }
 
-    fn rent(&mut self, options: &[&str]) {
-        let worker = [
-            "--credential",
-            &self.credential,
-            "--role",
-            "worker",
-            "--slots",
-            "1",
-        ];
-        self.rental
-            .start(&self.voter.address(), &[&worker[..], options].concat());
+    fn rent(&mut self, options: &str) {
+        let options = format!("{WORKER} --slots 1 {options}");
+        self.rental.start(&self.voter.address(), &options);
     }
 
     fn wait<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> T {
@@ -114,7 +53,7 @@ impl Site {
     }
 
     fn order(&self, line: &str) -> String {
-        succeed(&self.voter.riftmesh(&line.split(' ').collect::<Vec<_>>()))
+        self.voter.exits(line, 0)
     }
 
     fn list(&self, path: &str, pointer: &str) -> Vec<String> {
@@ -168,7 +107,7 @@ impl Site {
 #[test]
 fn what_was_learned_survives_its_machines() {
     let mut site = Site::start();
-    site.rent(&[]);
+    site.rent("");
     site.wait("a champion", || site.champion());
     site.order("learn pause hex8_2p");
     let retired = site.order("node retire rental --reason done --within 1s");
@@ -180,20 +119,14 @@ fn what_was_learned_survives_its_machines() {
         site.order("data risk --without cellar")
             .contains("nothing would be lost without cellar")
     );
-    let risk = site
-        .voter
-        .riftmesh(&["data", "risk", "--without", "cellar,v"]);
-    assert!(
-        risk.status.code() == Some(1) && text(&risk).contains("rows in the training window"),
-        "{}",
-        text(&risk)
-    );
+    let risk = site.voter.exits("data risk --without cellar,v", 1);
+    assert_has(&risk, "rows in the training window");
 
     repairs_damage(&site, &files);
-    let backups = site.folder.path().join("backups");
+    let backups = site.voter.folder.join("backups");
     backs_up(&site, &backups, &files);
     names_a_loss_that_a_backup_mends(&site, &backups, &files);
-    restores(&mut site, &backups, &files);
+    restores(&mut site, &files);
 }
 
 fn repairs_damage(site: &Site, files: &[String]) {
@@ -206,8 +139,7 @@ fn repairs_damage(site: &Site, files: &[String]) {
             _ => fs::write(path, bytes).unwrap(),
         }
     }
-    let scrubs = [&site.voter, &site.nas]
-        .map(|machine| json(&machine.riftmesh(&["data", "scrub", "--json"])));
+    let scrubs = [&site.voter, &site.nas].map(|machine| json(machine, "data scrub"));
     assert!(
         scrubs
             .iter()
@@ -219,14 +151,8 @@ fn repairs_damage(site: &Site, files: &[String]) {
 }
 
 fn backs_up(site: &Site, backups: &Path, files: &[String]) {
-    let folder = backups.to_str().unwrap();
-    let create = || {
-        json(
-            &site
-                .voter
-                .riftmesh(&["backup", "create", folder, "--games", "--json"]),
-        )
-    };
+    let create = || json(&site.voter, "backup create backups --games");
+    let prune = || json(&site.voter, "backup prune backups --keep 1");
     let (first, second) = (create(), create());
     assert!(
         first["is_complete"] == true && first["copied"].as_u64() > Some(files.len() as u64),
@@ -237,18 +163,13 @@ fn backs_up(site: &Site, backups: &Path, files: &[String]) {
         (&1.into(), &first["files"]),
         "only the state is new"
     );
-    let pruned = json(&offline(&[
-        "backup", "prune", folder, "--keep", "1", "--json",
-    ]));
+    let pruned = prune();
     assert_eq!(
         (&pruned["deleted"][0], &pruned["deleted_files"]),
         (&first["backup"], &1.into())
     );
-    let plain = ["backup", "create", folder, "--without-games", "--json"];
-    let plain = json(&site.voter.riftmesh(&plain));
-    let pruned = json(&offline(&[
-        "backup", "prune", folder, "--keep", "1", "--json",
-    ]));
+    let plain = json(&site.voter, "backup create backups --without-games");
+    let pruned = prune();
     assert_eq!(
         pruned["kept"],
         serde_json::json!([second["backup"], plain["backup"]]),
@@ -257,33 +178,15 @@ fn backs_up(site: &Site, backups: &Path, files: &[String]) {
     // The restore below is to choose the backup with games.
     let plain = plain["backup"].as_str().unwrap();
     fs::remove_file(backups.join(format!("backups/{plain}.json"))).unwrap();
-    let drill = succeed(&offline(&[
-        "backup",
-        "verify",
-        folder,
-        "--drill",
-        "--credential",
-        &site.credential,
-    ]));
+    let drill = "backup verify backups --drill --credential credential";
+    let drill = site.voter.folder.exits(drill, 0);
     assert!(drill.contains("of 2 games against random play"), "{drill}");
 
     let damaged = backups.join("files").join(&files[0][..2]).join(&files[0]);
     fs::write(&damaged, "cut short").unwrap();
-    let verified = offline(&["backup", "verify", folder]);
-    assert!(
-        verified.status.code() == Some(1) && text(&verified).contains("is damaged"),
-        "{}",
-        text(&verified)
-    );
+    assert_has(&site.voter.exits("backup verify backups", 1), "is damaged");
     assert_eq!(create()["copied"], 2);
-    let foreign = site
-        .voter
-        .riftmesh(&["backup", "create", site.voter.dir.to_str().unwrap()]);
-    assert!(
-        text(&foreign).contains("has other files"),
-        "{}",
-        text(&foreign)
-    );
+    site.voter.refuses("backup create v", 1, "has other files");
 
     site.order("config set health.backup-age 1s");
     site.wait("backup-old", || site.problem("backup-old"));
@@ -324,7 +227,7 @@ fn names_a_loss_that_a_backup_mends(site: &Site, backups: &Path, files: &[String
     });
 }
 
-fn restores(site: &mut Site, backups: &Path, files: &[String]) {
+fn restores(site: &mut Site, files: &[String]) {
     let (models, champion) = (
         site.list("/v1/models", "/entry/record/hash"),
         site.champion(),
@@ -333,20 +236,14 @@ fn restores(site: &mut Site, backups: &Path, files: &[String]) {
         machine.kill();
         fs::remove_dir_all(machine.dir.join("data")).unwrap();
     }
-    let (dir, seed) = (site.voter.dir.join("data"), site.voter.address());
-    succeed(&offline(&[
-        "backup",
-        "restore",
-        backups.to_str().unwrap(),
-        "--dir",
-        dir.to_str().unwrap(),
-        "--listen",
-        &seed,
-    ]));
-    site.voter.start(&seed, &["--credential", &site.credential]);
+    let seed = site.voter.address();
+    site.order(&format!(
+        "backup restore backups --dir v/data --listen {seed}"
+    ));
+    site.voter.start(&seed, TRUSTED);
     site.wait("the same files", || (site.files() == files).then_some(()));
     assert_eq!(site.champion(), champion);
-    site.rent(&[]);
+    site.rent("");
     site.order("learn resume hex8_2p");
     let parents = site.wait("a new network", || {
         let is_new = site.list("/v1/models", "/entry/record/hash").len() > models.len();
@@ -374,7 +271,7 @@ fn a_stopping_worker_saves_its_games_and_an_idle_one_leaves() {
             .unwrap()
     );
     let mut saved = 0;
-    site.rent(&[]);
+    site.rent("");
     for way in ["SIGTERM", "drain"] {
         let games = || site.voter.ask(&job)?["progress"][0].as_u64();
         let played = site.wait("more games", || games().filter(|games| *games > saved));
@@ -386,7 +283,7 @@ fn a_stopping_worker_saves_its_games_and_an_idle_one_leaves() {
             assert!(site.rental.wait_for_exit().success());
         }
         fs::remove_dir_all(site.rental.dir.join("data")).unwrap();
-        site.rent(&[]);
+        site.rent("");
         saved = site.wait("another machine goes on from the checkpoint", || {
             let log = site.rental.log();
             let line = log
@@ -399,6 +296,6 @@ fn a_stopping_worker_saves_its_games_and_an_idle_one_leaves() {
     }
     site.rental.kill();
     site.order(&format!("job cancel {}", job.rsplit('/').next().unwrap()));
-    site.rent(&["--leave-when-idle", "1s"]);
+    site.rent("--leave-when-idle 1s");
     assert_eq!(site.rental.wait_for_exit().code(), Some(5));
 }

@@ -3,57 +3,28 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use riftmesh_base::JobId;
 use riftmesh_learning::games::segment::{Segment, SegmentWriter};
 use serde_json::{Value, json};
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
+use crate::command::Shell;
 use crate::machine::{Machine, wait};
 
 /// A voter that learns `hex8_2p`, followed by its workers.
 struct Group {
     machines: Vec<Machine>,
-    folder: tempfile::TempDir,
 }
 
 impl Group {
     fn start(workers: &[(&str, &str)]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        make_credential(&folder.path().join("credential"));
-        let port = free_ports(4);
-        let workers = workers
-            .iter()
-            .map(|(name, options)| (*name, format!("--role worker {options}")));
-        let nodes = [("voter", "--bootstrap-expect 1".to_owned())]
-            .into_iter()
-            .chain(workers);
-        let machines = nodes.zip(port..).map(|((name, options), own)| {
-            let mut machine = Machine::new(folder.path(), name, own);
-            let options: Vec<_> = options
-                .split(' ')
-                .chain(["--credential", "../credential"])
-                .collect();
-            machine.start(&format!("127.0.0.1:{port}"), &options);
-            machine
-        });
-        let group = Self {
-            machines: machines.collect(),
-            folder,
-        };
-        group.wait_for("/v1/queue", |queue| {
-            queue["sessions"] == group.machines.len() - 1
-        });
-        // The order is refused once there is no higher level.
-        let voter = &group.machines[0];
-        wait("the highest level", &[voter], || {
-            let stderr = voter.riftmesh(&["cluster", "upgrade"]).stderr;
-            String::from_utf8_lossy(&stderr)
-                .contains("knows levels up to")
-                .then_some(())
-        });
+        let mut machines = vec![Machine::founder("")];
+        for (name, options) in workers {
+            machines.push(machines[0].add_worker(name, options));
+        }
+        let group = Self { machines };
+        group.wait_for("/v1/queue", |queue| queue["sessions"] == workers.len());
+        group.machines[0].wait_for_newest_level();
         group
     }
 
@@ -65,13 +36,7 @@ impl Group {
 
     /// Runs a command in the group's folder, checks its exit code and returns its JSON.
     fn run(&self, line: &str, code: i32) -> Value {
-        let output = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-            .current_dir(self.folder.path())
-            .env("RIFTMESH_ADDR", self.machines[0].address())
-            .args(line.split(' '))
-            .arg("--json")
-            .output()
-            .unwrap();
+        let output = self.machines[0].output(&format!("{line} --json"));
         assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
@@ -149,14 +114,8 @@ fn unequal_workers_complete_a_round_and_its_results_can_be_read() {
     });
     group.run("report --cluster --out charts", 0);
     for kind in ["loss", "speed", "length", "outcome"] {
-        assert!(
-            group
-                .folder
-                .path()
-                .join(format!("charts/{kind}-hex8_2p.svg"))
-                .exists(),
-            "{kind}"
-        );
+        let chart = format!("charts/{kind}-hex8_2p.svg");
+        assert!(group.machines[0].folder.join(&chart).exists(), "{kind}");
     }
     assert!(group.run("data pull hex8_2p --rows 50 --out pulled", 0)["rows"].as_u64() >= Some(50));
     group.run("data inspect pulled", 0);
@@ -184,7 +143,7 @@ fn pushed_games_are_checked_merged_trained_on_and_pulled_unchanged() {
     /// The newest 1,024 files stay as they are, and the others make one merged file.
     const FILES: u64 = 1_056;
     let group = Group::start(&[("t", "--slots 1 --kinds train")]);
-    let at = |path: &str| group.folder.path().join(path);
+    let at = |path: &str| group.machines[0].folder.join(path);
     let played = group.run(
         "selfplay square8_2p --games 1 --simulations 2 --out played",
         0,

@@ -4,8 +4,8 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::cluster::{Process, free_ports};
-use crate::join::make_credential;
+use crate::cluster::Process;
+use crate::command::{Folder, Shell, stderr, stdout};
 use crate::machine::{Machine, wait};
 
 const BATCH_TIME: &str = "RIFTMESH_SIMULATED_BATCH_TIME";
@@ -15,32 +15,19 @@ const ENDLESS: &str = r#"{"do":"selfplay","beginner":"untrained","seed":7,"games
 /// A cluster of one node with a simulated GPU.
 struct GpuNode {
     machine: Machine,
-    _folder: tempfile::TempDir,
 }
 
 impl GpuNode {
     fn start(variables: &[(&str, &str)], slots: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        make_credential(&folder.path().join("credential"));
-        let mut machine = Machine::new(folder.path(), "g", free_ports(1));
-        let options = format!(
-            "--credential ../credential --bootstrap-expect 1 --gpu simulated --slots {slots}"
-        );
-        let options: Vec<_> = options.split(' ').collect();
-        machine.start_with_variables(variables, &machine.address(), &options);
-        Self {
-            machine,
-            _folder: folder,
-        }
+        let mut machine = Machine::new(&Folder::new(), "g");
+        machine.found_with_variables(variables, &format!("--gpu simulated --slots {slots}"));
+        Self { machine }
     }
 
     /// Starts a node whose learning loop has no jobs.
     fn start_idle(variables: &[(&str, &str)]) -> Self {
         let node = Self::start(variables, "2");
-        node.wait("the loop is paused", || {
-            let paused = node.machine.riftmesh(&["learn", "pause", "hex8_2p"]);
-            paused.status.success().then_some(())
-        });
+        node.machine.until_success("learn pause hex8_2p");
         node.wait("an idle session", || {
             let jobs = node.jobs()?;
             let is_over = |job: &Value| job["state"] == "done" || job["state"] == "cancelled";
@@ -58,18 +45,9 @@ impl GpuNode {
         self.machine.ask("/v1/jobs?limit=1000")?.as_array().cloned()
     }
 
-    fn submit(&self, payload: &str, terms: &[&str]) -> String {
-        let order = [
-            "job",
-            "submit",
-            "--configuration",
-            "hex8_2p",
-            "--payload",
-            payload,
-        ];
-        let output = self.machine.riftmesh(&[&order, terms].concat());
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    fn submit(&self, payload: &str, terms: &str) -> String {
+        let order = "job submit --configuration hex8_2p --payload";
+        self.machine.run(&format!("{order} {payload} {terms}"))
     }
 
     fn wait_for_job(&self, id: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
@@ -138,22 +116,17 @@ fn one_process_plays_trains_and_judges_and_dies_with_its_node() {
 fn a_job_is_preempted_cancelled_or_lost_without_using_an_attempt() {
     let node = GpuNode::start_idle(&[(BATCH_TIME, "2ms")]);
     let runner = node.runner();
-    let stays = node.submit(ENDLESS, &[]);
-    let preemptible = node.submit(ENDLESS, &["--priority", "1", "--gives-way"]);
+    let stays = node.submit(ENDLESS, "");
+    let preemptible = node.submit(ENDLESS, "--priority 1 --gives-way");
     node.wait_for_start(&stays, 1);
     node.wait_for_start(&preemptible, 1);
 
-    let urgent = node.submit(MATCH, &["--priority", "255"]);
+    let urgent = node.submit(MATCH, "--priority 255");
     node.wait_for_job(&urgent, "the urgent job is done", |job| {
         job["state"] == "done"
     });
     node.wait_for_start(&preemptible, 2);
-    assert!(
-        node.machine
-            .riftmesh(&["job", "cancel", &preemptible])
-            .status
-            .success()
-    );
+    node.machine.run(&format!("job cancel {preemptible}"));
     let job = node.wait_for_job(&preemptible, "it is cancelled", |job| {
         job["state"] == "cancelled"
     });
@@ -174,7 +147,7 @@ fn a_failed_gpu_rests_and_returns_all_its_jobs() {
     let fault = format!("0:{}", broken.display());
     let node = GpuNode::start_idle(&[(BATCH_TIME, "2ms"), ("RIFTMESH_SIMULATED_FAULT", &fault)]);
     let runner = node.runner();
-    let ids = [(); 2].map(|()| node.submit(ENDLESS, &[]));
+    let ids = [(); 2].map(|()| node.submit(ENDLESS, ""));
     ids.iter().for_each(|id| node.wait_for_start(id, 1));
     fs::write(&broken, "").unwrap();
     for id in &ids {
@@ -182,15 +155,8 @@ fn a_failed_gpu_rests_and_returns_all_its_jobs() {
         assert!(job["failures"] == 0 && job["losses"] == 0, "{job}");
     }
     node.wait("the cooldown has the driver's message", || {
-        let printed = String::from_utf8(
-            node.machine
-                .riftmesh(&["node", "show", "g", "--json"])
-                .stdout,
-        )
-        .ok()?;
-        printed
-            .contains("the device is unavailable: simulated:0 failed: RIFTMESH_SIMULATED_FAULT")
-            .then_some(())
+        let message = "the device is unavailable: simulated:0 failed: RIFTMESH_SIMULATED_FAULT";
+        stdout(&node.machine.output("node show g --json")).find(message)
     });
     assert!(!runner.is_running());
     assert_eq!(node.machine.jobs(), []);
@@ -210,14 +176,12 @@ fn a_node_whose_gpu_fails_its_self_test_does_not_start() {
 
 #[test]
 fn a_local_command_reports_a_failed_gpu() {
-    let folder = tempfile::tempdir().unwrap();
-    let output = std::process::Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-        .args("match hex8_2p untrained@2 random --games 2 --device simulated".split(' '))
-        .current_dir(folder.path())
+    let output = Folder::new()
+        .command("match hex8_2p untrained@2 random --games 2 --device simulated")
         .env("RIFTMESH_SIMULATED_FAULT", "0")
         .output()
         .unwrap();
-    let stderr = String::from_utf8(output.stderr).unwrap();
+    let stderr = stderr(&output);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(
         stderr.contains("simulated:0 failed: RIFTMESH_SIMULATED_FAULT")

@@ -8,9 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
-use crate::machine::{Machine, wait};
+use crate::command::Shell;
+use crate::machine::{Machine, ONE_OF_THREE, wait};
 
 const SECRET: &str = "s3cret-of-the-hook";
 
@@ -58,9 +57,7 @@ fn mock_webhook() -> (String, Arc<Mutex<Vec<String>>>) {
 }
 
 fn run(machine: &Machine, line: &str, code: i32) -> String {
-    let output = machine.riftmesh(&line.split(' ').collect::<Vec<_>>());
-    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let text = machine.exits(line, code);
     assert!(!text.contains(SECRET), "{text}");
     text
 }
@@ -81,23 +78,9 @@ fn silences_make_it_healthy(voter: &Machine) {
 
 #[test]
 fn the_webhook_is_notified_once_across_a_new_leader_and_a_lost_quorum() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(3));
-    let (credential, file) = (
-        folder.path().join("credential"),
-        folder.path().join("webhook"),
-    );
-    make_credential(&credential);
-    let mut voters = [0, 1, 2].map(|n| Machine::new(folder.path(), &format!("v{n}"), port + n));
-    let seeds = voters.each_ref().map(Machine::address).join(",");
-    let options = [
-        "--credential",
-        credential.to_str().unwrap(),
-        "--bootstrap-expect",
-        "3",
-    ];
-    voters
-        .iter_mut()
-        .for_each(|voter| voter.start(&seeds, &options));
+    let (mut voters, seeds) = Machine::three_voters("");
+    let folder = voters[0].folder.clone();
+    let file = folder.join("webhook");
     wait("the founding", &voters.each_ref(), || {
         voters[0].ask("/v1/status")?["cluster"].as_str().map(drop)
     });
@@ -127,11 +110,7 @@ fn the_webhook_is_notified_once_across_a_new_leader_and_a_lost_quorum() {
         &format!("config set notify.webhook {address}"),
         1,
     );
-    run(
-        &voters[0],
-        &format!("config set notify.webhook @{}", file.display()),
-        0,
-    );
+    run(&voters[0], "config set notify.webhook @webhook", 0);
     run(&voters[0], "config set notify.after 2s", 0);
     wait("the record", &voters.each_ref(), || {
         run(&voters[0], "config history health.told.no-workers", 0).find("health.told.no-workers")
@@ -144,7 +123,7 @@ fn the_webhook_is_notified_once_across_a_new_leader_and_a_lost_quorum() {
     voters[1].kill();
     expect("firing no-quorum", &voters);
     run(&voters[2], "status", 2);
-    voters[1].start(&seeds, &options);
+    voters[1].start(&seeds, ONE_OF_THREE);
     run(&voters[1], "status --wait quorum", 0);
     expect("resolved no-quorum", &voters);
     assert_eq!(

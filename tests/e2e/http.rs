@@ -11,8 +11,7 @@ use riftmesh_statemachine::job::{JobKind, JobRecord, JobSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::terms::{JobRequest, Terms};
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
+use crate::command::{Folder, Shell};
 use crate::machine::{Machine, wait};
 
 /// Returns the largest valid order. The padding is newlines, because JSON escapes each into two bytes.
@@ -32,26 +31,13 @@ fn longest_submission() -> Order {
 /// largest submission, and the client must be able to read a list of such jobs.
 #[test]
 fn voter_handles_idle_connections_and_large_bodies() {
-    let folder = tempfile::tempdir().unwrap();
-    let credential = folder.path().join("cluster.credential");
-    make_credential(&credential);
-    let mut voter = Machine::new(folder.path(), "v", free_ports(2));
-    let options = ["--bootstrap-expect", "1", "--credential"];
-    let options = [&options[..], &[credential.to_str().unwrap()]].concat();
-    voter.start_with_files(256, &voter.address(), &options);
-    let is_led = || {
-        voter.ask("/v1/leader")?["confirmed"]
-            .as_bool()?
-            .then_some(())
-    };
-    wait("a leader", &[&voter], is_led);
+    let mut voter = Machine::new(&Folder::new(), "v");
+    voter.found_with_files(256);
+    voter.wait_for_leader();
 
     let silent = |_| TcpStream::connect(voter.address()).unwrap();
     let silent: Vec<_> = (0..300).map(silent).collect();
-    wait("a snapshot", &[&voter], || {
-        let made = voter.riftmesh(&["raft", "snapshot"]);
-        made.status.success().then_some(())
-    });
+    voter.until_success("raft snapshot");
     drop(silent);
 
     let (client, order) = (voter.client(), longest_submission());
@@ -73,25 +59,9 @@ fn voter_handles_idle_connections_and_large_bodies() {
     assert!(jobs.len() >= 2 * SUBMIT_JOBS_MAX, "{}", jobs.len());
 
     // The list is twice the size limit of a message between nodes.
-    let mut worker = Machine::new(folder.path(), "w", voter.port + 1);
-    let options = [
-        "--role",
-        "worker",
-        "--slots",
-        "1",
-        "--credential",
-        credential.to_str().unwrap(),
-    ];
-    worker.start(&voter.address(), &options);
-    let listed: Envelope<Vec<JobRecord>> =
-        wait("the list through a worker", &[&voter, &worker], || {
-            serde_json::from_slice(
-                &worker
-                    .riftmesh(&["job", "list", "--limit", "1000", "--json"])
-                    .stdout,
-            )
-            .ok()
-        });
+    let worker = voter.add_worker("w", "--slots 1");
+    let listed = worker.until_success("job list --limit 1000 --json");
+    let listed: Envelope<Vec<JobRecord>> = serde_json::from_str(&listed).unwrap();
     let ids: Vec<_> = listed.answer.iter().map(|job| job.id).collect();
     assert!(ids.is_sorted_by(|newer, older| newer > older), "{ids:?}");
     assert!(jobs.iter().all(|job| ids.contains(&job.id)), "{ids:?}");

@@ -1,11 +1,8 @@
 //! Submitting jobs over HTTP, changing many jobs at once, and finding out which key did it.
 
-use std::process::Output;
-
 use serde_json::{Value, json};
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
+use crate::command::{Shell, stderr};
 use crate::machine::{Machine, wait};
 
 /// A voter that runs no jobs, with a `submit` key called `ana` for the tenant `lab`.
@@ -13,11 +10,6 @@ struct Fixture {
     voter: Machine,
     key: String,
     agent: ureq::Agent,
-    folder: tempfile::TempDir,
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).trim().to_owned()
 }
 
 fn job(more: Value) -> Value {
@@ -30,18 +22,8 @@ fn job(more: Value) -> Value {
 
 impl Fixture {
     fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        make_credential(&folder.path().join("credential"));
-        let mut voter = Machine::new(folder.path(), "v", free_ports(1));
-        let options = ["--credential", "../credential", "--bootstrap-expect", "1"];
-        voter.start(&voter.address(), &options);
-        let create = [
-            "key", "create", "--scope", "submit", "--tenant", "lab", "--name", "ana",
-        ];
-        let key = wait("a key", &[&voter], || {
-            let output = voter.riftmesh(&create);
-            output.status.success().then(|| text(&output.stdout))
-        });
+        let voter = Machine::founder("");
+        let key = voter.until_success("key create --scope submit --tenant lab --name ana");
         let config = ureq::Agent::config_builder()
             .proxy(None)
             .http_status_as_error(false);
@@ -49,18 +31,7 @@ impl Fixture {
             voter,
             key,
             agent: config.build().into(),
-            folder,
         }
-    }
-
-    fn run(&self, line: &str) -> Output {
-        self.voter.riftmesh(&line.split(' ').collect::<Vec<_>>())
-    }
-
-    fn printed(&self, line: &str) -> String {
-        let output = self.run(line);
-        assert!(output.status.success(), "{output:?}");
-        text(&output.stdout)
     }
 
     fn url(&self, path: &str) -> String {
@@ -101,9 +72,13 @@ impl Fixture {
 fn http_takes_what_a_job_file_holds() {
     let node = Fixture::start();
     let written = job(json!({"tenant": "lab", "label": ["b", "a"], "time-limit": "45m"}));
-    let file = node.folder.path().join("job.json");
+    let file = node.voter.folder.join("job.json");
     std::fs::write(&file, written.to_string()).unwrap();
-    let by_file = node.record(&node.printed(&format!("job submit --file {}", file.display())));
+    let by_file = node.record(
+        &node
+            .voter
+            .run(&format!("job submit --file {}", file.display())),
+    );
     let ids = node.submit("?client=7", "", &written);
     let by_http = node.record(&ids[0]);
     for field in ["spec", "terms", "time_limit_ms"] {
@@ -127,7 +102,7 @@ fn http_takes_what_a_job_file_holds() {
     );
 
     let plain = job(json!({})).to_string();
-    let reader = node.printed("key create --scope read");
+    let reader = node.voter.run("key create --scope read");
     let (json, foreign) = (
         "application/json",
         job(json!({"tenant": "other"})).to_string(),
@@ -198,8 +173,8 @@ fn filters_and_long_lists_change_many_jobs() {
         ids.extend(node.submit("", &node.key, &job(json!({"after": [ids.last()]}))));
     }
 
-    let unconfirmed = node.run("job cancel --tenant lab");
-    let stderr = text(&unconfirmed.stderr);
+    let unconfirmed = node.voter.output("job cancel --tenant lab");
+    let stderr = stderr(&unconfirmed);
     assert_eq!(unconfirmed.status.code(), Some(1), "{stderr}");
     assert!(
         stderr.contains("8 waiting, 300 ready") && stderr.contains("--yes"),
@@ -214,27 +189,31 @@ fn filters_and_long_lists_change_many_jobs() {
         "job cancel j1 --tenant lab",
         "job retry --state ready --yes",
     ] {
-        assert_eq!(node.run(wrong).status.code(), Some(64), "{wrong}");
+        assert_eq!(node.voter.output(wrong).status.code(), Some(64), "{wrong}");
     }
 
-    let reader = node.printed("key create --scope read");
-    let refused = node.run(&format!("job cancel --tenant lab --yes --key {reader}"));
+    let reader = node.voter.run("key create --scope read");
+    let refused = node
+        .voter
+        .output(&format!("job cancel --tenant lab --yes --key {reader}"));
     assert_eq!(
-        text(&refused.stderr).matches("needs submit").count(),
+        String::from_utf8_lossy(&refused.stderr)
+            .matches("needs submit")
+            .count(),
         1,
         "{refused:?}"
     );
 
     assert_eq!(
-        node.printed("job cancel --tenant lab --yes"),
+        node.voter.run("job cancel --tenant lab --yes"),
         "cancelled 308 of 308 jobs"
     );
     assert_eq!(node.count("state=cancelled"), 308);
     assert_eq!(node.record(&other[0])["state"], "ready");
-    assert_eq!(node.printed("job release --tenant lab --yes"), "");
+    assert_eq!(node.voter.run("job release --tenant lab --yes"), "");
 
     // Each job of the chain can only be retried after the one before it.
-    let retried = node.printed(&format!("job retry {}", ids.join(" ")));
+    let retried = node.voter.run(&format!("job retry {}", ids.join(" ")));
     let expected: Vec<_> = ids
         .iter()
         .map(|id| format!("{id} will be tried again"))
@@ -251,12 +230,14 @@ fn printed_names_of_states_and_kinds_are_read() {
         json!({"do": "selfplay", "seed": 7, "games": 1, "simulations": 2, "shape": "tiny"});
     let id = &node.submit("", "", &games)[0];
     assert!(
-        node.printed("job list --tenant lab --kind self-play")
+        node.voter
+            .run("job list --tenant lab --kind self-play")
             .contains(id)
     );
     assert!(
         !node
-            .printed("job list --tenant lab --state running")
+            .voter
+            .run("job list --tenant lab --state running")
             .contains(id)
     );
     assert_eq!(node.count("tenant=lab&kind=self-play"), 1);
@@ -267,10 +248,12 @@ fn printed_names_of_states_and_kinds_are_read() {
 fn events_name_the_key() {
     let node = Fixture::start();
     let id = &node.submit("", &node.key, &job(json!({})))[0];
-    node.printed(&format!("job cancel {id} --key {}", node.key));
-    let admin = node.printed("key create --scope admin --name root");
-    node.printed(&format!("config set motto hush --key {admin}"));
-    node.printed("key revoke ana");
+    node.voter
+        .run(&format!("job cancel {id} --key {}", node.key));
+    let admin = node.voter.run("key create --scope admin --name root");
+    node.voter
+        .run(&format!("config set motto hush --key {admin}"));
+    node.voter.run("key revoke ana");
     let expected = [
         ("key ana (", ") is created".to_owned()),
         ("key ana (", format!(") at v: submit {id}")),

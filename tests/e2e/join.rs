@@ -2,67 +2,44 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 use std::time::Duration;
 
 use riftmesh_base::{BlobHash, ClusterId, JoinTokenId, Millis};
 use riftmesh_transport::{JoinToken, TokenSecret, request_join};
 use serde_json::{Value, json};
 
-use crate::cluster::free_ports;
-use crate::machine::{Machine, wait};
-
-const VOTERS: u16 = 3;
+use crate::command::Shell;
+use crate::machine::{Machine, WORKER, wait};
 
 /// Test fixture: three running voters, and three machines whose nodes are not started yet.
 pub struct ManualCluster {
-    pub voters: Vec<Machine>,
+    pub voters: [Machine; 3],
     pub seeds: String,
-    /// The path of the voters' credential.
-    pub credential: String,
     pub worker: Machine,
     /// A machine for join attempts that should fail.
     pub intruder: Machine,
     /// A spare machine that joins later.
     pub late: Machine,
-    _folder: tempfile::TempDir,
 }
 
 impl ManualCluster {
     pub fn start() -> Self {
-        Self::start_with(&[])
+        Self::start_with("")
     }
 
-    pub fn start_with(options: &[&str]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let credential = folder.path().join("cluster.credential");
-        make_credential(&credential);
-        let port = free_ports(VOTERS + 3);
-        let machine = |name: &str, at| Machine::new(folder.path(), name, port + at);
-        let mut voters: Vec<_> = (0..VOTERS)
-            .map(|at| machine(&format!("v{at}"), at))
-            .collect();
-        let seeds: Vec<_> = voters.iter().map(Machine::address).collect();
-        let seeds = seeds.join(",");
-        let credential = credential.to_str().unwrap().to_owned();
-        for voter in &mut voters {
-            let founding = ["--credential", &credential, "--bootstrap-expect", "3"];
-            voter.start(&seeds, &[&founding, options].concat());
-        }
-        let cluster = Self {
-            worker: machine("w", VOTERS),
-            intruder: machine("intruder", VOTERS + 1),
-            late: machine("late", VOTERS + 2),
+    pub fn start_with(options: &str) -> Self {
+        let (voters, seeds) = Machine::three_voters(options);
+        voters[0].wait_for_leader();
+        let [worker, intruder, late] =
+            ["w", "intruder", "late"].map(|name| Machine::new(&voters[0].folder, name));
+        Self {
             voters,
-            credential,
             seeds,
-            _folder: folder,
-        };
-        cluster.wait("a leader", || {
-            cluster.ask("/v1/leader")?["confirmed"]
-                .as_bool()?
-                .then_some(())
-        });
-        cluster
+            worker,
+            intruder,
+            late,
+        }
     }
 
     pub fn wait<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> T {
@@ -78,11 +55,8 @@ impl ManualCluster {
         self.voters[0].ask(path)
     }
 
-    pub fn token(&self, options: &[&str]) -> String {
-        let output = self.voters[0].riftmesh(&[&["token", "create"], options].concat());
-        assert!(output.status.success(), "{output:?}");
-        let text = String::from_utf8(output.stdout).unwrap();
-        text.trim().to_owned()
+    pub fn token(&self, options: &str) -> String {
+        self.run(&format!("token create {options}"))
     }
 
     /// Returns the number of rejections for `reason`, summed over all voters.
@@ -109,7 +83,7 @@ impl ManualCluster {
         reason: &str,
     ) {
         let before = label.map(|label| self.refused(label));
-        let stderr = machine.refused(&self.seeds, &["--join", token]);
+        let stderr = machine.refused(&self.seeds, &format!("--join {token}"));
         assert!(stderr.contains(reason), "`{reason}` is not in: {stderr}");
         assert!(!stderr.contains(token), "the token is repeated: {stderr}");
         if let (Some(label), Some(before)) = (label, before) {
@@ -122,18 +96,15 @@ impl ManualCluster {
     }
 
     pub fn member(&self) -> Option<Value> {
-        let members = self.ask("/v1/members")?;
-        let mut members = members.as_array()?.iter();
-        members.find(|member| member["name"] == "w").cloned()
+        self.voters[0].member("w")
     }
 }
 
-pub fn make_credential(path: &std::path::Path) {
-    let made = std::process::Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-        .args(["cluster", "create", "--out"])
-        .arg(path)
-        .status();
-    assert!(made.unwrap().success());
+/// Commands go to the first voter.
+impl Shell for ManualCluster {
+    fn command(&self, line: &str) -> Command {
+        self.voters[0].command(line)
+    }
 }
 
 /// A worker joins with a token, runs a job, restarts without the token, renews its certificate, and is shut out
@@ -141,14 +112,12 @@ pub fn make_credential(path: &std::path::Path) {
 #[test]
 fn a_machine_joins_with_a_token() {
     let mut cluster = ManualCluster::start();
-    let token = cluster.token(&["--uses", "1", "--expires", "1h"]);
+    let token = cluster.token("--uses 1 --expires 1h");
     let seeds = cluster.seeds.clone();
     // Pass the token in a file, so that it does not show in the process list.
     let file = cluster.worker.dir.join("token");
     fs::write(&file, &token).unwrap();
-    cluster
-        .worker
-        .start(&seeds, &["--join", "@token", "--slots", "1"]);
+    cluster.worker.start(&seeds, "--join @token --slots 1");
     let member = cluster.wait("the worker is there", || {
         cluster
             .member()
@@ -176,7 +145,7 @@ fn a_machine_joins_with_a_token() {
     cluster.worker.kill();
     fs::remove_file(&file).unwrap();
     let gone = cluster.late.address();
-    cluster.worker.start(&gone, &["--slots", "1"]);
+    cluster.worker.start(&gone, "--slots 1");
     let session = member["session"].clone();
     cluster.wait("the worker rejoins without a token or a live seed", || {
         cluster
@@ -189,26 +158,15 @@ fn a_machine_joins_with_a_token() {
         cluster.ask("/v1/certificates").unwrap()["certificates"][0]["issued"].as_u64()
     };
     let before = issued(&cluster);
-    let renewed = cluster.worker.riftmesh(&["cert", "renew", "--json"]);
-    assert!(renewed.status.success(), "{renewed:?}");
+    cluster.worker.json("cert renew");
     assert!(issued(&cluster) > before);
 
-    let denied = cluster
-        .worker
-        .riftmesh(&["cert", "revoke", &node, "--reason", "mine"]);
-    assert!(!denied.status.success());
-    assert!(
-        String::from_utf8(denied.stderr)
-            .unwrap()
-            .contains("may not order")
-    );
-    let denied = cluster.worker.riftmesh(&["token", "create"]);
-    assert!(!denied.status.success());
+    let revoke = format!("cert revoke {node} --reason stolen");
+    cluster.worker.refuses(&revoke, 1, "may not order");
+    assert_eq!(cluster.worker.try_run("token create"), None);
     assert!(cluster.refused("not-permitted") > 0);
 
-    let reason = "stolen from the rack";
-    let revoked = cluster.voters[0].riftmesh(&["cert", "revoke", &node, "--reason", reason]);
-    assert!(revoked.status.success(), "{revoked:?}");
+    cluster.run(&revoke);
     cluster.wait("the revoked worker is disconnected", || {
         let out = cluster.member()?["session"].is_null() && cluster.refused("revoked") > 0;
         out.then_some(())
@@ -223,7 +181,7 @@ fn a_machine_joins_with_a_token() {
     // A new token does not readmit a revoked node.
     cluster.worker.kill();
     fs::remove_file(&secret).unwrap();
-    let token = cluster.token(&["--expires", "1h"]);
+    let token = cluster.token("--expires 1h");
     let reason = "this node was revoked";
     cluster.assert_join_rejected_on(&cluster.worker, &token, Some("node-revoked"), reason);
 }
@@ -233,7 +191,7 @@ fn a_machine_joins_with_a_token() {
 fn invalid_join_attempts_are_rejected() {
     let mut cluster = ManualCluster::start();
     let seeds = cluster.seeds.clone();
-    let good = cluster.token(&["--expires", "1h"]);
+    let good = cluster.token("--expires 1h");
     let token: JoinToken = good.parse().unwrap();
     let like = |change: fn(&mut JoinToken)| {
         let mut other = token.clone();
@@ -258,13 +216,9 @@ fn invalid_join_attempts_are_rejected() {
     let over = like(|token| token.expires = Millis(1));
     cluster.assert_join_rejected(&over, None, "the join token has expired");
 
-    let short = cluster.token(&["--expires", "1s"]);
+    let short = cluster.token("--expires 1s");
     cluster.wait("the short token has expired", || {
-        let output = cluster.voters[0].riftmesh(&["token", "list"]);
-        String::from_utf8(output.stdout)
-            .unwrap()
-            .contains("expired")
-            .then_some(())
+        cluster.try_run("token list")?.find("expired")
     });
     // Change the expiry in the token's text, or the joining node would reject it before a voter does.
     let mut short: JoinToken = short.parse().unwrap();
@@ -275,10 +229,9 @@ fn invalid_join_attempts_are_rejected() {
         "the join token has expired",
     );
 
-    let revoked = cluster.token(&[]);
+    let revoked = cluster.token("");
     let id = revoked.parse::<JoinToken>().unwrap().id.to_string();
-    let output = cluster.voters[0].riftmesh(&["token", "revoke", &id]);
-    assert!(output.status.success(), "{output:?}");
+    cluster.run(&format!("token revoke {id}"));
     cluster.assert_join_rejected(
         &revoked,
         Some("token-revoked"),
@@ -287,7 +240,7 @@ fn invalid_join_attempts_are_rejected() {
 
     cluster
         .worker
-        .start(&seeds, &["--join", &good, "--slots", "0"]);
+        .start(&seeds, &format!("--join {good} --slots 0"));
     let came = cluster.worker.dir.join("data/node.credential");
     cluster.wait("the worker joins", || came.exists().then_some(()));
     cluster.assert_join_rejected(&good, Some("token-used-up"), "the join token is used up");
@@ -295,7 +248,7 @@ fn invalid_join_attempts_are_rejected() {
     cluster.worker.kill();
     let kept = cluster.worker.dir.join("kept");
     fs::rename(&came, &kept).unwrap();
-    let another = cluster.token(&["--expires", "1h"]);
+    let another = cluster.token("--expires 1h");
     let reason = "another key is known under this node id";
     cluster.assert_join_rejected_on(&cluster.worker, &another, Some("node-taken"), reason);
     fs::rename(&kept, &came).unwrap();
@@ -317,15 +270,15 @@ fn invalid_join_attempts_are_rejected() {
     );
     assert_eq!(cluster.refused("malformed"), before + 1);
     // A voter needs the cluster's credential, and a node's credential cannot be copied to another node.
-    let stderr = cluster.intruder.refused(&seeds, &["--role", "voter"]);
+    let stderr = cluster.intruder.refused(&seeds, "--role voter");
     assert!(
         stderr.contains("a voter needs the cluster's credential"),
         "{stderr}"
     );
-    let stderr = cluster.intruder.refused(&seeds, &[]);
+    let stderr = cluster.intruder.refused(&seeds, "");
     assert!(stderr.contains("holds no certificate"), "{stderr}");
     fs::copy(came, cluster.intruder.dir.join("data/node.credential")).unwrap();
-    let stderr = cluster.intruder.refused(&seeds, &[]);
+    let stderr = cluster.intruder.refused(&seeds, "");
     assert!(stderr.contains("cannot be copied"), "{stderr}");
 }
 
@@ -334,21 +287,15 @@ fn invalid_join_attempts_are_rejected() {
 #[test]
 fn self_issued_certificate_is_not_renewed() {
     let mut cluster = ManualCluster::start();
-    let (seeds, credential) = (cluster.seeds.clone(), cluster.credential.clone());
-    let trusted = ["--credential", &credential, "--role", "worker"];
-    cluster
-        .worker
-        .start(&seeds, &[&trusted[..], &["--slots", "0"]].concat());
-    cluster.wait("the worker issues its own certificate", || {
-        let renewed = cluster.worker.riftmesh(&["cert", "renew"]);
-        renewed.status.success().then_some(())
-    });
+    let seeds = cluster.seeds.clone();
+    cluster.worker.start(&seeds, &format!("{WORKER} --slots 0"));
+    cluster.worker.until_success("cert renew");
     cluster.worker.kill();
-    cluster.worker.start(&seeds, &["--slots", "0"]);
+    cluster.worker.start(&seeds, "--slots 0");
     let before = cluster.refused("not-certified");
     let reason = "the cluster has no record of a certificate of this node";
     cluster.wait("the worker sees the rejection", || {
-        let denied = cluster.worker.riftmesh(&["cert", "renew"]);
+        let denied = cluster.worker.output("cert renew");
         assert!(!denied.status.success(), "it was certified: {denied:?}");
         let stderr = String::from_utf8(denied.stderr).unwrap();
         stderr.contains(reason).then_some(())

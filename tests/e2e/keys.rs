@@ -1,16 +1,15 @@
 //! API keys at the HTTPS listeners of a voter and of a worker that joined with a token.
 
 use std::fs;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Duration;
 
 use riftmesh_api::keys::ApiKey;
 use serde_json::{Value, json};
 use ureq::tls::{Certificate, TlsConfig};
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
-use crate::machine::{Machine, wait};
+use crate::command::{Folder, Shell, assert_fails};
+use crate::machine::{FOUNDER, Machine, wait};
 
 const SUBMIT: &str = r#"job submit --configuration hex8_2p --payload {"do":"evaluate","seed":7,"games":2,"candidate":"heuristic","opponent":"random","shape":"tiny"}"#;
 
@@ -20,7 +19,6 @@ struct Fixture {
     /// The `--api` URLs of the voter and the worker.
     urls: [String; 2],
     agent: ureq::Agent,
-    folder: tempfile::TempDir,
 }
 
 fn printed(output: Output) -> String {
@@ -28,51 +26,25 @@ fn printed(output: Output) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-fn assert_fails(output: &Output, code: i32, reason: &str) {
-    assert_eq!(output.status.code(), Some(code), "{output:?}");
-    assert!(
-        String::from_utf8_lossy(&output.stderr).contains(reason),
-        "{output:?}"
-    );
-}
-
 impl Fixture {
     fn start() -> Self {
-        let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(4));
-        make_credential(&folder.path().join("credential"));
-        let mut voter = Machine::new(folder.path(), "v", port);
-        let mut worker = Machine::new(folder.path(), "w", port + 1);
+        let folder = Folder::new();
+        let [mut voter, mut worker] = ["v", "w"].map(|name| Machine::new(&folder, name));
         let (seeds, apis) = (
             voter.address(),
-            [2, 3].map(|at| format!("127.0.0.1:{}", port + at)),
+            [&voter, &worker].map(Machine::spare_address),
         );
-        voter.start(
-            &seeds,
-            &[
-                "--credential",
-                "../credential",
-                "--bootstrap-expect",
-                "1",
-                "--api",
-                &apis[0],
-            ],
-        );
-        wait("a first key", &[&voter], || {
-            voter
-                .riftmesh(&["key", "create", "--scope", "read"])
-                .status
-                .success()
-                .then_some(())
-        });
-        let token = printed(voter.riftmesh(&["token", "create"]));
+        voter.start(&seeds, &format!("{FOUNDER} --api {}", apis[0]));
+        voter.until_success("key create --scope read");
+        let token = voter.run("token create");
         worker.start(
             &seeds,
-            &["--join", &token, "--slots", "0", "--api", &apis[1]],
+            &format!("--join {token} --slots 0 --api {}", apis[1]),
         );
         wait("the worker", &[&voter, &worker], || {
             worker.ask("/v1/keys/hashes")
         });
-        let authority = printed(voter.riftmesh(&["cert", "authority"]));
+        let authority = voter.run("cert authority");
         fs::write(folder.path().join("ca.pem"), &authority).unwrap();
         let roots = [Certificate::from_pem(authority.as_bytes()).unwrap()];
         let config = ureq::Agent::config_builder()
@@ -88,15 +60,13 @@ impl Fixture {
             worker,
             urls: apis.map(|api| format!("https://{api}")),
             agent: config.build().into(),
-            folder,
         }
     }
 
     /// Runs a command line with `key`, which may be empty, in `RIFTMESH_KEY`.
     fn run(&self, address: &str, key: &str, line: &str) -> Output {
-        Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-            .current_dir(self.folder.path())
-            .args(line.split(' '))
+        self.voter
+            .command(line)
             .envs([
                 ("RIFTMESH_ADDR", address),
                 ("RIFTMESH_KEY", key),
@@ -286,7 +256,7 @@ fn tenants_touch_only_their_jobs(cluster: &Fixture) {
     let [own, other, named] = ["submit --tenant a", "submit --tenant b", "submit --name c"]
         .map(|options| cluster.key(options));
     fs::write(
-        cluster.folder.path().join("a.key"),
+        cluster.voter.folder.join("a.key"),
         format!("\u{feff}{own}\r\n\r\n"),
     )
     .unwrap();

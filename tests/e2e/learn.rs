@@ -1,20 +1,14 @@
 //! `riftmesh learn` on a running cluster.
 
-use std::process::Command;
-
 use serde_json::Value;
 
 use crate::MINUTE;
 use crate::cluster::Cluster;
+use crate::command::{Shell, assert_has, stderr};
 use crate::reference::check_rare_metrics;
 
-fn learn(cluster: &Cluster, words: &str) -> Result<String, String> {
-    let words: Vec<_> = ["learn"].into_iter().chain(words.split(' ')).collect();
-    let output = cluster.riftmesh(&words);
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout).unwrap()),
-        false => Err(String::from_utf8(output.stderr).unwrap()),
-    }
+fn learn(cluster: &Cluster, words: &str) -> String {
+    cluster.run(&format!("learn {words}"))
 }
 
 fn progress(cluster: &Cluster, name: &str) -> Option<Value> {
@@ -36,8 +30,7 @@ fn the_list_changes_at_run_time_and_outlives_the_leader() {
         ("pause hex8_4p", "does not learn hex8_4p"),
         ("add hex8_3p=0", "1 to 1000"),
     ] {
-        let message = learn(&cluster, words).unwrap_err();
-        assert!(message.contains(error), "{words}: {message}");
+        assert_has(&stderr(&cluster.output(&format!("learn {words}"))), error);
     }
     for words in [
         "set all stall-after off",
@@ -45,7 +38,7 @@ fn the_list_changes_at_run_time_and_outlives_the_leader() {
         "add square8_2p",
         "set hex8_2p --weight 3",
     ] {
-        learn(&cluster, words).unwrap();
+        learn(&cluster, words);
     }
     let (leader, term) = cluster.wait(MINUTE, "a leader", || cluster.leader());
     cluster.node(&leader).unwrap().kill();
@@ -56,7 +49,7 @@ fn the_list_changes_at_run_time_and_outlives_the_leader() {
     let played = cluster.wait(MINUTE, "games of square8_2p", || {
         games().filter(|games| *games > 0)
     });
-    let shown = learn(&cluster, "show square8_2p").unwrap();
+    let shown = learn(&cluster, "show square8_2p");
     for part in [
         "25% of the time",
         "rows until the next training",
@@ -65,12 +58,12 @@ fn the_list_changes_at_run_time_and_outlives_the_leader() {
     ] {
         assert!(shown.contains(part), "{shown}");
     }
-    learn(&cluster, "remove square8_2p").unwrap();
-    learn(&cluster, "pause all").unwrap();
+    learn(&cluster, "remove square8_2p");
+    learn(&cluster, "pause all");
     cluster.wait(MINUTE, "the end of all jobs", || {
         (cluster.ask("/v1/queue")?["live"] == 0).then_some(())
     });
-    let list = learn(&cluster, "list").unwrap();
+    let list = learn(&cluster, "list");
     assert!(
         list.contains("paused") && !list.contains("square8_2p"),
         "{list}"
@@ -85,7 +78,7 @@ fn two_configurations_both_learn_and_show_the_time_that_they_used() {
     cluster.start();
     cluster.wait(MINUTE, "the first list", || progress(&cluster, "hex8_2p"));
     for words in ["set all training-rows 300", "add hex8_2p=3,square8_2p"] {
-        learn(&cluster, words).unwrap();
+        learn(&cluster, words);
     }
     for name in ["hex8_2p", "square8_2p"] {
         cluster.wait(4 * MINUTE, "a model and a share of the time", || {
@@ -105,30 +98,24 @@ fn two_configurations_both_learn_and_show_the_time_that_they_used() {
     }
     let shown = cluster.wait(MINUTE, "a job that is done", || {
         let done = cluster.jobs("&state=done");
-        let shown = cluster.riftmesh(&["job", "show", done.first()?["id"].as_str()?]);
-        shown.status.success().then_some(shown.stdout)
+        let id = done.first()?["id"].as_str()?;
+        cluster.try_run(&format!("job show {id}"))
     });
-    let shown = String::from_utf8(shown).unwrap();
-    assert!(shown.contains("s of processor time\n"), "{shown}");
+    let has_time = |line: &str| line.ends_with("s of processor time");
+    assert!(shown.lines().any(has_time), "{shown}");
     assert!(cluster.stop());
 }
 
 /// Imports a network that beats the untrained ones by far, also with three players, so that no match is left to chance.
 fn import_network(cluster: &Cluster) {
-    let folder = tempfile::tempdir().unwrap();
-    let net = folder.path().join("net");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
-    let command = command.args(["transfer", "builtin", "square8_2p", "--out"]);
-    let output = command.arg(&net).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let output = cluster.riftmesh(&["model", "import", net.to_str().unwrap()]);
-    assert!(output.status.success(), "{output:?}");
+    cluster.run("transfer builtin square8_2p --out net");
+    cluster.run("model import net");
 }
 
 #[test]
 fn three_players_start_from_the_two_player_champion_and_up_reports_both() {
     let mut cluster = Cluster::new();
-    cluster.start_with(&["--configuration", "hex8_2p"]);
+    cluster.start_with("--configuration hex8_2p");
     cluster.wait(MINUTE, "the first list", || progress(&cluster, "hex8_2p"));
     for words in [
         "set all training-rows 900000",
@@ -136,9 +123,9 @@ fn three_players_start_from_the_two_player_champion_and_up_reports_both() {
         "set all transfer on",
         "remove hex8_2p",
     ] {
-        learn(&cluster, words).unwrap();
+        learn(&cluster, words);
     }
-    learn(&cluster, "add square8_2p=9,square8_3p=9,hex8_3p").unwrap();
+    learn(&cluster, "add square8_2p=9,square8_3p=9,hex8_3p");
     import_network(&cluster);
     let source = cluster.wait(4 * MINUTE, "a transferred champion", || {
         let source = progress(&cluster, "square8_3p")?["learning"]["transferred_from"].clone();
@@ -157,11 +144,11 @@ fn three_players_start_from_the_two_player_champion_and_up_reports_both() {
         "{lineage}"
     );
     check_rare_metrics(&cluster);
-    learn(&cluster, "set square8_3p budget 3").unwrap();
-    learn(&cluster, "set square8_2p budget 2").unwrap();
+    learn(&cluster, "set square8_3p budget 3");
+    learn(&cluster, "set square8_2p budget 2");
     assert!(cluster.stop());
 
-    cluster.start_with(&["--for", "1s"]);
+    cluster.start_with("--for 1s");
     assert!(cluster.succeeds_within(3 * MINUTE));
     let printed = cluster.printed();
     for part in [
@@ -178,12 +165,12 @@ fn three_players_start_from_the_two_player_champion_and_up_reports_both() {
 #[test]
 fn up_once_ends_with_the_first_verdict_of_any_configuration() {
     let mut cluster = Cluster::new();
-    cluster.start_with(&["--configuration", "hexagonal_4p", "--once"]);
+    cluster.start_with("--configuration hexagonal_4p --once");
     cluster.wait(MINUTE, "the first list", || {
         progress(&cluster, "hexagonal_4p")
     });
-    learn(&cluster, "remove hexagonal_4p").unwrap();
-    learn(&cluster, "add hex8_2p").unwrap();
+    learn(&cluster, "remove hexagonal_4p");
+    learn(&cluster, "add hex8_2p");
     // The exit code depends on whether the first network happens to be promoted.
     cluster.succeeds_within(4 * MINUTE);
     let printed = cluster.printed();
@@ -193,14 +180,14 @@ fn up_once_ends_with_the_first_verdict_of_any_configuration() {
 #[test]
 fn up_starts_from_a_network_only_once() {
     let mut cluster = Cluster::new();
-    cluster.start_with(&["--from", "builtin"]);
+    cluster.start_with("--from builtin");
     cluster.wait(2 * MINUTE, "a descendant of the built-in network", || {
         let lineage = cluster.ask("/v1/models/latest/lineage")?;
         let steps = lineage[1]["entry"]["record"]["steps"].as_u64()?;
         (steps > 4_000).then_some(())
     });
     assert!(cluster.stop());
-    cluster.start_with(&["--from", "builtin"]);
+    cluster.start_with("--from builtin");
     cluster.wait(MINUTE, "the notice", || {
         cluster.printed().contains("ignores --from").then_some(())
     });

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use crate::cluster::free_ports;
+use crate::command::{Shell, stdout};
 use crate::machine::wait;
 use crate::start::voter_and_worker;
 
@@ -10,12 +10,10 @@ use crate::start::voter_and_worker;
 /// JSON count the worker alike.
 #[test]
 fn only_the_checked_node_leaves_and_status_counts_it_as_not_up() {
-    let folder = tempfile::tempdir().unwrap();
-    let port = free_ports(2);
-    let (voter, mut worker) = voter_and_worker(folder.path(), port, &format!("127.0.0.1:{port}"));
+    let (voter, mut worker) = voter_and_worker(|port| format!("127.0.0.1:{port}"));
     let flaky = TcpListener::bind("127.0.0.1:0").unwrap();
     let first = flaky.local_addr().unwrap().to_string();
-    let command = worker.begin(&["mesh", "leave", "--addr", &first]);
+    let command = worker.begin(&format!("mesh leave --addr {first}"));
     flaky.set_nonblocking(true).unwrap();
     drop(wait("the check", &[&worker], || flaky.accept().ok()));
     command.finish();
@@ -26,8 +24,7 @@ fn only_the_checked_node_leaves_and_status_counts_it_as_not_up() {
     assert!(worker.wait_for_exit().success());
 
     wait("status without the worker", &[&voter], || {
-        let text = String::from_utf8(voter.riftmesh(&["status"]).stdout).ok()?;
-        text.contains("members 1 of 2 up").then_some(())
+        stdout(&voter.output("status")).find("members 1 of 2 up")
     });
     assert_eq!(voter.ask("/v1/status").unwrap()["members"], 2);
 }

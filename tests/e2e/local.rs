@@ -3,61 +3,26 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use riftmesh_learning::games::segment::{SEGMENT_MAGIC, Segment};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-struct WorkDir(tempfile::TempDir);
+use crate::command::{BINARY, Folder, Shell, stderr};
 
-impl WorkDir {
-    fn new() -> Self {
-        Self(tempfile::tempdir().unwrap())
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
-        command
-            .args(line.split_whitespace())
-            .current_dir(self.0.path())
-            .stdin(Stdio::null());
-        command
-    }
-
-    fn output(&self, line: &str) -> Output {
-        self.command(line).output().unwrap()
-    }
-
-    /// Runs a command with `--json`, asserts success and returns its output.
-    fn json(&self, line: &str) -> Value {
-        let output = self.output(&format!("{line} --json"));
-        assert!(
-            output.status.success(),
-            "{line}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        serde_json::from_slice(&output.stdout).unwrap()
-    }
-
-    /// Runs a command, asserts failure and returns its stderr.
-    fn refusal(&self, line: &str) -> String {
-        let output = self.output(line);
-        assert!(!output.status.success(), "{line} succeeded");
-        String::from_utf8(output.stderr).unwrap()
-    }
+/// Runs a command that must fail, and returns its stderr.
+fn refusal(folder: &Folder, line: &str) -> String {
+    let output = folder.output(line);
+    assert!(!output.status.success(), "{line} succeeded");
+    stderr(&output)
 }
 
 /// The whole local workflow, from an empty directory to plots.
 #[test]
 fn local_workflow_needs_no_cluster() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     let played = work_dir.json("selfplay hex8_2p --local --games 6 --simulations 4 --full-percent 100 --workers 2 --out runs/games");
     assert_eq!(played["games"], 6);
     assert_eq!(played["stopped"], false);
@@ -124,23 +89,23 @@ fn local_workflow_needs_no_cluster() {
 
 #[test]
 fn a_segment_that_was_cut_short_is_named() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     let played = work_dir.json("selfplay hex8_2p --games 4 --simulations 2 --out games");
     let warnings = || {
         let output = work_dir.output("data export games --out games.npz");
         assert!(output.status.success(), "{output:?}");
-        fs::remove_file(work_dir.path("games.npz")).unwrap();
+        fs::remove_file(work_dir.join("games.npz")).unwrap();
         String::from_utf8(output.stderr).unwrap()
     };
     assert_eq!(warnings(), "");
     let name = played["segments"][0].as_str().unwrap();
-    let bytes = fs::read(work_dir.path(name)).unwrap();
-    fs::write(work_dir.path(name), &bytes[..bytes.len() * 9 / 10]).unwrap();
+    let bytes = fs::read(work_dir.join(name)).unwrap();
+    fs::write(work_dir.join(name), &bytes[..bytes.len() * 9 / 10]).unwrap();
     assert!(warnings().starts_with(&format!("{name} is unfinished or cut short")));
 }
 
 /// Expects six games, two training runs, and four matches, one of which was played twice.
-fn check_report(work_dir: &WorkDir) {
+fn check_report(work_dir: &Folder) {
     let report = work_dir.json("report runs");
     let two = &report["configurations"][0];
     assert_eq!(
@@ -155,7 +120,7 @@ fn check_report(work_dir: &WorkDir) {
         .map(|kind| format!("{kind}-hex8_2p.svg"))
         .into();
     for kind in kinds {
-        let drawing = fs::read_to_string(work_dir.path("runs/report").join(&kind)).unwrap();
+        let drawing = fs::read_to_string(work_dir.join("runs/report").join(&kind)).unwrap();
         assert!(drawing.starts_with("<svg"), "{kind}");
     }
 }
@@ -163,12 +128,12 @@ fn check_report(work_dir: &WorkDir) {
 /// The same seed plays the same games. Games from different seeds are never treated as duplicates.
 #[test]
 fn seed_determines_the_games() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     let play = |out: &str, seed: u32| {
         let line =
             format!("selfplay square8_2p --games 2 --simulations 2 --seed {seed} --out {out}");
         let played = work_dir.json(&line);
-        fs::read(work_dir.path(played["segments"][0].as_str().unwrap())).unwrap()
+        fs::read(work_dir.join(played["segments"][0].as_str().unwrap())).unwrap()
     };
     let (first, again, other) = (play("a", 5), play("b", 5), play("c", 6));
     assert_eq!(first, again);
@@ -195,9 +160,9 @@ fn seed_determines_the_games() {
 /// needs `--replace`.
 #[test]
 fn a_network_is_not_replaced_by_accident() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     work_dir.json("selfplay hex8_2p --games 3 --simulations 2 --full-percent 100 --out games");
-    let weights = || fs::read(work_dir.path("net/weights")).unwrap();
+    let weights = || fs::read(work_dir.join("net/weights")).unwrap();
     let train = "train games --out net --batch 8 --steps 2";
     let first = work_dir.json(train);
     let network = weights();
@@ -216,7 +181,7 @@ fn a_network_is_not_replaced_by_accident() {
         "train games --out net --batch 8 --steps 2 --parent net",
         "transfer net hex8_3p --out net",
     ] {
-        let stderr = work_dir.refusal(other);
+        let stderr = refusal(&work_dir, other);
         assert!(
             stderr.contains("another --out, or add --replace"),
             "{other}: {stderr}"
@@ -252,20 +217,20 @@ fn a_run_whose_terminal_closes_keeps_its_games() {
 }
 
 fn assert_games_kept_after(signals: &[Signal]) {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     let line = "selfplay hex8_2p --games 100000 --simulations 1 --out runs --json";
     // Under `nohup` the child would inherit that SIGHUP is ignored, and play on for hours.
     let child = Command::new("env")
-        .args(["--default-signal=HUP", env!("CARGO_BIN_EXE_riftmesh")])
+        .args(["--default-signal=HUP", BINARY])
         .args(line.split(' '))
-        .current_dir(work_dir.0.path())
+        .current_dir(work_dir.path())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     let begin = Instant::now();
-    while !work_dir.has_game() {
+    while !has_game(&work_dir) {
         assert!(
             begin.elapsed() < Duration::from_secs(120),
             "no game was played"
@@ -280,7 +245,7 @@ fn assert_games_kept_after(signals: &[Signal]) {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let played: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(played["stopped"], true);
-    let segment = Segment::read(&work_dir.path(played["segments"][0].as_str().unwrap())).unwrap();
+    let segment = Segment::read(&work_dir.join(played["segments"][0].as_str().unwrap())).unwrap();
     assert_eq!(segment.torn_bytes, 0);
     assert_eq!(played["games"], segment.games.len());
     assert!(!segment.games.is_empty());
@@ -289,8 +254,8 @@ fn assert_games_kept_after(signals: &[Signal]) {
 /// A second Ctrl-C aborts work that does not react to the first one. Here that work is reading a huge file.
 #[test]
 fn a_second_interrupt_ends_a_command_at_once() {
-    let work_dir = WorkDir::new();
-    let long = fs::File::create(work_dir.path("long")).unwrap();
+    let work_dir = Folder::new();
+    let long = fs::File::create(work_dir.join("long")).unwrap();
     long.set_len(64 << 30).unwrap();
     let mut child = work_dir
         .command("train long --configuration hex8_2p --out net")
@@ -318,24 +283,22 @@ fn catches_interrupts(pid: u32) -> bool {
     caught >> (Signal::INT.as_raw() - 1) & 1 == 1
 }
 
-impl WorkDir {
-    fn has_game(&self) -> bool {
-        let folders = fs::read_dir(self.path("runs"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        folders
-            .map(|folder| folder.path().join("games.segment.part"))
-            .any(|part| {
-                let bytes = fs::read(part).unwrap_or_default();
-                bytes.starts_with(&SEGMENT_MAGIC) && bytes.windows(4).any(|text| text == b"RMsg")
-            })
-    }
+fn has_game(work_dir: &Folder) -> bool {
+    let folders = fs::read_dir(work_dir.join("runs"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    folders
+        .map(|folder| folder.path().join("games.segment.part"))
+        .any(|part| {
+            let bytes = fs::read(part).unwrap_or_default();
+            bytes.starts_with(&SEGMENT_MAGIC) && bytes.windows(4).any(|text| text == b"RMsg")
+        })
 }
 
 #[test]
 fn play_accepts_match_players() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     for player in ["random", "heuristic", "untrained@2", "untrained@2,mcts"] {
         let line = format!("play hex8_2p --seat 2 --seed 1 --against {player}");
         let output = work_dir.output(&line);
@@ -348,22 +311,22 @@ fn play_accepts_match_players() {
 /// Invalid arguments are reported before any output is created.
 #[test]
 fn proven_positions_are_made_and_scored() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     let made = work_dir.output("tactics make hex8_2p heuristic --games 3");
-    fs::write(work_dir.path("made"), &made.stdout).unwrap();
+    fs::write(work_dir.join("made"), &made.stdout).unwrap();
     let wins = String::from_utf8_lossy(&made.stdout)
         .matches("win ")
         .count();
     let scores = work_dir.json("tactics score made two-turn");
     assert!(wins > 0 && scores[0]["solved"] == wins, "{scores}");
-    fs::write(work_dir.path("bad"), "# A note\nwin RR1;hex9").unwrap();
-    let refusal = work_dir.refusal("tactics score bad racer");
-    assert!(refusal.contains("bad, line 2"), "{refusal}");
+    fs::write(work_dir.join("bad"), "# A note\nwin RR1;hex9").unwrap();
+    let message = refusal(&work_dir, "tactics score bad racer");
+    assert!(message.contains("bad, line 2"), "{message}");
 }
 
 #[test]
 fn a_lone_player_that_wins_more_than_chance_gives_has_a_lead_in_elo() {
-    let played = WorkDir::new().json("match hex8_4p builtin@0 heuristic --games 8");
+    let played = Folder::new().json("match hex8_4p builtin@0 heuristic --games 8");
     let [rate, elo] = ["rate", "elo"].map(|name| played[name].as_f64().unwrap());
     let lead = 400.0 * (3.0 * rate / (1.0 - rate)).log10();
     assert!((elo - lead).abs() < 100.0, "{played}");
@@ -371,7 +334,7 @@ fn a_lone_player_that_wins_more_than_chance_gives_has_a_lead_in_elo() {
 
 #[test]
 fn an_experiment_repeats_from_its_seed() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     let options = "--preset smoke -b optimizer=adamw --runs 2 --work 0.003 --rounds 1 --games 4 --simulations 2";
     let [first, second] = ["first", "second"].map(|out| {
         let answer = work_dir.json(&format!("experiment hex8_2p {options} --out {out}"));
@@ -390,18 +353,14 @@ fn an_experiment_repeats_from_its_seed() {
         [&a1["recipe"]["optimizer"], &b1["recipe"]["optimizer"]],
         ["soap", "adamw"]
     );
-    assert!(
-        work_dir
-            .refusal("experiment hex8_2p --out first")
-            .contains("first is not empty")
-    );
+    assert!(refusal(&work_dir, "experiment hex8_2p --out first").contains("first is not empty"));
 }
 
 #[test]
 fn invalid_arguments_are_named_in_the_error() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     let says = |line: &str, text: &str| {
-        let stderr = work_dir.refusal(line);
+        let stderr = refusal(&work_dir, line);
         assert!(stderr.contains(text), "{line}: {stderr}");
     };
     says("selfplay hex9_2p --out runs", "hex9_2p");
@@ -434,21 +393,21 @@ fn invalid_arguments_are_named_in_the_error() {
         "`0` is not a number from 1 to 100",
     );
     says("report nothing", "there is no folder nothing");
-    fs::create_dir(work_dir.path("empty")).unwrap();
+    fs::create_dir(work_dir.join("empty")).unwrap();
     says("report empty", "no segment, no manifest and no journal");
     says("data export empty --out games.npz", "no segment was found");
     says("model inspect empty", "there is no model at empty");
-    fs::write(work_dir.path("noise"), b"RMsh and then nothing of the kind").unwrap();
+    fs::write(work_dir.join("noise"), b"RMsh and then nothing of the kind").unwrap();
     says("data export noise --out games.npz", "none of 1 segments");
     says("model inspect noise", "is not a manifest");
-    assert!(!Path::new(&work_dir.path("runs")).exists());
+    assert!(!work_dir.join("runs").exists());
 }
 
 /// The hashes must hold with AVX2 and with AVX-512, and with and without FMA in the C library. A change of the search
 /// or of the built-in networks changes them.
 #[test]
 fn a_seed_gives_the_recorded_games() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     for (configuration, expected) in [
         ("hex8_3p", "af841b206204615a"),
         ("square8_2p", "bf3e33150b6d3862"),
@@ -456,7 +415,7 @@ fn a_seed_gives_the_recorded_games() {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";
         let played = work_dir.json(&format!("selfplay {configuration} {options} --out games"));
-        let segment = fs::read(work_dir.path(played["segments"][0].as_str().unwrap())).unwrap();
+        let segment = fs::read(work_dir.join(played["segments"][0].as_str().unwrap())).unwrap();
         assert_eq!(
             blake3::hash(&segment).to_hex()[..16],
             *expected,
@@ -467,16 +426,16 @@ fn a_seed_gives_the_recorded_games() {
 
 #[test]
 fn builtin_is_a_trained_player_unless_a_model_has_that_name() {
-    let work_dir = WorkDir::new();
+    let work_dir = Folder::new();
     let played = work_dir.json("match square8_2p builtin@8 heuristic --games 20");
     assert!(played["wins"].as_u64() >= Some(15), "{played}");
-    let refusal = work_dir.refusal("model inspect builtin");
-    assert!(refusal.contains("riftmesh transfer builtin"), "{refusal}");
+    let message = refusal(&work_dir, "model inspect builtin");
+    assert!(message.contains("riftmesh transfer builtin"), "{message}");
 
     work_dir.json("transfer builtin hex8_2p --out builtin");
-    let refusal = work_dir.refusal("up --from builtin --configuration square8_2p");
+    let message = refusal(&work_dir, "up --from builtin --configuration square8_2p");
     assert!(
-        refusal.contains("--from: a network for hex8_2p"),
-        "{refusal}"
+        message.contains("--from: a network for hex8_2p"),
+        "{message}"
     );
 }

@@ -1,8 +1,8 @@
 //! Test fixture: one machine, made of a directory, a port and a `riftmesh node run` process.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use riftmesh::client::ApiClient;
@@ -10,40 +10,93 @@ use riftmesh_api::owner_key::OwnerKey;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::cluster::Process;
+use crate::cluster::{Process, free_ports};
+use crate::command::{BINARY, Folder, Shell, stderr};
 use crate::running::RunningCommand;
+
+// The options of a node that has the credential in the folder of all machines.
+pub const TRUSTED: &str = "--credential ../credential";
+pub const FOUNDER: &str = "--credential ../credential --bootstrap-expect 1";
+pub const ONE_OF_THREE: &str = "--credential ../credential --bootstrap-expect 3";
+pub const WORKER: &str = "--credential ../credential --role worker";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 
+/// A machine has a directory in a folder that it shares with the others of its cluster. Its commands run in that
+/// folder, and its node in the directory.
 pub struct Machine {
     pub name: String,
+    pub folder: Folder,
     pub dir: PathBuf,
+    /// The node's port. The next one is reserved too.
     pub port: u16,
     pub program: PathBuf,
     node: Option<Child>,
 }
 
+impl Shell for Machine {
+    fn command(&self, line: &str) -> Command {
+        let mut command = self.folder.command(line);
+        command.env("RIFTMESH_ADDR", self.address());
+        command
+    }
+}
+
 impl Machine {
-    pub fn new(folder: &Path, name: &str, port: u16) -> Self {
+    /// The first machine of a folder also makes the cluster's credential.
+    pub fn new(folder: &Folder, name: &str) -> Self {
+        if !folder.join("credential").exists() {
+            folder.run("cluster create --out credential");
+        }
         let dir = folder.join(name);
         fs::create_dir(&dir).unwrap();
         Self {
             name: name.to_owned(),
+            folder: folder.clone(),
             dir,
-            port,
-            program: env!("CARGO_BIN_EXE_riftmesh").into(),
+            port: free_ports(2),
+            program: BINARY.into(),
             node: None,
         }
+    }
+
+    /// Starts `v`, the only voter of a new cluster.
+    pub fn founder(options: &str) -> Self {
+        let mut voter = Self::new(&Folder::new(), "v");
+        voter.start(&voter.address(), &format!("{FOUNDER} {options}"));
+        voter
+    }
+
+    /// Starts the voters `v0` to `v2` of a new cluster. Returns them and their list of seeds.
+    pub fn three_voters(options: &str) -> ([Self; 3], String) {
+        let folder = Folder::new();
+        let mut voters = ["v0", "v1", "v2"].map(|name| Self::new(&folder, name));
+        let seeds = voters.each_ref().map(Self::address).join(",");
+        for voter in &mut voters {
+            voter.start(&seeds, &format!("{ONE_OF_THREE} {options}"));
+        }
+        (voters, seeds)
+    }
+
+    /// Starts a worker on a new machine, with this one as its seed.
+    pub fn add_worker(&self, name: &str, options: &str) -> Self {
+        let mut worker = Self::new(&self.folder, name);
+        worker.start(&self.address(), &format!("{WORKER} {options}"));
+        worker
     }
 
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    fn command(&self, seeds: &str, options: &[&str]) -> Command {
+    pub fn spare_address(&self) -> String {
+        format!("127.0.0.1:{}", self.port + 1)
+    }
+
+    fn node_command(&self, seeds: &str, options: &str) -> Command {
         let mut command = Command::new(&self.program);
         command
             .current_dir(&self.dir)
@@ -51,33 +104,27 @@ impl Machine {
             .args(["--seeds", seeds].iter().filter(|_| !seeds.is_empty()))
             .args(["--listen", &self.address(), "--http", &self.address()])
             .args(["--name", &self.name, "--preset", "smoke"])
-            .args(options)
+            .args(options.split_whitespace())
             // An empty value, as left by a blanked-out line in an environment file, must count as unset.
             .env("RIFTMESH_JOIN", "")
             .stdin(Stdio::null());
         command
     }
 
-    pub fn start(&mut self, seeds: &str, options: &[&str]) {
-        let command = self.command(seeds, options);
-        self.spawn(command);
+    pub fn start(&mut self, seeds: &str, options: &str) {
+        self.spawn(self.node_command(seeds, options));
     }
 
-    /// Starts the node with nothing but `variables` in its environment.
-    pub fn start_with_variables(
-        &mut self,
-        variables: &[(&str, &str)],
-        seeds: &str,
-        options: &[&str],
-    ) {
-        let mut command = self.command(seeds, options);
+    /// Founds a cluster with nothing but `variables` in the node's environment.
+    pub fn found_with_variables(&mut self, variables: &[(&str, &str)], options: &str) {
+        let mut command = self.node_command(&self.address(), &format!("{FOUNDER} {options}"));
         command.env_clear().envs(variables.iter().copied());
         self.spawn(command);
     }
 
-    /// Starts the node with a limit of `files` open file descriptors.
-    pub fn start_with_files(&mut self, files: u32, seeds: &str, options: &[&str]) {
-        let node = self.command(seeds, options);
+    /// Founds a cluster with a limit of `files` open file descriptors.
+    pub fn found_with_files(&mut self, files: u32) {
+        let node = self.node_command(&self.address(), FOUNDER);
         let mut shell = Command::new("sh");
         shell
             .current_dir(&self.dir)
@@ -97,9 +144,9 @@ impl Machine {
     }
 
     /// Runs a node that is expected to exit with code 1, and returns its stderr.
-    pub fn refused(&self, seeds: &str, options: &[&str]) -> String {
+    pub fn refused(&self, seeds: &str, options: &str) -> String {
         let mut node = self
-            .command(seeds, options)
+            .node_command(seeds, options)
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()
@@ -108,17 +155,14 @@ impl Machine {
         while node.try_wait().unwrap().is_none() {
             if begin.elapsed() > EXIT_TIMEOUT {
                 node.kill().unwrap();
-                let printed = node.wait_with_output().unwrap().stderr;
-                panic!(
-                    "the node did not exit: {}",
-                    String::from_utf8_lossy(&printed)
-                );
+                let output = node.wait_with_output().unwrap();
+                panic!("the node did not exit: {}", stderr(&output));
             }
             std::thread::park_timeout(POLL_INTERVAL);
         }
-        let Output { status, stderr, .. } = node.wait_with_output().unwrap();
-        assert_eq!(status.code(), Some(1));
-        String::from_utf8(stderr).unwrap()
+        let output = node.wait_with_output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        stderr(&output)
     }
 
     pub fn jobs(&self) -> Vec<Process> {
@@ -162,18 +206,38 @@ impl Machine {
         }
     }
 
-    pub fn riftmesh(&self, args: &[&str]) -> Output {
-        Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-            .args(args)
-            .args(["--addr", &self.address()])
-            .output()
-            .unwrap()
+    /// Starts a long-running command. This machine's node is the last of its addresses.
+    pub fn begin(&self, line: &str) -> RunningCommand {
+        RunningCommand::start(self.folder.command(line).args(["--addr", &self.address()]))
     }
 
-    /// Spawns a long-running command against this machine's node.
-    pub fn begin(&self, args: &[&str]) -> RunningCommand {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
-        RunningCommand::start(command.args(args).args(["--addr", &self.address()]))
+    pub fn wait<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> T {
+        wait(what, &[self], poll)
+    }
+
+    /// Repeats a command until it succeeds, and returns its trimmed stdout.
+    pub fn until_success(&self, line: &str) -> String {
+        self.wait(line, || self.try_run(line))
+    }
+
+    pub fn wait_for_leader(&self) {
+        self.wait("a leader", || {
+            (self.ask("/v1/leader")?["confirmed"] == true).then_some(())
+        });
+    }
+
+    /// Raises the level until the order is refused, because there is no higher one.
+    pub fn wait_for_newest_level(&self) {
+        self.wait("the newest level", || {
+            stderr(&self.output("cluster upgrade")).find("knows levels up to")
+        });
+    }
+
+    /// Returns the entry for `name` in this node's list of members.
+    pub fn member(&self, name: &str) -> Option<Value> {
+        let members = self.ask("/v1/members")?;
+        let mut members = members.as_array()?.iter();
+        members.find(|member| member["name"] == name).cloned()
     }
 
     /// Sends `GET path` and returns the plain text response.

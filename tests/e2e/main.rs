@@ -4,6 +4,7 @@
 
 mod clients;
 mod cluster;
+mod command;
 mod every_file;
 mod exec;
 mod files;
@@ -44,6 +45,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use cluster::Cluster;
+use command::Shell;
 use riftmesh_learning::games::record::game_id;
 use riftmesh_learning::games::segment::Segment;
 use serde_json::Value;
@@ -114,8 +116,7 @@ fn loses_its_leader(cluster: &Cluster) {
         ids,
         "a killed node that is started again keeps its id"
     );
-    let output = cluster.riftmesh(&["leader", "--json"]);
-    assert!(output.status.success(), "{output:?}");
+    cluster.json("leader");
 }
 
 /// Kills a job process. The job must run again, and count a loss rather than a failed attempt.
@@ -195,10 +196,7 @@ fn loses_its_worker(cluster: &Cluster) {
 
 /// Returns what the node at `address` has seen happen to the worker, oldest first.
 fn worker_events(cluster: &Cluster, address: &str) -> Vec<Value> {
-    let events = ["mesh", "events", "--node", "w1", "--json"];
-    let output = cluster.riftmesh(&[&events[..], &["--addr", address]].concat());
-    assert!(output.status.success(), "{output:?}");
-    let lines = String::from_utf8(output.stdout).expect("text");
+    let lines = cluster.run(&format!("mesh events --node w1 --json --addr {address}"));
     let what = lines.lines().map(|line| {
         let line: Value = serde_json::from_str(line).expect("an event");
         line["seen"]["what"].clone()

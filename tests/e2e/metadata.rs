@@ -2,16 +2,15 @@
 
 use serde_json::Value;
 
+use crate::command::{Shell, stdout};
 use crate::join::ManualCluster;
 use crate::machine::Machine;
 
 /// Returns the entry for `name` in the member list of `machine`, once it includes a hardware report.
 fn member_with_report(machine: &Machine, name: &str) -> Option<Value> {
-    let members = machine.ask("/v1/members")?;
-    let mut members = members.as_array()?.iter();
-    let member = members.find(|member| member["name"] == name)?;
+    let member = machine.member(name)?;
     let cores = member["report"]["load"]["cores"].as_u64()?;
-    (cores > 0).then(|| member.clone())
+    (cores > 0).then_some(member)
 }
 
 fn json(line: &str) -> Value {
@@ -24,15 +23,12 @@ fn json(line: &str) -> Value {
 fn every_node_reports_metadata_of_all_members() {
     let mut cluster = ManualCluster::start();
     let seeds = cluster.seeds.clone();
-    let token = cluster.token(&["--uses", "2", "--expires", "1h"]);
-    let options = ["--join", token.as_str(), "--slots", "0", "--zone"];
-    cluster.worker.start(
-        &seeds,
-        &[&options[..], &["rack-7", "--label", "big"]].concat(),
-    );
+    let token = cluster.token("--uses 2 --expires 1h");
+    let options = format!("--join {token} --slots 0 --zone");
     cluster
-        .late
-        .start(&seeds, &[&options[..], &["rack-8"]].concat());
+        .worker
+        .start(&seeds, &format!("{options} rack-7 --label big"));
+    cluster.late.start(&seeds, &format!("{options} rack-8"));
     let names = ["v0", "v1", "v2", "w", "late"];
     let everything = |machine: &Machine| {
         let all: Option<Vec<_>> = names
@@ -55,14 +51,12 @@ fn every_node_reports_metadata_of_all_members() {
     for machine in cluster.voters.iter().chain([&cluster.late]) {
         expected(&cluster.wait("all are known", || everything(machine)));
     }
-    let chosen = cluster.voters[0].riftmesh(&["members", "--zone", "rack-7,rack-9"]);
-    let chosen = String::from_utf8(chosen.stdout).unwrap();
+    let chosen = stdout(&cluster.output("members --zone rack-7,rack-9"));
     assert!(
         chosen.contains("rack-7") && !chosen.contains("rack-8"),
         "{chosen}"
     );
-    let shown = cluster.late.riftmesh(&["node", "show", "w"]);
-    let shown = String::from_utf8(shown.stdout).unwrap();
+    let shown = stdout(&cluster.late.output("node show w"));
     assert!(
         shown.contains("rack-7") && shown.contains("cores"),
         "{shown}"
@@ -77,14 +71,10 @@ fn every_node_reports_metadata_of_all_members() {
         "{numbers}"
     );
 
-    let watched = [
-        "members", "--watch", "--json", "--name", "w", "--count", "2",
-    ];
-    let watching = cluster.late.begin(&watched);
-    let followed = [
-        "mesh", "events", "--follow", "--json", "--node", "w", "--count", "2",
-    ];
-    let following = cluster.voters[0].begin(&followed);
+    let watching = cluster
+        .late
+        .begin("members --watch --json --name w --count 2");
+    let following = cluster.voters[0].begin("mesh events --follow --json --node w --count 2");
     // A watcher that starts late would never see the worker.
     let before = json(&watching.line().unwrap());
     cluster.worker.kill();
@@ -108,14 +98,8 @@ fn every_node_reports_metadata_of_all_members() {
         let tolerance = cluster.ask("/v1/quorum")?["failure_tolerance"].as_u64()?;
         (tolerance == 0).then_some(())
     });
-    let kept = cluster.voters[0].riftmesh(&["mesh", "leave"]);
-    assert_eq!(kept.status.code(), Some(1), "{kept:?}");
-    assert!(
-        String::from_utf8_lossy(&kept.stderr).contains("--force"),
-        "{kept:?}"
-    );
-    let left = cluster.voters[0].riftmesh(&["mesh", "leave", "--force"]);
-    assert!(left.status.success(), "{left:?}");
+    cluster.refuses("mesh leave", 1, "--force");
+    cluster.run("mesh leave --force");
     assert_eq!(cluster.voters[0].wait_for_exit().code(), Some(0));
 
     // The killed worker held no jobs, so it is no longer listed.

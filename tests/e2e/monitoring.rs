@@ -5,32 +5,13 @@ use std::fs::{self, File};
 
 use serde_json::Value;
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
-use crate::machine::{Machine, wait};
+use crate::command::Shell;
+use crate::machine::{FOUNDER, Machine, wait};
 
 const MATCH: &str = r#"{"do":"evaluate","seed":987654321,"shape":"tiny","candidate":"heuristic","opponent":"random","games":2}"#;
-const VOTER: [&str; 4] = ["--credential", "credential", "--bootstrap-expect", "1"];
-
-fn riftmesh(at: &Machine, line: &str) -> std::process::Output {
-    at.riftmesh(&line.split(' ').collect::<Vec<_>>())
-}
-
-fn run(at: &Machine, line: &str) -> String {
-    let output = riftmesh(at, line);
-    assert!(output.status.success(), "{line}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
-fn refuses(at: &Machine, line: &str, code: i32, words: &str) {
-    let output = riftmesh(at, line);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{line}: {stderr}");
-    assert!(stderr.contains(words), "{line}: {stderr}");
-}
 
 fn events(voter: &Machine, filter: &str) -> Vec<Value> {
-    let lines = run(voter, &format!("events tail --until now --json {filter}"));
+    let lines = voter.run(&format!("events tail --until now --json {filter}"));
     lines.lines().map(|line| line.parse().unwrap()).collect()
 }
 
@@ -38,8 +19,8 @@ fn events(voter: &Machine, filter: &str) -> Vec<Value> {
 fn diagnose(voter: &Machine, name: &str) -> BTreeMap<String, String> {
     let out = voter.dir.join(name);
     let line = format!("diagnose --out {}", out.display());
-    run(voter, &line);
-    refuses(voter, &line, 1, "it exists");
+    voter.run(&line);
+    voter.refuses(&line, 1, "it exists");
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(File::open(out).unwrap()));
     let files = archive.entries().unwrap().map(Result::unwrap).map(|file| {
         let path = file.path().unwrap().display().to_string();
@@ -58,31 +39,31 @@ fn file<'a>(files: &'a BTreeMap<String, String>, node: &str, name: &str) -> &'a 
 
 #[test]
 fn a_voter_tells_what_happened_on_a_hidden_worker() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(2));
-    let mut voter = Machine::new(folder.path(), "v", port);
-    let mut worker = Machine::new(folder.path(), "gpu-7", port + 1);
-    make_credential(&voter.dir.join("credential"));
-    let seeds = voter.address();
-    voter.start(&seeds, &VOTER);
+    let mut voter = Machine::founder("");
+    let (seeds, mut worker) = (voter.address(), Machine::new(&voter.folder, "gpu-7"));
     wait("the founding", &[&voter], || {
         let history = voter.text("/v1/events/history")?;
         history.find(&format!("at level {}", riftmesh_statemachine::level::LEVEL))
     });
-    let token = run(&voter, "token create");
+    let token = voter.run("token create");
     let token = token
         .split_whitespace()
         .find(|word| word.starts_with("riftmesh-join-"))
         .unwrap();
     let job = "job submit --configuration hex8_2p --tenant lab --priority 255 --payload";
-    run(&voter, &format!("{job} {MATCH}"));
-    worker.start(&seeds, &["--join", token, "--dial-out", "--slots", "1"]);
+    voter.run(&format!("{job} {MATCH}"));
+    worker.start(&seeds, &format!("--join {token} --dial-out --slots 1"));
 
     serves_metrics(&voter, &worker);
     filters_events(&voter, &worker);
-    assert!(run(&voter, "node logs gpu-7 -n 5000").contains(r#"name="gpu-7""#));
-    assert_eq!(run(&voter, "node logs gpu-7 -n 1").lines().count(), 1);
-    refuses(&voter, "node logs gpu-8", 1, "no node \"gpu-8\"");
-    refuses(&worker, "node logs v", 1, "ask a voter");
+    assert!(
+        voter
+            .run("node logs gpu-7 -n 5000")
+            .contains(r#"name="gpu-7""#)
+    );
+    assert_eq!(voter.run("node logs gpu-7 -n 1").lines().count(), 1);
+    voter.refuses("node logs gpu-8", 1, "no node \"gpu-8\"");
+    worker.refuses("node logs v", 1, "ask a voter");
     keeps_secrets(&voter, token);
 
     worker.terminate();
@@ -137,38 +118,30 @@ fn filters_events(voter: &Machine, worker: &Machine) {
         ordered.iter().all(|event| event["type"] == "jobs-ordered"),
         "{ordered:?}"
     );
-    assert_eq!(run(voter, "events tail --since 2h --until 1h"), "");
-    let follower = voter.begin(&["events", "tail", "--since=1h", "--kind=lock", "--count=1"]);
-    run(voter, "lock acquire night");
+    assert_eq!(voter.run("events tail --since 2h --until 1h"), "");
+    let follower = voter.begin("events tail --since=1h --kind=lock --count=1");
+    voter.run("lock acquire night");
     let line = follower.finish().concat();
     assert!(line.contains("night"), "{line}");
-    refuses(voter, "events tail --since 1h --until 2h", 64, "later than");
-    refuses(voter, "events tail --kind jobs", 64, "job, node, mesh");
-    refuses(
-        voter,
-        "events tail --kind job --after 3",
-        64,
-        "cannot be used",
-    );
-    refuses(worker, "events tail --since 1h", 1, "ask a voter");
+    voter.refuses("events tail --since 1h --until 2h", 64, "later than");
+    voter.refuses("events tail --kind jobs", 64, "job, node, mesh");
+    voter.refuses("events tail --kind job --after 3", 64, "cannot be used");
+    worker.refuses("events tail --since 1h", 1, "ask a voter");
 }
 
 fn keeps_secrets(voter: &Machine, token: &str) {
-    run(voter, "config set database.password planted-password");
-    run(voter, &format!("config set pasted {token}"));
+    voter.run("config set database.password planted-password");
+    voter.run(&format!("config set pasted {token}"));
     let webhook = voter.dir.join("webhook");
     fs::write(&webhook, format!("http://{}/planted-hook", voter.address())).unwrap();
-    run(
-        voter,
-        &format!("config set notify.webhook @{}", webhook.display()),
-    );
-    let key = run(voter, "key create --scope read");
+    voter.run(&format!("config set notify.webhook @{}", webhook.display()));
+    let key = voter.run("key create --scope read");
     let key = key
         .split_whitespace()
         .find(|word| word.starts_with("rmk_"))
         .unwrap();
-    run(voter, &format!("lock acquire {key}"));
-    let credential = fs::read_to_string(voter.dir.join("credential")).unwrap();
+    voter.run(&format!("lock acquire {key}"));
+    let credential = fs::read_to_string(voter.folder.join("credential")).unwrap();
     let mut secrets = vec!["planted", "987654321", &token[token.len() - 24..]];
     secrets.push(&key[key.len() - 24..]);
     secrets.extend(credential.lines().filter(|line| line.len() == 64));
@@ -187,7 +160,7 @@ fn keeps_secrets(voter: &Machine, token: &str) {
 fn remembers_after_a_crash(voter: &mut Machine) {
     let before = events(voter, "--since 1h");
     voter.kill();
-    voter.start(&voter.address(), &VOTER);
+    voter.start(&voter.address(), FOUNDER);
     wait("the second election", &[voter], || {
         let page = voter.text("/v1/events/history?kind=leader")?;
         page.matches("leader-found").nth(1).map(drop)
@@ -198,6 +171,6 @@ fn remembers_after_a_crash(voter: &mut Machine) {
     for event in after.iter().filter(|event| event["type"] == "job-done") {
         assert!(seen.insert(event["detail"].to_string()), "twice: {event}");
     }
-    let log = run(voter, "node logs v -n 5000");
+    let log = voter.run("node logs v -n 5000");
     assert_eq!(log.matches("starting the node").count(), 2, "{log}");
 }

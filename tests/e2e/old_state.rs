@@ -2,14 +2,13 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Output};
 
 use riftmesh_base::JobId;
 use serde_json::{Value, json};
 
-use crate::cluster::free_ports;
-use crate::join::{ManualCluster, make_credential};
-use crate::machine::{Machine, wait};
+use crate::command::{Shell, assert_has, stderr};
+use crate::join::ManualCluster;
+use crate::machine::{Machine, TRUSTED, wait};
 
 fn submit(voter: &Machine) -> JobId {
     wait("a task is submitted", &[voter], || {
@@ -19,38 +18,20 @@ fn submit(voter: &Machine) -> JobId {
     })
 }
 
-fn text(output: &Output) -> &str {
-    assert!(output.status.success(), "{output:?}");
-    str::from_utf8(&output.stdout).unwrap()
-}
-
 fn mode(path: &Path) -> u32 {
     path.metadata().unwrap().permissions().mode() & 0o777
 }
 
 #[test]
 fn no_restore_of_a_snapshot_repeats_a_job_id() {
-    let folder = tempfile::tempdir().unwrap();
-    let (credential, snapshot) = (
-        folder.path().join("credential"),
-        folder.path().join("saved"),
-    );
-    make_credential(&credential);
-    let credential = ["--credential", credential.to_str().unwrap()];
-    let mut voter = Machine::new(folder.path(), "v", free_ports(1));
+    let mut voter = Machine::founder("");
     let (address, data) = (voter.address(), voter.dir.join("data"));
-    let founding = [&credential[..], &["--bootstrap-expect", "1"]].concat();
-    voter.start(&address, &founding);
+    let [snapshot, key] = ["saved", "bob.key"].map(|name| voter.folder.join(name));
     submit(&voter);
-    let key = folder.path().join("bob.key");
-    let created = Command::new(&voter.program)
-        .args([
-            "key", "create", "--scope", "read", "--name", "bob", "--addr", &address,
-        ])
-        .stdout(std::fs::File::create(&key).unwrap())
-        .status();
-    assert!(created.unwrap().success());
-    text(&voter.riftmesh(&["snapshot", "save", snapshot.to_str().unwrap()]));
+    let mut create = voter.command("key create --scope read --name bob");
+    create.stdout(std::fs::File::create(&key).unwrap());
+    assert!(create.status().unwrap().success());
+    voter.run("snapshot save saved");
     assert_eq!(
         [&data, &snapshot, &key].map(|it| mode(it)),
         [0o700, 0o600, 0o600]
@@ -59,14 +40,12 @@ fn no_restore_of_a_snapshot_repeats_a_job_id() {
     for _ in 0..2 {
         voter.kill();
         std::fs::remove_dir_all(&data).unwrap();
-        let restore = Command::new(&voter.program)
-            .args(["snapshot", "restore", "--listen", &address, "--dir"])
-            .args([&data, &snapshot])
-            .output()
-            .unwrap();
+        let restore = voter.run(&format!(
+            "snapshot restore --listen {address} --dir v/data saved"
+        ));
         let is_listed = |line: &str| line.starts_with("  read key") && line.ends_with("bob");
-        assert!(text(&restore).lines().any(is_listed), "{restore:?}");
-        voter.start(&address, &credential);
+        assert!(restore.lines().any(is_listed), "{restore}");
+        voter.start(&address, TRUSTED);
         let next = submit(&voter);
         assert!(next > newest, "{next} after {newest}");
         newest = next;
@@ -84,7 +63,7 @@ fn a_founder_with_an_empty_disk_founds_no_second_cluster() {
     std::fs::remove_dir_all(founder.dir.join("data")).unwrap();
     // The second start is that of a supervisor, while the other voters happen to be down.
     for _ in 0..2 {
-        let refusal = cluster.voters[0].refused("", &["--found", "lab"]);
+        let refusal = cluster.voters[0].refused("", "--found lab");
         assert!(refusal.contains("a cluster exists already"), "{refusal}");
         cluster.voters.iter_mut().for_each(Machine::kill);
     }
@@ -92,7 +71,7 @@ fn a_founder_with_an_empty_disk_founds_no_second_cluster() {
 
 #[test]
 fn a_silent_voter_does_not_count_as_one_that_may_fail() {
-    let cluster = ManualCluster::start_with(&["--pause-tolerance", "30s"]);
+    let cluster = ManualCluster::start_with("--pause-tolerance 30s");
     let quorum_with = |voter: &Machine, tolerance: u64| {
         cluster.wait("the voters that may fail", || {
             let quorum = voter.ask("/v1/status")?["quorum"].take();
@@ -112,15 +91,9 @@ fn a_silent_voter_does_not_count_as_one_that_may_fail() {
 
 #[test]
 fn a_snapshot_without_a_quorum_must_be_asked_for() {
-    let (mut cluster, folder) = (ManualCluster::start(), tempfile::tempdir().unwrap());
+    let mut cluster = ManualCluster::start();
     cluster.voters[1..].iter_mut().for_each(Machine::kill);
-    let file = folder.path().join("saved");
-    let save = ["snapshot", "save", file.to_str().unwrap()];
-    let refusal = cluster.voters[0].riftmesh(&save);
-    assert!(
-        String::from_utf8_lossy(&refusal.stderr).contains("--stale"),
-        "{refusal:?}"
-    );
-    assert!(!file.exists());
-    text(&cluster.voters[0].riftmesh(&[&save[..], &["--stale"]].concat()));
+    assert_has(&stderr(&cluster.output("snapshot save saved")), "--stale");
+    assert!(!cluster.voters[0].folder.join("saved").exists());
+    cluster.run("snapshot save saved --stale");
 }

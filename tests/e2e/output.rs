@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::process::Command;
 
 use serde_json::Value;
+
+use crate::command::{command, stderr, stdout};
 
 /// Responses by path, recorded from `riftmesh up --preset smoke`. Some were assembled from other recorded responses.
 const ANSWERS: &str = include_str!("data/answers.json");
@@ -83,17 +84,15 @@ pub fn node_with(answers: BTreeMap<String, Value>) -> String {
 fn query_output_matches_snapshot() {
     let address = node();
     let mut text = String::new();
-    for command in COMMANDS {
-        let output = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-            .args(command.split(' '))
-            .args(["--addr", &address])
+    for line in COMMANDS {
+        let output = command(&format!("{line} --addr {address}"))
             .output()
             .unwrap();
-        let (stdout, stderr) = (output.stdout, output.stderr);
-        let words = [stdout, stderr].concat();
-        let words = String::from_utf8(words).unwrap();
-        let code = output.status.code().unwrap();
-        text += &format!("$ riftmesh {command}   ({code})\n{words}\n");
+        let (code, words) = (
+            output.status.code().unwrap(),
+            stdout(&output) + &stderr(&output),
+        );
+        text += &format!("$ riftmesh {line}   ({code})\n{words}\n");
     }
     insta::assert_snapshot!(text.replace(&address, "ADDRESS"));
 }
@@ -101,17 +100,13 @@ fn query_output_matches_snapshot() {
 #[test]
 fn config_get_prints_only_the_value() {
     let address = node();
-    let get = |words: &[&str]| {
-        let output = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-            .args(["config", "get", "--addr", &address])
-            .args(words)
-            .output()
-            .unwrap();
-        String::from_utf8(output.stdout).unwrap()
+    let get = |words: &str| {
+        let line = format!("config get --addr {address} {words}");
+        stdout(&command(&line).output().unwrap())
     };
-    assert_eq!(get(&["greeting"]), "hello\n");
-    assert_eq!(get(&["nothing"]), "");
-    let json: Value = serde_json::from_str(&get(&["greeting", "--json"])).unwrap();
+    assert_eq!(get("greeting"), "hello\n");
+    assert_eq!(get("nothing"), "");
+    let json: Value = serde_json::from_str(&get("greeting --json")).unwrap();
     assert_eq!(json["answer"]["value"], "hello");
     assert_eq!(json["mode"], "linearizable");
 }

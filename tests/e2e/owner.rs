@@ -13,10 +13,9 @@ use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::Value;
 
-use crate::clients::{assert_has, lone_voter, run, run_with};
-use crate::cluster::free_ports;
-use crate::join::make_credential;
-use crate::machine::{Machine, wait};
+use crate::clients::{lone_voter, run, run_with};
+use crate::command::{Folder, Shell, assert_has};
+use crate::machine::{FOUNDER, Machine, ONE_OF_THREE, TRUSTED, wait};
 
 const NOBODY: u32 = 65_534;
 /// This text is in a task's parameters, input, result and error.
@@ -102,14 +101,12 @@ fn tree(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Starts a voter that offers `tasks`, in which `ADDRESS` stands for its own.
-fn voter_with_tasks(folder: &Path, tasks: &str) -> Machine {
-    make_credential(&folder.join("credential"));
-    let mut voter = Machine::new(folder, "v", free_ports(1));
+fn voter_with_tasks(folder: &Folder, tasks: &str) -> Machine {
+    let mut voter = Machine::new(folder, "v");
     let tasks = tasks.replace("ADDRESS", &voter.address());
     fs::write(folder.join("tasks.toml"), tasks).unwrap();
-    let options = "--credential ../credential --bootstrap-expect 1 --config ../tasks.toml --tasks-on-voter --slots 1 \
-                   --kinds train";
-    voter.start(&voter.address(), &Vec::from_iter(options.split(' ')));
+    let options = "--config ../tasks.toml --tasks-on-voter --slots 1 --kinds train";
+    voter.start(&voter.address(), &format!("{FOUNDER} {options}"));
     wait("its offers", &[&voter], || {
         let offers = voter.ask("/v1/tasks/offers")?;
         offers.get(0).map(drop)
@@ -117,7 +114,7 @@ fn voter_with_tasks(folder: &Path, tasks: &str) -> Machine {
     voter
 }
 
-fn voter_with_secrets(folder: &Path) -> Machine {
+fn voter_with_secrets(folder: &Folder) -> Machine {
     let voter = voter_with_tasks(folder, TASKS);
     fs::write(folder.join("input"), SECRET).unwrap();
     for (task, end) in [("good", "done"), ("bad", "dead")] {
@@ -157,8 +154,8 @@ fn check_routes(address: &str) {
 
 #[test]
 fn a_stranger_gets_only_health_metrics_members_and_moves() {
-    let folder = tempfile::tempdir().unwrap();
-    let voter = voter_with_secrets(folder.path());
+    let folder = Folder::new();
+    let voter = voter_with_secrets(&folder);
     let addresses = [voter.address(), forwarder(voter.address())];
     if !geteuid().is_root() {
         eprintln!("not tested as another user: not root");
@@ -191,20 +188,20 @@ fn a_stranger_gets_only_health_metrics_members_and_moves() {
 
 #[test]
 fn a_task_does_not_get_the_key_of_its_nodes_owner() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = Folder::new();
     let table = format!(
         "[task.peek]\ncommand = [{:?}, 'key', 'list', '--addr', 'ADDRESS']\nallow-read = ['/var/tmp']",
         env!("CARGO_BIN_EXE_riftmesh")
     );
-    let voter = voter_with_tasks(folder.path(), &table);
+    let voter = voter_with_tasks(&folder, &table);
     let printed = run(&voter, "job submit --task peek --attempts 1 --wait", 1);
     assert_has(&printed, "this needs a key");
 }
 
 #[test]
 fn a_domain_that_points_at_loopback_needs_a_key_even_for_the_status() {
-    let folder = tempfile::tempdir().unwrap();
-    let voter = lone_voter(folder.path(), &[]);
+    let folder = Folder::new();
+    let voter = lone_voter(&folder, &[]);
     let status = |headers: &str| send(&voter.address(), "GET /v1/status", headers).0;
     let host = "Host: rift.example\r\n";
     assert_eq!(status(host), 401);
@@ -213,8 +210,8 @@ fn a_domain_that_points_at_loopback_needs_a_key_even_for_the_status() {
 
 #[test]
 fn the_owner_gets_in_without_a_home_and_by_the_name_localhost() {
-    let folder = tempfile::tempdir().unwrap();
-    let voter = lone_voter(folder.path(), &[("HOME", "/dev/null")]);
+    let folder = Folder::new();
+    let voter = lone_voter(&folder, &[("HOME", "/dev/null")]);
     run(
         &voter,
         &format!("key list --addr localhost:{}", voter.port),
@@ -227,8 +224,8 @@ fn the_owner_gets_in_without_a_home_and_by_the_name_localhost() {
 
 #[test]
 fn whoever_takes_the_port_of_a_dead_node_gets_no_key_that_works() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut voter = lone_voter(folder.path(), &[]);
+    let folder = Folder::new();
+    let mut voter = lone_voter(&folder, &[]);
     let (address, client, earlier) = (voter.address(), voter.client(), voter.owner_key().unwrap());
     voter.kill();
     assert_eq!(OwnerKey::find(&address), None);
@@ -247,7 +244,7 @@ fn whoever_takes_the_port_of_a_dead_node_gets_no_key_that_works() {
         String::from_utf8(heard).unwrap()
     });
     client.download("/v1/keys", 1).unwrap();
-    voter.start(&address, &["--credential", "../credential"]);
+    voter.start(&address, TRUSTED);
     wait("the same client at the restarted node", &[&voter], || {
         voter.owner_key()?;
         client.get::<Value>("/v1/keys").ok()
@@ -259,32 +256,20 @@ fn whoever_takes_the_port_of_a_dead_node_gets_no_key_that_works() {
 
 #[test]
 fn a_voter_that_restarts_alone_serves_its_owner_and_no_revoked_key() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(3));
-    make_credential(&folder.path().join("credential"));
-    let mut voters = [0, 1, 2].map(|at| Machine::new(folder.path(), &format!("v{at}"), port + at));
-    let seeds = voters.each_ref().map(Machine::address).join(",");
-    let options = ["--credential", "../credential", "--bootstrap-expect", "3"];
-    voters.iter_mut().for_each(|it| it.start(&seeds, &options));
-    let key = wait("a key", &voters.each_ref(), || {
-        let made = voters[0].riftmesh(&["key", "create", "--scope", "read"]);
-        made.status.success().then_some(made.stdout)
-    });
-    let key = String::from_utf8(key).unwrap().trim().to_owned();
+    let (mut voters, seeds) = Machine::three_voters("");
+    let key = voters[0].until_success("key create --scope read");
     let id = key.split('_').nth(1).unwrap();
     let [first, second, alone] = &mut voters;
     wait("the key in its own log", &[alone], || {
-        let made = alone.riftmesh(&["raft", "snapshot"]);
+        let made = alone.output("raft snapshot");
         let is_known = send(&alone.address(), "GET /v1/whoami", &bearer(&key)).0 == 200;
         (made.status.success() && is_known).then_some(())
     });
     alone.kill();
-    wait("its revocation", &[first, second], || {
-        let revoked = first.riftmesh(&["key", "revoke", id]);
-        revoked.status.success().then_some(())
-    });
+    first.until_success(&format!("key revoke {id}"));
     first.kill();
     second.kill();
-    alone.start(&seeds, &options);
+    alone.start(&seeds, ONE_OF_THREE);
     wait("the owner's look at the settings", &[alone], || {
         alone.ask("/v1/settings?read=stale")
     });

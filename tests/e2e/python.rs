@@ -1,14 +1,14 @@
 //! The engine's `encode` gives Python what an export gives it, and the documented ONNX player plays with it.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
 use serde::Deserialize;
 use serde_json::Value;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_riftmesh");
+use crate::command::{BINARY, command};
+
 const SELFPLAY: &str = "selfplay hex8_2p --games 1 --simulations 2 --full-percent 100 --out games";
 
 /// Prints the first moves and rows of an export. They come before any recovery, which would have two rows.
@@ -36,26 +36,8 @@ struct Action {
     index: u32,
 }
 
-/// Returns the Python to test with if it can import `modules`, and otherwise says that the test is skipped.
-fn python_with(modules: &str) -> Option<String> {
-    let python = std::env::var("RIFTMESH_PYTHON").unwrap_or_else(|_| "python3".to_owned());
-    let import = Command::new(&python)
-        .args(["-c", &format!("import {modules}")])
-        .output();
-    if import.is_ok_and(|output| output.status.success()) {
-        return Some(python);
-    }
-    // The test runner would hide the output of `eprintln!`.
-    let notice =
-        format!("SKIPPED: Python cannot import {modules}; set RIFTMESH_PYTHON to one that can\n");
-    std::io::stderr().write_all(notice.as_bytes()).ok();
-    None
-}
-
-fn riftmesh(line: &str) -> Command {
-    let mut command = Command::new(BINARY);
-    command.args(line.split(' '));
-    command
+fn python() -> String {
+    std::env::var("RIFTMESH_PYTHON").unwrap_or_else(|_| "python3".to_owned())
 }
 
 fn run(folder: &Path, command: &mut Command) -> String {
@@ -65,14 +47,13 @@ fn run(folder: &Path, command: &mut Command) -> String {
 }
 
 #[test]
+#[ignore = "needs Python with numpy"]
 fn encode_gives_the_rows_of_an_export() {
-    let Some(python) = python_with("numpy") else {
-        return;
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     for line in [SELFPLAY, "data export games --out games.npz"] {
-        run(folder, &mut riftmesh(line));
+        run(folder, &mut command(line));
     }
     let opening = run(folder, Command::new(python).args(["-c", READ_OPENING]));
     let (moves, rows): (Vec<String>, Vec<Row>) = serde_json::from_str(&opening).unwrap();
@@ -85,7 +66,7 @@ fn encode_gives_the_rows_of_an_export() {
     }));
     std::fs::write(folder.join("commands"), commands.concat()).unwrap();
     let input = std::fs::File::open(folder.join("commands")).unwrap();
-    let answers = run(folder, riftmesh("engine").stdin(input));
+    let answers = run(folder, command("engine").stdin(input));
     // A forced move has neither a row nor an encoding.
     let encodings = answers
         .lines()
@@ -95,10 +76,9 @@ fn encode_gives_the_rows_of_an_export() {
 }
 
 #[test]
+#[ignore = "needs Python with numpy, onnxruntime"]
 fn the_onnx_player_finishes_a_match() {
-    let Some(python) = python_with("numpy, onnxruntime") else {
-        return;
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     for line in [
@@ -106,11 +86,11 @@ fn the_onnx_player_finishes_a_match() {
         "train games --out net --steps 1 --batch 8",
         "model export ./net --format onnx --out net.onnx",
     ] {
-        run(folder, &mut riftmesh(line));
+        run(folder, &mut command(line));
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/python/onnx_player.py");
     let programs = Path::new(BINARY).parent().unwrap().display();
-    let mut command = riftmesh("match hex8_2p --games=2 --json random");
+    let mut command = command("match hex8_2p --games=2 --json random");
     command
         .arg(format!("engine:'{python}' '{script}' net.onnx"))
         .env(

@@ -2,36 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::time::UNIX_EPOCH;
 
 use riftmesh::orders::{Order, OrderId};
-use riftmesh_base::{BlobHash, Millis, Seed};
-use riftmesh_learning::net::weights::NetShape;
-use riftmesh_learning::train::untrained;
+use riftmesh_base::{BlobHash, Millis};
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::reply::Reply;
 use serde_json::Value;
 
+use crate::command::{Shell, assert_has, stderr};
 use crate::join::ManualCluster;
-
-fn stdout(output: &Output) -> String {
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
-
-/// Runs a command against the first voter, asserts success and returns its stdout.
-fn order(cluster: &ManualCluster, args: &[&str]) -> String {
-    let output = cluster.voters[0].riftmesh(args);
-    assert!(output.status.success(), "{args:?}: {output:?}");
-    stdout(&output).trim().to_owned()
-}
-
-/// Runs a command, asserts exit code 1 and returns its stderr.
-fn refused(cluster: &ManualCluster, args: &[&str]) -> String {
-    let output = cluster.voters[0].riftmesh(args);
-    assert_eq!(output.status.code(), Some(1), "{args:?}: {output:?}");
-    String::from_utf8(output.stderr).unwrap()
-}
+use crate::serve::server::write_network;
 
 fn job(cluster: &ManualCluster, id: &str) -> Value {
     cluster.ask(&format!("/v1/jobs/{id}")).unwrap_or_default()
@@ -54,9 +35,8 @@ fn progress(cluster: &ManualCluster, id: &str) -> Option<u64> {
 const SELFPLAY: &str = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":4000,"simulations":16,"shape":"tiny"}"#;
 const MATCH: &str = r#"{"do":"evaluate","seed":7,"shape":"tiny","candidate":"heuristic","opponent":"random","games":4}"#;
 
-fn submit<'a>(terms: &[&'a str]) -> Vec<&'a str> {
-    let words = ["job", "submit", "--configuration", "hex8_2p"];
-    [&words, terms].concat()
+fn submit(payload: &str, terms: &str) -> String {
+    format!("job submit --configuration hex8_2p --payload {payload} {terms}")
 }
 
 fn blobs(cluster: &ManualCluster) -> BTreeSet<PathBuf> {
@@ -92,19 +72,14 @@ fn check_order_deduplication(cluster: &ManualCluster) {
     let Reply::Locked { token, .. } = given.answer.reply else {
         panic!("{given:?}");
     };
-    let id = id.to_string();
-    let typed = ["lock", "acquire", "gate", "--by", "ana", "--for", "10m"];
-    let again = order(cluster, &[&typed[..], &["--repeat", &id]].concat());
+    let typed = "lock acquire gate --by ana --for 10m";
+    let again = cluster.run(&format!("{typed} --repeat {id}"));
     assert_eq!(again, token.to_string());
-    let taken = refused(cluster, &typed);
-    assert!(taken.contains("is held by ana"), "{taken}");
-    let other = refused(cluster, &["job", "cancel", "j1", "--repeat", &id]);
-    assert!(other.contains("belongs to another order"), "{other}");
-    let reject = [
-        "model", "reject", "latest", "--reason", "worse", "--repeat", &id,
-    ];
-    let moved = refused(cluster, &reject);
-    assert!(moved.contains("name it by its hash"), "{moved}");
+    cluster.refuses(typed, 1, "is held by ana");
+    let other = format!("job cancel j1 --repeat {id}");
+    cluster.refuses(&other, 1, "belongs to another order");
+    let reject = format!("model reject latest --reason worse --repeat {id}");
+    cluster.refuses(&reject, 1, "name it by its hash");
 }
 
 /// Exporting `model` from any voter yields exactly the files in `net`, and never overwrites existing files.
@@ -115,69 +90,43 @@ fn check_model_export(cluster: &ManualCluster, model: &str, net: &str) {
     };
     for (voter, wanted) in cluster.voters.iter().zip([model, "latest", "1"]) {
         let out = home.path().join(&voter.name);
-        let export = ["model", "export", wanted, "--out", out.to_str().unwrap()];
-        let given = voter.riftmesh(&export);
-        assert!(given.status.success(), "{given:?}");
-        assert!(read(&out) == read(Path::new(net)), "{export:?}");
-        let again = voter.riftmesh(&export);
-        let stderr = String::from_utf8_lossy(&again.stderr);
-        assert!(stderr.contains("is not overwritten"), "{again:?}");
+        let export = format!("model export {wanted} --out {}", out.display());
+        voter.run(&export);
+        assert!(read(&out) == read(Path::new(net)), "{export}");
+        assert_has(&stderr(&voter.output(&export)), "is not overwritten");
     }
-    let out = home.path().join("none");
-    let none = refused(
-        cluster,
-        &[
-            "model",
-            "export",
-            "champion",
-            "--out",
-            out.to_str().unwrap(),
-        ],
-    );
-    assert!(none.contains("no model is the champion yet"), "{none}");
-    assert!(!out.exists());
+    let none = "model export champion --out none";
+    cluster.refuses(none, 1, "no model is the champion yet");
+    assert!(!cluster.voters[0].folder.join("none").exists());
 }
 
 /// Importing a local network creates one candidate however often it is repeated, and the other voters fetch copies. No
 /// worker is running yet.
 fn check_model_import(cluster: &ManualCluster) {
     let work_dir = tempfile::tempdir().unwrap();
-    let network = |configuration: &str| {
-        let folder = work_dir.path().join(configuration);
-        std::fs::create_dir(&folder).unwrap();
-        let made = untrained(
-            configuration.parse().unwrap(),
-            NetShape::Tiny,
-            Seed(5),
-            "a desk",
-        );
-        let written = made.write(&folder.join("manifest"), &folder.join("weights"));
-        written.unwrap();
-        folder.to_str().unwrap().to_owned()
-    };
+    let network = |configuration| write_network(work_dir.path(), configuration);
     let net = network("hex8_2p");
-    let import = ["model", "import", &net];
-    let entered = order(cluster, &import);
+    let import = format!("model import {net}");
+    let entered = cluster.run(&import);
     assert!(entered.contains("is a candidate for hex8_2p"), "{entered}");
-    let again = order(cluster, &import);
+    let again = cluster.run(&import);
     assert!(again.contains("knows"), "{again}");
     let model = entered.split(' ').next().unwrap();
     check_model_export(cluster, model, &net);
     let manifest = Path::new(&net).join("manifest");
     let text = std::fs::read_to_string(&manifest).unwrap();
     std::fs::write(&manifest, format!("\u{feff}{text}")).unwrap();
-    assert_eq!(order(cluster, &import), again);
+    assert_eq!(cluster.run(&import), again);
     cluster.wait("all voters have it", || {
         let known = cluster.ask(&format!("/v1/models/{model}"))?;
         (known["entry"]["holders"].as_array()?.len() == cluster.voters.len()).then_some(())
     });
-    order(cluster, &["model", "reject", model, "--reason", "a test"]);
+    cluster.run(&format!("model reject {model} --reason test"));
 
-    let foreign = refused(cluster, &["model", "import", &network("square8_2p")]);
-    assert!(foreign.contains("does not learn square8_2p"), "{foreign}");
+    let foreign = format!("model import {}", network("square8_2p"));
+    cluster.refuses(&foreign, 1, "does not learn square8_2p");
     std::fs::write(work_dir.path().join("hex8_2p/weights"), "no weights").unwrap();
-    let damaged = refused(cluster, &import);
-    assert!(damaged.contains("is damaged or incomplete"), "{damaged}");
+    cluster.refuses(&import, 1, "is damaged or incomplete");
 }
 
 /// An urgent job preempts the long job in the only slot, which later resumes from its checkpoint. Finished jobs appear
@@ -186,40 +135,19 @@ fn check_model_import(cluster: &ManualCluster) {
 fn preempted_job_resumes_from_checkpoint() {
     let mut cluster = ManualCluster::start();
     let seeds = cluster.seeds.clone();
-    let token = cluster.token(&["--expires", "1h"]);
-    order(&cluster, &["config", "set", "blobs.keep-unnamed", "3s"]);
+    let token = cluster.token("--expires 1h");
+    cluster.run("config set blobs.keep-unnamed 3s");
     check_order_deduplication(&cluster);
     check_model_import(&cluster);
-    let huge = refused(&cluster, &["config", "set", "learning.shape", "huge"]);
-    assert!(huge.contains("expected tiny"), "{huge}");
+    cluster.refuses("config set learning.shape huge", 1, "expected tiny");
     cluster
         .worker
-        .start(&seeds, &["--join", token.as_str(), "--slots", "1"]);
-    let long = submit(&["--payload", SELFPLAY, "--priority", "200", "--gives-way"]);
-    // A new cluster raises its feature level automatically.
-    cluster.wait("a level that supports preemption", || {
-        cluster.voters[0]
-            .riftmesh(&long)
-            .status
-            .success()
-            .then_some(())
-    });
-    cluster.wait("the level of this build", || {
-        let raised = cluster.voters[0].riftmesh(&["cluster", "upgrade"]);
-        let stderr = String::from_utf8_lossy(&raised.stderr);
-        stderr.contains("knows levels up to").then_some(())
-    });
-    let twice = submit(&["--payload", SELFPLAY, "--key", "same", "--after", "j1"]);
-    let wrong = refused(
-        &cluster,
-        &submit(&["--payload", SELFPLAY, "--after", "j9999"]),
-    );
-    assert!(wrong.contains("j9999"), "{wrong}");
-    assert_eq!(
-        order(&cluster, &twice),
-        order(&cluster, &twice),
-        "one key, one job"
-    );
+        .start(&seeds, &format!("--join {token} --slots 1"));
+    cluster.voters[0].until_success(&submit(SELFPLAY, "--priority 200 --gives-way"));
+    cluster.voters[0].wait_for_newest_level();
+    let twice = submit(SELFPLAY, "--key same --after j1");
+    cluster.refuses(&submit(SELFPLAY, "--after j9999"), 1, "j9999");
+    assert_eq!(cluster.run(&twice), cluster.run(&twice), "one key, one job");
 
     let too_long = cluster.voters[0]
         .client()
@@ -234,11 +162,8 @@ fn preempted_job_resumes_from_checkpoint() {
     // Self-play jobs of the learning loop may have run first. Their segments are never collected.
     let kept = blobs(&cluster);
 
-    let urgent = order(
-        &cluster,
-        &submit(&["--payload", MATCH, "--priority", "255"]),
-    );
-    let watched = order(&cluster, &["job", "watch", &urgent]);
+    let urgent = cluster.run(&submit(MATCH, "--priority 255"));
+    let watched = cluster.run(&format!("job watch {urgent}"));
     assert!(watched.contains("evaluate done"), "{watched}");
     let goes_on = format!("resuming the job from a checkpoint job={long} from=");
     let saved: u64 = cluster.wait("the long job resumes", || {
@@ -265,8 +190,7 @@ fn preempted_job_resumes_from_checkpoint() {
     );
 
     // An error for one job does not stop the other from being cancelled.
-    let unknown = refused(&cluster, &["job", "cancel", "j999999", &long]);
-    assert!(unknown.contains("j999999"), "{unknown}");
+    cluster.refuses(&format!("job cancel j999999 {long}"), 1, "j999999");
     cluster.wait("the long job is cancelled", || {
         (state(&cluster, &long) == "cancelled").then_some(())
     });
@@ -275,27 +199,15 @@ fn preempted_job_resumes_from_checkpoint() {
     cluster.wait("its checkpoint is deleted", || {
         saves.is_disjoint(&blobs(&cluster)).then_some(())
     });
-    let one = order(&cluster, &["job", "history", &urgent]);
+    let one = cluster.run(&format!("job history {urgent}"));
     assert!(one.contains("done"), "{one}");
-    let page = |from: &[&str]| {
-        let words = ["job", "history", "--limit", "1", "--json"];
-        let text = order(&cluster, &[&words, from].concat());
-        serde_json::from_str::<Value>(&text).unwrap()["answer"].clone()
-    };
-    let first = page(&[]);
-    let second = page(&["--from", first["next"].as_str().unwrap()]);
+    let page = |from: &str| cluster.json(&format!("job history --limit 1 {from}"))["answer"].take();
+    let first = page("");
+    let second = page(&format!("--from {}", first["next"].as_str().unwrap()));
     assert_ne!(first["jobs"][0]["id"], second["jobs"][0]["id"]);
-    let nowhere = refused(&cluster, &["job", "history", "j999999"]);
-    assert!(nowhere.contains("no job j999999"), "{nowhere}");
+    cluster.refuses("job history j999999", 1, "no job j999999");
 
     cluster.voters[0].kill();
-    let data = cluster.voters[0].dir.join("data");
-    let inspected = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-        .args(["inspect", "archive"])
-        .arg(data)
-        .output()
-        .unwrap();
-    assert!(inspected.status.success(), "{inspected:?}");
-    let archive = stdout(&inspected);
+    let archive = cluster.run("inspect archive v0/data");
     assert!(archive.contains("no job has left the state"), "{archive}");
 }

@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 use riftmesh_api::problem::ProblemKind;
 use serde_json::{Value, json};
 
+use crate::command::BINARY;
 use crate::output::{node_with, recorded};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_riftmesh");
 const COLUMNS: usize = 80;
 const ROWS: usize = 24;
 const NODES: usize = 1_000;

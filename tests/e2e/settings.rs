@@ -4,21 +4,14 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
+use crate::command::Shell;
 use crate::machine::{Machine, wait};
 
 const SECRET: &str = "s3cret-of-the-hook";
 
-fn run(voter: &Machine, line: &str, code: i32) -> String {
-    let output = voter.riftmesh(&line.split(' ').collect::<Vec<_>>());
-    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
-    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-}
-
 /// Runs `config LINE`, and returns its lines with single spaces and its JSON answer. Neither has the secret.
 fn config(voter: &Machine, line: &str) -> (Vec<String>, Value) {
-    let [text, json] = ["", " --json"].map(|flag| run(voter, &format!("config {line}{flag}"), 0));
+    let [text, json] = ["", " --json"].map(|flag| voter.exits(&format!("config {line}{flag}"), 0));
     for output in [&text, &json] {
         assert!(
             !output.contains(SECRET) && !output.contains("sealed1:"),
@@ -88,7 +81,7 @@ fn shows_one_setting(voter: &Machine) {
         );
     }
     for (typed, meant) in [("health.drian", "health.drain"), ("widnow", "window")] {
-        let error = run(voter, &format!("config show {typed}"), 1);
+        let error = voter.exits(&format!("config show {typed}"), 1);
         assert!(
             error.ends_with(&format!("the nearest is {meant}\n")),
             "{error}"
@@ -98,57 +91,50 @@ fn shows_one_setting(voter: &Machine) {
 
 fn keeps_records_apart(voter: &Machine) {
     const DRAINED: &str = "health.drained.0000000000000007";
-    run(voter, "silence add no-workers --for 1h --reason weekend", 0);
-    run(voter, &format!("config set {DRAINED} trusted"), 0);
+    voter.exits("silence add no-workers --for 1h --reason weekend", 0);
+    voter.exits(&format!("config set {DRAINED} trusted"), 0);
     for line in ["config list", "config get", "config history"] {
-        let text = run(voter, line, 0);
+        let text = voter.exits(line, 0);
         assert!(
             !text.contains("health.silence") && !text.contains(DRAINED),
             "{text}"
         );
     }
-    assert!(run(voter, &format!("config history {DRAINED}"), 0).contains("trusted"));
-    assert!(run(voter, &format!("config show {DRAINED}"), 1).contains("config history"));
+    assert!(
+        voter
+            .exits(&format!("config history {DRAINED}"), 0)
+            .contains("trusted")
+    );
+    assert!(
+        voter
+            .exits(&format!("config show {DRAINED}"), 1)
+            .contains("config history")
+    );
     wait("the silence", &[voter], || {
-        run(voter, "silence list", 0).find("weekend")
+        voter.exits("silence list", 0).find("weekend")
     });
-    run(voter, "silence remove no-workers", 0);
-    run(voter, "silence remove no-workers", 1);
+    voter.exits("silence remove no-workers", 0);
+    voter.exits("silence remove no-workers", 1);
 }
 
 #[test]
 fn settings_are_listed_and_explained() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut voter = Machine::new(folder.path(), "v", free_ports(2));
-    make_credential(&voter.dir.join("credential"));
-    let options = ["--credential", "credential", "--bootstrap-expect", "1"];
-    voter.start(&voter.address(), &options);
-    wait("the start options", &[&voter], || {
-        let output = voter.riftmesh(&["config", "get", "learning.start"]);
-        output.status.success().then_some(())
-    });
-    // Upgrades succeed until there is no further level.
-    wait("the newest level", &[&voter], || {
-        let code = voter.riftmesh(&["cluster", "upgrade"]).status.code();
-        (code == Some(1)).then_some(())
-    });
-    let file = folder.path().join("webhook");
-    fs::write(
-        &file,
-        format!("http://127.0.0.1:{}/{SECRET}", voter.port + 1),
-    )
-    .unwrap();
+    let voter = Machine::founder("");
+    voter.until_success("config get learning.start");
+    voter.wait_for_newest_level();
+    let webhook = format!("http://{}/{SECRET}", voter.spare_address());
+    fs::write(voter.folder.join("webhook"), webhook).unwrap();
     for change in [
         // No message is due while the test runs.
         "notify.after 1h",
-        &format!("notify.webhook @{}", file.display()),
+        "notify.webhook @webhook",
         "autopilot.replace-after 10m --by ana",
         "learning.shape small",
         "learning.hex8_3p.weight 3",
         "window open",
         &format!("long {}", "x".repeat(200)),
     ] {
-        run(&voter, &format!("config set {change}"), 0);
+        voter.exits(&format!("config set {change}"), 0);
     }
 
     lists_values_and_defaults(&voter);

@@ -1,35 +1,23 @@
 //! Tests of node startup: addresses, termination while joining, and the systemd unit.
 
 use std::net::UdpSocket;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use riftmesh_base::{BlobHash, ClusterId, JoinTokenId, Millis, Role};
 use riftmesh_transport::{JoinToken, TokenSecret};
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
-use crate::machine::{Machine, wait};
+use crate::command::{Folder, Shell, stdout};
+use crate::machine::{FOUNDER, Machine, WORKER, wait};
 
-/// Starts a voter and a worker on `port` and the next port, and waits for the worker's session.
-pub fn voter_and_worker(folder: &Path, port: u16, seeds: &str) -> (Machine, Machine) {
-    let credential = folder.join("cluster.credential");
-    make_credential(&credential);
-    let credential = ["--credential", credential.to_str().unwrap()];
-    let mut voter = Machine::new(folder, "v", port);
-    voter.start(
-        seeds,
-        &[&credential[..], &["--bootstrap-expect", "1"]].concat(),
-    );
-    let mut worker = Machine::new(folder, "w", port + 1);
-    worker.start(
-        seeds,
-        &[&credential[..], &["--role", "worker", "--slots", "1"]].concat(),
-    );
+/// Starts a voter and a worker with the seeds for the voter's port, and waits for the worker's session.
+pub fn voter_and_worker(seeds: fn(u16) -> String) -> (Machine, Machine) {
+    let folder = Folder::new();
+    let [mut voter, mut worker] = ["v", "w"].map(|name| Machine::new(&folder, name));
+    let seeds = seeds(voter.port);
+    voter.start(&seeds, FOUNDER);
+    worker.start(&seeds, &format!("{WORKER} --slots 1"));
     wait("the worker is up", &[&voter, &worker], || {
-        let members = voter.ask("/v1/members")?;
-        let mut members = members.as_array()?.iter();
-        let found = members.find(|member| member["name"] == "w")?;
+        let found = voter.member("w")?;
         (found["state"] == "up" && !found["session"].is_null()).then_some(())
     });
     (voter, worker)
@@ -38,18 +26,15 @@ pub fn voter_and_worker(folder: &Path, port: u16, seeds: &str) -> (Machine, Mach
 /// The seed list has a host name, a trailing comma and a trailing space.
 #[test]
 fn nodes_find_each_other_by_name() {
-    let folder = tempfile::tempdir().unwrap();
-    let port = free_ports(2);
-    voter_and_worker(folder.path(), port, &format!("LOCALHOST:{port}, "));
+    voter_and_worker(|port| format!("LOCALHOST:{port}, "));
 }
 
 /// Joining can take a minute, but `docker stop` waits only ten seconds after SIGTERM.
 #[test]
 fn joining_node_exits_promptly_on_sigterm() {
-    let folder = tempfile::tempdir().unwrap();
-    let port = free_ports(2);
+    let mut machine = Machine::new(&Folder::new(), "w");
     // A seed that never responds.
-    let silent = UdpSocket::bind(("127.0.0.1", port)).unwrap();
+    let silent = UdpSocket::bind(machine.spare_address()).unwrap();
     let token = JoinToken {
         cluster: ClusterId([1; 16]),
         id: JoinTokenId(1),
@@ -60,14 +45,11 @@ fn joining_node_exits_promptly_on_sigterm() {
         authority: BlobHash([1; 32]),
         seeds: Vec::new(),
     };
-    let mut machine = Machine::new(folder.path(), "w", port + 1);
+
     let seeds = silent.local_addr().unwrap().to_string();
-    machine.start(&seeds, &["--join", &token.to_text()]);
+    machine.start(&seeds, &format!("--join {}", &*token.to_text()));
     wait("the join request", &[&machine], || {
-        machine
-            .log()
-            .contains("asking to join the cluster")
-            .then_some(())
+        machine.log().find("asking to join the cluster")
     });
     let begin = Instant::now();
     machine.terminate();
@@ -79,25 +61,15 @@ fn joining_node_exits_promptly_on_sigterm() {
 
 #[test]
 fn moved_voter_is_shown_at_its_new_address() {
-    let folder = tempfile::tempdir().unwrap();
-    let credential = folder.path().join("cluster.credential");
-    make_credential(&credential);
-    let options = [
-        "--bootstrap-expect",
-        "1",
-        "--credential",
-        credential.to_str().unwrap(),
-    ];
-    let first = free_ports(2);
-    let mut voter = Machine::new(folder.path(), "v", first);
-    for port in [first, first + 1] {
+    let mut voter = Machine::new(&Folder::new(), "v");
+    for port in [voter.port, voter.port + 1] {
         voter.port = port;
         let address = voter.address();
-        voter.start(&address, &options);
-        for command in [&["quorum"][..], &["raft", "status"]] {
+        voter.start(&address, FOUNDER);
+        for command in ["quorum", "raft status"] {
             wait("the current address", &[&voter], || {
                 let confirmed = voter.ask("/v1/leader")?["confirmed"].as_bool()?;
-                let text = String::from_utf8(voter.riftmesh(command).stdout).ok()?;
+                let text = stdout(&voter.output(command));
                 (confirmed && text.contains(&address)).then_some(())
             });
         }
@@ -120,11 +92,8 @@ fn systemd_unit_survives_an_oom_killed_job() {
 /// The seed is an address of the voter that it does not advertise. An echo socket plays a NAT that loops packets back.
 #[test]
 fn voter_that_reaches_itself_at_another_address_is_not_a_copy() {
-    let folder = tempfile::tempdir().unwrap();
-    let credential = folder.path().join("cluster.credential");
-    make_credential(&credential);
-    let port = free_ports(2);
-    let echo = UdpSocket::bind(("127.0.0.1", port + 1)).unwrap();
+    let mut voter = Machine::new(&Folder::new(), "v");
+    let echo = UdpSocket::bind(voter.spare_address()).unwrap();
     echo.set_read_timeout(Some(Duration::from_secs(60)))
         .unwrap();
     let seed = echo.local_addr().unwrap().to_string();
@@ -134,20 +103,7 @@ fn voter_that_reaches_itself_at_another_address_is_not_a_copy() {
             echo.send_to(&packet[..length], from).unwrap();
         }
     });
-    let mut voter = Machine::new(folder.path(), "v", port);
-    voter.start(
-        &seed,
-        &[
-            "--bootstrap-expect",
-            "1",
-            "--credential",
-            credential.to_str().unwrap(),
-        ],
-    );
-    wait("a leader", &[&voter], || {
-        voter.ask("/v1/leader")?["confirmed"]
-            .as_bool()?
-            .then_some(())
-    });
+    voter.start(&seed, FOUNDER);
+    voter.wait_for_leader();
     assert!(!voter.log().contains("was copied"), "{}", voter.log());
 }

@@ -3,28 +3,16 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::command::{command, stderr};
 use crate::output::node;
 
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn command(line: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
-    command
-        .args(line.split_whitespace())
-        .env_remove("RIFTMESH_ADDR")
-        .stdin(Stdio::null());
-    command
-}
-
 fn code(output: &Output) -> Option<i32> {
     output.status.code()
-}
-
-fn stderr_of(output: &Output) -> String {
-    String::from_utf8(output.stderr.clone()).unwrap()
 }
 
 /// The exit code of `status` in the recorded cluster.
@@ -67,14 +55,14 @@ fn an_address_works_or_is_refused_at_once() {
     let output = command("status --addr ::1:7900").output().unwrap();
     assert_eq!(code(&output), Some(64), "{output:?}");
     assert!(
-        stderr_of(&output).contains("--addr: \"::1:7900\" is not the address of a node")
-            && stderr_of(&output).contains("write [::1]:7900")
+        stderr(&output).contains("--addr: \"::1:7900\" is not the address of a node")
+            && stderr(&output).contains("write [::1]:7900")
     );
     let output = command("status").env("RIFTMESH_ADDR", "a:b").output();
     let output = output.unwrap();
     assert_eq!(code(&output), Some(64), "{output:?}");
     assert!(
-        stderr_of(&output).contains("RIFTMESH_ADDR: \"a:b\""),
+        stderr(&output).contains("RIFTMESH_ADDR: \"a:b\""),
         "{output:?}"
     );
 }
@@ -94,7 +82,7 @@ fn failed_write_to_stdout_is_an_error() {
         let full = File::options().write(true).open("/dev/full").unwrap();
         let output = command(line).stdout(full).output().unwrap();
         assert_eq!(code(&output), Some(1), "{line}: {output:?}");
-        let stderr = stderr_of(&output);
+        let stderr = stderr(&output);
         assert!(
             stderr.contains("cannot write to stdout: No space left"),
             "{line}: {stderr}"

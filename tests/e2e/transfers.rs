@@ -7,15 +7,15 @@ use riftmesh_base::JobId;
 use riftmesh_learning::games::segment::{Segment, SegmentWriter};
 use serde_json::{Value, json};
 
-use crate::clients::{assert_has, lone_voter, run, run_with};
+use crate::clients::{lone_voter, run, run_with};
+use crate::command::{Folder, assert_has};
 use crate::machine::{Machine, wait};
 
 /// Starts a voter and a worker that only trains, and writes four files of one game each into `a` and into `b`.
-fn start(folder: &Path) -> [Machine; 2] {
-    let voter = lone_voter(folder, &[]);
-    let mut worker = Machine::new(folder, "w", voter.port + 2);
-    let options = "--credential ../credential --role worker --slots 1 --kinds train";
-    worker.start(&voter.address(), &Vec::from_iter(options.split(' ')));
+fn start() -> [Machine; 2] {
+    let folder = Folder::new();
+    let voter = lone_voter(&folder, &[]);
+    let worker = voter.add_worker("w", "--slots 1 --kinds train");
     run(
         &voter,
         "selfplay square8_2p --games 1 --simulations 2 --out played",
@@ -28,7 +28,7 @@ fn start(folder: &Path) -> [Machine; 2] {
         segment.header.job = JobId(job);
         fs::create_dir_all(folder.join(name)).unwrap();
         let mut writer =
-            SegmentWriter::create(&folder.join(format!("{name}/{job}")), &segment.header).unwrap();
+            SegmentWriter::create(&folder.join(&format!("{name}/{job}")), &segment.header).unwrap();
         writer.push(&segment.games[0]).unwrap();
         writer.finish().unwrap();
     }
@@ -54,8 +54,7 @@ fn blobs(node: &Machine) -> Vec<PathBuf> {
 
 #[test]
 fn commands_of_many_requests_wait_at_a_rate_limit() {
-    let folder = tempfile::tempdir().unwrap();
-    let [voter, _worker] = start(folder.path());
+    let [voter, _worker] = start();
     let key = run(&voter, "key create --scope admin --rate 3/s", 0);
     let key = [("RIFTMESH_KEY", key.lines().next().unwrap())];
     assert_has(&run_with(&voter, &key, "data push a b", 0), "8 games added");
@@ -83,8 +82,7 @@ fn flip_a_bit(file: &Path) {
 
 #[test]
 fn a_node_keeps_no_games_that_it_only_reads_and_missing_ones_are_named() {
-    let folder = tempfile::tempdir().unwrap();
-    let [voter, worker] = start(folder.path());
+    let [voter, worker] = start();
     run(&voter, "data push a b", 0);
     let whole = run(&worker, "data pull square8_2p --out whole", 0);
     assert!(
@@ -118,8 +116,7 @@ fn a_node_keeps_no_games_that_it_only_reads_and_missing_ones_are_named() {
 
 #[test]
 fn a_listed_window_waits_while_most_of_it_is_unavailable() {
-    let folder = tempfile::tempdir().unwrap();
-    let [voter, worker] = start(folder.path());
+    let [voter, worker] = start();
     run(&voter, "data push a b", 0);
     // The voter would notice files that are missing, and leave them out of the window.
     let files = blobs(&voter);
@@ -142,6 +139,6 @@ fn a_listed_window_waits_while_most_of_it_is_unavailable() {
     });
     run(&voter, "model export latest:square8_2p --out net", 0);
     let manifest: Value =
-        serde_json::from_slice(&fs::read(folder.path().join("net/manifest")).unwrap()).unwrap();
+        serde_json::from_slice(&fs::read(voter.folder.join("net/manifest")).unwrap()).unwrap();
     assert_eq!(manifest["data"]["games"], 8);
 }

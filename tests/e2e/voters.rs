@@ -1,20 +1,20 @@
 //! Tests of adding, removing, replacing and recovering voters from the command line.
 
-use std::process::Output;
-
 use riftmesh::answers::ReadMode;
 use serde_json::Value;
 
 use crate::MINUTE;
 use crate::cluster::Cluster;
+use crate::command::Shell;
 use crate::join::ManualCluster;
+use crate::machine::{ONE_OF_THREE, TRUSTED};
 
 /// Returns `Some` if `name` is the leader, and otherwise requests a transfer to it. Callers poll this, because
 /// leadership can move again on an overloaded machine.
 fn leads(cluster: &Cluster, name: &str) -> Option<()> {
     let (leader, _) = cluster.leader()?;
     if leader != name {
-        cluster.riftmesh(&["raft", "transfer-leader", name]);
+        cluster.output(&format!("raft transfer-leader {name}"));
     }
     (leader == name).then_some(())
 }
@@ -40,18 +40,16 @@ fn voters_are_added_removed_and_recovered() {
         let found = |member: &Value| member["name"] == "v4" && member["state"] == "up";
         members.as_array()?.iter().any(found).then_some(())
     });
-    let refused = cluster.riftmesh(&["raft", "add-voter", "w1"]);
-    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
-    assert!(stderr_of(&refused).contains("--role voter"), "{refused:?}");
+    cluster.refuses("raft add-voter w1", 1, "--role voter");
 
-    assert_success(&cluster.riftmesh(&["raft", "add-voter", "v4"]));
+    cluster.run("raft add-voter v4");
     cluster.wait(MINUTE, "four voters", || {
         (voters(&cluster).len() == 4).then_some(())
     });
     cluster.wait(MINUTE, "the voter to remove leads", || {
         leads(&cluster, &leader)
     });
-    assert_success(&cluster.riftmesh(&["raft", "remove-voter", &leader]));
+    cluster.run(&format!("raft remove-voter {leader}"));
     // The removed voter now forwards queries to the remaining voters.
     let response = cluster.wait(MINUTE, "the removed voter forwards queries", || {
         let response = cluster.ask_voter(&leader, "/v1/leader")?;
@@ -67,83 +65,58 @@ fn voters_are_added_removed_and_recovered() {
     });
     cluster.wait(MINUTE, "the new voter leads", || leads(&cluster, "v4"));
 
-    let file = cluster.data().with_file_name("backup.snapshot");
-    let file = file.to_str().unwrap();
-    assert_success(&cluster.riftmesh(&["snapshot", "save", file]));
-    let again = cluster.riftmesh(&["snapshot", "save", file]);
-    assert_eq!(again.status.code(), Some(1), "a backup is not overwritten");
-    assert_success(&cluster.riftmesh(&["snapshot", "inspect", file]));
+    cluster.run("snapshot save backup.snapshot");
+    // A backup is not overwritten.
+    cluster.exits("snapshot save backup.snapshot", 1);
+    cluster.run("snapshot inspect backup.snapshot");
 
     // Snapshots are per voter, and the directory that is inspected below needs one.
-    let own = cluster.added_address();
-    assert_success(&cluster.riftmesh(&["raft", "snapshot", "--addr", &own]));
-    let directory = cluster.data().join("nodes/v4");
-    let directory = directory.to_str().unwrap();
-    let running = cluster.riftmesh(&["inspect", "log", directory]);
-    assert_eq!(running.status.code(), Some(1), "{running:?}");
+    cluster.run(&format!("raft snapshot --addr {}", cluster.added_address()));
+    cluster.exits("inspect log data/nodes/v4", 1);
     cluster.kill_everything();
     for what in ["log", "state", "snapshot"] {
-        assert_success(&cluster.riftmesh(&["inspect", what, directory]));
+        cluster.run(&format!("inspect {what} data/nodes/v4"));
     }
-    let recover = ["recover", directory, "--peers", "127.0.0.1:1", "--json"];
-    let shown = cluster.riftmesh(&recover);
-    assert_eq!(
-        shown.status.code(),
-        Some(1),
-        "without --yes it is only shown"
-    );
+    let recover = "recover data/nodes/v4 --peers 127.0.0.1:1";
+    let shown = cluster.output(&format!("{recover} --json"));
+    assert_eq!(shown.status.code(), Some(1), "it needs --yes");
     let shown: Value = serde_json::from_slice(&shown.stdout).unwrap();
     assert_eq!(shown["holdings"]["epoch"], 0);
     assert_eq!(shown["holdings"]["voters"].as_object().unwrap().len(), 3);
-    let done = assert_success(&cluster.riftmesh(&[&recover[..], &["--yes"]].concat()));
-    let done: Value = serde_json::from_str(&done).unwrap();
+    let done = cluster.json(&format!("{recover} --yes"));
     assert!(done["holdings"]["epoch"].as_u64() > Some(0), "{done}");
     assert_eq!(done["holdings"]["voters"].as_object().unwrap().len(), 1);
 
-    let fresh = cluster.data().with_file_name("restored");
-    let fresh = fresh.to_str().unwrap();
-    let restore = [
-        "snapshot",
-        "restore",
-        file,
-        "--dir",
-        fresh,
-        "--listen",
-        "127.0.0.1:1",
-    ];
-    assert_success(&cluster.riftmesh(&restore));
-    let twice = cluster.riftmesh(&restore);
-    assert_eq!(twice.status.code(), Some(1), "{twice:?}");
-    assert!(stderr_of(&twice).contains("not empty"), "{twice:?}");
+    let restore = "snapshot restore backup.snapshot --dir restored --listen 127.0.0.1:1";
+    cluster.run(restore);
+    cluster.refuses(restore, 1, "not empty");
 }
 
 /// A voter that lost its disk refuses to bootstrap again. The commands that its error suggests must work.
 #[test]
 fn a_voter_that_lost_its_disk_is_replaced() {
     let mut cluster = ManualCluster::start();
-    let (seeds, credential) = (cluster.seeds.clone(), cluster.credential.clone());
+    let seeds = cluster.seeds.clone();
     let lost = cluster.voters.len() - 1;
     cluster.voters[lost].kill();
     let data = cluster.voters[lost].dir.join("data");
     std::fs::remove_dir_all(&data).unwrap();
 
-    let again = ["--credential", &credential, "--bootstrap-expect", "3"];
-    let stderr = cluster.voters[lost].refused(&seeds, &again);
+    let stderr = cluster.voters[lost].refused(&seeds, ONE_OF_THREE);
     assert!(stderr.contains("lost its disk"), "{stderr}");
     let order = |verb: &str| {
         let words = stderr.split('`').find(|words| words.contains(verb));
-        let words: Vec<&str> = words.expect(verb).split(' ').skip(1).collect();
-        words
+        words.expect(verb).split_once(' ').unwrap().1
     };
-    cluster.voters[lost].start(&seeds, &["--credential", &credential]);
+    cluster.voters[lost].start(&seeds, TRUSTED);
     for verb in ["remove-voter", "add-voter"] {
-        let words = order(verb);
-        cluster.wait(verb, || {
-            let output = cluster.voters[0].riftmesh(&words);
-            output.status.success().then_some(())
-        });
+        cluster.voters[0].until_success(order(verb));
     }
-    let new = order("add-voter").pop().expect("an id").to_owned();
+    let new = order("add-voter")
+        .rsplit(' ')
+        .next()
+        .expect("an id")
+        .to_owned();
     cluster.wait("three voters with the new one", || {
         let quorum = cluster.voters[0].ask("/v1/quorum")?;
         let voters = quorum["voters"].as_array()?;
@@ -156,19 +129,11 @@ fn a_voter_that_lost_its_disk_is_replaced() {
 #[test]
 fn a_dead_voter_is_replaced_without_an_operator() {
     let mut cluster = ManualCluster::start();
-    let (seeds, credential) = (cluster.seeds.clone(), cluster.credential.clone());
-    assert_success(&cluster.voters[0].riftmesh(&[
-        "config",
-        "set",
-        "autopilot.replace-after",
-        "3s",
-    ]));
-    cluster.late.start(&seeds, &["--credential", &credential]);
+    let seeds = cluster.seeds.clone();
+    cluster.run("config set autopilot.replace-after 3s");
+    cluster.late.start(&seeds, TRUSTED);
     cluster.wait("the fourth node stands by", || {
-        let members = cluster.ask("/v1/members")?;
-        let mut members = members.as_array()?.iter();
-        members.find(|member| member["name"] == "late" && member["state"] == "up")?;
-        Some(())
+        (cluster.voters[0].member("late")?["state"] == "up").then_some(())
     });
     cluster.wait("the standby passes on that a job does not exist", || {
         let (status, text) = cluster.late.reply("/v1/jobs/j9999")?;
@@ -233,24 +198,24 @@ fn only_a_quorum_says_that_something_does_not_exist() {
     let mut has_tried = false;
     cluster.wait("learning stops, so that no model appears", || {
         // An order whose outcome is unknown may have worked, and is then refused the next time.
-        let removed = cluster.voters[0].riftmesh(&["learn", "remove", "hex8_2p"]);
+        let removed = cluster.output("learn remove hex8_2p");
         has_tried |= removed.status.code() == Some(4);
         (removed.status.success() || has_tried && removed.status.code() == Some(1)).then_some(())
     });
-    let (seeds, token) = (cluster.seeds.clone(), cluster.token(&[]));
+    let (seeds, token) = (cluster.seeds.clone(), cluster.token(""));
     cluster
         .worker
-        .start(&seeds, &["--join", &token, "--slots", "0"]);
+        .start(&seeds, &format!("--join {token} --slots 0"));
     let games = format!("/v1/data/hex8_2p/{}", "a".repeat(64));
     let lookups = ["/v1/jobs/j9999", "/v1/models/9", "/v1/models/9/lineage"];
     let paths = [&lookups[..], &[&games]].concat();
     let commands = [
-        ["job", "history", "j9999"],
-        ["model", "show", "latest"],
-        ["config", "get", "notes.absent"],
-        ["config", "show", "absent"],
-        ["node", "logs", "absent"],
-        ["node", "show", "absent"],
+        "job history j9999",
+        "model show latest",
+        "config get notes.absent",
+        "config show absent",
+        "node logs absent",
+        "node show absent",
     ];
     for path in &paths {
         for machine in [&cluster.voters[0], &cluster.worker] {
@@ -261,8 +226,8 @@ fn only_a_quorum_says_that_something_does_not_exist() {
         }
     }
     for command in &commands {
-        cluster.wait(command[0], || {
-            (cluster.voters[0].riftmesh(command).status.code() == Some(1)).then_some(())
+        cluster.wait(command, || {
+            (cluster.output(command).status.code() == Some(1)).then_some(())
         });
     }
     cluster.voters[1].kill();
@@ -281,18 +246,8 @@ fn only_a_quorum_says_that_something_does_not_exist() {
         }
     }
     for command in &commands {
-        let output = cluster.voters[0].riftmesh(command);
-        assert_eq!(output.status.code(), Some(3), "{output:?}");
+        cluster.exits(command, 3);
     }
-}
-
-fn assert_success(output: &Output) -> String {
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn stderr_of(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 fn voters(cluster: &Cluster) -> Vec<String> {

@@ -6,12 +6,11 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ClusterId, Millis};
 use riftmesh_transport::ClusterAuthority;
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
-use crate::machine::{Machine, wait};
+use crate::command::{Folder, Shell};
+use crate::machine::{FOUNDER, Machine, ONE_OF_THREE, wait};
 
 fn run(machine: &Machine, line: &str) -> String {
-    let output = machine.riftmesh(&line.split(' ').collect::<Vec<_>>());
+    let output = machine.output(line);
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
@@ -30,17 +29,11 @@ fn wait_for_metric(machine: &Machine, series: &str) {
 
 #[test]
 fn a_voter_that_waits_for_the_others_says_so() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(3));
-    let credential = folder.path().join("credential");
-    make_credential(&credential);
-    let mut voter = Machine::new(folder.path(), "v", port);
-    let credential = credential.to_str().unwrap();
-    let seeds = [0, 1, 2].map(|n| format!("127.0.0.1:{}", port + n));
-    voter.start(
-        &seeds.join(","),
-        &["--credential", credential, "--bootstrap-expect", "3"],
-    );
-    let status = wait_for(&voter, "status", "no-quorum");
+    let folder = Folder::new();
+    let mut voters = ["v", "absent", "missing"].map(|name| Machine::new(&folder, name));
+    let seeds = voters.each_ref().map(Machine::address).join(",");
+    voters[0].start(&seeds, ONE_OF_THREE);
+    let status = wait_for(&voters[0], "status", "no-quorum");
     for words in ["1 of 3 nodes have answered", "UDP", "knows no voters yet"] {
         assert!(status.contains(words), "{status}");
     }
@@ -48,29 +41,13 @@ fn a_voter_that_waits_for_the_others_says_so() {
 
 #[test]
 fn an_old_certificate_lost_workers_and_a_deleted_directory_are_reported() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(5));
-    let [credential, expired] = ["credential", "expired.pem"].map(|name| folder.path().join(name));
-    make_credential(&credential);
+    let mut voter = Machine::new(&Folder::new(), "v");
     let long_ago = wall_clock().since(Millis::from_secs(20 * 365 * 24 * 3_600));
     let authority = ClusterAuthority::create(ClusterId([1; 16]), long_ago).unwrap();
-    fs::write(&expired, authority.to_pem()).unwrap();
-    let [credential, expired] = [&credential, &expired].map(|path| path.to_str().unwrap());
-    let api = format!("127.0.0.1:{}", port + 4);
-    let mut voter = Machine::new(folder.path(), "v", port);
-    let seeds = voter.address();
-    let common = ["--credential", credential, "--pause-tolerance", "8s"];
-    let tls = [
-        "--api",
-        &api,
-        "--api-cert",
-        expired,
-        "--api-cert-key",
-        expired,
-    ];
-    voter.start(
-        &seeds,
-        &[&common[..], &tls, &["--bootstrap-expect", "1"]].concat(),
-    );
+    fs::write(voter.dir.join("expired.pem"), authority.to_pem()).unwrap();
+    let (seeds, api) = (voter.address(), voter.spare_address());
+    let tls = format!("--api {api} --api-cert expired.pem --api-cert-key expired.pem");
+    voter.start(&seeds, &format!("{FOUNDER} --pause-tolerance 8s {tls}"));
 
     wait_for(
         &voter,
@@ -90,10 +67,9 @@ fn an_old_certificate_lost_workers_and_a_deleted_directory_are_reported() {
         format!("reaches {seeds} by UDP, run: RIFTMESH_JOIN=TOKEN riftmesh node run or, for");
     assert!(run(&voter, "token create").contains(&command));
     let mut workers = [(1, "3"), (2, "1"), (3, "1")].map(|(n, slots)| {
-        let mut worker = Machine::new(folder.path(), &format!("w{n}"), port + n);
         // Nothing is ready to train, so the workers stay idle.
-        let idle = ["--role", "worker", "--slots", slots, "--kinds", "train"];
-        worker.start(&seeds, &[&common[..], &idle].concat());
+        let idle = format!("--pause-tolerance 8s --slots {slots} --kinds train");
+        let worker = voter.add_worker(&format!("w{n}"), &idle);
         // After this, the periodic check has seen the slots of the first worker.
         wait_for_metric(&voter, r#"code="no-workers",severity="warning"} 0"#);
         worker

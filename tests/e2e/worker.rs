@@ -6,9 +6,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::cluster::free_ports;
-use crate::join::make_credential;
-use crate::machine::{Machine, wait};
+use crate::command::{BINARY, Shell};
+use crate::machine::{Machine, WORKER, wait};
 
 const MATCH: &str = r#"{"do":"evaluate","seed":7,"shape":"tiny","candidate":"heuristic","opponent":"random","games":4}"#;
 /// A self-play job that takes some seconds.
@@ -19,33 +18,16 @@ struct Group {
     voter: Machine,
     faulty: Machine,
     healthy: Machine,
-    options: Vec<String>,
-    _folder: tempfile::TempDir,
 }
 
 impl Group {
     fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let credential = folder.path().join("cluster.credential");
-        make_credential(&credential);
-        let port = free_ports(3);
-        let machine = |name: &str, at| Machine::new(folder.path(), name, port + at);
-        let mut voter = machine("v", 0);
-        let credential = credential.to_str().unwrap().to_owned();
-        let seeds = voter.address();
-        voter.start(
-            &seeds,
-            &["--credential", &credential, "--bootstrap-expect", "1"],
-        );
-        let options = ["--role", "worker", "--slots", "1", "--credential"];
-        let mut options: Vec<_> = options.map(str::to_owned).to_vec();
-        options.push(credential);
+        let voter = Machine::founder("");
+        let [faulty, healthy] = ["ill", "well"].map(|name| Machine::new(&voter.folder, name));
         Self {
-            faulty: machine("ill", 1),
-            healthy: machine("well", 2),
             voter,
-            options,
-            _folder: folder,
+            faulty,
+            healthy,
         }
     }
 
@@ -54,26 +36,19 @@ impl Group {
     }
 
     /// Starts a worker and waits until it has a session.
-    fn start_worker(&mut self, which: fn(&mut Self) -> &mut Machine, more: &[&str]) {
-        let (seeds, options) = (self.voter.address(), self.options.clone());
-        let options: Vec<_> = options.iter().map(String::as_str).collect();
+    fn start_worker(&mut self, which: fn(&mut Self) -> &mut Machine, more: &str) {
+        let seeds = self.voter.address();
         let machine = which(self);
-        machine.start(&seeds, &[&options, more].concat());
+        machine.start(&seeds, &format!("{WORKER} --slots 1 {more}"));
         let name = machine.name.clone();
         self.wait("a session", || {
-            let members = self.voter.ask("/v1/members")?;
-            let members = members.as_array()?.iter();
-            let mut workers = members.filter(|member| !member["session"].is_null());
-            workers.any(|member| member["name"] == *name).then_some(())
+            self.voter.member(&name)?["session"].as_str().map(drop)
         });
     }
 
     fn submit(&self, payload: &str) -> String {
-        let order = ["job", "submit", "--configuration", "hex8_2p"];
-        let terms = ["--payload", payload, "--priority", "255"];
-        let output = self.voter.riftmesh(&[&order[..], &terms].concat());
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        let order = "job submit --configuration hex8_2p --priority 255";
+        self.voter.run(&format!("{order} --payload {payload}"))
     }
 
     fn job(&self, id: &str) -> Option<Value> {
@@ -92,15 +67,15 @@ impl Group {
 #[test]
 fn a_deleted_program_costs_no_attempt() {
     let mut group = Group::start();
-    let built = Path::new(env!("CARGO_BIN_EXE_riftmesh"));
+    let built = Path::new(BINARY);
     let program = built.with_file_name(format!("riftmesh-deleted-{}", std::process::id()));
     fs::hard_link(built, &program).unwrap();
     group.faulty.program.clone_from(&program);
-    group.start_worker(|group| &mut group.faulty, &[]);
+    group.start_worker(|group| &mut group.faulty, "");
     fs::remove_file(&program).unwrap();
     let first = group.submit(MATCH);
     group.wait_until_done(&first);
-    group.start_worker(|group| &mut group.healthy, &[]);
+    group.start_worker(|group| &mut group.healthy, "");
     let more: Vec<_> = (0..4).map(|_| group.submit(MATCH)).collect();
     for id in [first].iter().chain(&more) {
         let job = group.wait_until_done(id);
@@ -116,7 +91,7 @@ fn a_deleted_program_costs_no_attempt() {
 #[test]
 fn a_hung_job_is_done_by_another_worker() {
     let mut group = Group::start();
-    group.start_worker(|group| &mut group.faulty, &["--job-silence", "10s"]);
+    group.start_worker(|group| &mut group.faulty, "--job-silence 10s");
     let id = group.submit(GAMES);
     group.wait("the job makes games", || {
         let job = group.job(&id)?;
@@ -126,7 +101,7 @@ fn a_hung_job_is_done_by_another_worker() {
     let jobs = group.faulty.jobs();
     assert_eq!(jobs.len(), 1);
     jobs[0].freeze();
-    group.start_worker(|group| &mut group.healthy, &[]);
+    group.start_worker(|group| &mut group.healthy, "");
     let job = group.wait_until_done(&id);
     assert_eq!(job["failures"], 0, "{job}");
     let log = group.faulty.log();
@@ -138,7 +113,7 @@ fn a_hung_job_is_done_by_another_worker() {
 #[test]
 fn a_worker_exits_when_its_copy_starts() {
     let mut group = Group::start();
-    group.start_worker(|group| &mut group.faulty, &[]);
+    group.start_worker(|group| &mut group.faulty, "");
     group.faulty.terminate();
     group.faulty.wait_for_exit();
     let copy = Command::new("cp")
@@ -146,8 +121,8 @@ fn a_worker_exits_when_its_copy_starts() {
         .args([&group.faulty.dir.join("."), &group.healthy.dir])
         .status();
     assert!(copy.unwrap().success());
-    group.start_worker(|group| &mut group.faulty, &[]);
-    group.start_worker(|group| &mut group.healthy, &[]);
+    group.start_worker(|group| &mut group.faulty, "");
+    group.start_worker(|group| &mut group.healthy, "");
     assert!(!group.faulty.wait_for_exit().success());
     let log = group.faulty.log();
     assert!(log.contains("a data directory was copied"), "{log}");

@@ -13,8 +13,6 @@ use serde_json::Value;
 
 pub use self::metrics::check_rare_metrics;
 use self::page::{Page, code, prose, table};
-use crate::cluster::free_ports;
-use crate::join::make_credential;
 use crate::machine::{Machine, wait};
 use crate::serve::server::ServeProcess;
 
@@ -31,11 +29,7 @@ fn settings_are_current() {
 /// This is one test, so that the pages share a node. The node has no slots, and so runs no jobs.
 #[test]
 fn pages_of_a_running_node_are_current() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Machine::new(folder.path(), "v", free_ports(1));
-    make_credential(&node.dir.join("credential"));
-    let options = ["--credential", "credential", "--bootstrap-expect", "1"];
-    node.start(&node.address(), &options);
+    let node = Machine::founder("");
     let serve = ServeProcess::start(&["heuristic"]);
 
     Page::read("routes").assert_current(&routes(&node, &serve));

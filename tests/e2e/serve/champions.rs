@@ -15,8 +15,6 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::server::{ServeProcess, check_key_limit, network, send};
-use crate::cluster::free_ports;
-use crate::join::make_credential;
 use crate::machine::{Machine, wait};
 
 fn hash(seed: u64) -> Value {
@@ -109,19 +107,7 @@ fn a_new_champion_loses_no_request_of_64_clients() {
 
 #[test]
 fn a_node_searches_in_a_child_that_ends_with_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let credential = folder.path().join("cluster.credential");
-    make_credential(&credential);
-    let mut voter = Machine::new(folder.path(), "v", free_ports(2));
-    voter.start(
-        &voter.address(),
-        &[
-            "--slots=0",
-            "--bootstrap-expect=1",
-            "--credential",
-            credential.to_str().unwrap(),
-        ],
-    );
+    let mut voter = Machine::founder("--slots=0");
     wait("a leader", &[&voter], || voter.ask("/v1/models"));
     assert!(voter.children("serve").is_empty());
     let url = format!("http://{}/v1/move", voter.address());

@@ -9,7 +9,7 @@ use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Checkpoint, NetShape};
 use serde_json::{Value, json};
 
-pub const BINARY: &str = env!("CARGO_BIN_EXE_riftmesh");
+pub use crate::command::BINARY;
 
 pub fn network(configuration: &str, seed: u64) -> Checkpoint {
     untrained(
