@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
 use riftmesh_jepsen::cluster::Binaries;
-use riftmesh_jepsen::mesh::trials::Ending;
 use riftmesh_jepsen::nemesis::Fault;
 use riftmesh_jepsen::net::Isolation;
 use riftmesh_jepsen::plan::{RunPlan, faults_of, read_schedule};
@@ -54,19 +53,6 @@ pub enum HarnessCommand {
         binary: Option<PathBuf>,
         #[arg(long, hide = true)]
         in_room: bool,
-    },
-    /// Repeatedly stop or pause real nodes in namespaces, and print the measurements as one line of JSON
-    MeshTrials(MeshTrialsArgs),
-    /// Redraw the timeline and charts of a run
-    Report {
-        /// The run's folder
-        folder: PathBuf,
-        /// Also draw the messages between nodes around this second
-        #[arg(long)]
-        at: Option<f64>,
-        /// Milliseconds of messages to draw
-        #[arg(long = "for", default_value_t = 200, requires = "at")]
-        ms: u64,
     },
     /// Find a shorter fault schedule on which an invalid run still fails; retries, because processes race
     Shrink {
@@ -204,7 +190,7 @@ pub struct CheckArgs {
 
 #[derive(Args)]
 pub struct CampaignArgs {
-    /// Total duration; the last run is allowed to finish. Repeat the command to resume a stopped campaign
+    /// Total duration; the last run is allowed to finish
     #[arg(long)]
     pub hours: f64,
     /// Node isolation
@@ -213,7 +199,7 @@ pub struct CampaignArgs {
     /// Seconds of faults per run
     #[arg(long, default_value_t = 60)]
     pub time: u64,
-    /// Seed of the first run; incremented for each run
+    /// Seed of the first run; it rises with each run and chooses its kind, so the next seed continues a campaign
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     #[command(flatten)]
@@ -240,34 +226,4 @@ pub struct MutantsArgs {
     /// Folder that stores the runs
     #[arg(long, default_value = "jepsen-store")]
     pub store: PathBuf,
-}
-
-#[derive(Args)]
-pub struct MeshTrialsArgs {
-    /// The failure to inject
-    #[arg(long)]
-    pub ending: Ending,
-    /// Number of nodes, including three voters
-    #[arg(long, default_value_t = 36)]
-    pub members: u8,
-    /// Total number of member failures
-    #[arg(long, default_value_t = 50)]
-    pub trials: usize,
-    /// Number of members that fail simultaneously
-    #[arg(long, default_value_t = 1)]
-    pub at_once: usize,
-    /// Number of threads that generate CPU load
-    #[arg(long, default_value_t = 0)]
-    pub busy_threads: usize,
-    /// Keep jobs leased but idle, so that they do not compete with the nodes for CPU
-    #[arg(long)]
-    pub jobs_rest: bool,
-    /// Folder for the nodes' files; must not exist yet
-    #[arg(long)]
-    pub folder: PathBuf,
-    /// The binary under test [default: `riftmesh` beside this program]
-    #[arg(long)]
-    pub binary: Option<PathBuf>,
-    #[arg(long, hide = true)]
-    pub in_room: bool,
 }

@@ -220,10 +220,6 @@ impl Recorder {
         }
     }
 
-    pub fn started(&self) -> Instant {
-        self.started
-    }
-
     pub fn record(
         &self,
         actor: Actor,

@@ -121,31 +121,22 @@ mod tests {
         whole.trim().parse().unwrap()
     }
 
-    /// Modes that this machine does not support are reported and skipped.
     #[test]
-    fn launch_modes_skew_the_process_clock() {
+    #[ignore = "needs time namespaces"]
+    fn a_base_moves_the_boot_clock() {
+        let uptime = |mode: LaunchMode| seconds(mode.command(Path::new("cat")).arg("/proc/uptime"));
         let base = LaunchMode::Base(Duration::from_secs(1_000_000));
+        assert!(uptime(base) - uptime(LaunchMode::Plain) >= 999_999);
+    }
+
+    #[test]
+    #[ignore = "needs libfaketime"]
+    fn a_file_moves_the_wall_clock() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("clock");
-        let wall = LaunchMode::Wall(file.clone());
-        let uptime = |launch_mode: &LaunchMode| {
-            seconds(launch_mode.command(Path::new("cat")).arg("/proc/uptime"))
-        };
-        let date =
-            |launch_mode: &LaunchMode| seconds(launch_mode.command(Path::new("date")).arg("+%s"));
-        match base.missing() {
-            Some(why) => eprintln!("not tested: {why}"),
-            // Time namespaces need root.
-            None if !rustix::process::geteuid().is_root() => eprintln!("not tested: not root"),
-            None => assert!(uptime(&base) - uptime(&LaunchMode::Plain) >= 999_999),
-        }
-        match wall.missing() {
-            Some(why) => eprintln!("not tested: {why}"),
-            None => {
-                set_wall(&file, -7_200).unwrap();
-                let off = date(&wall) - date(&LaunchMode::Plain);
-                assert!((-7_200..-7_100).contains(&off), "{off}");
-            }
-        }
+        set_wall(&file, -7_200).unwrap();
+        let date = |mode: LaunchMode| seconds(mode.command(Path::new("date")).arg("+%s"));
+        let off = date(LaunchMode::Wall(file)) - date(LaunchMode::Plain);
+        assert!((-7_200..-7_100).contains(&off), "{off}");
     }
 }

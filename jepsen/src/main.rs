@@ -1,4 +1,4 @@
-//! `riftmesh-jepsen run | check | replay | list | campaign | report | shrink | mutants | mesh | mesh-trials`.
+//! `riftmesh-jepsen run | check | replay | list | campaign | shrink | mutants | mesh`.
 //!
 //! Exit codes: 0 valid, 1 invalid, 2 unknown, 3 the harness itself failed.
 
@@ -10,18 +10,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use args::{
-    BinaryArgs, CampaignArgs, CheckArgs, Cli, HarnessCommand, MeshTrialsArgs, MutantsArgs,
-    RunPlanArgs,
-};
-use clap::{Parser as _, ValueEnum as _};
+use args::{BinaryArgs, CampaignArgs, CheckArgs, Cli, HarnessCommand, MutantsArgs, RunPlanArgs};
+use clap::{Parser as _, ValueEnum};
 use riftmesh_jepsen::attempt::Runner;
 use riftmesh_jepsen::campaign::{self, Campaign};
 use riftmesh_jepsen::cluster::Binaries;
 use riftmesh_jepsen::linear::Budget;
-use riftmesh_jepsen::mesh::trials::{self, TrialPlan};
 use riftmesh_jepsen::mutants::{self, MUTANT_TESTS, MutantBudget, MutantTest};
-use riftmesh_jepsen::nemesis::FAULTS;
+use riftmesh_jepsen::nemesis::Fault;
 use riftmesh_jepsen::net::{Isolation, sandbox};
 use riftmesh_jepsen::objects::{Keys, registers_are_linearizable};
 use riftmesh_jepsen::plan::RunPlan;
@@ -54,10 +50,6 @@ fn main() -> ExitCode {
             binary,
             in_room,
         } => mesh(&folder, binary, in_room),
-        HarnessCommand::MeshTrials(args) => mesh_trials(args),
-        HarnessCommand::Report { folder, at, ms } => {
-            draw(&folder, at, Duration::from_millis(ms)).map(|()| Validity::Valid)
-        }
         HarnessCommand::Shrink {
             folder,
             tries,
@@ -105,45 +97,25 @@ fn run_plan(
 ) -> anyhow::Result<Validity> {
     plan.check()?;
     if plan.layout.net == Isolation::Namespaces {
-        if !in_room {
-            match sandbox::enter()? {}
-        }
-        sandbox::set_up()?;
+        enter_sandbox(in_room)?;
     }
     let store = std::path::absolute(store).context("--store")?;
     Ok(print(&run(plan, binaries, &store)?))
 }
 
-/// Enters the sandbox of a mesh test and creates the folder for its nodes.
-fn enter_mesh_sandbox(folder: &Path, in_room: bool) -> anyhow::Result<PathBuf> {
-    let folder = std::path::absolute(folder)?;
+/// Starts this program again inside a sandbox, unless it is in one.
+fn enter_sandbox(in_room: bool) -> anyhow::Result<()> {
     if !in_room {
         match sandbox::enter()? {}
     }
-    sandbox::set_up()?;
-    std::fs::create_dir(&folder).with_context(|| format!("--folder {}", folder.display()))?;
-    Ok(folder)
-}
-
-fn mesh_trials(args: MeshTrialsArgs) -> anyhow::Result<Validity> {
-    let plan = TrialPlan {
-        members: args.members,
-        trials: args.trials,
-        at_once: args.at_once,
-        ending: args.ending,
-        busy_threads: args.busy_threads,
-        jobs_rest: args.jobs_rest,
-    };
-    plan.check()?;
-    let binary = binary(args.binary)?;
-    let folder = enter_mesh_sandbox(&args.folder, args.in_room)?;
-    print_line(&trials::run(&binary, &folder, plan)?);
-    Ok(Validity::Valid)
+    sandbox::set_up()
 }
 
 fn mesh(folder: &Path, named: Option<PathBuf>, in_room: bool) -> anyhow::Result<Validity> {
     let binary = binary(named)?;
-    let folder = enter_mesh_sandbox(folder, in_room)?;
+    let folder = std::path::absolute(folder)?;
+    enter_sandbox(in_room)?;
+    std::fs::create_dir(&folder).with_context(|| format!("--folder {}", folder.display()))?;
     Ok(
         match riftmesh_jepsen::mesh::run(&binary, &folder, &print_line) {
             Ok(()) => Validity::Valid,
@@ -156,9 +128,10 @@ fn mesh(folder: &Path, named: Option<PathBuf>, in_room: bool) -> anyhow::Result<
 }
 
 fn check(args: &CheckArgs) -> anyhow::Result<Validity> {
-    let keys = match args.keyed {
-        true => Keys::InValue,
-        false => Keys::None,
+    let keys = if args.keyed {
+        Keys::InValue
+    } else {
+        Keys::None
     };
     let budget = Budget {
         time: Duration::from_secs(args.seconds),
@@ -169,12 +142,11 @@ fn check(args: &CheckArgs) -> anyhow::Result<Validity> {
         if args.histories.len() > 1 {
             print_line(&format!("{}:", path.display()));
         }
-        let findings = match path.is_dir() {
-            true => judge_again(path)?,
-            false => {
-                let history = report::read_history(path)?;
-                vec![registers_are_linearizable(&history, keys, budget)]
-            }
+        let findings = if path.is_dir() {
+            judge_again(path)?
+        } else {
+            let history = report::read_history(path)?;
+            vec![registers_are_linearizable(&history, keys, budget)]
         };
         all.push(print(&findings));
     }
@@ -203,19 +175,7 @@ fn campaign(args: CampaignArgs) -> anyhow::Result<Validity> {
         seed: args.seed,
         length: Duration::from_secs_f64(args.hours * 3_600.0),
     };
-    campaign::run(&campaign)
-}
-
-fn draw(folder: &Path, at: Option<f64>, time: Duration) -> anyhow::Result<()> {
-    let history = report::read_history(folder)?;
-    report::draw(folder, &history)?;
-    match at {
-        Some(at) => {
-            let at = Duration::try_from_secs_f64(at).context("--at")?;
-            report::draw_messages(folder, &history, at, time)
-        }
-        None => Ok(()),
-    }
+    campaign::run(&campaign, &print_line)
 }
 
 fn shorten(folder: &Path, tries: usize, binaries: BinaryArgs) -> anyhow::Result<Validity> {
@@ -262,22 +222,28 @@ fn test_mutants(args: &MutantsArgs) -> anyhow::Result<Validity> {
         missed |= row.is_missed();
         print_line(&row.to_string());
     }
-    Ok(match missed {
-        true => Validity::Invalid,
-        false => Validity::Valid,
+    Ok(if missed {
+        Validity::Invalid
+    } else {
+        Validity::Valid
     })
 }
 
 fn list() {
     for workload in WorkloadKind::value_variants() {
-        let what = workload.to_possible_value();
-        let help = what.as_ref().and_then(|value| value.get_help());
-        let help = help.map(ToString::to_string).unwrap_or_default();
-        print_line(&format!("workload {:14} {help}", workload.to_string()));
+        print_line(&format!("workload {workload:14} {}", help(workload)));
     }
-    for (_, name, group, what) in FAULTS {
-        print_line(&format!("fault    {name:14} {group:8} {what}"));
+    for fault in Fault::all() {
+        let (group, help) = (fault.group(), help(&fault));
+        print_line(&format!("fault    {fault:14} {group:8} {help}"));
     }
+}
+
+fn help(value: &impl ValueEnum) -> String {
+    let help = value
+        .to_possible_value()
+        .and_then(|value| value.get_help().map(ToString::to_string));
+    help.unwrap_or_default()
 }
 
 fn print(findings: &[Finding]) -> Validity {

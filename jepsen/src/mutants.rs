@@ -29,14 +29,12 @@ pub struct MutantTest {
     workers: u16,
     clients: usize,
     workloads: &'static [WorkloadKind],
-    /// Empty if clients cannot observe the bug.
     faults: &'static str,
-    /// The expected symptom, or the reason why there is none.
-    why: &'static str,
 }
 
-/// The tests for all mutants. `docs/internals/mutants.md` describes each mutant.
+/// The tests for all mutants that real processes have. `docs/internals/mutants.md` describes each mutant.
 pub const MUTANT_TESTS: &[MutantTest] = &[
+    // A leader that was replaced answers reads from its old state.
     MutantTest {
         mutant: "local-read",
         voters: 3,
@@ -44,8 +42,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 6,
         workloads: &[Register],
         faults: "isolate-leader,pause-leader",
-        why: "a leader that was replaced answers reads from its old state",
     },
+    // All voters lose unsynced data, including acknowledged writes.
     MutantTest {
         mutant: "ack-before-sync",
         voters: 3,
@@ -53,8 +51,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 6,
         workloads: &[Register, Lock, Repeat],
         faults: "power-cut-all",
-        why: "all voters lose unsynced data, including acknowledged writes",
     },
+    // A leader is elected although no vote can be synced.
     MutantTest {
         mutant: "vote-not-durable",
         voters: 3,
@@ -62,8 +60,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 6,
         workloads: &[Register],
         faults: "held-votes",
-        why: "a leader is elected although no vote can be synced",
     },
+    // A voter whose log was purged does not start again.
     MutantTest {
         mutant: "forget-purge-point",
         voters: 3,
@@ -71,8 +69,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 6,
         workloads: &[Register, Repeat],
         faults: "kill-follower,kill-leader",
-        why: "a voter whose log was purged does not start again",
     },
+    // A leader without a quorum blocks the majority from electing another.
     MutantTest {
         mutant: "no-probe",
         voters: 5,
@@ -80,8 +78,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 4,
         workloads: &[Register],
         faults: "single-link",
-        why: "a leader without a quorum blocks the majority from electing another",
     },
+    // A voter that is cut off raises its term again and again.
     MutantTest {
         mutant: "no-pre-vote",
         voters: 3,
@@ -89,8 +87,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 4,
         workloads: &[Register],
         faults: "halves",
-        why: "a voter that is cut off raises its term again and again",
     },
+    // Two processes with one id vote for two leaders.
     MutantTest {
         mutant: "copied-voter",
         voters: 3,
@@ -98,8 +96,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 6,
         workloads: &[Register],
         faults: "copy",
-        why: "two processes with one id vote for two leaders",
     },
+    // An acknowledged membership change is lost, and watched entries are replaced.
     MutantTest {
         mutant: "ack-before-sync",
         voters: 5,
@@ -107,8 +105,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 4,
         workloads: &[Members, Watch],
         faults: "power-cut-all",
-        why: "an acknowledged membership change is lost, and watched entries are replaced",
     },
+    // Cluster time differs between the voters' states.
     MutantTest {
         mutant: "local-clock",
         voters: 3,
@@ -116,8 +114,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 4,
         workloads: &[Queue],
         faults: "kill-leader",
-        why: "cluster time differs between the voters' states",
     },
+    // An order repeated after its job is done creates a second job.
     MutantTest {
         mutant: "no-repeat-check",
         voters: 3,
@@ -125,8 +123,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 4,
         workloads: &[Queue],
         faults: "kill-leader",
-        why: "an order repeated after its job is done creates a second job",
     },
+    // All stores delete their copies of the same file.
     MutantTest {
         mutant: "drop-unasked",
         voters: 3,
@@ -134,8 +132,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 4,
         workloads: &[Files],
         faults: "wipe-worker",
-        why: "all stores delete their copies of the same file",
     },
+    // A job that ends during an election stays leased.
     MutantTest {
         mutant: "uncommitted-endings",
         voters: 3,
@@ -143,8 +141,8 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 4,
         workloads: &[Queue],
         faults: "kill-leader,pause-leader",
-        why: "a job that ends during an election stays leased",
     },
+    // Stale fencing tokens are accepted.
     MutantTest {
         mutant: "no-token-check",
         voters: 3,
@@ -152,37 +150,16 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         clients: 4,
         workloads: &[Queue, Lock],
         faults: "drain",
-        why: "stale fencing tokens are accepted",
-    },
-    MutantTest {
-        mutant: "reused-id",
-        voters: 3,
-        workers: 0,
-        clients: 1,
-        workloads: &[Register],
-        faults: "",
-        why: "affects only the simulation, which wipes disks and keeps the ids",
     },
 ];
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MutantOutcome {
-    Caught {
-        /// The time from the start of the first run to the verdict, including cluster setup and checking.
-        after: Duration,
-        properties: Vec<String>,
-    },
-    /// No run within the budget detected the mutant.
-    Missed,
-    /// Clients cannot observe the bug, for the given reason.
-    Unobservable(&'static str),
-}
-
-#[derive(Debug)]
 pub struct MutantRow {
     test: &'static MutantTest,
     runs: usize,
-    catch: MutantOutcome,
+    /// The time of all runs, including their setup and checking.
+    time: Duration,
+    /// The violated properties. There are none if the mutant was missed.
+    properties: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -228,16 +205,9 @@ impl MutantTest {
         budget: MutantBudget,
     ) -> anyhow::Result<MutantRow> {
         let (began, mut runs, mut failures) = (Instant::now(), 0, 0);
-        let row = |runs, catch| MutantRow {
-            test: self,
-            runs,
-            catch,
-        };
-        if self.faults.is_empty() {
-            return Ok(row(0, MutantOutcome::Unobservable(self.why)));
-        }
+        let mut properties = Vec::new();
         runner.plant(self.mutant);
-        while began.elapsed() < budget.time {
+        while properties.is_empty() && began.elapsed() < budget.time {
             let plan = self.plan(budget.seed + runs as u64)?;
             tracing::info!(
                 mutant = self.mutant,
@@ -253,18 +223,21 @@ impl MutantTest {
             ensure!(failures < 3, "the harness failed three times in a row");
             ensure_mutant_enabled(runner.store(), &attempt)?;
             if attempt.validity == Some(Validity::Invalid) {
-                let properties = broken(runner.store(), &attempt)?;
-                let after = began.elapsed();
-                return Ok(row(runs, MutantOutcome::Caught { after, properties }));
+                properties = broken(runner.store(), &attempt)?;
             }
         }
-        Ok(row(runs, MutantOutcome::Missed))
+        Ok(MutantRow {
+            test: self,
+            runs,
+            time: began.elapsed(),
+            properties,
+        })
     }
 }
 
 impl MutantRow {
     pub fn is_missed(&self) -> bool {
-        self.catch == MutantOutcome::Missed
+        self.properties.is_empty()
     }
 }
 
@@ -280,15 +253,12 @@ impl fmt::Display for MutantRow {
             ..
         } = self.test;
         let workloads: Vec<_> = workloads.iter().map(ToString::to_string).collect();
-        let (noticed, seconds) = match &self.catch {
-            MutantOutcome::Caught { after, properties } => {
-                (properties.join(", "), after.as_secs().to_string())
-            }
-            MutantOutcome::Missed => ("nothing".to_owned(), "not in time".to_owned()),
-            MutantOutcome::Unobservable(why) => {
-                return write!(f, "| `{mutant}` | - | - | cannot be seen: {why} | 0 | - |");
-            }
+        let noticed = if self.is_missed() {
+            "nothing".to_owned()
+        } else {
+            self.properties.join(", ")
         };
+        let seconds = self.time.as_secs();
         write!(
             f,
             "| `{mutant}` | `{}` | `{faults}` | {noticed} | {} | {seconds} |",
@@ -329,33 +299,7 @@ mod tests {
     #[test]
     fn mutant_plans_are_valid() {
         for test in MUTANT_TESTS {
-            assert!(!test.why.is_empty(), "{}", test.mutant);
-            if !test.faults.is_empty() {
-                test.plan(1).unwrap().check().unwrap();
-            }
+            test.plan(1).unwrap().check().unwrap();
         }
-    }
-
-    #[test]
-    fn table_rows_show_the_outcome() {
-        let row = |catch| MutantRow {
-            test: &MUTANT_TESTS[0],
-            runs: 2,
-            catch,
-        };
-        let caught = MutantOutcome::Caught {
-            after: Duration::from_secs(99),
-            properties: vec!["heals".to_owned()],
-        };
-        let text = row(caught).to_string();
-        assert!(text.starts_with("| `local-read` | `register` | `isolate-leader,"));
-        assert!(text.ends_with("| heals | 2 | 99 |"));
-        assert!(row(MutantOutcome::Missed).is_missed());
-        let unseen = row(MutantOutcome::Unobservable("so")).to_string();
-        assert!(unseen.contains("cannot be seen: so"));
-        assert_eq!(
-            unseen.matches('|').count(),
-            HEAD.lines().next().unwrap().matches('|').count()
-        );
     }
 }

@@ -12,7 +12,6 @@ use crate::cluster::{Binaries, Cluster};
 use crate::history::Recorder;
 use crate::launch_mode::LaunchMode;
 use crate::nemesis::{Fault, Nemesis, old_commands_still_read, reach_own_level};
-use crate::net::frame_log::FrameLog;
 use crate::node_logs;
 use crate::phase::{RunPhase, join};
 use crate::plan::RunPlan;
@@ -45,9 +44,6 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     let recorder = Arc::new(Recorder::new(Box::new(file)));
     let forgetful = plan.faults.iter().any(|fault| fault.cuts_power());
     let site = site::build(plan.layout, &folder, plan.seed, forgetful)?;
-    let names: Vec<_> = site.plans.iter().map(|plan| plan.name.as_str()).collect();
-    let frames = FrameLog::create(&folder, recorder.started(), &names)?;
-    site.wire.log(frames);
     let mut cluster = Cluster::create(binaries.clone(), &folder, site, plan.seed)?;
     cluster.store = plan
         .workloads

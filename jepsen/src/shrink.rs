@@ -1,9 +1,8 @@
 //! Shrinks the fault schedule of an invalid run.
 //!
 //! Real processes race, so a failing schedule may fail only sometimes and a passing run proves little. Each schedule
-//! therefore gets several runs, and its failure count is reported.
+//! therefore gets several runs.
 
-use std::fmt;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -11,7 +10,7 @@ use serde_json::Value;
 
 use crate::attempt::Runner;
 use crate::history::{Actor, History, Kind};
-use crate::nemesis::{FAULTS, Planned, length};
+use crate::nemesis::{Fault, Planned, length};
 use crate::plan::{RunPlan, faults_of};
 use crate::report::{self, RESULTS_FILE, violation_time};
 use crate::verdict::Validity;
@@ -19,53 +18,26 @@ use crate::verdict::Validity;
 /// The maximum number of runs per shortened schedule.
 const CHANCES: usize = 2;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tried {
-    pub schedule: Vec<Planned>,
-    pub runs: usize,
-    /// The number of failed runs: 0 or 1, because the first failure ends the trial.
-    pub failures: usize,
-}
-
-impl fmt::Display for Tried {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let faults: Vec<_> = self
-            .schedule
-            .iter()
-            .map(|one| one.fault.to_string())
-            .collect();
-        let faults = faults.join(", ");
-        write!(f, "failed {} of {}: {faults}", self.failures, self.runs)
-    }
-}
-
 /// Removes ever smaller chunks from `schedule` while it still fails, using at most `tries` runs. Returns the shortest
-/// failing schedule (`None` if the original did not fail) and all schedules tried.
+/// failing schedule, or `None` if the original did not fail.
 pub fn shrink(
     schedule: &[Planned],
     tries: usize,
     mut fails: impl FnMut(&[Planned]) -> anyhow::Result<bool>,
-) -> anyhow::Result<(Option<Vec<Planned>>, Vec<Tried>)> {
-    let (mut left, mut tried) = (tries, Vec::new());
+) -> anyhow::Result<Option<Vec<Planned>>> {
+    let mut left = tries;
     let mut attempt = |candidate: &[Planned], chances: usize| {
-        let (mut runs, mut failures) = (0, 0);
-        while runs < chances && left > 0 && failures == 0 {
+        for _ in 0..chances.min(left) {
             left -= 1;
-            runs += 1;
-            failures += usize::from(fails(candidate)?);
+            if fails(candidate)? {
+                return Ok(true);
+            }
         }
-        if runs > 0 {
-            tried.push(Tried {
-                schedule: candidate.to_vec(),
-                runs,
-                failures,
-            });
-        }
-        anyhow::Ok(failures > 0)
+        anyhow::Ok(false)
     };
     // The original schedule gets more runs, because shrinking cannot start until it fails.
     if !attempt(schedule, 2 * CHANCES)? {
-        return Ok((None, tried));
+        return Ok(None);
     }
     let mut shortest = schedule.to_vec();
     let mut piece = shortest.len() / 2;
@@ -74,23 +46,23 @@ pub fn shrink(
         while at < shortest.len() && shortest.len() > 1 {
             let mut candidate = shortest.clone();
             candidate.drain(at..(at + piece).min(shortest.len()));
-            match !candidate.is_empty() && attempt(&candidate, CHANCES)? {
-                true => shortest = candidate,
-                false => at += piece,
+            if !candidate.is_empty() && attempt(&candidate, CHANCES)? {
+                shortest = candidate;
+            } else {
+                at += piece;
             }
         }
         piece /= 2;
     }
-    Ok((Some(shortest), tried))
+    Ok(Some(shortest))
 }
 
 /// Returns the faults that started by `until_ns`, or all started faults if it is `None`.
 fn schedule_of(plan: &RunPlan, history: &History, until_ns: Option<i64>) -> Vec<Planned> {
-    let is_fault = |f: &str| FAULTS.iter().any(|(_, name, ..)| *name == f);
     let begun = history.events.iter().filter(|event| {
         event.actor == Actor::Nemesis
             && event.kind == Kind::Invoke
-            && is_fault(&event.f)
+            && Fault::named(&event.f).is_some()
             && until_ns.is_none_or(|until| event.time_ns <= until)
     });
     plan.schedule().take(begun.count()).collect()
@@ -122,7 +94,7 @@ pub fn shrink_run(
         schedule: schedule.to_vec(),
         ..plan.clone()
     };
-    let (shortest, tried) = shrink(&schedule, tries, |candidate| {
+    let shortest = shrink(&schedule, tries, |candidate| {
         let attempt = runner.attempt(&with(candidate))?;
         let failed = attempt.validity == Some(Validity::Invalid);
         let faults = candidate.len();
@@ -132,9 +104,6 @@ pub fn shrink_run(
         ));
         Ok(failed)
     })?;
-    for one in &tried {
-        print_line(&one.to_string());
-    }
     print_line("A schedule that did not fail may do so another time: real processes race.");
     Ok(shortest.map(|schedule| with(&schedule)))
 }
@@ -142,7 +111,7 @@ pub fn shrink_run(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nemesis::{Fault, Schedule};
+    use crate::nemesis::Schedule;
 
     fn some(count: usize) -> Vec<Planned> {
         let faults = Fault::parse_list("process,network").unwrap();
@@ -155,26 +124,17 @@ mod tests {
         let whole = some(12);
         let (a, b) = (whole[2], whole[9]);
         let fails = |tried: &[Planned]| Ok(tried.contains(&a) && tried.contains(&b));
-        let (shortest, tried) = shrink(&whole, 200, fails).unwrap();
-        assert_eq!(shortest.unwrap(), [a, b]);
-        assert_eq!((tried[0].runs, tried[0].failures), (1, 1));
+        assert_eq!(shrink(&whole, 200, fails).unwrap().unwrap(), [a, b]);
     }
 
-    /// Also checks that a failure that never recurs gives `None`.
     #[test]
     fn tries_are_bounded() {
         let mut runs = 0;
-        let (shortest, tried) = shrink(&some(12), 9, |_| {
+        let shortest = shrink(&some(12), 9, |_| {
             runs += 1;
             Ok(runs == 3)
-        })
-        .unwrap();
-        assert_eq!((shortest, runs), (Some(some(12)), 9));
-        assert_eq!(
-            tried[0].to_string().split(':').next(),
-            Some("failed 1 of 3")
-        );
-        let (shortest, tried) = shrink(&some(3), 9, |_| Ok(false)).unwrap();
-        assert_eq!((shortest, tried.len(), tried[0].runs), (None, 1, 4));
+        });
+        assert_eq!((shortest.unwrap(), runs), (Some(some(12)), 9));
+        assert_eq!(shrink(&some(3), 9, |_| Ok(false)).unwrap(), None);
     }
 }

@@ -95,11 +95,8 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
 
     #[test]
+    #[ignore = "needs the program strace"]
     fn syncs_fail_as_long_as_they_are_tampered_with() {
-        if !is_possible() {
-            eprintln!("not tested: strace is not installed");
-            return;
-        }
         let folder = tempfile::tempdir().unwrap();
         let mut shell = Command::new("sh")
             .arg("-c")

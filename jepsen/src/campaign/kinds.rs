@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::Binaries;
-use crate::nemesis::{FAULTS, Fault, missing};
+use crate::nemesis::{Fault, missing};
 use crate::net::Isolation;
 use crate::workload::WorkloadKind;
 
@@ -12,7 +12,6 @@ pub struct RunKind {
     pub workers: u16,
     pub workloads: &'static [WorkloadKind],
     faults: &'static str,
-    disks: bool,
 }
 
 use WorkloadKind::{Files, Lock, Members, Model, Queue, Register, Repeat, Tasks, Watch};
@@ -22,115 +21,89 @@ const fn kind(
     workers: u16,
     workloads: &'static [WorkloadKind],
     faults: &'static str,
-    disks: bool,
 ) -> RunKind {
     RunKind {
         voters,
         workers,
         workloads,
         faults,
-        disks,
     }
 }
 
+const SETTINGS: &[WorkloadKind] = &[Register, Lock, Repeat];
+/// The groups of faults that need disks of their own, which nodes on loopback lack.
+const ON_DISKS: [&str; 5] = ["disk", "copies", "power", "decay", "leader-disk"];
+
 /// One round, which injects every fault and runs every workload at least once.
 const KINDS: &[RunKind] = &[
-    kind(3, 1, &[Register, Lock, Repeat], "process", false),
-    kind(5, 0, &[Register, Lock, Repeat], "network", false),
-    kind(3, 0, &[Register, Lock, Repeat], "frames", false),
-    kind(3, 0, &[Register, Lock, Repeat], "disk", true),
+    kind(3, 1, SETTINGS, "process"),
+    kind(5, 0, SETTINGS, "network"),
+    kind(3, 0, SETTINGS, "frames"),
+    kind(3, 0, SETTINGS, "disk"),
     kind(
         3,
         1,
         &[Queue],
         "kill-leader,kill-follower,kill-worker,pause",
-        false,
     ),
-    kind(3, 1, &[Queue], "pause-worker,drain,kill-leader", false),
+    kind(3, 1, &[Queue], "pause-worker,drain,kill-leader"),
     kind(
         5,
         0,
-        &[Register, Lock, Repeat],
+        SETTINGS,
         "kill-leader,kill-quorum,kill-all,pause-leader",
-        false,
     ),
-    kind(
-        3,
-        1,
-        &[Queue],
-        "halves,isolate-leader,bridge,loss,delay",
-        false,
-    ),
-    kind(
-        3,
-        0,
-        &[Register, Lock, Repeat],
-        "isolate-leader,bridge,one-way,flapping",
-        false,
-    ),
-    kind(3, 0, &[Register, Lock, Repeat], "wipe", false),
-    kind(3, 0, &[Register, Lock, Repeat], "copies", true),
-    kind(3, 0, &[Register, Lock, Repeat], "power", true),
-    kind(3, 0, &[Register, Lock, Repeat], "decay", true),
+    kind(3, 1, &[Queue], "halves,isolate-leader,bridge,loss,delay"),
+    kind(3, 0, SETTINGS, "isolate-leader,bridge,one-way,flapping"),
+    kind(3, 0, SETTINGS, "wipe"),
+    kind(3, 0, SETTINGS, "copies"),
+    kind(3, 0, SETTINGS, "power"),
+    kind(3, 0, SETTINGS, "decay"),
     kind(
         5,
         0,
         &[Register, Members],
         "kill-leader,kill-follower,pause,isolate-leader,one-way",
-        false,
     ),
     kind(
         3,
         0,
         &[Lock, Watch],
         "kill-leader,kill-follower,pause,isolate-leader,flapping",
-        false,
     ),
-    kind(3, 2, &[Queue], "jobs", false),
-    kind(3, 2, &[Files], "wipe-worker,wipe,kill-leader", false),
+    kind(3, 2, &[Queue], "jobs"),
+    kind(3, 2, &[Files], "wipe-worker,wipe,kill-leader"),
     kind(
         3,
         2,
         &[Tasks],
         "kill-leader,kill-all,kill-worker,wipe-worker,wipe",
-        false,
     ),
     kind(
         3,
         2,
         &[Tasks, Queue],
         "halves,isolate-leader,loss,pause-worker,drain",
-        false,
     ),
-    kind(3, 1, &[Queue], "trust,kill-leader", false),
-    kind(
-        3,
-        0,
-        &[Register, Lock, Repeat],
-        "version,kill-leader",
-        false,
-    ),
-    kind(3, 2, &[Queue, Model], "upgrade", false),
-    kind(3, 2, &[Queue, Model], "rollout", false),
-    kind(3, 0, &[Register, Lock, Repeat], "sync", false),
-    kind(3, 0, &[Register, Lock, Repeat], "clock", false),
-    kind(3, 0, &[Register, Lock, Repeat], "leader", false),
-    kind(3, 0, &[Register, Lock, Repeat], "leader-disk", true),
+    kind(3, 1, &[Queue], "trust,kill-leader"),
+    kind(3, 0, SETTINGS, "version,kill-leader"),
+    kind(3, 2, &[Queue, Model], "upgrade"),
+    kind(3, 2, &[Queue, Model], "rollout"),
+    kind(3, 0, SETTINGS, "sync"),
+    kind(3, 0, SETTINGS, "clock"),
+    kind(3, 0, SETTINGS, "leader"),
+    kind(3, 0, SETTINGS, "leader-disk"),
     kind(
         3,
         1,
         &[Model],
         "kill-leader,kill-follower,kill-worker,isolate-leader",
-        false,
     ),
 ];
 
 /// Returns the faults that this machine cannot inject, each with the reason.
-pub fn impossible(binaries: &Binaries) -> BTreeMap<String, String> {
-    let reasons = FAULTS.iter().filter_map(|(fault, name, ..)| {
-        let why = missing(*fault, binaries)?;
-        Some(((*name).to_owned(), why))
-    });
+pub fn impossible(binaries: &Binaries) -> BTreeMap<Fault, String> {
+    let reasons = Fault::all().filter_map(|fault| Some((fault, missing(fault, binaries)?)));
     reasons.collect()
 }
 
@@ -138,13 +111,14 @@ pub fn impossible(binaries: &Binaries) -> BTreeMap<String, String> {
 /// runs would prove nothing.
 pub fn possible(
     net: Isolation,
-    impossible: &BTreeMap<String, String>,
+    impossible: &BTreeMap<Fault, String>,
 ) -> anyhow::Result<Vec<(&'static RunKind, Vec<Fault>)>> {
     let mut possible = Vec::new();
     for kind in KINDS {
         let mut faults = Fault::parse_list(kind.faults)?;
-        faults.retain(|fault| !impossible.contains_key(&fault.to_string()));
-        if !faults.is_empty() && (net == Isolation::Namespaces || !kind.disks) {
+        faults.retain(|fault| !impossible.contains_key(fault));
+        if !faults.is_empty() && (net == Isolation::Namespaces || !ON_DISKS.contains(&kind.faults))
+        {
             possible.push((kind, faults));
         }
     }
@@ -155,7 +129,7 @@ pub fn possible(
 mod tests {
     use super::*;
 
-    fn met(impossible: &BTreeMap<String, String>) -> Vec<Fault> {
+    fn met(impossible: &BTreeMap<Fault, String>) -> Vec<Fault> {
         let kinds = possible(Isolation::Namespaces, impossible).unwrap();
         let mut all: Vec<_> = kinds.into_iter().flat_map(|(_, faults)| faults).collect();
         all.sort_unstable();
@@ -169,7 +143,7 @@ mod tests {
         let mut all = Fault::parse_list("all").unwrap();
         assert_eq!(met(&BTreeMap::new()), all);
         all.retain(|fault| *fault != Fault::Wipe);
-        let without = BTreeMap::from([("wipe".to_owned(), "so".to_owned())]);
+        let without = BTreeMap::from([(Fault::Wipe, "so".to_owned())]);
         assert_eq!(met(&without), all);
     }
 }

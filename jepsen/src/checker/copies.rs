@@ -4,17 +4,13 @@ use std::collections::BTreeMap;
 
 use crate::edn::Edn;
 use crate::history::{Actor, History, Kind};
-use crate::nemesis::FAULTS;
+use crate::nemesis::Fault;
 use crate::verdict::Finding;
 
 /// Checks that a protected file which two voters had is never on none, unless two voters have lost a disk since.
 pub fn two_copies_survive(history: &History) -> Finding {
     const PROPERTY: &str = "files survive";
-    let loses_a_disk = |name: &str| {
-        FAULTS
-            .iter()
-            .any(|(fault, own, ..)| *own == name && fault.replaces())
-    };
+    let loses_a_disk = |name: &str| Fault::named(name).is_some_and(Fault::replaces);
     // The disks that had been lost when the count began in which each file last had two copies.
     let mut doubled = BTreeMap::new();
     let (mut disks_lost, mut disks_gone, mut before_count) = (0, 0, 0);

@@ -9,21 +9,19 @@ use crate::verdict::Finding;
 use crate::workload::WorkloadKind;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FaultCounts {
-    pub installed: usize,
-    pub indeterminate: usize,
-    pub skipped: usize,
+struct FaultCounts {
+    installed: usize,
+    indeterminate: usize,
     /// The reason for the last skip.
-    pub why: Option<String>,
+    why: Option<String>,
 }
 
-pub fn fired(history: &History, fault: Fault) -> FaultCounts {
+fn fired(history: &History, fault: Fault) -> FaultCounts {
     let (name, mut fired) = (fault.to_string(), FaultCounts::default());
     let events = history.events.iter();
     for event in events.filter(|event| event.actor == Actor::Nemesis) {
         let says = |field: &str| event.value.get(field).and_then(Edn::text);
         if event.f == name && event.kind == Kind::Fail {
-            fired.skipped += 1;
             fired.why.clone_from(&event.error);
         }
         if event.f == HEAL && says("fault") == Some(&name) {
@@ -61,10 +59,7 @@ pub fn faults_fired(history: &History, ordered: &[Fault]) -> Finding {
 }
 
 /// Returns `[ok, failed, unknown]` counts, by name, of the operations that ended between the first and last fault.
-pub fn operations(
-    history: &History,
-    workloads: &[WorkloadKind],
-) -> BTreeMap<&'static str, [usize; 3]> {
+fn operations(history: &History, workloads: &[WorkloadKind]) -> BTreeMap<&'static str, [usize; 3]> {
     let faults = || {
         let events = history.events.iter();
         events.filter(|event| event.actor == Actor::Nemesis && event.kind == Kind::Info)

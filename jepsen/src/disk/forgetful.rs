@@ -230,22 +230,15 @@ mod tests {
     use rand::SeedableRng as _;
     use std::os::unix::fs::FileExt as _;
 
-    fn disk(at: &Path) -> Option<ForgetfulDisk> {
-        let mounted = match missing() {
-            Some(why) => Err(anyhow::anyhow!(why)),
-            None => ForgetfulDisk::mount(at, Volume::new(16 << 20)),
-        };
-        mounted
-            .inspect_err(|why| eprintln!("not tested: {why:#}"))
-            .ok()
+    fn disk(at: &Path) -> ForgetfulDisk {
+        ForgetfulDisk::mount(at, Volume::new(16 << 20)).unwrap()
     }
 
     #[test]
+    #[ignore = "needs root and /dev/fuse"]
     fn a_power_cut_keeps_what_was_synced() {
         let folder = tempfile::tempdir().unwrap();
-        let Some(disk) = disk(folder.path()) else {
-            return;
-        };
+        let disk = disk(folder.path());
         let (rng, path) = (&mut StdRng::seed_from_u64(1), folder.path().join("log"));
         let file = File::create(&path).unwrap();
         file.write_all_at(&[1; 100_000], 0).unwrap();
@@ -263,11 +256,10 @@ mod tests {
 
     /// A blocked fsync fails when the power is cut. Data whose fsync was faked is lost.
     #[test]
+    #[ignore = "needs root and /dev/fuse"]
     fn syncs_can_be_blocked_or_faked() {
         let folder = tempfile::tempdir().unwrap();
-        let Some(disk) = disk(folder.path()) else {
-            return;
-        };
+        let disk = disk(folder.path());
         let (rng, path) = (&mut StdRng::seed_from_u64(1), folder.path().join("log"));
         let file = File::create(&path).unwrap();
         std::thread::scope(|scope| {
@@ -291,11 +283,10 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root and /dev/fuse"]
     fn directory_operations_work() {
         let folder = tempfile::tempdir().unwrap();
-        let Some(_disk) = disk(folder.path()) else {
-            return;
-        };
+        let _disk = disk(folder.path());
         let at = |name: &str| folder.path().join(name);
         std::fs::create_dir_all(at("a/b")).unwrap();
         for number in 0..500 {

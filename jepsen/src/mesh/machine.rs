@@ -5,10 +5,8 @@ use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 
 use crate::net::namespace::{self, Namespace};
@@ -25,7 +23,7 @@ pub struct Machine {
     pub address: Ipv4Addr,
     /// An unreachable address that the node advertises before its real address.
     pub unreachable_address: Option<Ipv4Addr>,
-    namespace: Arc<Namespace>,
+    namespace: Namespace,
     folder: PathBuf,
     binary: PathBuf,
     child: Option<Child>,
@@ -46,7 +44,7 @@ impl Machine {
             name: name.to_owned(),
             address: namespace::address(number),
             unreachable_address: None,
-            namespace: Arc::new(namespace),
+            namespace,
             folder,
             binary: binary.to_owned(),
             child: None,
@@ -92,33 +90,6 @@ impl Machine {
         kill_group(child.id())?;
         child.wait()?;
         Ok(())
-    }
-
-    /// Sends SIGSTOP to the node and its jobs.
-    pub fn freeze(&self) -> anyhow::Result<()> {
-        self.signal(Signal::STOP)
-    }
-
-    /// Sends SIGCONT to the node and its jobs.
-    pub fn thaw(&self) -> anyhow::Result<()> {
-        self.signal(Signal::CONT)
-    }
-
-    fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let child = self.child.as_ref().context("the node is not running")?;
-        let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-        Ok(kill_process_group(group.context("no process id")?, signal)?)
-    }
-
-    /// Spawns a streaming CLI command with piped stdout.
-    pub fn listen(&self, arguments: &[&str]) -> anyhow::Result<Child> {
-        let mut command = Command::new(&self.binary);
-        command
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped());
-        let child = self.namespace.within(|| command.spawn())?;
-        child.with_context(|| format!("cannot start {}", self.binary.display()))
     }
 
     pub fn is_at(&self, address: &str) -> bool {

@@ -2,10 +2,7 @@
 //! link, an address change and crashes. Observes the cluster through the CLI's `--json` output and by inspecting every
 //! frame.
 
-mod load;
 mod machine;
-mod sightings;
-pub mod trials;
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -124,21 +121,8 @@ impl<'a> Scenario<'a> {
 
     /// Bootstraps three voters, then joins five workers with a join token.
     fn form(&mut self) -> anyhow::Result<()> {
-        let credential = self.credential.clone();
-        self.machines[0].cli(&["cluster", "create", "--out", &credential])?;
-        let seeds = self.seeds.clone();
-        for voter in &mut self.machines[..VOTERS] {
-            voter.start(&[
-                "--credential",
-                &credential,
-                "--seeds",
-                &seeds,
-                "--bootstrap-expect",
-                "3",
-                "--preset",
-                "smoke",
-            ])?;
-        }
+        self.machines[0].cli(&["cluster", "create", "--out", &self.credential])?;
+        (0..VOTERS).try_for_each(|number| self.start(number, &[]))?;
         let mut token = None;
         self.wait_for("the voters make a token", |scenario| {
             let made = scenario.machines[0].cli(&["token", "create", "--uses", "5"]);
@@ -147,17 +131,12 @@ impl<'a> Scenario<'a> {
         })?;
         let token = token.context("no token")?.trim().to_owned();
         self.sniffer().seek("the join token", token.as_bytes());
-        for (number, worker) in self.machines.iter_mut().enumerate().skip(VOTERS) {
-            let mut options = vec!["--join", &token, "--seeds", &seeds, "--slots", "1"];
-            if number == BEHIND_NAT {
-                options.push("--dial-out");
-            }
-            worker.start(&options)?;
+        for number in VOTERS..NAMES.len() {
+            let mut options = vec!["--join", &token];
+            options.extend((number == BEHIND_NAT).then_some("--dial-out"));
+            self.start(number, &options)?;
         }
-        self.wait_for("all eight are up everywhere", |scenario| {
-            scenario
-                .everybody(|members| NAMES.iter().all(|name| state(members, name) == Some("up")))
-        })?;
+        self.wait_for("all eight are up everywhere", Self::all_are_up)?;
         self.wait_for(
             "a node with an unreachable first address is reached at its second",
             |scenario| {
@@ -248,20 +227,16 @@ impl<'a> Scenario<'a> {
             begin.elapsed(),
             LOSS / 10
         ));
-        self.wait_for("all are up again everywhere", |scenario| {
-            scenario
-                .everybody(|members| NAMES.iter().all(|name| state(members, name) == Some("up")))
-        })
+        self.wait_for("all are up again everywhere", Self::all_are_up)
     }
 
     /// Checks that a node keeps its id when its address changes.
     fn another_address(&mut self) -> anyhow::Result<()> {
         let id = self.id_of(MOVING)?;
-        let seeds = self.seeds.clone();
         let machine = &mut self.machines[MOVING];
         machine.kill()?;
         machine.move_to(NEW_ADDRESS)?;
-        machine.start(&["--seeds", &seeds, "--slots", "1"])?;
+        self.start(MOVING, &[])?;
         let address = format!("{NEW_ADDRESS}:{PORT}");
         self.wait_for("a moved node keeps its id at its new address", |scenario| {
             scenario.everybody(|members| {
@@ -302,21 +277,7 @@ impl<'a> Scenario<'a> {
                 })
             },
         )?;
-        let (seeds, credential) = (self.seeds.clone(), self.credential.clone());
-        let machine = &mut self.machines[number];
-        match number < VOTERS {
-            true => machine.start(&[
-                "--credential",
-                &credential,
-                "--seeds",
-                &seeds,
-                "--bootstrap-expect",
-                "3",
-                "--preset",
-                "smoke",
-            ])?,
-            false => machine.start(&["--seeds", &seeds, "--slots", "1"])?,
-        }
+        self.start(number, &[])?;
         self.wait_for("the relay that died is back", |scenario| {
             scenario.everybody(|members| state(members, NAMES[number]) == Some("up"))
         })
@@ -357,6 +318,22 @@ impl<'a> Scenario<'a> {
             "ok      on the wire were only QUIC and probes, and nothing readable: {sniffer}"
         ));
         Ok(())
+    }
+
+    fn start(&mut self, number: usize, more: &[&str]) -> anyhow::Result<()> {
+        let mut options = vec!["--seeds", &self.seeds];
+        if number < VOTERS {
+            options.extend(["--credential", &self.credential]);
+            options.extend(["--bootstrap-expect", "3", "--preset", "smoke"]);
+        } else {
+            options.extend(["--slots", "1"]);
+        }
+        options.extend(more);
+        self.machines[number].start(&options)
+    }
+
+    fn all_are_up(&self) -> bool {
+        self.everybody(|members| NAMES.iter().all(|name| state(members, name) == Some("up")))
     }
 
     fn sniffer(&self) -> std::sync::MutexGuard<'_, Sniffer> {

@@ -2,431 +2,201 @@
 
 use std::fmt;
 
-use anyhow::bail;
+use anyhow::ensure;
+use clap::ValueEnum;
 
-/// A kind of fault. [`FAULTS`] describes each one. A killed node is restarted a few seconds later.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A kind of fault. `riftmesh-jepsen list` prints the comments. A killed node is restarted a few seconds later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
 pub enum Fault {
+    /// kill -9 of the leader
     KillLeader,
+    /// kill -9 of another voter
     KillFollower,
+    /// kill -9 of a worker
     KillWorker,
+    /// kill -9 of a majority of the voters
     KillQuorum,
+    /// kill -9 of every node
     KillAll,
+    /// SIGSTOP of any node for 1 to 30 s
     Pause,
+    /// SIGSTOP of the leader for 1 to 30 s
     PauseLeader,
+    /// SIGSTOP of a worker past its lease
     PauseWorker,
+    /// A node gets a tenth of the processor
     Starve,
+    /// The voters are partitioned into two halves
     Halves,
+    /// The leader is cut off
     IsolateLeader,
+    /// Two halves, and one voter connected to both
     Bridge,
-    /// The leader reaches only one voter, which belongs to a majority without the leader. Another voter is isolated.
+    /// A majority hears the leader through one voter only; 5 voters or more
     SingleLink,
+    /// The leader's outgoing or incoming frames are dropped
     OneWay,
+    /// Every voter reaches a different majority; 5 voters or more
     Ring,
+    /// A voter's link goes down and up
     Flapping,
+    /// 5 to 30 % of the frames are lost
     Loss,
+    /// Frames are delayed by 20 to 150 ms, with jitter
     Delay,
+    /// 10 to 40 % of the frames are duplicated
     Duplicate,
+    /// 10 to 40 % of the frames are reordered
     Reorder,
+    /// 1 to 10 % of the frames have a flipped bit
     Corrupt,
+    /// Links pass 32 to 256 KiB/s
     Rate,
+    /// Packets longer than 1,240 to 1,400 bytes are dropped during large writes
     Mtu,
+    /// A voter's disk is full
     DiskFull,
-    /// A voter loses power during an fsync.
+    /// A voter loses power and some unsynced data; needs /dev/fuse
     PowerCut,
+    /// The same for all voters at once
     PowerCutAll,
+    /// The leader dies while the others' syncs block, then they lose power
     HeldVotes,
+    /// A voter's disk loses data that it reported as synced; needs /dev/fuse
     LyingSync,
+    /// Bits flip on a stopped voter's disk, which is then replaced; needs /dev/fuse
     BitFlip,
+    /// A voter's syncs take 50 to 600 ms; needs strace
     SlowSync,
+    /// A voter's syncs fail; needs strace
     SyncError,
-    /// A voter is restarted with offset monotonic and boot clocks, and later with normal clocks.
+    /// A voter restarts with its monotonic clock days ahead
     ClockBase,
-    /// A voter is restarted with clocks that run fast or slow.
+    /// A voter's clocks run 5 to 30 % fast or slow; needs libfaketime
     ClockRate,
+    /// A voter's wall clock jumps by up to two days; needs libfaketime
     ClockJump,
+    /// A voter's wall clock jumps back and forth; needs libfaketime
     ClockStrobe,
-    /// A voter is restarted with a clock so far behind that its certificate has expired for all other nodes.
+    /// A voter's certificate has expired; needs libfaketime
     Expire,
+    /// A worker's certificate is revoked, and a new node replaces it
     Revoke,
+    /// A voter runs another build for a while; needs --binary-other
     MixVersions,
+    /// The cluster starts on an older build and is upgraded, once and first; needs --binary-old
     Upgrade,
+    /// `riftmesh rollout` restarts every node
     Rollout,
-    /// A worker is drained with a deadline of up to two seconds, and later undrained.
+    /// A worker is drained for a while
     Drain,
+    /// SIGSTOP of a job's process, which its worker has to end
     HangJob,
+    /// A worker can open no file and start no process
     NoFiles,
+    /// A voter restarts with an empty disk
     Wipe,
+    /// A worker is killed, and a new one starts on an empty disk
     WipeWorker,
+    /// A voter's directory is copied, both run, and a partition separates them
     Copy,
+    /// The leader gets a tenth of the processor
     StarveLeader,
+    /// The leader's syncs take 50 to 600 ms; needs strace
     SlowSyncLeader,
+    /// The leader's syncs fail; needs strace
     SyncErrorLeader,
+    /// clock-base of the leader
     ClockBaseLeader,
+    /// clock-rate of the leader; needs libfaketime
     ClockRateLeader,
+    /// clock-jump of the leader; needs libfaketime
     ClockJumpLeader,
+    /// clock-strobe of the leader; needs libfaketime
     ClockStrobeLeader,
+    /// The leader's disk is full
     DiskFullLeader,
+    /// power-cut of the leader; needs /dev/fuse
     PowerCutLeader,
+    /// The leader restarts with an empty disk
     WipeLeader,
 }
-
-/// Every fault with its name, group and description.
-pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
-    (
-        Fault::KillLeader,
-        "kill-leader",
-        "process",
-        "kill -9 of the leader",
-    ),
-    (
-        Fault::KillFollower,
-        "kill-follower",
-        "process",
-        "kill -9 of another voter",
-    ),
-    (
-        Fault::KillWorker,
-        "kill-worker",
-        "process",
-        "kill -9 of a worker",
-    ),
-    (
-        Fault::KillQuorum,
-        "kill-quorum",
-        "process",
-        "kill -9 of a majority of the voters",
-    ),
-    (
-        Fault::KillAll,
-        "kill-all",
-        "process",
-        "kill -9 of every node",
-    ),
-    (
-        Fault::Pause,
-        "pause",
-        "process",
-        "SIGSTOP of any node for 1 to 30 s",
-    ),
-    (
-        Fault::PauseLeader,
-        "pause-leader",
-        "process",
-        "SIGSTOP of the leader for 1 to 30 s",
-    ),
-    (
-        Fault::PauseWorker,
-        "pause-worker",
-        "long",
-        "SIGSTOP of a worker past its lease",
-    ),
-    (
-        Fault::Starve,
-        "starve",
-        "process",
-        "a node gets a tenth of the processor",
-    ),
-    (
-        Fault::Halves,
-        "halves",
-        "network",
-        "the voters are partitioned into two halves",
-    ),
-    (
-        Fault::IsolateLeader,
-        "isolate-leader",
-        "network",
-        "the leader is cut off",
-    ),
-    (
-        Fault::Bridge,
-        "bridge",
-        "network",
-        "two halves, and one voter connected to both",
-    ),
-    (
-        Fault::SingleLink,
-        "single-link",
-        "network",
-        "a majority hears the leader through one voter only; 5 voters or more",
-    ),
-    (
-        Fault::OneWay,
-        "one-way",
-        "network",
-        "the leader's outgoing or incoming frames are dropped",
-    ),
-    (
-        Fault::Ring,
-        "ring",
-        "network",
-        "every voter reaches a different majority; 5 voters or more",
-    ),
-    (
-        Fault::Flapping,
-        "flapping",
-        "network",
-        "a voter's link goes down and up",
-    ),
-    (
-        Fault::Loss,
-        "loss",
-        "frames",
-        "5 to 30 % of the frames are lost",
-    ),
-    (
-        Fault::Delay,
-        "delay",
-        "frames",
-        "frames are delayed by 20 to 150 ms, with jitter",
-    ),
-    (
-        Fault::Duplicate,
-        "duplicate",
-        "frames",
-        "10 to 40 % of the frames are duplicated",
-    ),
-    (
-        Fault::Reorder,
-        "reorder",
-        "frames",
-        "10 to 40 % of the frames are reordered",
-    ),
-    (
-        Fault::Corrupt,
-        "corrupt",
-        "frames",
-        "1 to 10 % of the frames have a flipped bit",
-    ),
-    (Fault::Rate, "rate", "frames", "links pass 32 to 256 KiB/s"),
-    (
-        Fault::Mtu,
-        "mtu",
-        "frames",
-        "packets longer than 1,240 to 1,400 bytes are dropped during large writes",
-    ),
-    (
-        Fault::DiskFull,
-        "disk-full",
-        "disk",
-        "a voter's disk is full",
-    ),
-    (
-        Fault::PowerCut,
-        "power-cut",
-        "power",
-        "a voter loses power and some unsynced data; needs /dev/fuse",
-    ),
-    (
-        Fault::PowerCutAll,
-        "power-cut-all",
-        "power",
-        "the same for all voters at once",
-    ),
-    (
-        Fault::HeldVotes,
-        "held-votes",
-        "power",
-        "the leader dies while the others' syncs block, then they lose power",
-    ),
-    (
-        Fault::LyingSync,
-        "lying-sync",
-        "decay",
-        "a voter's disk loses data that it reported as synced; needs /dev/fuse",
-    ),
-    (
-        Fault::BitFlip,
-        "bit-flip",
-        "decay",
-        "bits flip on a stopped voter's disk, which is then replaced; needs /dev/fuse",
-    ),
-    (
-        Fault::SlowSync,
-        "slow-sync",
-        "sync",
-        "a voter's syncs take 50 to 600 ms; needs strace",
-    ),
-    (
-        Fault::SyncError,
-        "sync-error",
-        "sync",
-        "a voter's syncs fail; needs strace",
-    ),
-    (
-        Fault::ClockBase,
-        "clock-base",
-        "clock",
-        "a voter restarts with its monotonic clock days ahead",
-    ),
-    (
-        Fault::ClockRate,
-        "clock-rate",
-        "clock",
-        "a voter's clocks run 5 to 30 % fast or slow; needs libfaketime",
-    ),
-    (
-        Fault::ClockJump,
-        "clock-jump",
-        "clock",
-        "a voter's wall clock jumps by up to two days; needs libfaketime",
-    ),
-    (
-        Fault::ClockStrobe,
-        "clock-strobe",
-        "clock",
-        "a voter's wall clock jumps back and forth; needs libfaketime",
-    ),
-    (
-        Fault::Expire,
-        "expire",
-        "trust",
-        "a voter's certificate has expired; needs libfaketime",
-    ),
-    (
-        Fault::Revoke,
-        "revoke",
-        "trust",
-        "a worker's certificate is revoked, and a new node replaces it",
-    ),
-    (
-        Fault::MixVersions,
-        "mix-versions",
-        "version",
-        "a voter runs another build for a while; needs --binary-other",
-    ),
-    (
-        Fault::Upgrade,
-        "upgrade",
-        "release",
-        "the cluster starts on an older build and is upgraded, once and first; needs --binary-old",
-    ),
-    (
-        Fault::Rollout,
-        "rollout",
-        "updates",
-        "`riftmesh rollout` restarts every node",
-    ),
-    (
-        Fault::Drain,
-        "drain",
-        "roster",
-        "a worker is drained for a while",
-    ),
-    (
-        Fault::HangJob,
-        "hang-job",
-        "jobs",
-        "SIGSTOP of a job's process, which its worker has to end",
-    ),
-    (
-        Fault::NoFiles,
-        "no-files",
-        "jobs",
-        "a worker can open no file and start no process",
-    ),
-    (
-        Fault::Wipe,
-        "wipe",
-        "replace",
-        "a voter restarts with an empty disk",
-    ),
-    (
-        Fault::WipeWorker,
-        "wipe-worker",
-        "rentals",
-        "a worker is killed, and a new one starts on an empty disk",
-    ),
-    (
-        Fault::Copy,
-        "copy",
-        "copies",
-        "a voter's directory is copied, both run, and a partition separates them",
-    ),
-    (
-        Fault::StarveLeader,
-        "starve-leader",
-        "leader",
-        "the leader gets a tenth of the processor",
-    ),
-    (
-        Fault::SlowSyncLeader,
-        "slow-sync-leader",
-        "leader",
-        "the leader's syncs take 50 to 600 ms; needs strace",
-    ),
-    (
-        Fault::SyncErrorLeader,
-        "sync-error-leader",
-        "leader",
-        "the leader's syncs fail; needs strace",
-    ),
-    (
-        Fault::ClockBaseLeader,
-        "clock-base-leader",
-        "leader",
-        "clock-base of the leader",
-    ),
-    (
-        Fault::ClockRateLeader,
-        "clock-rate-leader",
-        "leader",
-        "clock-rate of the leader; needs libfaketime",
-    ),
-    (
-        Fault::ClockJumpLeader,
-        "clock-jump-leader",
-        "leader",
-        "clock-jump of the leader; needs libfaketime",
-    ),
-    (
-        Fault::ClockStrobeLeader,
-        "clock-strobe-leader",
-        "leader",
-        "clock-strobe of the leader; needs libfaketime",
-    ),
-    (
-        Fault::DiskFullLeader,
-        "disk-full-leader",
-        "leader-disk",
-        "the leader's disk is full",
-    ),
-    (
-        Fault::PowerCutLeader,
-        "power-cut-leader",
-        "leader-disk",
-        "power-cut of the leader; needs /dev/fuse",
-    ),
-    (
-        Fault::WipeLeader,
-        "wipe-leader",
-        "leader-disk",
-        "the leader restarts with an empty disk",
-    ),
-];
 
 impl Fault {
     /// Parses comma-separated fault and group names. `all` selects every fault.
     pub fn parse_list(text: &str) -> anyhow::Result<Vec<Self>> {
         let mut faults = Vec::new();
-        for name in text
-            .split(',')
-            .map(str::trim)
-            .filter(|name| !name.is_empty())
-        {
-            let of = |(_, own, group, _): &&(Self, &str, &str, &str)| {
-                [*own, *group, "all"].contains(&name)
-            };
+        for name in text.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+            let is_meant =
+                |fault: &Self| [&fault.to_string(), fault.group(), "all"].contains(&name);
             let before = faults.len();
-            faults.extend(FAULTS.iter().filter(of).map(|(fault, ..)| *fault));
-            if faults.len() == before {
-                bail!("`{name}` is not a fault or group; `riftmesh-jepsen list` shows both");
-            }
+            faults.extend(Self::all().filter(is_meant));
+            ensure!(
+                faults.len() > before,
+                "`{name}` is not a fault or group; `riftmesh-jepsen list` shows both"
+            );
         }
         faults.sort_unstable();
         faults.dedup();
         Ok(faults)
+    }
+
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::value_variants().iter().copied()
+    }
+
+    pub fn named(name: &str) -> Option<Self> {
+        Self::from_str(name, false).ok()
+    }
+
+    pub fn group(self) -> &'static str {
+        match self {
+            Self::KillLeader
+            | Self::KillFollower
+            | Self::KillWorker
+            | Self::KillQuorum
+            | Self::KillAll
+            | Self::Pause
+            | Self::PauseLeader
+            | Self::Starve => "process",
+            Self::PauseWorker => "long",
+            Self::Halves
+            | Self::IsolateLeader
+            | Self::Bridge
+            | Self::SingleLink
+            | Self::OneWay
+            | Self::Ring
+            | Self::Flapping => "network",
+            Self::Loss
+            | Self::Delay
+            | Self::Duplicate
+            | Self::Reorder
+            | Self::Corrupt
+            | Self::Rate
+            | Self::Mtu => "frames",
+            Self::DiskFull => "disk",
+            Self::PowerCut | Self::PowerCutAll | Self::HeldVotes => "power",
+            Self::LyingSync | Self::BitFlip => "decay",
+            Self::SlowSync | Self::SyncError => "sync",
+            Self::ClockBase | Self::ClockRate | Self::ClockJump | Self::ClockStrobe => "clock",
+            Self::Expire | Self::Revoke => "trust",
+            Self::MixVersions => "version",
+            Self::Upgrade => "release",
+            Self::Rollout => "updates",
+            Self::Drain => "roster",
+            Self::HangJob | Self::NoFiles => "jobs",
+            Self::Wipe => "replace",
+            Self::WipeWorker => "rentals",
+            Self::Copy => "copies",
+            Self::StarveLeader
+            | Self::SlowSyncLeader
+            | Self::SyncErrorLeader
+            | Self::ClockBaseLeader
+            | Self::ClockRateLeader
+            | Self::ClockJumpLeader
+            | Self::ClockStrobeLeader => "leader",
+            Self::DiskFullLeader | Self::PowerCutLeader | Self::WipeLeader => "leader-disk",
+        }
     }
 
     /// Maps a leader variant to the fault that targets any voter. Returns other faults unchanged.
@@ -491,8 +261,8 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entry = FAULTS.iter().find(|(fault, ..)| fault == self);
-        f.pad(entry.map_or("unnamed", |(_, name, ..)| name))
+        let value = self.to_possible_value().ok_or(fmt::Error)?;
+        f.pad(value.get_name())
     }
 }
 
@@ -502,11 +272,10 @@ mod tests {
 
     #[test]
     fn names_round_trip() {
-        for (fault, name, ..) in FAULTS {
-            assert_eq!(Fault::parse_list(name).unwrap(), [*fault]);
-            assert_eq!(fault.to_string(), *name);
+        for fault in Fault::all() {
+            assert_eq!(Fault::parse_list(&fault.to_string()).unwrap(), [fault]);
         }
-        assert_eq!(Fault::parse_list("all").unwrap().len(), FAULTS.len());
+        assert!(Fault::all().eq(Fault::parse_list("all").unwrap()));
         assert_eq!(Fault::parse_list("loss, frames").unwrap().len(), 7);
         let error = Fault::parse_list("kill-leader,quake").unwrap_err();
         assert!(error.to_string().starts_with("`quake` is not a fault"));

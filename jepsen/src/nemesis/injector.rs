@@ -34,9 +34,25 @@ const BUSY_MAX: Duration = Duration::from_secs(10);
 /// The time allowed for undraining a worker, after which the fault is indeterminate.
 const UNDRAIN_MAX: Duration = Duration::from_secs(60);
 
+const NO_VICTIM: &str = "no suitable node is running";
+const NO_ID: &str = "the node did not report its id";
+
 pub enum FaultStart {
     Skipped(String),
     Active(Active),
+}
+
+fn skipped(why: &str) -> anyhow::Result<FaultStart> {
+    Ok(FaultStart::Skipped(why.to_owned()))
+}
+
+/// Returns the outcome of a fault whose effect was seen, or else the reason for the doubt.
+fn outcome(was_seen: bool, what: String, doubt: &str) -> FaultOutcome {
+    if was_seen {
+        FaultOutcome::Installed(what)
+    } else {
+        FaultOutcome::Indeterminate(doubt.to_owned())
+    }
 }
 
 pub struct Active {
@@ -182,18 +198,12 @@ impl<'a> FaultInjector<'a> {
             Undo::Resume(number) => {
                 let stopped = self.cluster.process_state(number) == Some('T');
                 self.cluster.resume(number)?;
-                Ok(match stopped {
-                    true => FaultOutcome::Installed(active.what),
-                    false => FaultOutcome::Indeterminate("the process was not stopped".to_owned()),
-                })
+                Ok(outcome(stopped, active.what, "the process was not stopped"))
             }
             Undo::Strobe(number) => {
                 let runs = self.cluster.is_running(number);
                 self.cluster.start(number)?;
-                Ok(match runs {
-                    true => FaultOutcome::Installed(active.what),
-                    false => FaultOutcome::Indeterminate("the process ended meanwhile".to_owned()),
-                })
+                Ok(outcome(runs, active.what, "the process ended meanwhile"))
             }
             Undo::Mend(before) | Undo::Flap(before, _) => {
                 Ok(self.heal(&before, |tally| match tally.touched() {
@@ -213,13 +223,9 @@ impl<'a> FaultInjector<'a> {
                 let order = json!({"undrain-node": id});
                 let done =
                     RunPhase::default().wait_until(UNDRAIN_MAX, || self.admin.send_order(&order));
-                Ok(match done {
-                    true => FaultOutcome::Installed(active.what),
-                    // The checkers decide whether this is a violation.
-                    false => FaultOutcome::Indeterminate(format!(
-                        "no voter let {id} work again within {UNDRAIN_MAX:?}"
-                    )),
-                })
+                // The checkers decide whether this is a violation.
+                let doubt = format!("no voter let {id} work again within {UNDRAIN_MAX:?}");
+                Ok(outcome(done, active.what, &doubt))
             }
             Undo::Unhang(job) => Ok(FaultOutcome::Installed(job.end(&active.what))),
             Undo::Unlimit(number, limit) => {
@@ -250,10 +256,11 @@ impl<'a> FaultInjector<'a> {
                 }
                 self.cluster.set_launch_mode(number, LaunchMode::Plain);
                 self.cluster.start(number)?;
-                Ok(match was_active {
-                    true => FaultOutcome::Installed(active.what),
-                    false => FaultOutcome::Indeterminate("the process ended meanwhile".to_owned()),
-                })
+                Ok(outcome(
+                    was_active,
+                    active.what,
+                    "the process ended meanwhile",
+                ))
             }
         }
     }
@@ -275,23 +282,21 @@ impl<'a> FaultInjector<'a> {
                 voters.truncate(self.cluster.voters() / 2 + 1);
                 voters
             }
-            Fault::KillWorker => self.one_of(&self.running(false)),
+            Fault::KillWorker => Vec::from_iter(self.one_of(&self.running(false))),
             _ => {
                 let Some(leader) = self.leader() else {
-                    return Ok(FaultStart::Skipped("no leader is known".to_owned()));
+                    return skipped("no leader is known");
                 };
                 let leads = fault == Fault::KillLeader;
                 let fit: Vec<_> = voters
                     .into_iter()
                     .filter(|voter| (*voter == leader) == leads)
                     .collect();
-                self.one_of(&fit)
+                Vec::from_iter(self.one_of(&fit))
             }
         };
         if victims.is_empty() {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+            return skipped(NO_VICTIM);
         }
         for victim in &victims {
             self.cluster.kill(*victim)?;
@@ -305,10 +310,8 @@ impl<'a> FaultInjector<'a> {
             Fault::PauseWorker => self.running(false),
             _ => [self.running(true), self.running(false)].concat(),
         };
-        let Some(victim) = self.one_of(&fit).first().copied() else {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+        let Some(victim) = self.one_of(&fit) else {
+            return skipped(NO_VICTIM);
         };
         if fault.kind() == Fault::Starve {
             return Ok(self.active(&[victim], "starved", Undo::Strobe(victim)));
@@ -339,18 +342,15 @@ impl<'a> FaultInjector<'a> {
     }
 
     fn fill_disk(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let victims = self.voter(fault);
-        let Some(victim) = victims.first().copied() else {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+        let Some(victim) = self.voter(fault) else {
+            return skipped(NO_VICTIM);
         };
         let Some(disk) = &self.cluster.nodes()[victim].disk else {
             let why = "nodes have no disks of their own on loopback; use --net namespaces";
-            return Ok(FaultStart::Skipped(why.to_owned()));
+            return skipped(why);
         };
         disk.fill()?;
-        Ok(self.active(&victims, "its disk filled", Undo::Free(victim)))
+        Ok(self.active(&[victim], "its disk filled", Undo::Free(victim)))
     }
 
     fn free_disk(&self, number: usize) -> anyhow::Result<FaultOutcome> {
@@ -387,12 +387,10 @@ impl<'a> FaultInjector<'a> {
                     _ => voters,
                 }
             }
-            _ => self.voter(fault),
+            _ => Vec::from_iter(self.voter(fault)),
         };
         if victims.is_empty() {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+            return skipped(NO_VICTIM);
         }
         let rng = &mut self.rng;
         Ok(
@@ -409,54 +407,41 @@ impl<'a> FaultInjector<'a> {
                 "needs {VOTERS_MIN} or more voters, all caught up: a wipe could lose acknowledged writes"
             )));
         }
-        let victims = self.voter(fault);
-        let Some(victim) = victims.first().copied() else {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+        let Some(victim) = self.voter(fault) else {
+            return skipped(NO_VICTIM);
         };
         let Some(old) = self.admin.own_id(&self.cluster.nodes()[victim]) else {
-            return Ok(FaultStart::Skipped(
-                "the node did not report its id".to_owned(),
-            ));
+            return skipped(NO_ID);
         };
         self.cluster.kill(victim)?;
         self.cluster.wipe(victim)?;
-        Ok(self.active(&victims, "killed and wiped", Undo::Replace(victim, old)))
+        Ok(self.active(&[victim], "killed and wiped", Undo::Replace(victim, old)))
     }
 
     fn wipe_worker(&mut self) -> anyhow::Result<FaultStart> {
-        let victims = self.one_of(&self.running(false));
-        let Some(victim) = victims.first().copied() else {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+        let Some(victim) = self.one_of(&self.running(false)) else {
+            return skipped(NO_VICTIM);
         };
         self.cluster.kill(victim)?;
         self.cluster.wipe(victim)?;
-        Ok(self.active(&victims, "killed and wiped", Undo::Start(vec![victim])))
+        Ok(self.active(&[victim], "killed and wiped", Undo::Start(vec![victim])))
     }
 
     fn drain(&mut self) -> anyhow::Result<FaultStart> {
-        let victims = self.one_of(&self.running(false));
-        let Some(victim) = victims.first().copied() else {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+        let Some(victim) = self.one_of(&self.running(false)) else {
+            return skipped(NO_VICTIM);
         };
         let Some(id) = self.admin.own_id(&self.cluster.nodes()[victim]) else {
-            return Ok(FaultStart::Skipped(
-                "the node did not report its id".to_owned(),
-            ));
+            return skipped(NO_ID);
         };
         let within = self.rng.random_range(0..2_000);
         let order = json!({"drain-node": {"node": id, "within": within}});
         if !self.admin.send_order(&order) {
             // The order may still have taken effect.
-            return Ok(self.active(&victims, "perhaps drained", Undo::Undrain(id)));
+            return Ok(self.active(&[victim], "perhaps drained", Undo::Undrain(id)));
         }
         Ok(self.active(
-            &victims,
+            &[victim],
             &format!("drained within {within} ms"),
             Undo::Undrain(id),
         ))
@@ -470,76 +455,63 @@ impl<'a> FaultInjector<'a> {
             found.is_some()
         });
         let Some((worker, job)) = found else {
-            return Ok(FaultStart::Skipped("no worker runs a job".to_owned()));
+            return skipped("no worker runs a job");
         };
         job.begin()?;
         Ok(self.active(&[worker], "a job's process stopped", Undo::Unhang(job)))
     }
 
     fn limit_files(&mut self) -> anyhow::Result<FaultStart> {
-        let victims = self.one_of(&self.running(false));
-        let process = victims.first().and_then(|victim| {
-            let process = self.cluster.process(*victim)?;
-            Some((*victim, process))
-        });
+        let victim = self.one_of(&self.running(false));
+        let process = victim.and_then(|victim| Some((victim, self.cluster.process(victim)?)));
         let Some((victim, process)) = process else {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+            return skipped(NO_VICTIM);
         };
         let limit = FileLimit::begin(process)?;
         let what = "open-file limit lowered";
-        Ok(self.active(&victims, what, Undo::Unlimit(victim, limit)))
+        Ok(self.active(&[victim], what, Undo::Unlimit(victim, limit)))
     }
 
     fn revoke(&mut self) -> anyhow::Result<FaultStart> {
-        let victims = self.one_of(&self.running(false));
-        let Some(victim) = victims.first().copied() else {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+        let Some(victim) = self.one_of(&self.running(false)) else {
+            return skipped(NO_VICTIM);
         };
         let Some(id) = self.admin.own_id(&self.cluster.nodes()[victim]) else {
-            return Ok(FaultStart::Skipped(
-                "the node did not report its id".to_owned(),
-            ));
+            return skipped(NO_ID);
         };
         // An unacknowledged order may still have taken effect.
-        let what = match revoke(self.admin, &id) {
-            true => "revoked",
-            false => "perhaps revoked",
+        let what = if revoke(self.admin, &id) {
+            "revoked"
+        } else {
+            "perhaps revoked"
         };
-        Ok(self.active(&victims, what, Undo::Readmit(victim)))
+        Ok(self.active(&[victim], what, Undo::Readmit(victim)))
     }
 
     fn copy(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         if self.cluster.nodes()[0].namespace.is_none() {
             let why = "nodes are on one machine on loopback; use --net namespaces";
-            return Ok(FaultStart::Skipped(why.to_owned()));
+            return skipped(why);
         }
-        let victims = self.voter(fault);
+        let victim = self.voter(fault);
         let mut others = self.running(true);
-        others.retain(|other| !victims.contains(other));
-        let (Some(victim), Some(host)) = (victims.first(), self.one_of(&others).first().copied())
-        else {
-            return Ok(FaultStart::Skipped("needs two running voters".to_owned()));
+        others.retain(|other| Some(*other) != victim);
+        let (Some(victim), Some(host)) = (victim, self.one_of(&others)) else {
+            return skipped("needs two running voters");
         };
-        let undo = match copy_voter(self.cluster, self.admin, *victim, host)? {
+        let undo = match copy_voter(self.cluster, self.admin, victim, host)? {
             Ok(copied) => Undo::Join(Box::new(copied)),
             Err(outcome) => Undo::Report(outcome),
         };
-        Ok(self.active(&victims, "copied", undo))
+        Ok(self.active(&[victim], "copied", undo))
     }
 
     fn tamper(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let victims = self.voter(fault);
-        let Some(victim) = victims.first().copied() else {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+        let Some(victim) = self.voter(fault) else {
+            return skipped(NO_VICTIM);
         };
         let Some(id) = self.cluster.process(victim) else {
-            return Ok(FaultStart::Skipped("it has just ended".to_owned()));
+            return skipped("it has just ended");
         };
         let fails = fault.kind() == Fault::SyncError;
         let (fate, what) = if fails {
@@ -551,7 +523,7 @@ impl<'a> FaultInjector<'a> {
         };
         let log = self.cluster.harness_file(victim, "strace");
         let tampering = Tampering::begin(id, fate, &log)?;
-        Ok(self.active(&victims, &what, Undo::Untamper(victim, tampering, fails)))
+        Ok(self.active(&[victim], &what, Undo::Untamper(victim, tampering, fails)))
     }
 
     fn untamper(
@@ -563,9 +535,10 @@ impl<'a> FaultInjector<'a> {
     ) -> anyhow::Result<FaultOutcome> {
         let met = tampering.end()?;
         let ended = || !self.cluster.is_running(number);
-        let lives = match failed && met > 0 {
-            true => !RunPhase::default().wait_until(DYING_MAX, ended),
-            false => !ended(),
+        let lives = if failed && met > 0 {
+            !RunPhase::default().wait_until(DYING_MAX, ended)
+        } else {
+            !ended()
         };
         self.cluster.start(number)?;
         if met == 0 {
@@ -584,11 +557,8 @@ impl<'a> FaultInjector<'a> {
 
     /// Restarts a voter with a skewed clock or from another build.
     fn relaunch(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let victims = self.voter(fault);
-        let Some(victim) = victims.first().copied() else {
-            return Ok(FaultStart::Skipped(
-                "no suitable node is running".to_owned(),
-            ));
+        let Some(victim) = self.voter(fault) else {
+            return skipped(NO_VICTIM);
         };
         let file = self.cluster.harness_file(victim, "clock");
         let (launch_mode, wall) = match (fault, self.cluster.binaries().other.as_deref()) {
@@ -599,7 +569,7 @@ impl<'a> FaultInjector<'a> {
         self.cluster.kill(victim)?;
         self.cluster.set_launch_mode(victim, launch_mode);
         self.cluster.start(victim)?;
-        Ok(self.active(&victims, &what, Undo::Relaunch(victim, wall)))
+        Ok(self.active(&[victim], &what, Undo::Relaunch(victim, wall)))
     }
 
     fn active(&self, victims: &[usize], what: &str, undo: Undo) -> FaultStart {
@@ -630,14 +600,15 @@ impl<'a> FaultInjector<'a> {
     }
 
     /// Picks the victim: the leader for a leader fault (none if unknown), otherwise a random running voter.
-    fn voter(&mut self, fault: Fault) -> Vec<usize> {
-        match fault.hits_leader() {
-            true => self.leader().into_iter().collect(),
-            false => self.one_of(&self.running(true)),
+    fn voter(&mut self, fault: Fault) -> Option<usize> {
+        if fault.hits_leader() {
+            self.leader()
+        } else {
+            self.one_of(&self.running(true))
         }
     }
 
-    fn one_of(&mut self, fit: &[usize]) -> Vec<usize> {
-        fit.choose(&mut self.rng).copied().into_iter().collect()
+    fn one_of(&mut self, fit: &[usize]) -> Option<usize> {
+        fit.choose(&mut self.rng).copied()
     }
 }

@@ -23,7 +23,7 @@ use crate::phase::RunPhase;
 use crate::workload::Process;
 
 pub use clocks::RATE_OFF_MAX;
-pub use fault::{FAULTS, Fault};
+pub use fault::Fault;
 use injector::{FaultInjector, FaultStart};
 pub use prerequisites::missing;
 pub use replace::replace;

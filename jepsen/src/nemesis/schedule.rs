@@ -151,11 +151,10 @@ impl Iterator for Schedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nemesis::fault::FAULTS;
 
     #[test]
     fn schedules_are_deterministic() {
-        let faults: Vec<_> = FAULTS.iter().map(|(fault, ..)| *fault).collect();
+        let faults: Vec<_> = Fault::all().collect();
         let first = |seed| Schedule::new(&faults, seed).take(60).collect::<Vec<_>>();
         assert_eq!(first(1), first(1));
         assert_ne!(first(1), first(2));

@@ -2,7 +2,6 @@
 
 pub mod end;
 mod frame;
-pub mod frame_log;
 pub mod masquerade;
 pub mod namespace;
 pub mod rule;

@@ -14,7 +14,6 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::end::WireEnd;
 use super::frame::{self, Destination};
-use super::frame_log::FrameLog;
 use super::masquerade::Masquerade;
 use super::rule::{Fate, Rule};
 
@@ -90,18 +89,6 @@ impl std::fmt::Display for Tally {
     }
 }
 
-#[derive(Default)]
-struct Counters {
-    passed: AtomicU64,
-    cut: AtomicU64,
-    too_long: AtomicU64,
-    lost: AtomicU64,
-    delayed: AtomicU64,
-    doubled: AtomicU64,
-    reordered: AtomicU64,
-    corrupted: AtomicU64,
-}
-
 /// A delayed frame: due time, sequence number (to break ties), receiver and bytes.
 type UnderWay = Reverse<(Instant, u64, usize, Vec<u8>)>;
 
@@ -115,8 +102,7 @@ struct Shared {
     /// The NAT routers, by the number of the node behind each.
     routers: Mutex<BTreeMap<usize, Masquerade>>,
     watch: Mutex<Option<Watch>>,
-    log: Mutex<Option<FrameLog>>,
-    counters: Counters,
+    tally: Mutex<Tally>,
     under_way: Mutex<BinaryHeap<UnderWay>>,
     changed: Condvar,
     number: AtomicU64,
@@ -138,8 +124,7 @@ impl Wire {
             rules: RwLock::new(vec![Rule::default(); count * count]),
             routers: Mutex::default(),
             watch: Mutex::default(),
-            log: Mutex::default(),
-            counters: Counters::default(),
+            tally: Mutex::default(),
             under_way: Mutex::default(),
             changed: Condvar::new(),
             number: AtomicU64::new(0),
@@ -180,27 +165,12 @@ impl Wire {
         *lock(&self.shared.watch) = Some(Box::new(watch));
     }
 
-    pub fn log(&self, log: FrameLog) {
-        *lock(&self.shared.log) = Some(log);
-    }
-
     pub fn heal(&self) {
         self.set(|_, _| Rule::default());
     }
 
     pub fn tally(&self) -> Tally {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let counters = &self.shared.counters;
-        Tally {
-            passed: read(&counters.passed),
-            cut: read(&counters.cut),
-            too_long: read(&counters.too_long),
-            lost: read(&counters.lost),
-            delayed: read(&counters.delayed),
-            doubled: read(&counters.doubled),
-            reordered: read(&counters.reordered),
-            corrupted: read(&counters.corrupted),
-        }
+        *lock(&self.shared.tally)
     }
 }
 
@@ -276,27 +246,23 @@ impl Shared {
         free_at: &mut Instant,
         rng: &mut StdRng,
     ) {
-        let add = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
         let rule =
             self.rules.read().unwrap_or_else(PoisonError::into_inner)[from * self.ends.len() + to];
         let now = Instant::now();
         let mut backlog = free_at.saturating_duration_since(now);
         let fate = rule.decide(frame.len(), &mut backlog, rng);
         *free_at = now + backlog;
-        if let Some(log) = lock(&self.log).as_mut() {
-            log.record((from, to), frame.len(), &fate);
-        }
         let (after, again, held_back, flip) = match fate {
             Fate::Cut => {
-                add(&self.counters.cut);
+                lock(&self.tally).cut += 1;
                 return;
             }
             Fate::TooLong => {
-                add(&self.counters.too_long);
+                lock(&self.tally).too_long += 1;
                 return;
             }
             Fate::Lost => {
-                add(&self.counters.lost);
+                lock(&self.tally).lost += 1;
                 return;
             }
             Fate::Passes {
@@ -310,20 +276,20 @@ impl Shared {
         if let Some(router) = lock(&self.routers).get_mut(&to)
             && !router.enter(&mut bytes, now)
         {
-            add(&self.counters.cut);
+            lock(&self.tally).cut += 1;
             return;
         }
         if flip.is_some_and(|bit| frame::corrupt(&mut bytes, bit)) {
-            add(&self.counters.corrupted);
+            lock(&self.tally).corrupted += 1;
         }
         if held_back {
-            add(&self.counters.reordered);
+            lock(&self.tally).reordered += 1;
         } else if !after.is_zero() {
-            add(&self.counters.delayed);
+            lock(&self.tally).delayed += 1;
         }
-        add(&self.counters.passed);
+        lock(&self.tally).passed += 1;
         if let Some(again) = again {
-            add(&self.counters.doubled);
+            lock(&self.tally).doubled += 1;
             self.send_later(now + again, to, bytes.clone());
         }
         if after.is_zero() {
@@ -334,12 +300,9 @@ impl Shared {
     }
 
     fn send_later(&self, due: Instant, to: usize, bytes: Vec<u8>) {
-        let mut under_way = self
-            .under_way
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut under_way = lock(&self.under_way);
         if under_way.len() >= UNDER_WAY_MAX {
-            self.counters.lost.fetch_add(1, Ordering::Relaxed);
+            lock(&self.tally).lost += 1;
             return;
         }
         let number = self.number.fetch_add(1, Ordering::Relaxed);
@@ -349,10 +312,7 @@ impl Shared {
 
     /// Delivers delayed frames when they are due, until shutdown.
     fn deliver_late(&self) {
-        let mut under_way = self
-            .under_way
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut under_way = lock(&self.under_way);
         while !self.is_down() {
             let now = Instant::now();
             let wait = match under_way.peek() {
@@ -373,7 +333,7 @@ impl Shared {
     fn deliver(&self, to: usize, bytes: &mut [u8]) {
         // A full or closed device drops the frame, like real hardware.
         if self.ends[to].write(bytes).is_err() {
-            self.counters.lost.fetch_add(1, Ordering::Relaxed);
+            lock(&self.tally).lost += 1;
         }
     }
 }

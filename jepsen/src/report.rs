@@ -1,21 +1,13 @@
-//! A run's folder: plan, history, results, charts, and the logs of every process.
-
-mod chart;
-mod messages;
-mod svg;
-mod timeline;
+//! A run's folder: plan, history, results, and the logs of every process.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use crate::checker::{Outage, outages};
-use crate::edn::Edn;
 use crate::history::History;
-use crate::net::frame_log::{FRAMES_FILE, Frames};
 use crate::plan::RunPlan;
 use crate::verdict::{Finding, worst};
 
@@ -23,8 +15,6 @@ pub const HISTORY_FILE: &str = "history.edn";
 pub const RESULTS_FILE: &str = "results.json";
 /// Name of the link to the newest run, beside the runs.
 const LATEST: &str = "latest";
-/// The time span around a violation for which messages are drawn.
-const SHOWN: Duration = Duration::from_millis(200);
 const RUNS_MAX: u32 = 100_000;
 
 /// Creates a run folder in `store`, named by its number and `title`, and points `latest` to it.
@@ -64,48 +54,16 @@ fn number_of(name: &str) -> Option<u32> {
     (number.len() == 5).then(|| number.parse().ok())?
 }
 
-/// Writes the results and charts next to the history.
+/// Writes the results next to the history.
 pub fn write(
     folder: &Path,
     plan: &RunPlan,
     history: &History,
     findings: &[Finding],
 ) -> anyhow::Result<()> {
-    let results = results(plan, history, findings);
-    put(folder, RESULTS_FILE, &format!("{results:#}\n"))?;
-    put(
-        folder,
-        "results.edn",
-        &format!("{}\n", Edn::from_json(&results)),
-    )?;
-    draw(folder, history)?;
-    let has_frames = folder.join(FRAMES_FILE).exists();
-    match violation_time(&results, history).filter(|_| has_frames) {
-        Some(at_ns) => draw_messages(
-            folder,
-            history,
-            Duration::from_nanos(at_ns.unsigned_abs()),
-            SHOWN,
-        ),
-        None => Ok(()),
-    }
-}
-
-/// Draws the messages between nodes in a span of length `time` centred on `at`.
-pub fn draw_messages(
-    folder: &Path,
-    history: &History,
-    at: Duration,
-    time: Duration,
-) -> anyhow::Result<()> {
-    let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    let (from, to) = (us(at.saturating_sub(time / 2)), us(at + time / 2));
-    let frames = Frames::read(folder, from, to)?;
-    put(
-        folder,
-        "messages.svg",
-        &messages::svg(&frames, history, from, to),
-    )
+    let text = format!("{:#}\n", results(plan, history, findings));
+    let path = folder.join(RESULTS_FILE);
+    std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Returns the time of the first event named by an invalid finding (as `event N`), in nanoseconds of the run.
@@ -119,12 +77,6 @@ pub fn violation_time(results: &Value, history: &History) -> Option<i64> {
     })?;
     let named = history.events.iter().find(|event| event.index == index);
     named.map(|event| event.time_ns)
-}
-
-pub fn draw(folder: &Path, history: &History) -> anyhow::Result<()> {
-    put(folder, "timeline.html", &timeline::html(history))?;
-    put(folder, "latency.svg", &chart::latency(history))?;
-    put(folder, "rate.svg", &chart::rate(history))
 }
 
 fn results(plan: &RunPlan, history: &History, findings: &[Finding]) -> Value {
@@ -156,16 +108,12 @@ fn results(plan: &RunPlan, history: &History, findings: &[Finding]) -> Value {
     })
 }
 
-fn put(folder: &Path, name: &str, text: &str) -> anyhow::Result<()> {
-    let path = folder.join(name);
-    std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
-}
-
 /// Reads a history from a file or a run's folder.
 pub fn read_history(path: &Path) -> anyhow::Result<History> {
-    let path = match path.is_dir() {
-        true => path.join(HISTORY_FILE),
-        false => path.to_owned(),
+    let path = if path.is_dir() {
+        path.join(HISTORY_FILE)
+    } else {
+        path.to_owned()
     };
     let text = std::fs::read_to_string(&path)
         .with_context(|| format!("cannot read {}", path.display()))?;
