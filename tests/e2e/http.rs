@@ -11,7 +11,7 @@ use riftmesh_statemachine::job::{JobKind, JobRecord, JobSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::terms::{JobRequest, Terms};
 
-use crate::command::{Folder, Shell};
+use crate::command::Folder;
 use crate::machine::{Machine, wait};
 
 /// Returns the largest valid order. The padding is newlines, because JSON escapes each into two bytes.

@@ -7,8 +7,9 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from harness import OPENER, TIMEOUT_SECONDS, Server, wait_for
+from harness import OPENER
 from jsonschema import Draft202012Validator
+from nodes import TIMEOUT_SECONDS, Server, wait_for
 
 JSON = "application/json"
 EVENTS = "text/event-stream"

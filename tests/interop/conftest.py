@@ -7,8 +7,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from harness import TIMEOUT_SECONDS, Launcher, Server, program
+from harness import program
 from local_http import owner_key
+from nodes import TIMEOUT_SECONDS, Launcher, Server
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 

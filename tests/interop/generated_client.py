@@ -11,8 +11,9 @@ from typing import Any
 
 import attrs
 import httpx
-from harness import TIMEOUT_SECONDS, Server, program
+from harness import program
 from local_http import owner_headers
+from nodes import TIMEOUT_SECONDS, Server
 
 # These routes need a task or an upload, and have a test of their own.
 TASK_ROUTES = ("/v1/tasks", "/v1/uploads")

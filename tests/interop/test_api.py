@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from api_client import Api, send, submission, submit, until, wait_for_dates
-from harness import BINARY, Launcher, Server, free_port, wait_for
+from nodes import BINARY, Launcher, Server, free_port, wait_for
 
 # Jobs with this option stay ready, because no worker has the label.
 PARKED = ("--label", "nobody")

@@ -6,7 +6,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from harness import TIMEOUT_SECONDS, free_port, program, wait_for
+from harness import program
+from nodes import TIMEOUT_SECONDS, free_port, wait_for
 
 import riftmesh
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 from api_client import wait_for_dates
-from harness import BINARY, Launcher, Server, accessibility_findings, free_port, program, riftmesh, wait_for
-from learning_run import children
+from harness import accessibility_findings, program
+from nodes import BINARY, Launcher, Server, free_port, riftmesh, wait_for
 from playwright.sync_api import Browser, Locator, Page, Route, expect
 from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
@@ -444,8 +444,9 @@ def test_the_link_that_up_prints_signs_in_until_the_node_restarts(chromium: Brow
         expect(card(page, "Nodes")).to_contain_text("v1")
         assert page.url == f"{up.url}/"
 
-        for node in children(up.process.pid):
-            os.kill(node, signal.SIGKILL)
+        lists = Path(f"/proc/{up.process.pid}/task").glob("*/children")
+        for node in " ".join(map(Path.read_text, lists)).split():
+            os.kill(int(node), signal.SIGKILL)
         expect(page.get_by_role("dialog")).to_contain_text("riftmesh key owner --link")
         page.goto(wait_for("the next link", lambda: links()[1:])[0])
         expect(card(page, "Nodes")).to_contain_text("v1")

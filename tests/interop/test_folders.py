@@ -4,7 +4,8 @@ import os
 import subprocess
 
 import pytest
-from harness import BINARY, TIMEOUT_SECONDS, free_port, task_options, wait_for
+from harness import task_options
+from nodes import BINARY, TIMEOUT_SECONDS, free_port, wait_for
 
 import riftmesh
 

@@ -6,7 +6,8 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness import BINARY, TIMEOUT_SECONDS, task_options, wait_for
+from harness import task_options
+from nodes import BINARY, TIMEOUT_SECONDS, wait_for
 from test_tasks import failing, shell, stop_learning, worker
 
 import riftmesh

@@ -10,7 +10,8 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from harness import OPENER, ROOT, Launcher, Server, free_port, program, wait_for
+from harness import OPENER, ROOT, program
+from nodes import Launcher, Server, free_port, wait_for
 
 FILES = ROOT / "docs/monitoring"
 FIRING = 'count by (alertname, severity) (ALERTS{alertstate="firing"})'

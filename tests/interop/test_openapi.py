@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 from api_client import Api, send, submit, until, wait_for_dates
 from generated_client import TASK_ROUTES, GeneratedClient
-from harness import BINARY, ROOT, TIMEOUT_SECONDS, Launcher, Server, free_port, program, wait_for
+from harness import ROOT, program
+from nodes import BINARY, TIMEOUT_SECONDS, Launcher, Server, free_port, wait_for
 
 CONFIGURATION = "hex8_2p"
 # Starts the generator sooner.

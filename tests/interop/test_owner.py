@@ -4,7 +4,7 @@ import json
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import Launcher, Server, knows_leader, wait_for
+from nodes import Launcher, Server, knows_leader, wait_for
 
 import riftmesh
 

@@ -6,7 +6,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from harness import BINARY, ROOT, program, riftmesh
+from harness import ROOT, program
+from nodes import BINARY, riftmesh
 
 
 def output(*command: str | Path, **options) -> str:

@@ -4,7 +4,8 @@ import random
 import re
 
 import pytest
-from harness import TIMEOUT_SECONDS, Launcher, Server, accessibility_findings, free_port, wait_for
+from harness import accessibility_findings
+from nodes import TIMEOUT_SECONDS, Launcher, Server, free_port, wait_for
 from playwright.sync_api import Browser, Locator, Page, ViewportSize, expect
 
 CHOICES = "#prompt:not([aria-busy]) + #choices"

@@ -20,7 +20,8 @@ from pathlib import Path
 import joblib
 import numpy
 import pytest
-from harness import BINARY, ROOT, TIMEOUT_SECONDS, free_port, program, wait_for
+from harness import ROOT, program
+from nodes import BINARY, TIMEOUT_SECONDS, free_port, wait_for
 
 import riftmesh
 from riftmesh.joblib import ClusterBackend

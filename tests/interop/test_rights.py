@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from api_client import send
-from harness import BINARY, Launcher, Server, free_port, wait_for
+from nodes import BINARY, Launcher, Server, free_port, wait_for
 
 SECRET = "a-secret-of-the-tenant"
 SELFPLAY = '{"do":"selfplay","seed":7,"games":1,"simulations":2,"shape":"tiny"}'

@@ -11,7 +11,8 @@ import urllib.error
 from pathlib import Path
 
 import pytest
-from harness import BINARY, ROOT, Launcher, Server, free_port, knows_leader, riftmesh, wait_for
+from harness import ROOT
+from nodes import BINARY, Launcher, Server, free_port, knows_leader, riftmesh, wait_for
 
 
 def start(launcher: Launcher, name: str, *options: str | Path, program: Path = BINARY) -> Server:

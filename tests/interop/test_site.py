@@ -14,17 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from harness import (
-    BINARY,
-    ROOT,
-    Launcher,
-    Server,
-    accessibility_findings,
-    benchmark_result,
-    free_port,
-    riftmesh,
-    wait_for,
-)
+from harness import ROOT, accessibility_findings, benchmark_result
+from nodes import BINARY, Launcher, Server, free_port, riftmesh, wait_for
 from playwright.sync_api import Browser, Page, expect
 
 XTASK = Path(os.environ.get("RIFTMESH_XTASK", ROOT / "target/debug/riftmesh-xtask"))

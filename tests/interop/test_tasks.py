@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 from api_client import send
-from harness import BINARY, ROOT, TIMEOUT_SECONDS, free_port, program, task_options, wait_for
+from harness import ROOT, program, task_options
+from nodes import BINARY, TIMEOUT_SECONDS, free_port, wait_for
 from PIL import Image
 
 import riftmesh

@@ -14,7 +14,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::net::UdpSocket;
 
-use riftmesh_tests::mesh::live::LiveMembers;
+use crate::members::LiveMembers;
 
 const NODE: NodeId = NodeId(99);
 const PACKET_BYTES_MAX: usize = 1_400;

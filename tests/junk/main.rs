@@ -10,6 +10,7 @@
 )]
 
 mod attacker;
+mod members;
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -18,9 +19,9 @@ use std::time::{Duration, Instant};
 
 use riftmesh_base::NodeId;
 use riftmesh_membership::NodeState;
-use riftmesh_tests::mesh::live::LiveMembers;
 
 use crate::attacker::{Attacker, Kind};
+use crate::members::LiveMembers;
 
 /// The default number of junk messages.
 const COUNT: u64 = 20_000;

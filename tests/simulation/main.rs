@@ -80,7 +80,7 @@ struct Run {
 #[derive(Args)]
 struct SoakArguments {
     /// The seeds to run, as `A..B` with B excluded.
-    #[arg(long, value_parser = seeds)]
+    #[arg(long, default_value = "0..1000", value_parser = seeds)]
     seeds: (u64, u64),
     /// The time limit: `90s`, `30m`, `1h`.
     #[arg(long = "for", default_value = "1h", value_parser = length)]
@@ -147,27 +147,19 @@ fn main() -> ExitCode {
     {
         return test(&given);
     }
+    let play = |scenario, run: Run| {
+        plant(run.mutant);
+        one::play(scenario, run.seed, run.trace)
+    };
     let outcome = match Arguments::parse().command {
         Command::Run(run) => {
             plant(run.mutant);
             one::run(run.seed, run.trace)
         }
-        Command::Bridge(run) => {
-            plant(run.mutant);
-            one::play(Scenario::Bridge, run.seed, run.trace)
-        }
-        Command::Deaf(run) => {
-            plant(run.mutant);
-            one::play(Scenario::Deaf, run.seed, run.trace)
-        }
-        Command::Comeback(run) => {
-            plant(run.mutant);
-            one::play(Scenario::Comeback, run.seed, run.trace)
-        }
-        Command::Copied(run) => {
-            plant(run.mutant);
-            one::play(Scenario::Copied, run.seed, run.trace)
-        }
+        Command::Bridge(run) => play(Scenario::Bridge, run),
+        Command::Deaf(run) => play(Scenario::Deaf, run),
+        Command::Comeback(run) => play(Scenario::Comeback, run),
+        Command::Copied(run) => play(Scenario::Copied, run),
         Command::Mutants => mutants::all(),
         Command::Soak(soak) => many::soak(&Soak {
             job: Job::Run,
@@ -186,11 +178,10 @@ fn main() -> ExitCode {
 /// The entry point for `cargo test`. Takes the standard test runner's arguments, and runs nothing if no filter matches
 /// `simulation`.
 fn test(given: &[String]) -> ExitCode {
-    let filters: Vec<&String> = given.iter().filter(|text| !text.starts_with('-')).collect();
-    let wanted = filters.is_empty()
-        || filters
-            .iter()
-            .any(|filter| "simulation".contains(filter.as_str()));
+    let is_filter =
+        |at: &usize| !given[*at].starts_with('-') && (*at == 0 || given[at - 1] != "--skip");
+    let filters: Vec<_> = (0..given.len()).filter(is_filter).collect();
+    let wanted = filters.is_empty() || filters.iter().any(|at| "simulation".contains(&given[*at]));
     if !wanted || given.iter().any(|text| text == "--list") {
         println!("test result: ok. 0 passed; 0 failed; 0 ignored; 0 measured; 2 filtered out");
         return ExitCode::SUCCESS;

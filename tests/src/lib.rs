@@ -6,7 +6,7 @@
 //!   [`oracle`] must detect.
 //! - [`simulation`] runs real voters, including openraft, on simulated disks, links and time. It uses the same oracle
 //!   and also checks Raft's invariants at every tick. `tests/simulation` runs each seed in its own process.
-//! - [`mesh`] runs up to thousands of membership agents on a virtual clock.
+//! - `mesh` runs membership agents on a virtual clock.
 
 mod autopilot;
 pub mod checker;
@@ -17,7 +17,6 @@ pub mod faults;
 pub mod gate;
 pub mod jobs;
 pub mod log_world;
-pub mod mesh;
 pub mod operator;
 pub mod oracle;
 pub mod replay;
@@ -33,5 +32,7 @@ pub mod worker;
 mod checker_tests;
 #[cfg(test)]
 mod log_world_tests;
+#[cfg(test)]
+mod mesh;
 #[cfg(test)]
 mod power_tests;

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use riftmesh_base::{BlobHash, encode};
-use riftmesh_jepsen::disk::{ForgetfulDisk, SectorLoss, Volume, missing};
+use riftmesh_jepsen::disk::{ForgetfulDisk, SectorLoss, Volume};
 use riftmesh_storage::{LogEngine, LogOp, MemoryLog, PurgePoint, SledLog};
 
 /// Enough writes that sled reuses its first segments.
@@ -87,13 +87,8 @@ fn write(log: &SledLog, seed: u64, history: &Mutex<WriteHistory>, cuts: &AtomicU
 /// Power cuts at arbitrary moments lose some or all unsynced sectors. The log must still open and contain every
 /// acknowledged write, and a write in progress must be atomic.
 #[test]
+#[ignore = "needs root and /dev/fuse"]
 fn sled_survives_power_cuts() {
-    if let Some(why) = missing() {
-        // The test runner would hide the output of `eprintln!`.
-        let notice = format!("SKIPPED: no disk that can lose its power: {why}\n");
-        std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes()).ok();
-        return;
-    }
     let (live, left) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let disk = ForgetfulDisk::mount(live.path(), Volume::new(DISK_BYTES)).unwrap();
     let log = SledLog::open(&live.path().join("log")).unwrap();

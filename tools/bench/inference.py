@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Compares our CPU evaluator with ONNX Runtime and PyTorch on the same networks, positions and core.
 
-    cargo build --release --locked -p riftmesh-learning --examples
-    python3 tools/bench/inference.py target/release/examples/measured [--rounds 40] [--core 0] [--json FILE]
+    cargo build --release --locked --bin riftmesh-bench
+    python3 tools/bench/inference.py target/release/riftmesh-bench [--rounds 40] [--core 0] [--json FILE]
 
 Needs numpy, onnx and onnxruntime. PyTorch is measured too if it is installed. Each engine must first agree with our
 `f32` in every logit and value: to 1e-4, or to 0.1 with 8 bits. The positions come from random games. For each network
@@ -36,7 +36,7 @@ from onnxruntime import quantization
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "docs" / "python"))
 
 Array = NDArray[Any]
-# The board's geometry and actions, as `measured make` writes them to frame.json.
+# The board's geometry and actions, as `riftmesh-bench evaluator make` writes them to frame.json.
 Frame = dict[str, Any]
 
 TOLERANCE, TOLERANCE_INT8 = 1e-4, 0.1
@@ -152,7 +152,7 @@ class Graph:
 class Ours:
     def __init__(self, program: str, folder: str, precision: str) -> None:
         self.name = f"ours-{precision}"
-        command = [program, "serve", folder, f"{folder}/inputs", precision]
+        command = [program, "evaluator", "serve", folder, *(["--int8"] if precision == "int8" else [])]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def ask(self, question: str) -> Any:
@@ -258,7 +258,7 @@ def quantized(model: onnx.ModelProto, planes: Array, globals_: Array, folder: st
 
 def measure(program: str, configuration: str, shape: str, rounds: int, seconds: float) -> Iterator[dict[str, Any]]:
     with tempfile.TemporaryDirectory() as folder:
-        subprocess.run([program, "make", configuration, shape, folder], check=True)
+        subprocess.run([program, "evaluator", "make", configuration, shape, folder], check=True)
         frame = json.loads(Path(folder, "frame.json").read_text())
         planes, globals_ = positions(frame, Path(folder, "inputs"))
         weights = read_weights(Path(folder, "weights"))
@@ -302,7 +302,7 @@ def measure(program: str, configuration: str, shape: str, rounds: int, seconds: 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("program", help="the example `measured`, built for release")
+    parser.add_argument("program", help="`riftmesh-bench`, built for release")
     parser.add_argument("--rounds", type=int, default=40)
     parser.add_argument("--seconds", type=float, default=0.05, help="per engine, batch and round")
     parser.add_argument("--core", type=int, default=0)

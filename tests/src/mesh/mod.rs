@@ -1,18 +1,9 @@
-//! Simulations and experiments for the SWIM membership, with up to thousands of agents.
+//! Simulations of the SWIM membership, with the real agents on a virtual clock.
 
-pub mod lifeguard;
-pub mod live;
-pub mod plain;
-pub mod reclaims;
-pub mod trials;
+mod bodies;
+mod reclaims;
+mod script;
+mod simulation;
+mod trials;
 mod view_table;
 mod world;
-
-pub use world::{World, address, metadata};
-
-#[cfg(test)]
-mod bodies;
-#[cfg(test)]
-mod script;
-#[cfg(test)]
-mod simulation;

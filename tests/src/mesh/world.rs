@@ -203,35 +203,6 @@ impl World {
             .map(|identity| identity.node.0)
     }
 
-    /// Starts the nodes 1 to `count` as an already formed mesh, with staggered timers.
-    pub fn start_acquainted(&mut self, count: u64) {
-        for node in 1..=count {
-            self.prepare(node, 1, address(node));
-        }
-        let all: KnownMembers = self
-            .processes
-            .values()
-            .map(|process| &process.agent)
-            .collect();
-        for node in (1..=count).map(NodeId) {
-            let now = self.now;
-            let Some(process) = self.processes.get_mut(&node) else {
-                continue;
-            };
-            let mut effects = process.agent.preload_members(now, &all);
-            effects.extend(process.agent.start(now));
-            let late = Millis(self.rng.random_range(0..self.settings.probe_every.0));
-            for effect in &mut effects {
-                if let MeshEffect::Schedule { after, .. } = effect {
-                    *after += late;
-                }
-            }
-            self.perform(node, effects);
-            // Discard the events about the initial members.
-            self.events = Vec::new();
-        }
-    }
-
     pub fn start_all(&mut self, count: u64) {
         for node in 1..=count {
             self.start(node, 1, address(node));

@@ -1,14 +1,13 @@
 //! Three voters of the shipped program, and real worker agents in this process. The agents do not gossip.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
-use riftmesh_api::answers::{Envelope, LeaderAnswer, MemberAnswer, StatusAnswer};
+use anyhow::{bail, ensure};
+use riftmesh_api::answers::{LeaderAnswer, MemberAnswer, StatusAnswer};
 use riftmesh_api::client::ApiClient;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ClusterId, Millis, NodeId, Role};
@@ -27,7 +26,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::Plan;
-use crate::servers::{Servers, free_ports, until};
+use crate::flow::Flow;
+use crate::servers::{Servers, free_ports, local, until};
 
 pub const TASK: &str = "empty";
 /// The agents that start together. They share one thread, on which more handshakes would time out and be repeated.
@@ -47,26 +47,18 @@ impl VoterDirectory for FixedVoters {
     }
 }
 
-/// Completes each job when the future of its function does, without a process.
-struct InProcess<F>(F);
+/// Counts each job and completes it at once, without a process.
+struct InProcess(Arc<Flow>);
 
-impl<F, W> JobExecutor for InProcess<F>
-where
-    F: Fn(StartedJob) -> W + Send + Sync + 'static,
-    W: Future<Output = ()> + Send + 'static,
-{
+impl JobExecutor for InProcess {
     fn offer(&self, abilities: &mut Abilities) {
         abilities.tasks.insert(TASK.to_owned());
     }
 
     fn run(&self, started: StartedJob) -> BoxFuture<'static, Body> {
         let (job, token) = (started.granted.grant.job, started.granted.grant.token);
-        let work = self.0(started);
-        Box::pin(async move {
-            work.await;
-            let outputs = Vec::new();
-            Body::complete(job, token, outputs)
-        })
+        self.0.count_run();
+        Box::pin(std::future::ready(Body::complete(job, token, Vec::new())))
     }
 }
 
@@ -128,12 +120,12 @@ impl BenchCluster {
         Ok(NodeClient::new(link, voters, None, rand::random()))
     }
 
-    /// Starts agents that run `work` for each job, and waits for their sessions.
-    pub async fn add_workers<W: Future<Output = ()> + Send + 'static>(
+    /// Starts agents, and waits for their sessions.
+    pub async fn add_workers(
         &self,
         count: u16,
         slots: u16,
-        work: impl Fn(StartedJob) -> W + Clone + Send + Sync + 'static,
+        flow: &Arc<Flow>,
     ) -> anyhow::Result<()> {
         for number in 0..count {
             let id = NodeId(rand::random());
@@ -156,7 +148,7 @@ impl BenchCluster {
             let agent = WorkerAgent::new(
                 config,
                 self.client(id, Role::Worker)?,
-                InProcess(work.clone()),
+                InProcess(Arc::clone(flow)),
             );
             tokio::spawn(agent.run(CancellationToken::new()));
             // Real machines do not send their keep-alives in step.
@@ -192,18 +184,9 @@ impl BenchCluster {
         until("the completions", all_done).await
     }
 
-    /// Returns the leader's place among the servers, and the answer that names it.
-    pub async fn leader(&self) -> anyhow::Result<(usize, Envelope<LeaderAnswer>)> {
+    pub async fn term(&self) -> anyhow::Result<u64> {
         let client = ApiClient::new(&self.addresses());
         let leader = spawn_blocking(move || client.get::<LeaderAnswer>("/v1/leader")).await??;
-        let place = self
-            .voters
-            .iter()
-            .position(|voter| voter.node == leader.answer.node);
-        Ok((place.context("there is no leader")?, leader))
+        Ok(leader.answer.term)
     }
-}
-
-fn local(port: u16) -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, port).into()
 }

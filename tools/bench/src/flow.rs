@@ -131,8 +131,8 @@ impl QueueLoad {
     }
 }
 
-/// Returns this program's processor time, which is time that the servers cannot use.
-fn own_seconds() -> f64 {
+/// Returns this program's processor time, by the same clock as Python's `process_time`.
+pub fn own_seconds() -> f64 {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     used.tv_sec as f64 + used.tv_nsec as f64 / 1e9
 }

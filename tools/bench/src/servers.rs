@@ -1,7 +1,7 @@
 //! The server processes of one turn.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -27,19 +27,24 @@ pub struct ServerUsage {
 impl Servers {
     /// Starts a server in `folder`, which also gets its log.
     pub fn start(&mut self, command: &mut Command, folder: &Path) -> anyhow::Result<()> {
-        let log = File::create(folder.join(format!("{}.log", self.0.len())))?;
-        command.current_dir(folder).process_group(0);
-        command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log);
-        let child = command.spawn();
-        let name = command.get_program().display();
-        self.0.push(
-            child.with_context(|| {
-                format!("cannot start {name}; install it, or name other trials")
-            })?,
-        );
+        self.0.push(spawn(self.0.len(), command, folder)?);
+        Ok(())
+    }
+
+    pub fn kill(&mut self, number: usize) {
+        let child = &mut self.0[number];
+        kill_process_group(Pid::from_child(child), Signal::KILL).ok();
+        child.wait().ok();
+    }
+
+    /// Starts a server in the place of one that was killed.
+    pub fn restart(
+        &mut self,
+        number: usize,
+        command: &mut Command,
+        folder: &Path,
+    ) -> anyhow::Result<()> {
+        self.0[number] = spawn(number, command, folder)?;
         Ok(())
     }
 
@@ -67,18 +72,32 @@ impl Servers {
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        for child in &mut self.0 {
-            kill_process_group(Pid::from_child(child), Signal::KILL).ok();
-            child.wait().ok();
-        }
+        (0..self.0.len()).for_each(|number| self.kill(number));
     }
+}
+
+fn spawn(number: usize, command: &mut Command, folder: &Path) -> anyhow::Result<Child> {
+    let path = folder.join(format!("{number}.log"));
+    let log = File::options().create(true).append(true).open(path)?;
+    command.current_dir(folder).process_group(0);
+    command
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log);
+    let child = command.spawn();
+    let name = command.get_program().display();
+    child.with_context(|| format!("cannot start {name}; install it, or name other trials"))
+}
+
+pub fn local(port: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, port).into()
 }
 
 /// Returns different ports that were free for TCP and UDP a moment ago. They lie below those that the system hands to
 /// clients, because a client may start before its server.
 pub fn free_ports(count: usize) -> Vec<u16> {
     let is_free = |port: &u16| {
-        let address = (Ipv4Addr::LOCALHOST, *port);
+        let address = local(*port);
         TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
     };
     (rand::random_range(20_000..30_000)..u16::MAX)

@@ -6,7 +6,8 @@ use anyhow::Context;
 
 use crate::{features, shell, site, tidy};
 
-/// One pass of the linter has all of these. The few lines that they replace are linted for WebAssembly.
+/// Clippy runs once, with all of these features. The code for builds without them is checked by the lint for
+/// WebAssembly.
 const BURN_FEATURES: &str = "riftmesh/cuda,riftmesh/wgpu,riftmesh-learning/burn-cpu";
 
 /// The first two turn `cargo check` into `cargo clippy -- -Dwarnings`. With them, `cargo doc` reuses clippy's output
@@ -24,7 +25,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     shell::run(root, "cargo", &["fmt", "--all", "--check"], &[], setup)?;
 
     step("tidy");
-    tidy::run(root)?;
+    tidy::run(root, false)?;
 
     step("features");
     features::run(root)?;

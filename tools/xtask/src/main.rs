@@ -1,15 +1,10 @@
-//! Development tasks, which `cargo xtask help` lists.
-//!
-//! No task edits the sources. `bench` appends to `tools/bench/history.ndjson`, and `plots` writes to
-//! `docs/reference/mesh`.
+//! Development tasks, which `cargo xtask help` lists. No task edits the sources.
 
-mod bench;
 mod ci;
 mod dist;
 mod features;
 mod gpu;
 mod netns;
-mod plots;
 mod shell;
 mod site;
 mod soak;
@@ -34,10 +29,13 @@ enum Task {
     Ci,
     /// Runs clippy and rustdoc with warnings denied, without the code for GPUs.
     Lint,
-    /// Checks this repository's own rules: crate graph, file lengths, comment width, banned names, links.
-    Tidy,
-    /// Runs the benchmark programs and appends their figures to `tools/bench/history.ndjson`.
-    Bench(bench::BenchArguments),
+    /// Checks this repository's own rules: crate graph, file lengths, comment width, banned names, links. Counts the
+    /// lines of Rust.
+    Tidy {
+        /// Lists the files and functions that are longer than they should be.
+        #[arg(long)]
+        warnings: bool,
+    },
     /// Tests nodes in network namespaces: NAT, partitions, loss, address changes, and the README's walkthrough. Needs
     /// root.
     Netns(netns::NetnsArguments),
@@ -47,12 +45,11 @@ enum Task {
     Gpu(gpu::pack::GpuArguments),
     /// Runs the GPU code without a GPU: on software Vulkan, behind a stand-in for NVIDIA's driver, and simulated.
     GpuCheck(gpu::GpuCheckArguments),
-    /// Plots the newest results of the mesh for the documentation.
-    Plots,
     /// Builds the game page as a static site that plays in the browser, with the given networks.
     Site(site::SiteArguments),
-    /// Runs seeds of the simulation, or rounds of killing all voters, for a long time.
-    Soak(soak::SoakArguments),
+    /// Runs seeds of the simulation for a long time.
+    #[command(subcommand)]
+    Soak(soak::SoakSubject),
     /// Enables deliberate bugs one by one and checks that the tests detect each.
     Mutants,
 }
@@ -62,13 +59,11 @@ fn main() -> ExitCode {
     let outcome = match Arguments::parse().task {
         Task::Ci => ci::run(&root),
         Task::Lint => ci::lint(&root, ""),
-        Task::Tidy => tidy::run(&root),
-        Task::Bench(arguments) => bench::run(&root, &arguments),
+        Task::Tidy { warnings } => tidy::run(&root, warnings),
         Task::Netns(arguments) => netns::run(&root, &arguments),
         Task::Dist(arguments) => dist::run(&root, &arguments),
         Task::Gpu(arguments) => gpu::pack::run(&root, &arguments),
         Task::GpuCheck(arguments) => gpu::check(&root, &arguments),
-        Task::Plots => plots::run(&root),
         Task::Site(arguments) => site::run(&root, &arguments),
         Task::Soak(arguments) => soak::run(&root, &arguments),
         Task::Mutants => soak::mutants(&root),

@@ -308,15 +308,9 @@ mod tests {
 
     /// A game or a training may be resumed by a worker with another processor.
     #[test]
+    #[ignore = "needs AVX-512"]
     fn avx2_and_avx512_compute_the_same_bits() {
-        if pulp::x86::V4::try_new().is_none() {
-            std::io::Write::write_all(
-                &mut std::io::stderr(),
-                b"SKIPPED: this processor has no AVX-512\n",
-            )
-            .unwrap();
-            return;
-        }
+        assert!(pulp::x86::V4::try_new().is_some());
         let hex8 = "hex8_2p".parse().unwrap();
         let mut weights = untrained(hex8, NetShape::Tiny, Seed(1), "test").weights;
         for (place, value) in weights.values.iter_mut().enumerate() {

@@ -202,20 +202,6 @@ fn python() -> Command {
     Command::new(std::env::var_os("RIFTMESH_PYTHON").unwrap_or_else(|| "python3".into()))
 }
 
-/// True if Python can import `modules`. Otherwise prints a notice, so that a skipped test is not mistaken for a pass.
-fn has(modules: &str) -> bool {
-    let there = python().args(["-c", &format!("import {modules}")]).output();
-    let there = there.is_ok_and(|output| output.status.success());
-    if !there {
-        // The test runner would hide the output of `eprintln!`.
-        let notice = format!(
-            "SKIPPED: Python cannot import {modules}; set RIFTMESH_PYTHON to one that can\n"
-        );
-        std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes()).ok();
-    }
-    there
-}
-
 fn answer(output: &Output) -> Value {
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{message}");
@@ -224,10 +210,8 @@ fn answer(output: &Output) -> Value {
 
 /// Python reads the games with only its standard library, and detects corrupted bytes.
 #[test]
+#[ignore = "needs Python with zipfile, zlib"]
 fn python_reads_games_without_packages() {
-    if !has("zipfile, zlib") {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let job = job(hex8(), 2, 2, 44);
     let path = folder.path().join("games.npz");
@@ -283,10 +267,8 @@ fn without_zeros(
 
 /// The network in PyTorch gives our logits and values for every row of real games, to 1e-4, on boards of both kinds.
 #[test]
+#[ignore = "needs Python with numpy, torch"]
 fn pytorch_outputs_match() {
-    if !has("numpy, torch") {
-        return;
-    }
     for (shape, blocks, version, board, players) in [
         (NetShape::Tiny, 3, 1, Board::Hex8, 2),
         (NetShape::Tiny, 1, 2, Board::Hex8, 2),
@@ -319,10 +301,8 @@ fn pytorch_outputs_match() {
 
 /// Compares at least `RIFTMESH_ONNX_ROWS` positions per shape; by default those of one game.
 #[test]
+#[ignore = "needs Python with numpy, onnx, onnxruntime"]
 fn onnx_runtime_outputs_match_for_every_shape() {
-    if !has("numpy, onnx, onnxruntime") {
-        return;
-    }
     let wanted = std::env::var("RIFTMESH_ONNX_ROWS").map_or(1, |rows| rows.parse().unwrap());
     for (shape, blocks, version, board, players) in [
         (NetShape::Tiny, 3, 1, Board::Hex8, 2),

@@ -36,8 +36,6 @@ enum GpuCheckPart {
     Simulation,
     /// Processor time per evaluation; needs quiet cores
     HostCost,
-    /// Processor time per training row; needs quiet cores
-    RowCost,
 }
 
 /// The arguments of `cargo xtask gpu-check`.
@@ -87,7 +85,6 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
             GpuCheckPart::ChangedCard => stand_in::changed_card(root, &binary, &scratch),
             GpuCheckPart::Faults => stand_in::faults(root, &binary, &scratch),
             GpuCheckPart::HostCost => costs::host_cost(&binary, &scratch),
-            GpuCheckPart::RowCost => costs::row_cost(root),
             GpuCheckPart::Simulation => simulation::run(&binary, &scratch, time),
         };
         match outcome {

@@ -85,8 +85,7 @@ const BANS: &[Ban] = &[
         code: "SystemTime::now",
         instead: CLOCK,
         within: EVERYWHERE,
-        // The Jepsen harness compares its clock with the nodes' timestamps, and shares no code with them.
-        except: &["cluster/base/src/time.rs", "jepsen/src/mesh/sightings.rs"],
+        except: &["cluster/base/src/time.rs"],
     },
     Ban {
         code: "env::var",
@@ -175,11 +174,11 @@ fn text_finding(line: &str, rust: bool) -> Option<String> {
     }
     // Read as text, because the tokens of test modules are left out.
     let line = line.trim_start();
-    // `.ci/run` includes the tests that need data from outside the repository, wherever that data is.
-    let needs_data = line.starts_with("#[ignore = \"needs ../shared/");
-    let ignored = rust && line.starts_with("#[ignore") && !needs_data;
+    // `.ci/run` runs such a test wherever its need is met.
+    let names_need = line.starts_with("#[ignore = \"needs ");
+    let ignored = rust && line.starts_with("#[ignore") && !names_need;
     ignored
-        .then(|| "an ignored test proves nothing; assert today's behaviour with a note".to_owned())
+        .then(|| "ignore a test only for something that a machine may lack, with the reason \"needs ...\"".to_owned())
 }
 
 #[cfg(test)]

@@ -112,7 +112,18 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "bench",
-        &["api", "base", "httpd", "node", "statemachine", "transport"],
+        &[
+            "api",
+            "base",
+            "httpd",
+            "learning",
+            "node",
+            "raft",
+            "rules",
+            "statemachine",
+            "storage",
+            "transport",
+        ],
     ),
     ("xtask", &[]),
 ];

@@ -2,6 +2,7 @@
 //! show that it fires.
 
 mod banned;
+mod count;
 mod folders;
 mod graph;
 mod layout;
@@ -16,7 +17,7 @@ use std::path::Path;
 
 use tree::SourceTree;
 
-/// Errors fail the check. Warnings are only printed.
+/// Errors fail the check. Warnings are only counted, or printed on request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     Warning,
@@ -81,23 +82,31 @@ const RULES: &[Rule] = &[
     links::markdown_links,
 ];
 
-/// Checks the tree at `root`, printing every finding.
-pub fn run(root: &Path) -> anyhow::Result<()> {
+/// Checks the tree at `root`, and prints its errors and its counts of lines.
+pub fn run(root: &Path, lists_warnings: bool) -> anyhow::Result<()> {
     let tree = SourceTree::read(root)?;
     let mut findings: Vec<_> = RULES.iter().flat_map(|rule| rule(&tree)).collect();
     findings.sort_by(|a, b| {
         (a.severity, &a.path, a.line, &a.message).cmp(&(b.severity, &b.path, b.line, &b.message))
     });
-    for finding in &findings {
-        eprintln!("{finding}");
-    }
-    let errors = findings
+    let (errors, warnings): (Vec<_>, Vec<_>) = findings
         .iter()
-        .filter(|finding| finding.severity == Severity::Error)
-        .count();
-    if errors > 0 {
-        anyhow::bail!("tidy found {errors} errors");
+        .partition(|finding| finding.severity == Severity::Error);
+    if lists_warnings {
+        warnings.iter().for_each(|warning| eprintln!("{warning}"));
+    } else {
+        eprintln!(
+            "tidy: {} files and functions are longer than they should be; --warnings lists them",
+            warnings.len()
+        );
     }
+    errors.iter().for_each(|error| eprintln!("{error}"));
+    eprintln!(
+        "tidy: {} lines of Rust, of which {} are product code without comments and blanks",
+        count::all_lines(&tree),
+        count::product_lines(&tree)
+    );
+    anyhow::ensure!(errors.is_empty(), "tidy found {} errors", errors.len());
     eprintln!("tidy: {} files are in order", tree.files.len());
     Ok(())
 }

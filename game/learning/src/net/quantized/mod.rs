@@ -180,11 +180,6 @@ mod tests {
     /// Weights of one sign and inputs at their maximum would overflow the 16-bit sums first.
     #[test]
     fn this_processor_computes_the_same_bits_as_plain_integers() {
-        #[cfg(target_arch = "x86_64")]
-        if super::products::Vnni::try_new().is_none() {
-            let line = b"SKIPPED: this processor has no VNNI\n";
-            std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
-        }
         let configuration: Configuration = "hex8_2p".parse().unwrap();
         let weights = Weights::fresh(dims_of(NetShape::Parity, configuration), Seed(1));
         let grid = Grid::new(Frame::of(configuration.board()), 1);

@@ -1,7 +1,8 @@
-//! Runs mesh members in this process, in real time and over QUIC on loopback. Each has its own runtime, so that it can
-//! be killed.
+//! Runs mesh members in this process, in real time and over QUIC on loopback. Each has its own runtime, so that the
+//! sender of the junk does not hold it up.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -13,39 +14,17 @@ use bytes::Bytes;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
 use riftmesh_membership::{
-    Generations, Membership, MembershipSettings, MembershipView, NodeState, StartError,
+    AdvertisedRole, Generations, Membership, MembershipSettings, MembershipView, NodeMetadata,
+    NodeState,
 };
 use riftmesh_transport::{
-    BindError, BoxFuture, ClusterAuthority, CredentialError, Handler, Lane, Link, NodeCredential,
-    Peer, QuicLink, QuicSettings, Refused, SharedLink,
+    BoxFuture, ClusterAuthority, CredentialError, Handler, Lane, Link, NodeCredential, Peer,
+    QuicLink, QuicSettings, Refused, SharedLink,
 };
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use super::metadata;
-
-/// The timeout of every wait. It is long because 200 members open 40,000 connections.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
-/// The number of seed addresses that a joining member gets.
-const SEEDS: usize = 3;
-
-#[derive(Debug, thiserror::Error)]
-pub enum LiveError {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error(transparent)]
-    Credential(#[from] CredentialError),
-    #[error(transparent)]
-    Bind(#[from] BindError),
-    #[error(transparent)]
-    Start(#[from] StartError),
-    #[error("{observer} does not see {what} within {WAIT_TIMEOUT:?}")]
-    Late {
-        /// The member whose view did not meet the condition.
-        observer: NodeId,
-        what: String,
-    },
-}
 
 struct LiveMember {
     link: Arc<QuicLink>,
@@ -113,7 +92,7 @@ impl Generations for NoRestarts {
 
 impl LiveMembers {
     /// Starts the nodes 1 to `count`.
-    pub fn start(count: u64) -> Result<Self, LiveError> {
+    pub fn start(count: u64) -> Result<Self, Box<dyn Error>> {
         let mut all = Self {
             authority: ClusterAuthority::create(ClusterId([5; 16]), wall_clock())?,
             members: BTreeMap::new(),
@@ -124,12 +103,12 @@ impl LiveMembers {
         Ok(all)
     }
 
-    pub fn join(&mut self, node: NodeId) -> Result<(), LiveError> {
+    fn join(&mut self, node: NodeId) -> Result<(), Box<dyn Error>> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build()?;
-        let seeds: Vec<_> = self.addresses().into_iter().take(SEEDS).collect();
+        let seeds = self.addresses();
         let (link, membership, handler) = {
             let _inside = runtime.enter();
             let address = (Ipv4Addr::LOCALHOST, 0).into();
@@ -141,7 +120,11 @@ impl LiveMembers {
                 node,
                 link.local_address(),
                 NoRestarts,
-                metadata(node.0),
+                NodeMetadata {
+                    name: format!("node-{}", node.0),
+                    role: AdvertisedRole::Worker,
+                    advertised: Vec::new(),
+                },
                 seeds,
             )?;
             // Cannot fail, because the cell was just created.
@@ -159,58 +142,19 @@ impl LiveMembers {
         Ok(())
     }
 
-    /// Stops a member abruptly, like `kill -9`.
-    pub fn kill(&mut self, node: NodeId) {
-        self.members.remove(&node);
-    }
-
     /// Waits until every member sees all others and has their metadata.
-    pub async fn settle(&self) -> Result<(), LiveError> {
-        let nodes: Vec<_> = self.nodes().collect();
-        self.all_see("everybody", |view| {
-            let is_known = |node: &NodeId| {
-                let seen = view.get(*node);
-                seen.is_some_and(|seen| {
-                    matches!(seen.state, NodeState::Alive | NodeState::Suspect)
-                        && seen.metadata.is_some()
-                })
-            };
-            nodes.iter().all(is_known)
-        })
-        .await
-    }
-
-    /// Waits until no member is suspected. On a slow machine, this takes longer than [`Self::settle`].
-    pub async fn rest(&self) -> Result<(), LiveError> {
-        let is_calm = |view: &MembershipView| view.suspicions(view.at).next().is_none();
-        loop {
-            self.all_see("all others alive", is_calm).await?;
-            // A member that was checked early may have a new suspicion by now.
-            if self.views().all(|(_, view)| is_calm(&view)) {
-                return Ok(());
-            }
-        }
-    }
-
-    pub async fn see(&self, node: NodeId, state: NodeState) -> Result<(), LiveError> {
-        let what = format!("{node} {state}");
-        let is_so = |view: &MembershipView| view.get(node).is_some_and(|seen| seen.state == state);
-        self.all_see(&what, is_so).await
-    }
-
-    async fn all_see(
-        &self,
-        what: &str,
-        is_so: impl Fn(&MembershipView) -> bool,
-    ) -> Result<(), LiveError> {
+    pub async fn settle(&self) -> Result<(), Box<dyn Error>> {
+        let knows = |view: &MembershipView, node| {
+            view.get(node).is_some_and(|seen| {
+                matches!(seen.state, NodeState::Alive | NodeState::Suspect)
+                    && seen.metadata.is_some()
+            })
+        };
         for (observer, member) in &self.members {
             let mut views = member.membership.subscribe();
-            let seen = timeout(WAIT_TIMEOUT, views.wait_for(|view| is_so(view))).await;
-            if !matches!(seen, Ok(Ok(_))) {
-                return Err(LiveError::Late {
-                    observer: *observer,
-                    what: what.to_owned(),
-                });
+            let knows_all = views.wait_for(|view| self.nodes().all(|node| knows(view, node)));
+            if !matches!(timeout(WAIT_TIMEOUT, knows_all).await, Ok(Ok(_))) {
+                return Err(format!("{observer} does not see everybody").into());
             }
         }
         Ok(())
@@ -250,10 +194,5 @@ impl LiveMembers {
     pub fn refusals(&self) -> u64 {
         let counts = self.members.values().map(|member| member.link.refusals());
         counts.map(|counts| counts.values().sum::<u64>()).sum()
-    }
-
-    pub fn bytes_sent(&self) -> u64 {
-        let members = self.members.values();
-        members.map(|member| member.link.bytes_sent()).sum()
     }
 }

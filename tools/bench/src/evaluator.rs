@@ -1,18 +1,11 @@
-//! Serves the CPU evaluator to `tools/bench/inference.py`: one request per line on stdin, one response per line on stdout.
-//!
-//! `measured make CONFIGURATION SHAPE FOLDER` writes an untrained model, a description of its board, and `inputs` with
-//! positions of random games.
-//!
-//! `measured serve FOLDER INPUTS f32|int8` reads positions (each `planes`, then `globals`, as little-endian `f32`). It
-//! answers `run BATCH SECONDS` with evaluations per second of CPU time and of wall-clock time, and `outputs BATCH` with
-//! the logits and values of the first positions.
+//! Serves the CPU evaluator to `inference.py`: one request per line on stdin, one response per line on stdout.
 
-use std::error::Error;
 use std::fs;
 use std::io::{BufRead, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, bail};
 use riftmesh_base::Seed;
 use riftmesh_learning::encode::codec::Codec;
 use riftmesh_learning::encode::frame::Frame;
@@ -22,29 +15,45 @@ use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Backend, Checkpoint, CpuNet, CpuPrecision, NetShape};
 use riftmesh_rules::Configuration;
-use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+use crate::flow::own_seconds;
 
 /// The average number of legal actions in a decision.
 const ACTIONS: u32 = 40;
 const BATCH_MAX: usize = 128;
 
-fn main() -> Outcome<()> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let texts: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    match texts[..] {
-        ["make", configuration, shape, folder] => {
-            make(configuration.parse()?, shape.parse()?, Path::new(folder))
+#[derive(clap::Subcommand)]
+pub enum EvaluatorCommand {
+    /// Write an untrained model, a description of its board, and `inputs` with positions of random games
+    Make {
+        configuration: Configuration,
+        shape: NetShape,
+        folder: PathBuf,
+    },
+    /// Answer `run BATCH SECONDS` with evaluations a second, and `outputs BATCH` with logits and values
+    Serve {
+        folder: PathBuf,
+        #[arg(long)]
+        int8: bool,
+    },
+}
+
+pub fn run(command: &EvaluatorCommand) -> anyhow::Result<()> {
+    match command {
+        EvaluatorCommand::Make {
+            configuration,
+            shape,
+            folder,
+        } => make(*configuration, *shape, folder),
+        EvaluatorCommand::Serve { folder, int8 } => {
+            let precision = if *int8 {
+                CpuPrecision::Int8
+            } else {
+                CpuPrecision::F32
+            };
+            Server::load(folder, precision)?.serve()
         }
-        ["serve", folder, inputs, "f32"] => {
-            Server::load(folder.as_ref(), inputs.as_ref(), CpuPrecision::F32)?.serve()
-        }
-        ["serve", folder, inputs, "int8"] => {
-            Server::load(folder.as_ref(), inputs.as_ref(), CpuPrecision::Int8)?.serve()
-        }
-        _ => Err("measured make CONFIGURATION SHAPE FOLDER | serve FOLDER INPUTS f32|int8".into()),
     }
 }
 
@@ -53,7 +62,7 @@ fn actions(configuration: Configuration) -> Vec<u32> {
     (0..ACTIONS).map(|index| index * (size / ACTIONS)).collect()
 }
 
-fn make(configuration: Configuration, shape: NetShape, folder: &Path) -> Outcome<()> {
+fn make(configuration: Configuration, shape: NetShape, folder: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(folder)?;
     // Untrained ray scores are zero. So the peer's graph agrees without them, and only our side pays for them.
     let model = untrained(configuration, shape, Seed(1), "measured");
@@ -93,11 +102,12 @@ struct Positions {
 }
 
 impl Server {
-    fn load(folder: &Path, inputs: &Path, precision: CpuPrecision) -> Outcome<Self> {
+    fn load(folder: &Path, precision: CpuPrecision) -> anyhow::Result<Self> {
         let model = Checkpoint::read(&folder.join("manifest"), &folder.join("weights"))?;
         let configuration: Configuration = model.manifest.configuration.as_str().parse()?;
         let frame = Frame::of(configuration.board());
-        let bytes = fs::read(inputs)?;
+        // Each position is its planes and then its globals, as little-endian `f32`.
+        let bytes = fs::read(folder.join("inputs"))?;
         let numbers = bytes.as_chunks::<4>().0.iter();
         let numbers: Vec<f32> = numbers.map(|four| f32::from_le_bytes(*four)).collect();
         let planes = PLANES * frame.area();
@@ -116,14 +126,14 @@ impl Server {
         })
     }
 
-    fn serve(mut self) -> Outcome<()> {
+    fn serve(mut self) -> anyhow::Result<()> {
         for line in std::io::stdin().lock().lines() {
             let line = line?;
             let words: Vec<&str> = line.split_whitespace().collect();
             let answer = match words[..] {
                 ["run", batch, seconds] => self.run(batch.parse()?, seconds.parse()?)?,
                 ["outputs", batch] => self.outputs(batch.parse()?)?,
-                _ => return Err(format!("unknown request `{line}`").into()),
+                _ => bail!("unknown request `{line}`"),
             };
             let mut out = std::io::stdout().lock();
             writeln!(out, "{answer}")?;
@@ -132,21 +142,21 @@ impl Server {
         Ok(())
     }
 
-    fn run(&mut self, batch: usize, seconds: f64) -> Outcome<Value> {
+    fn run(&mut self, batch: usize, seconds: f64) -> anyhow::Result<Value> {
         let inputs = self.batch.inputs(batch)?;
         let wanted = Duration::from_secs_f64(seconds);
         self.net.infer(&inputs);
-        let (begin, busy, mut done) = (Instant::now(), processor_seconds()?, 0);
+        let (begin, busy, mut done) = (Instant::now(), own_seconds(), 0);
         while begin.elapsed() < wanted {
             self.net.infer(&inputs);
             done += batch;
         }
-        let (elapsed, busy) = (begin.elapsed().as_secs_f64(), processor_seconds()? - busy);
+        let (elapsed, busy) = (begin.elapsed().as_secs_f64(), own_seconds() - busy);
         let done = done as f64;
         Ok(json!({ "per_processor_second": done / busy, "per_second": done / elapsed }))
     }
 
-    fn outputs(&mut self, batch: usize) -> Outcome<Value> {
+    fn outputs(&mut self, batch: usize) -> anyhow::Result<Value> {
         let results = self.net.infer(&self.batch.inputs(batch)?);
         let logits: Vec<_> = results.iter().map(|result| result.logits).collect();
         let values: Vec<_> = results.iter().map(|result| result.values).collect();
@@ -155,9 +165,9 @@ impl Server {
 }
 
 impl Positions {
-    fn inputs(&self, batch: usize) -> Outcome<Vec<PositionInput<'_>>> {
+    fn inputs(&self, batch: usize) -> anyhow::Result<Vec<PositionInput<'_>>> {
         let encoded = self.encoded.get(..batch);
-        let encoded = encoded.ok_or("there are fewer positions than that")?;
+        let encoded = encoded.context("there are fewer positions than that")?;
         let positions = encoded.iter().map(|(squares, globals)| PositionInput {
             squares,
             globals,
@@ -166,9 +176,4 @@ impl Positions {
         });
         Ok(positions.collect())
     }
-}
-
-/// Reads the same clock as Python's `process_time`, which times the peers.
-fn processor_seconds() -> Outcome<f64> {
-    Ok(Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))?.as_secs_f64())
 }

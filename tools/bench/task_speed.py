@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Times empty tasks from submission to result, in turns with Celery, Dask, Ray and HyperQueue. Each has two slots.
 
-    python3 tools/bench/cluster/task_speed.py target/release/riftmesh
+    RIFTMESH_BINARY=target/release/riftmesh python3 tools/bench/task_speed.py
 
 Needs root, redis-server and `pip install celery[redis] distributed ray hyperqueue`. Everything runs in network and PID
 namespaces of its own. It prints a line of JSON for each turn, and then the medians.
@@ -10,6 +10,7 @@ namespaces of its own. It prints a line of JSON for each turn, and then the medi
 import argparse
 import itertools
 import json
+import os
 import shutil
 import statistics
 import subprocess
@@ -22,11 +23,12 @@ from concurrent.futures import wait
 from pathlib import Path
 from typing import Any
 
-from machines import Site, isolate
-from programs import PACKAGE, task_site, task_worker
+from local_http import ROOT
+from nodes import Launcher, Server, wait_for
 
 SLOTS = 2
 ALONE = 300
+EMPTY = 'import riftmesh\nriftmesh.task("empty")(lambda number=None: None)\n'
 REDIS = "redis://127.0.0.1:6379"
 CELERY_APP = f"""
 from celery import Celery
@@ -64,15 +66,36 @@ def empty(_: int) -> None:
     pass
 
 
+def isolate() -> None:
+    """Starts this program again in mount, network and PID namespaces of its own, unless it is in them."""
+    if os.getpid() != 1:
+        room = "unshare --mount --net --pid --fork --kill-child=SIGKILL --mount-proc --"
+        os.execvp("unshare", [*room.split(), sys.executable, *sys.argv])
+    subprocess.run("ip link set lo up && mount -t tmpfs none /run", shell=True, check=True)
+
+
+def start_nodes(launcher: Launcher) -> Server:
+    """Starts three voters that learn nothing, and a worker with the tasks `empty` and `true`. Returns the leader."""
+    voters = launcher.voters(3)
+    wait_for("the configuration", lambda: voters[0].ask("/v1/status")["progress"])
+    voters[0].run("learn", "remove", "hex8_2p")
+    source, config = launcher.directory / "empty.py", launcher.directory / "tasks.toml"
+    source.write_text(EMPTY)
+    command = json.dumps([sys.executable, "-m", "riftmesh", str(source)])
+    table = f'command = {command}, warm = true, env.PYTHONPATH = "{ROOT / "python"}"'
+    config.write_text(f'[task]\ntrue.command = ["true"]\nempty = {{ {table} }}')
+    launcher.node("w", voters, "--role", "worker", "--slots", str(SLOTS), "--config", config)
+    wait_for("its offers", lambda: voters[0].ask("/v1/tasks/offers"))
+    leader = voters[0].ask("/v1/leader")["name"]
+    return next(voter for voter in voters if voter.name == leader)
+
+
 def ours(args: argparse.Namespace, folder: Path) -> Figures:
-    sys.path.insert(0, str(PACKAGE))
     import riftmesh
 
-    site, clients = Site(args.binary.resolve(), folder), itertools.count(1)
+    launcher, clients = Launcher(folder), itertools.count(1)
     try:
-        task_site(site)
-        task_worker(site, "w", SLOTS)
-        cluster = riftmesh.Cluster(site[site.ask("leader")["name"]].http)
+        cluster = riftmesh.Cluster(start_nodes(launcher).address)
         order = {"write-setting": {"key": "notes.bench", "value": "1", "expected": "any", "author": "bench"}}
         commit = median_ms(lambda: cluster._transport.post("/v1/orders", {"client": next(clients), "order": order}))
         figures = warm(
@@ -89,7 +112,7 @@ def ours(args: argparse.Namespace, folder: Path) -> Figures:
             "ms for a lone commit": commit,
         }
     finally:
-        site.close()
+        launcher.close()
 
 
 def celery(args: argparse.Namespace, folder: Path) -> Figures:
@@ -146,7 +169,6 @@ SYSTEMS = {"riftmesh": ours, "celery": celery, "dask": dask, "ray": ray, "hyperq
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", type=Path)
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
     parser.add_argument("--count", type=int, default=100_000, help="warm tasks; cold ones are a tenth of that")
     parser.add_argument("--rounds", type=int, default=3)
@@ -160,7 +182,7 @@ def main() -> None:
     seen = defaultdict[str, list[Figures]](list)
     for _, name in itertools.product(range(args.rounds), args.systems):
         folder = Path(tempfile.mkdtemp(prefix=f"riftmesh-{name}-"))
-        turn = [sys.executable, __file__, args.binary, f"--turn={folder}", f"--count={args.count}", "--systems", name]
+        turn = [sys.executable, __file__, f"--turn={folder}", f"--count={args.count}", "--systems", name]
         done = subprocess.run(turn, capture_output=True, text=True)
         if not (folder / "figures").exists():
             sys.exit(f"{done.stderr[-3000:]}\n{name} has failed; its files are in {folder}")
