@@ -12,7 +12,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use riftmesh_base::{LogIndex, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
 use crate::error::MemberError;
 use crate::membership_rules::{self, CatchUpTimers, Verdict};
@@ -26,6 +26,8 @@ const ORDERS_MAX: usize = 16;
 /// The interval for checking the learners' progress and for unfinished joint changes.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
+/// The wait for a new leader's first commit, after which the caller repeats its order.
+const FIRST_COMMIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -165,7 +167,7 @@ impl Actor {
             return;
         }
         let is_committed = status.members_index <= status.committed;
-        if !is_committed || confirm_leadership(node).await.is_err() {
+        if !is_committed || !matches!(has_committed_in_term(node).await, Ok(true)) {
             return;
         }
         tracing::warn!(members = ?status.members_index, "finishing an incomplete joint membership change");
@@ -180,7 +182,10 @@ impl Actor {
         order: MemberOrder,
         expected: Option<LogIndex>,
     ) -> Result<MemberProgress, MemberError> {
-        confirm_leadership(node).await?;
+        if !has_committed_in_term(node).await? {
+            let message = "the new leader has not committed an entry yet".to_owned();
+            return Ok(MemberProgress::Waiting(message));
+        }
         let status = node.status();
         if status.role != RaftRole::Leader {
             let hint = status.hint();
@@ -219,10 +224,7 @@ impl Actor {
                 then,
                 message,
             } => {
-                if !self.apply(node, change).await? {
-                    let message = "the new leader has not committed an entry yet".to_owned();
-                    return Ok(MemberProgress::Waiting(message));
-                }
+                self.apply(node, change).await?;
                 Ok(match then {
                     membership_rules::Then::Done => MemberProgress::Done(message),
                     membership_rules::Then::Wait => MemberProgress::Waiting(message),
@@ -231,13 +233,12 @@ impl Actor {
         }
     }
 
-    /// Writes a change on condition that the membership is still the one that this node currently sees. Returns
-    /// false if it is too early in this leader's term.
+    /// Writes a change on condition that the membership is still the one that this node currently sees.
     async fn apply(
         &self,
         node: &RaftNode,
         change: membership_write::Change,
-    ) -> Result<bool, MemberError> {
+    ) -> Result<(), MemberError> {
         let seen = {
             let metrics = node.0.core.metrics();
             let metrics = metrics.borrow_watched();
@@ -251,11 +252,20 @@ impl Actor {
     }
 }
 
-/// Confirms leadership with a quorum. A deposed leader could otherwise report an order as done based on a stale
-/// membership.
-async fn confirm_leadership(node: &RaftNode) -> Result<(), MemberError> {
+/// Confirms leadership with a quorum, and returns true once an entry of this leader's term is committed.
+///
+/// A deposed leader could otherwise report an order as done based on a stale membership, and a new leader's change
+/// could be chosen beside an uncommitted one of its predecessor.
+async fn has_committed_in_term(node: &RaftNode) -> Result<bool, MemberError> {
     match node.0.reads.index().await {
-        Ok(Ok(_)) => Ok(()),
+        // A read index is never below the first entry of the term.
+        Ok(Ok(index)) => {
+            let mut applied = node.applied();
+            let reached = applied.wait_for(|applied| applied.0 >= index);
+            Ok(timeout(FIRST_COMMIT_MAX, reached)
+                .await
+                .is_ok_and(|reached| reached.is_ok()))
+        }
         Ok(Err(ReadRefusal::NotLeader | ReadRefusal::NoQuorum(_))) => {
             Err(MemberError::NotLeader { hint: node.hint() })
         }

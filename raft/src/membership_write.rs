@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::ChangeMembers;
 use openraft::alias::ChangeMembershipErrorOf;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::Precondition;
 use riftmesh_base::{Millis, NodeId};
 use tokio::time::timeout;
@@ -72,23 +72,18 @@ pub(crate) fn finish() -> Change {
     }
 }
 
-/// Writes `change` if `seen` is still the latest membership entry, and waits until it is committed. Returns
-/// false, and writes nothing, if this leader has not committed an entry of its own term yet.
+/// Writes `change` if `seen` is still the latest membership entry, and waits until it is committed.
 pub(crate) async fn write(
     core: &Core,
     change: Change,
     seen: Option<LogId>,
-) -> Result<bool, MemberError> {
+) -> Result<(), MemberError> {
     let unchanged = Precondition::LastMembershipLogId {
         last_membership_log_id: seen,
     };
     let written = core.change_membership_if(change.members, change.retain, [unchanged]);
     match timeout(COMMIT_MAX, written).await {
-        Ok(Ok(_)) => Ok(true),
-        Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-            ChangeMembershipError::UncommittedLeaderLog(_),
-        )))) => Ok(false),
-        Ok(Err(failure)) => Err(explain(failure)),
+        Ok(outcome) => outcome.map(drop).map_err(explain),
         Err(_) => Err(MemberError::Unknown(format!(
             "not committed within {}",
             Millis::from(COMMIT_MAX)
@@ -110,12 +105,13 @@ fn explain(failure: Failure) -> MemberError {
 }
 
 fn refusal_text(refusal: &ChangeMembershipErrorOf<TypeConfig>) -> String {
+    use openraft::errors::ChangeMembershipError as E;
     match refusal {
-        ChangeMembershipError::InProgress(_) => {
+        E::InProgress(_) => {
             "another membership change is in progress; try again when it is done".to_owned()
         }
-        ChangeMembershipError::EmptyMembership(_) => "the last voter cannot be removed".to_owned(),
-        ChangeMembershipError::LearnerNotFound(missing) => {
+        E::EmptyMembership(_) => "the last voter cannot be removed".to_owned(),
+        E::LearnerNotFound(missing) => {
             format!("{} is not a member; add it first", NodeId(missing.node_id))
         }
         other => other.to_string(),
