@@ -55,7 +55,7 @@ fn write_old_blob(cluster: &ManualCluster, bytes: &[u8]) -> PathBuf {
     let shard = cluster.worker.dir.join("data/blobs").join(&name[..2]);
     let path = shard.join(name);
     std::fs::write(&path, bytes).unwrap();
-    let file = File::open(&path).unwrap();
+    let file = std::fs::File::open(&path).unwrap();
     file.set_modified(UNIX_EPOCH).unwrap();
     path
 }

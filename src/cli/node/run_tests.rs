@@ -166,7 +166,7 @@ fn invalid_labels_names_and_slots_are_refused() {
 fn the_seeds_of_a_token_are_added() {
     let seeds = ["127.0.0.1:7700", "127.0.0.2:7700"].map(|seed| seed.parse().unwrap());
     let token = JoinToken {
-        cluster: riftmesh_base::ClusterId(1),
+        cluster: riftmesh_base::ClusterId([1; 16]),
         id: riftmesh_base::JoinTokenId(1),
         secret: riftmesh_transport::TokenSecret::generate(),
         role: Role::Voter,

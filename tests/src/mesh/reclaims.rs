@@ -135,10 +135,6 @@ impl SimulatedFleet {
         fleet
     }
 
-    pub fn record(&self) -> &FleetRecord {
-        &self.record
-    }
-
     pub fn run(&mut self, world: &mut World, length: Millis) {
         let end = world.now + length;
         while world.now < end {

@@ -10,8 +10,8 @@ use rand::{RngExt, SeedableRng};
 use riftmesh_base::limits::DATAGRAM_BYTES_MAX;
 use riftmesh_base::{Millis, NodeId, Seed};
 use riftmesh_membership::{
-    AdvertisedRole, Agent, Input, KnownMembers, MembershipSettings, MeshEffect, MeshEvent,
-    NodeIdentity, NodeMetadata, NodeState,
+    AdvertisedRole, Agent, Input, MembershipSettings, MeshEffect, MeshEvent, NodeIdentity,
+    NodeMetadata, NodeState,
 };
 use riftmesh_transport::Target;
 use riftmesh_transport::relayed::{self, RelayRoute};
@@ -169,7 +169,6 @@ impl World {
     }
 
     /// Creates a node's agent without starting it, and replaces any previous process of that node.
-    #[expect(clippy::expect_used, reason = "the description is a short literal")]
     fn prepare(&mut self, node: u64, generation: u64, address: SocketAddr) {
         let identity = NodeIdentity {
             node: NodeId(node),

@@ -73,19 +73,21 @@ impl VoterService {
 
     /// Returns the limit for an upload. Finished work is worth more than an exact quota, so the files of an attempt,
     /// which has `bytes` of them, may take its tenant to twice the quota. Beyond the quota its other tasks wait.
-    pub(super) fn quota_for(&self, by: &Uploader, bytes: u64) -> Result<u64, Response> {
+    pub(super) async fn quota_for(&self, by: &Uploader, bytes: u64) -> Result<u64, Response> {
         let quota = self.raft.read(|_, state| state.task_quota());
         match by {
             Uploader::Tenant(_) => Ok(quota),
             Uploader::Attempt { .. } if bytes <= quota => Ok(quota * 2),
-            Uploader::Attempt { .. } if !self.raft.leads() => Err(self.not_leader()),
-            Uploader::Attempt { .. } => Err(Response::Invalid {
-                reason: format!(
+            Uploader::Attempt { .. } => {
+                // This refusal ends the job, so only a leader with the present state may give it.
+                self.catch_up().await?;
+                let reason = format!(
                     "they take {} MiB, and the tenant's whole quota is {} MiB; raise `tasks.quota-mib`",
                     bytes.div_ceil(1 << 20),
                     quota >> 20
-                ),
-            }),
+                );
+                Err(Response::Invalid { reason })
+            }
         }
     }
 

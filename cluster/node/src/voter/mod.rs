@@ -165,7 +165,7 @@ impl VoterService {
             *holder = self.node_of(caller);
             // Only the leader's own pages of results are exempt, because an array cannot go on without them.
             if (caller, *quota) != (Caller::Own, u64::MAX) {
-                *quota = self.quota_for(by, *quota)?;
+                *quota = self.quota_for(by, *quota).await?;
             }
         }
         crate::protocol::trace::attach(&mut command.body);

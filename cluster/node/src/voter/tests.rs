@@ -45,6 +45,7 @@ use crate::bootstrap::{self, Introductions};
 use crate::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadlines};
 use crate::config::NodeConfig;
 use crate::config::reach::NodeAddresses;
+use crate::event_history::task_events::TaskEventLog;
 use crate::gossip::{MemberMetadata, MeshMember, MeshView};
 use crate::instant_disk::{self, FirstEntries};
 use crate::protocol::exchange::Exchange;
