@@ -179,7 +179,7 @@ impl SledLog {
         let added: Vec<_> = parts(number, &bytes).collect();
         self.with_sled(|sled| {
             let applied = match &added[..] {
-                // A batch costs sled two extra sequential writes, but several parts need it (ADR 0064).
+                // A batch costs sled two extra sequential writes, but several parts need it (ADR 0002).
                 [(key, value)] if garbage.is_empty() => sled.tree.insert(key, *value).map(drop),
                 _ => sled.tree.apply_batch(batch(&added, &garbage)),
             };

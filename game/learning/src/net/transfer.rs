@@ -40,7 +40,7 @@ pub enum TransferError {
 }
 
 /// Returns the simpler configurations to transfer from, the best first: as many players on the small board, and two
-/// players on the same board. What wins with two players can lose with more (ADR 0069).
+/// players on the same board. What wins with two players can lose with more (ADR 0041).
 pub fn teachers(configuration: Configuration) -> impl Iterator<Item = Configuration> {
     let (board, players) = (configuration.board(), configuration.players());
     let small = match board {

@@ -33,7 +33,7 @@ impl Default for HeuristicEvaluator {
 
 impl HeuristicEvaluator {
     /// Returns the evaluator that counts material. It plays the first games of a run, because a network that is
-    /// trained on the games of an untrained one learns their noise (ADR 0008).
+    /// trained on the games of an untrained one learns their noise (ADR 0068).
     pub fn material() -> Self {
         Self {
             evaluate: super::material::evaluate,

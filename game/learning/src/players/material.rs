@@ -1,8 +1,8 @@
 //! Judges a position by counting eliminated rings, territory and rings in hand.
 //!
 //! A ring in hand is almost a point, because its owner can place it and eliminate it on a marker in one turn. Networks
-//! that begin with games of the heuristic seldom find that out (ADR 0071). Nor do they find the threat of a
-//! [walled corner](super::corners), so that counts too (ADR 0076).
+//! that begin with games of the heuristic seldom find that out. Nor do they find the threat of a
+//! [walled corner](super::corners), so that counts too (ADR 0068).
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;

@@ -1,7 +1,7 @@
 //! The target of the value head: what the next searches of the game expected, and the winner.
 //!
 //! All rows of a game have the same winner, whom one late mistake may decide. The next searches are far less noisy,
-//! but only as good as the network that searched (ADR 0077).
+//! but only as good as the network that searched (ADR 0068).
 
 use riftmesh_base::Recipe;
 use riftmesh_search::SeatValues;

@@ -1,4 +1,4 @@
-//! Adjusts the values that nobody has set as a run matures. See `docs/adr/0070-a-loop-that-grows.md`.
+//! Adjusts the values that nobody has set as a run matures. See `docs/adr/0041-the-newest-network-plays.md`.
 //!
 //! Nothing is stored: the values follow from the replicated state, so a new leader arrives at the same ones.
 
