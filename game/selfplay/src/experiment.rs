@@ -12,7 +12,7 @@ use riftmesh_api::payload::{Payload, TrainParameters};
 use riftmesh_base::{BlobHash, JobId, NetShape};
 use riftmesh_learning::{Backend, Checkpoint};
 
-use crate::planner::growth::grow_with_games;
+use crate::planner::growth::{follow_shape, grow_with_games};
 use crate::planner::list::ListEntry;
 use crate::planner::settings::LoopSettings;
 use crate::runner::assignment::{Assignment, JobOutput};
@@ -39,7 +39,7 @@ pub struct ExperimentRun {
 impl ExperimentRun {
     /// Creates a run that starts from `network`, or as the preset says.
     pub fn new(
-        entry: ListEntry,
+        mut entry: ListEntry,
         network: Option<Checkpoint>,
         folder: PathBuf,
         device: Backend,
@@ -47,6 +47,7 @@ impl ExperimentRun {
         fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
         if let Some(network) = &network {
             network.write(&folder.join("manifest"), &folder.join("weights"))?;
+            follow_shape(&mut entry, network.manifest.shape);
         }
         Ok(Self {
             entry,
@@ -70,7 +71,7 @@ impl ExperimentRun {
     ) -> anyhow::Result<()> {
         while !stop.load(Ordering::Relaxed) {
             let mut entry = self.entry.clone();
-            grow_with_games(&mut entry, self.games, self.device != Backend::Cpu);
+            grow_with_games(&mut entry, self.games);
             let settings = &entry.settings;
             let rows_due = if self.network.is_some() {
                 settings.rows_step

@@ -126,7 +126,6 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
     let tuning = TrainTuning {
         rate: args.rate,
         window_rows: args.window,
-        stops_early: true,
     };
     runner.tune(tuning);
     let parent = args.parent.as_ref().map(|path| runner.add_model(path));

@@ -75,8 +75,7 @@ fn tensors(checkpoint: &Checkpoint) -> Vec<TensorLine> {
                 .fold(0.0, |largest, value| value.abs().max(largest)),
         }
     };
-    let layout = &checkpoint.weights.layout;
-    layout.tensors().iter().map(line).collect()
+    checkpoint.stored_tensors().iter().map(line).collect()
 }
 
 impl Inspection {

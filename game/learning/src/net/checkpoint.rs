@@ -186,7 +186,8 @@ impl Checkpoint {
         tensors.map(|tensor| tensor.range.len()).sum()
     }
 
-    fn stored_tensors(&self) -> &[TensorSpec] {
+    /// Returns the tensors of the weights file. That of version 1 lacks the ray scores.
+    pub fn stored_tensors(&self) -> &[TensorSpec] {
         self.weights.layout.tensors_of(self.manifest.version)
     }
 

@@ -13,10 +13,16 @@ use riftmesh_search::{Evaluation, Leaf, SeatValues};
 use super::corners::CornerWall;
 use crate::decision::{Choice, Decision};
 
-/// A ring in hand, a region that can be taken and a wall that lacks one marker count this much of a sure gain. It is
-/// below 1, so that taking the gain is progress. A ring on the board counts nothing.
-const PENDING: f64 = 0.8;
-/// The gain, in rings, that makes a search try the placement that closes such a wall among hundreds.
+/// The worth of a ring in hand, in eliminated rings. A ring on the board counts nothing.
+const HAND: f64 = 0.8;
+/// The share of a region that counts before it is taken. It is below 1, so that taking it is a gain.
+const OPEN_REGION: f64 = 0.9;
+/// The rings that taking a region usually costs.
+const REGION_PRICE: f64 = 1.0;
+/// The worth of a corner's wall that lacks one marker, in eliminated rings.
+const WALL_THREAT: f64 = 1.0;
+/// The gains, in rings, that make a search try the placement that extends or closes such a wall among hundreds.
+const EXTENDING_WALL: f64 = 2.0;
 const CLOSING_WALL: f64 = 8.0;
 /// The log-odds of winning for a lead of the square root of the rings that win, because luck grows with that root.
 const VALUE_SCALE: f64 = 1.6;
@@ -56,9 +62,9 @@ fn gain(decision: &Decision, choice: Choice) -> f64 {
     match choice {
         // Most choices are placements, and playing them all would take most of the time.
         Choice::Act(Action::Place { to, count: 1 }) => {
-            wall_gain(decision.position(), decider, to) - PENDING
+            wall_gain(decision.position(), decider, to) - HAND
         }
-        Choice::Act(Action::Place { count, .. }) => -PENDING * f64::from(count),
+        Choice::Act(Action::Place { count, .. }) => -HAND * f64::from(count),
         Choice::Act(Action::Swap) => -2.0 * before(),
         _ => {
             let mut after = decision.clone();
@@ -74,11 +80,10 @@ fn wall_gain(position: &Position, seat: Seat, cell: Cell) -> f64 {
     let Some(wall) = walls.find(|wall| wall.cells.contains(&cell)) else {
         return 0.0;
     };
-    let gaps = wall.gaps(&position.markers_of(seat));
-    if (1..wall.cells.len()).contains(&gaps) {
-        CLOSING_WALL / (gaps * gaps) as f64
-    } else {
-        0.0
+    match wall.gaps(&position.markers_of(seat)) {
+        1 => CLOSING_WALL,
+        gaps if gaps < wall.cells.len() => EXTENDING_WALL,
+        _ => 0.0,
     }
 }
 
@@ -101,14 +106,15 @@ fn material(position: &Position, seat: Seat) -> f64 {
     let (configuration, score) = (position.configuration(), position.score(seat));
     let cell =
         configuration.elimination_threshold() as f64 / configuration.territory_threshold() as f64;
-    // Taking a region costs a ring.
-    let region = cell * largest_region(position, seat) as f64 - 1.0;
+    let region = OPEN_REGION * cell * largest_region(position, seat) as f64 - REGION_PRICE;
     let markers = position.markers_of(seat);
     let walls = CornerWall::all(configuration.board()).iter();
     let threats = walls.filter(|wall| wall.gaps(&markers) == 1).count();
     f64::from(score.eliminated)
         + cell * f64::from(score.territory)
-        + PENDING * (f64::from(score.hand) + threats as f64 + region.max(0.0))
+        + HAND * f64::from(score.hand)
+        + WALL_THREAT * threats as f64
+        + region.max(0.0)
 }
 
 /// Returns the cells of the largest region that `seat` may take now. Without them, the move that cuts it off would

@@ -10,10 +10,10 @@ use riftmesh_learning::train::growth_steps;
 use riftmesh_statemachine::State;
 
 use super::list::ListEntry;
-use super::tuning::BATCH_MAX;
 
 /// Budget, batch and the rows between trainings double for the first time at this number of games.
 const FIRST_DOUBLING_GAMES: u64 = 40_000;
+const DOUBLINGS_MAX: u32 = 3;
 
 /// Adjusts `entry` to the cluster's run, and notes the reasons in it.
 pub fn grow(entry: &mut ListEntry, state: &State) {
@@ -21,28 +21,33 @@ pub fn grow(entry: &mut ListEntry, state: &State) {
     let champion = state
         .champion(name)
         .and_then(|hash| state.model(name, hash));
-    let has_gpu = state.sessions().any(|session| session.cuda);
-    grow_with_games(entry, state.ledger(name).games, has_gpu);
-    if let Some(shape) = champion.and_then(|model| model.record.shape.parse::<NetShape>().ok())
-        && shape > entry.settings.shape
+    grow_with_games(entry, state.ledger(name).games);
+    if let Some(shape) = champion.and_then(|model| model.record.shape.parse().ok()) {
+        follow_shape(entry, shape);
+    }
+}
+
+/// Takes a champion's `shape` if it is larger, because no training can shrink a network.
+pub fn follow_shape(entry: &mut ListEntry, shape: NetShape) {
+    if shape > entry.settings.shape
         && let Some(shape) = choose(entry, "shape", shape, "the champion's")
     {
         entry.settings.shape = shape;
     }
 }
 
-pub fn grow_with_games(entry: &mut ListEntry, games: u64, has_gpu: bool) {
+pub fn grow_with_games(entry: &mut ListEntry, games: u64) {
     if entry.settings.outgrows_material {
         entry.settings.recipe.material_percent = Recipe::material_percent_after(games);
     }
-    let Some(last) = growth_steps(games, FIRST_DOUBLING_GAMES).checked_sub(1) else {
+    let doublings = growth_steps(games, FIRST_DOUBLING_GAMES).min(DOUBLINGS_MAX);
+    let Some(last) = doublings.checked_sub(1) else {
         return;
     };
     let (usual, factor) = (entry.settings.clone(), 2 << last);
     let reason = format!("over {} games", FIRST_DOUBLING_GAMES << (2 * last));
-    // Jobs on a GPU, or with a fixed number of games, cannot shrink as the budget grows.
+    // Jobs with a fixed number of games cannot shrink as the budget grows.
     if usual.games_per_job.is_none()
-        && !has_gpu
         && let Some(budget) = choose(
             entry,
             "budget",
@@ -52,8 +57,7 @@ pub fn grow_with_games(entry: &mut ListEntry, games: u64, has_gpu: bool) {
     {
         entry.settings.selfplay_simulations = budget;
     }
-    let batch = BATCH_MAX.min(usual.batch * factor);
-    if let Some(batch) = choose(entry, "batch", batch, &reason) {
+    if let Some(batch) = choose(entry, "batch", usual.batch * factor, &reason) {
         entry.settings.batch = batch;
     }
     // Trainings so keep their number of steps.

@@ -103,8 +103,7 @@ fn sizes(cluster: &VirtualCluster) -> (u32, u32, u64) {
 #[test]
 fn budget_and_batch_rise_with_the_games_unless_they_are_set() {
     assert_eq!(sizes(&after(39_999)), (32, 64, 4_000));
-    assert_eq!(sizes(&after(2_559_999)), (256, 512, 32_000));
-    assert_eq!(sizes(&after(2_560_000)), (512, 1_024, 64_000));
+    assert_eq!(sizes(&after(9_000_000)), (256, 512, 32_000));
     let mut cluster = after(40_000);
     assert_eq!(sizes(&cluster), (64, 128, 8_000));
     assert_eq!(chosen(&cluster, "budget").unwrap(), "64; over 40000 games");
@@ -117,8 +116,8 @@ fn budget_and_batch_rise_with_the_games_unless_they_are_set() {
 fn verdicts_get_rarer_as_a_run_ages() {
     let rows = |games| chosen(&after(games), "verdict-rows").unwrap();
     assert_eq!(
-        [1_000, 48_000, 2_000_000].map(rows),
-        ["24000", "60000", "768000"]
+        [1_000, 60_000, 6_000_000].map(rows),
+        ["24000", "120000", "1200000"]
     );
 }
 
@@ -146,8 +145,8 @@ fn jobs_carry_a_share_of_material_that_falls_unless_it_is_set() {
 }
 
 #[test]
-fn jobs_that_cannot_shrink_keep_their_budget() {
-    assert_eq!(sizes(&after(40_000).worker(1, 1.0, 1, &JobKind::ALL)).0, 32);
+fn the_budget_rises_on_any_device_unless_jobs_cannot_shrink() {
+    assert_eq!(sizes(&after(40_000).worker(1, 1.0, 1, &JobKind::ALL)).0, 64);
     let mut cluster = after(40_000);
     cluster.set("games", "10");
     assert_eq!(sizes(&cluster).0, 32);

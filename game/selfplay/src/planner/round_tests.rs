@@ -346,8 +346,8 @@ fn verdicts_on_a_large_board_are_further_apart_and_closer_in_a_young_run() {
         spacings.collect::<Vec<_>>()
     };
     assert_eq!(thousands_at(30_000), [24, 84]);
-    assert_eq!(thousands_at(150_000), [85, 100]);
-    assert_eq!(thousands_at(660_000), [85, 420]);
+    assert_eq!(thousands_at(150_000), [60, 112]);
+    assert_eq!(thousands_at(660_000), [126, 235]);
 }
 
 #[test]

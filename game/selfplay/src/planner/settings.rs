@@ -13,6 +13,8 @@ use riftmesh_api::payload::{InitialPlayer, Payload, TrainParameters};
 
 /// The decisions for which a game on a large board explores.
 const LARGE_BOARD_OPENING: u32 = 40;
+/// Games on a large board take so much longer that a job has only one in this many.
+const LARGE_BOARD_GAME_COST: u32 = 16;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct LoopSettings {
@@ -118,13 +120,10 @@ impl LoopSettings {
         let mut settings = Self::for_any_board(preset, configuration, seed);
         let board = known.map(Configuration::board);
         if matches!(board, Some(Board::Square19 | Board::Hexagonal)) && preset != Preset::Smoke {
-            // A game takes about 50 times as long here and has five times the rows, which all share one outcome.
             settings.outgrows_material = settings.beginner == InitialPlayer::Heuristic;
             settings.recipe.opening = LARGE_BOARD_OPENING;
-            settings.first_games = 1;
-            settings.first_games_gpu /= 16;
-            if preset == Preset::Gpu {
-                settings.window_floor *= 5;
+            for games in [&mut settings.first_games, &mut settings.first_games_gpu] {
+                *games = games.div_ceil(LARGE_BOARD_GAME_COST);
             }
         }
         settings

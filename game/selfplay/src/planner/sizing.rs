@@ -18,16 +18,6 @@ pub const JOB_TIME: Millis = Millis::from_secs(60);
 const TRAINING_ROWS_PER_SLOT: f64 = 0.1;
 /// Keeps a job's games small enough to reach the trainer within the deadline of a transfer.
 const SEGMENT_BYTES_MAX: f64 = 64e6;
-/// The cost of a match game in self-play games, until it is measured. Matches search every decision fully.
-const MATCH_GAME_COST: f64 = 2.5;
-/// Self-play between two verdicts takes this many times as long as the longest promotion match.
-const PLAY_PER_VERDICT: f64 = 5.0;
-/// A young run is judged sooner, once this share of its rows is new. Its networks differ much, so matches end early.
-const YOUNG_SHARE_PER_VERDICT: f64 = 2.0 / 3.0;
-/// Strength grows with the logarithm of the rows, so a verdict also waits for one part in this many of all rows.
-const PARTS_PER_VERDICT: u64 = 8;
-/// That wait spans at most this many trainings, because a lineage that has gone bad loses them all.
-const TRAININGS_PER_VERDICT_MAX: u64 = 24;
 /// The budget rises to this at most, so that a stuck trainer does not make single games take hours.
 const BUDGET_MAX: u32 = 2_048;
 /// While one training follows another, a CPU plays for this part of [`JOB_TIME`] per slot of the cluster. About
@@ -221,24 +211,28 @@ impl Sizing<'_> {
         Some((time.0 as f64 / self.usage.unit_cost(JobKind::Train, device)?) as u64)
     }
 
+    /// Returns the new rows between two verdicts. They rise with the root of all rows, because strength grows ever
+    /// more slowly. Self-play gets at least the time of the longest promotion match.
     pub fn verdict_rows(&self) -> u64 {
+        if !self.settings.spaces_verdicts {
+            return self.settings.rows_judged;
+        }
         let device = self.match_device();
         let costs = self.match_game_cost(device).zip(self.game_cost(device));
-        let ratio = costs.map_or(MATCH_GAME_COST, |(judging, playing)| judging / playing);
+        let ratio = costs.map_or(self.match_effort(), |(judging, playing)| judging / playing);
         let rows_per_match = f64::from(EVIDENCE_GAMES_MAX) * ratio * self.rows_per_game();
-        let by_youth = YOUNG_SHARE_PER_VERDICT * self.ledger.rows as f64;
-        let soonest = match device {
-            // Self-play on CPUs can be so cheap that a match which does not end early would take most of the time.
-            DeviceNeed::Any => by_youth.max(rows_per_match),
-            DeviceNeed::Cuda => by_youth,
-        };
-        let rows = soonest.min(PLAY_PER_VERDICT * rows_per_match) as u64;
-        let by_age = (self.ledger.rows / PARTS_PER_VERDICT)
-            .min(TRAININGS_PER_VERDICT_MAX * self.settings.rows_step);
-        match self.settings.spaces_verdicts {
-            true => rows.max(by_age).max(self.settings.rows_judged),
-            false => self.settings.rows_judged,
-        }
+        let least = rows_per_match.max(self.settings.rows_judged as f64);
+        (least * least.max(self.ledger.rows as f64)).sqrt().round() as u64
+    }
+
+    /// Returns the simulations of a match's decision for each one of self-play, most of whose searches are quick.
+    fn match_effort(&self) -> f64 {
+        let settings = self.settings;
+        let full = f64::from(settings.full_percent) / 100.0;
+        let quick = (1.0 - full) * f64::from(settings.recipe.quick_percent) / 100.0;
+        f64::from(settings.match_simulations)
+            / f64::from(settings.selfplay_simulations)
+            / (full + quick)
     }
 
     pub fn match_device(&self) -> DeviceNeed {
@@ -247,7 +241,7 @@ impl Sizing<'_> {
     }
 
     fn match_game_cost(&self, device: DeviceNeed) -> Option<f64> {
-        let estimate = || Some(MATCH_GAME_COST * self.usual_game_cost(device)?);
+        let estimate = || Some(self.match_effort() * self.usual_game_cost(device)?);
         self.usage
             .unit_cost(JobKind::Evaluate, device)
             .or_else(estimate)

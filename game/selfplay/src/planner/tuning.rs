@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 const SIMULATIONS_MIN: u32 = 2;
 /// Batches below this range are too noisy, and those above it do not fit in device memory with the larger networks.
 const BATCH_MIN: u32 = 16;
-pub(super) const BATCH_MAX: u32 = 8_192;
+const BATCH_MAX: u32 = 8_192;
 
 /// Overrides of the preset. `None` keeps the preset's value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args, Serialize, Deserialize)]

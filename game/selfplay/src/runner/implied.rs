@@ -1,9 +1,10 @@
-//! Reads self-play that carries no recipe, as 47a9616 stored it: its rules followed from the board and the network.
+//! Reads jobs that carry no recipe, as 47a9616 stored them: their rules followed from the board and the network.
 
 use riftmesh_api::payload::InitialPlayer;
 use riftmesh_base::{NetShape, Recipe};
 use riftmesh_learning::Manifest;
 use riftmesh_learning::selfplay::SelfPlaySettings;
+use riftmesh_learning::train::TrainSettings;
 use riftmesh_rules::Board;
 use riftmesh_search::TemperatureSchedule;
 
@@ -37,4 +38,15 @@ pub(super) fn imply_recipe(
     settings
         .temperature
         .get_or_insert(TemperatureSchedule::Step { value: 1.0, until });
+}
+
+/// Returns the settings that such a training means.
+pub(super) fn implied_training(shape: NetShape, parent: Option<&Manifest>) -> TrainSettings {
+    let mut settings = TrainSettings::of(shape, &Recipe::default());
+    if parent.is_some_and(|parent| parent.steps > 0) {
+        settings.optimizer.warmup_steps = 50;
+    } else if shape != NetShape::Tiny {
+        settings.optimizer.warmup_steps = 500;
+    }
+    settings
 }

@@ -18,6 +18,7 @@ use riftmesh_learning::train::{
 use riftmesh_userio::path::if_present;
 
 use super::assignment::JobOutput;
+use super::implied::implied_training;
 use super::run::{
     JobContext, JobError, JobOutcome, Progress, RemainingWork, ResumePoint, permanent,
     print_warning,
@@ -35,13 +36,18 @@ pub struct TrainTuning {
     pub rate: Option<f32>,
     /// Limits training to the newest segments with this many rows in total. `None` uses all segments.
     pub window_rows: Option<u64>,
-    /// True if a training ends once its validation loss keeps rising. The loop draws each row too rarely to need it.
-    pub stops_early: bool,
 }
 
 impl TrainTuning {
-    fn settings(&self, order: &TrainParameters) -> TrainSettings {
-        let usual = TrainSettings::of(order.shape, &order.recipe.unwrap_or_default());
+    fn settings(&self, order: &TrainParameters, parent: Option<&Checkpoint>) -> TrainSettings {
+        let usual = match &order.recipe {
+            // The loop draws each row too rarely to need an early stop.
+            Some(recipe) => TrainSettings {
+                patience: u32::MAX,
+                ..TrainSettings::of(order.shape, recipe)
+            },
+            None => implied_training(order.shape, parent.map(|parent| &parent.manifest)),
+        };
         TrainSettings {
             batch: order.batch as usize,
             steps_max: order.steps,
@@ -52,12 +58,6 @@ impl TrainTuning {
             optimizer: OptimizerSettings {
                 rate: self.rate.or(order.rate).unwrap_or(usual.optimizer.rate),
                 ..usual.optimizer
-            },
-            // A stored job without a recipe keeps the rule of its release.
-            patience: if self.stops_early || order.recipe.is_none() {
-                usual.patience
-            } else {
-                u32::MAX
             },
             ..usual
         }
@@ -83,6 +83,7 @@ impl JobContext<'_> {
             .map(|model| self.checkpoint(&model))
             .transpose()?;
         let optimizer = parent.as_ref().and_then(|parent| self.optimizer(parent));
+        let settings = self.tuning.settings(order, parent.as_ref());
         let job = TrainJob {
             configuration: self.configuration,
             shape: order.shape,
@@ -95,7 +96,7 @@ impl JobContext<'_> {
             parent,
             optimizer,
             seed: self.assignment.seed,
-            settings: self.tuning.settings(order),
+            settings,
             revision: name_and_version(),
         };
         let pause = self.paused_training(&job);
@@ -220,6 +221,8 @@ mod tests {
     use riftmesh_base::{EngineMix, JobId, NetShape, Seed};
     use riftmesh_learning::games::segment::Segment;
     use riftmesh_rules::Configuration;
+
+    use riftmesh_learning::train::untrained;
 
     use super::*;
     use crate::runner::assignment::Assignment;
@@ -374,9 +377,17 @@ mod tests {
         let payload = r#"{"do":"selfplay","seed":7,"shape":"tiny","games":2,"simulations":4,"full_percent":15,
             "recipe":{"material_percent":70}}"#;
         for configuration in Configuration::ALL {
+            // Without a champion, the beginner would play.
+            let champion = untrained(configuration, NetShape::Tiny, Seed(1), "");
+            let [manifest, weights] = ["manifest", "weights"].map(|name| folder.path().join(name));
+            champion.write(&manifest, &weights).unwrap();
+            let model = champion.manifest.weights;
             let [on_cpu, on_gpu] = ["cpu", "simulated:40"].map(|device| {
                 let mut order = assignment(folder.path(), Payload::from_json(payload).unwrap());
                 (order.configuration, order.device) = (configuration.into(), device.to_owned());
+                order.champion = Some(model);
+                order.inputs.insert(model, weights.clone());
+                order.manifests.insert(model, manifest.clone());
                 made(&order).unwrap();
                 let mut games = Segment::read(&folder.path().join("games.segment"))
                     .unwrap()
