@@ -60,9 +60,6 @@ fn limit(
 /// Returns the commands that move the windows and apply the limits in bytes. `gone` holds the nodes that gossip has
 /// lost.
 pub fn due_commands(state: &State, gone: &BTreeSet<NodeId>) -> Vec<Body> {
-    if !state.has_level_9() {
-        return Vec::new();
-    }
     let usable = UsableFiles::of(state, gone);
     // A setting that cannot be read may be the one that keeps the files.
     let entries = LearningList::of(state)
