@@ -30,6 +30,8 @@ use crate::machine::{Machine, TRUSTED, WORKER, wait};
 
 /// The size of each file. It exceeds the voter's store, and the eight files together fill the store of the node `nas`.
 const FILE_BYTES: usize = 1_200_000;
+/// The test calls as this node, because only a session's own node is woken for a job.
+const RENTAL: NodeId = NodeId(2);
 const STORE: &str = "10MiB";
 const DEADLINE: Duration = Duration::from_secs(30);
 const TASKS: &str = "[task.copy]\ncommand = ['sh', '-c', 'cp input/* output/']\n";
@@ -325,7 +327,7 @@ impl Site {
     fn connect(&mut self) {
         let authority = ClusterAuthority::read(&self.voter.folder.join("credential")).unwrap();
         let day = Millis::from_secs(86_400);
-        let identity = authority.issue(NodeId(1), Role::Voter, day, wall_clock());
+        let identity = authority.issue(RENTAL, Role::Voter, day, wall_clock());
         let _runtime = self.runtime.enter();
         let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let link = QuicLink::bind(any_port, &identity.unwrap(), QuicSettings::default());
@@ -356,7 +358,7 @@ impl Site {
 
     /// Gives a new job to a worker that exists only in the log.
     fn grant(&self, kind: JobKind, priority: u8) -> TaskGrant {
-        let (node, spec) = (NodeId(2), JobSpec::plain(kind, configuration(), "{}"));
+        let (node, spec) = (RENTAL, JobSpec::plain(kind, configuration(), "{}"));
         self.propose(Body::AdmitNode(NodeRecord {
             id: node,
             name: "rental".to_owned(),

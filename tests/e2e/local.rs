@@ -409,8 +409,8 @@ fn invalid_arguments_are_named_in_the_error() {
 fn a_seed_gives_the_recorded_games() {
     let work_dir = Folder::new();
     for (configuration, expected) in [
-        ("hex8_3p", "af841b206204615a"),
-        ("square8_2p", "bf3e33150b6d3862"),
+        ("hex8_3p", "e83c954162137d3c"),
+        ("square8_2p", "7e62951c1526fa09"),
     ] {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";

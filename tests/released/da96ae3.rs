@@ -96,8 +96,10 @@ fn check_answers(sandbox: &Sandbox, voter: &RunningVoter) -> Value {
     let token = find(&voter.answer("/v1/tokens"), "id", "40591876e8f5daa4");
     let tenant = find(&voter.answer("/v1/queue")["tenants"], "tenant", "lab");
     let waiting = find(&voter.answer("/v1/jobs?state=ready"), "id", "j7");
+    // The node of their attempt loses its name when it is retired.
+    let done = voter.answer("/v1/jobs?state=done&limit=1000");
     json!({
-        "done": voter.answer("/v1/jobs?state=done&limit=1000"),
+        "done": without(done, &["/attempts/0/name"]),
         "setting": setting["value"],
         "token": [token["role"], token["uses"], token["revoked"]],
         "share": tenant["share"],

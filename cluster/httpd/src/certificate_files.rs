@@ -192,7 +192,8 @@ mod tests {
             "the root has expired"
         );
 
-        let wide: Vec<_> = leaf.iter().flat_map(|byte| [*byte, 0]).collect();
+        let units = leaf.iter().flat_map(|byte| [*byte, 0]);
+        let wide = Vec::from_iter([0xff, 0xfe].into_iter().chain(units));
         load(&wide, &key).unwrap();
 
         let mut old = der.clone();

@@ -244,7 +244,7 @@ fn python_reads_games_without_packages() {
     assert!(!read().status.success(), "a damaged archive was read");
 }
 
-/// Returns an untrained network as it is loaded. Its biases and ray scores would be zero, which would hide a missing one.
+/// Returns an untrained network as it is loaded, but with no biases or ray scores of zero, which hide a missing one.
 fn without_zeros(
     configuration: Configuration,
     shape: NetShape,

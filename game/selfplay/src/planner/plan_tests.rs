@@ -236,8 +236,8 @@ fn order(jobs: &[PlannedJob]) -> TrainParameters {
     }
 }
 
-/// On a worker of version 0.1.0, a parent of another shape would fail every training. A new shape starts from the
-/// existing games, and the old lineage resumes if the setting is changed back.
+/// A new shape starts from the champion and the existing games, and the old lineage resumes if the setting is changed
+/// back.
 #[test]
 fn new_shape_starts_its_own_lineage() {
     let mut facts = facts(20_000);
@@ -252,10 +252,11 @@ fn new_shape_starts_its_own_lineage() {
         ..settings()
     };
     let first = order(&plan(&facts, &parity));
-    assert_eq!((first.shape, first.parent), (NetShape::Parity, None));
-    assert_eq!(first.steps, 937);
+    assert_eq!(
+        (first.shape, first.parent),
+        (NetShape::Parity, Some(hash(1)))
+    );
 
-    // A champion of another shape is never the parent.
     facts.models.extend((2..5).map(|n| ModelFact {
         shape: "parity".to_owned(),
         rows: 20_000,

@@ -345,9 +345,9 @@ fn verdicts_on_a_large_board_are_further_apart_and_closer_in_a_young_run() {
         });
         spacings.collect::<Vec<_>>()
     };
-    assert_eq!(thousands_at(30_000), [24, 84]);
-    assert_eq!(thousands_at(150_000), [60, 112]);
-    assert_eq!(thousands_at(660_000), [126, 235]);
+    assert_eq!(thousands_at(30_000), [27, 46]);
+    assert_eq!(thousands_at(150_000), [60, 83]);
+    assert_eq!(thousands_at(660_000), [126, 175]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Runs the CUDA code with NVIDIA's real compiler behind a stand-in for the driver (`tools/xtask/stand-in`). No kernel
-//! runs, and the times that steer the tuning are invented, so this shows what is compiled and launched, but not results or
-//! speed.
+//! runs, and the times that steer the tuning are invented, so this shows what is compiled and launched, but not
+//! results or speed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
