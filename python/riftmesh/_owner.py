@@ -1,4 +1,4 @@
-"""Finds the key that a node of this machine has made for its owner. `cluster/api/src/owner_key.rs` writes these files."""
+"""Finds the key that a node of this machine has made for its owner, as `cluster/api/src/owner_key.rs` writes it."""
 
 import ipaddress
 import os
