@@ -14,12 +14,15 @@ use std::fs::{self, Permissions};
 use std::ops::Bound::{Included, Unbounded};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
 use self::command::Needs;
 use crate::settings::TaskSettings;
 
+/// The time for which a list holds. Nothing watches the system's folders, or the modes of files.
+const LIST_LIFE: Duration = Duration::from_secs(60);
 /// The system's programs, libraries and descriptions of itself.
 const SYSTEM: [&str; 19] = [
     "/bin",
@@ -117,6 +120,8 @@ impl Stamps {
 #[derive(Debug, Default)]
 pub struct TaskSurvey {
     allowed: AllowedPaths,
+    /// The end of the list's life, if the task is confined.
+    expires: Option<Instant>,
     /// The inode behind each allowed path.
     inodes: BTreeMap<PathBuf, (u64, u64)>,
     /// The paths that the table names, as it spells them, with their inodes.
@@ -145,6 +150,7 @@ impl TaskSurvey {
         let mut needs = Needs::of(task, home, &key_folders);
         let mut survey = Self::default();
         if task.is_confined() {
+            survey.expires = Some(Instant::now() + LIST_LIFE);
             // These are looked at before each job, which would take too long for the system's folders. What the table
             // names is open in any case.
             let table = real_paths(task.allow_read.iter().chain(&task.allow_write));
@@ -242,6 +248,11 @@ impl TaskSurvey {
     /// True if the program, or code that it may have loaded, is no longer what it was.
     pub fn has_code_changed(&self) -> bool {
         self.code.have_changed()
+    }
+
+    /// True if the list must be made anew before the next job, although no change has been noticed.
+    pub fn is_old(&self) -> bool {
+        self.expires.is_some_and(|end| end <= Instant::now())
     }
 
     /// True if a new survey could give another list.

@@ -89,13 +89,35 @@ fn a_large_installation_keeps_its_libraries_open_and_its_secrets_closed() {
         "tool/etc/z/lib/deep/a.so",
         "tool/etc/z/deep/settings",
         "tool/etc/z/deep/pw",
+        "tool/etc/z/var/lib/db/x",
     ];
     let machine = Machine::with(&names);
     machine.write("tool/bin/run", "");
     machine.fill("tool/etc");
     machine.set_mode(names[2], 0o600);
+    machine.set_mode(names[3], 0o600);
     let readable = machine.readable("command = ['~/tool/bin/run']", &names);
     assert_eq!(readable, names[..2]);
+}
+
+#[test]
+fn libraries_beyond_the_scan_are_open_only_if_the_task_names_them() {
+    let names = ["tool/etc/z/cuda/lib/b/a.so", "tool/etc/z/db/lib/b/a"];
+    let machine = Machine::with(&names);
+    machine.write("tool/bin/run", "");
+    for number in 0..10 {
+        machine.fill(&format!("tool/etc/{number}"));
+    }
+    let table = "command = ['~/tool/bin/run']\nenv = { LD_LIBRARY_PATH = '~/tool/etc/z/cuda/lib' }";
+    assert_eq!(machine.readable(table, &names), names[..1]);
+}
+
+#[test]
+fn a_list_is_old_after_a_minute() {
+    let mut survey = Machine::with(&[]).survey("command = ['/bin/sh']");
+    assert!(!survey.is_old());
+    survey.expires = survey.expires.map(|end| end - Duration::from_secs(60));
+    assert!(survey.is_old());
 }
 
 #[test]

@@ -85,7 +85,7 @@ impl SlotPool {
         if let Some(mut slot) = idle
             && Instant::now() < slot.expires
         {
-            if slot.checked_for == entry && slot.program.is_usable() {
+            if slot.checked_for == entry && !slot.survey.is_old() && slot.program.is_usable() {
                 return Ok(slot);
             }
             let (known, minds_list) = (
@@ -95,7 +95,8 @@ impl SlotPool {
             let look = move || {
                 (
                     known.has_code_changed(),
-                    known.may_be_outdated() && (minds_list || known.may_lack_code()),
+                    known.is_old()
+                        || (known.may_be_outdated() && (minds_list || known.may_lack_code())),
                 )
             };
             let (has_new_code, may_be_outdated) = spawn_blocking(look).await?;
