@@ -133,6 +133,11 @@ pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
             eprint_line(&format!("warning: no store and no running node has {part}"));
         }
     }
+    if !loss.is_empty() {
+        eprint_line(
+            "note: if files are lost for good, `riftmesh data write-off` takes games and networks off the lists, and `riftmesh job delete` those of a task",
+        );
+    }
     answer.lost = loss.files.len();
     let parts = loss.parts.iter().map(|part| format!("it lacks {part}"));
     answer.failures.extend(parts);

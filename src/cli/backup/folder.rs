@@ -54,9 +54,16 @@ pub fn lacking(
     let could_give = |node: &NodeId| state.is_store(*node) || running.contains(node);
     state.loss(|file, record| {
         let holders = &record.holders;
-        let are_games_due = has_games && (holders.is_empty() || holders.iter().any(could_give));
+        let is_lost = holders.is_empty() && !may_be_dropped(record, state.level());
+        let are_games_due = has_games && (is_lost || holders.iter().any(could_give));
         files.contains(&file) || (!are_games_due && holds_only_games(record))
     })
+}
+
+/// True for old games, whose last copies version 0.2.0 gave up for room, at a level that cannot write them off.
+fn may_be_dropped(record: &FileRecord, level: u32) -> bool {
+    let mut owners = record.owners.iter();
+    level < 10 && owners.all(|owner| matches!(owner, FileOwner::OldGames(_)))
 }
 
 /// True if nothing but a ledger needs the file.
@@ -373,6 +380,13 @@ mod tests {
         let batch = Batch::new(Millis(0), vec![Command { origin, body }]);
         state.apply(LogIndex(state.applied().0 + 1), &batch);
         assert!(!lacking(&state, &BTreeSet::new(), true, &BTreeSet::new()).is_empty());
+
+        let mut old = state.file_table().get(BlobHash([1; 32])).unwrap().clone();
+        old.owners = [FileOwner::OldGames("hex8_2p".parse().unwrap())].into();
+        assert_eq!(
+            [9, 10].map(|level| may_be_dropped(&old, level)),
+            [true, false]
+        );
     }
 
     #[test]
