@@ -60,10 +60,10 @@ impl NewFiles {
         }
     }
 
-    /// Enters the files in the table. Fails with `Refused` if the tenant may not have them, and also if `patience`
-    /// passes without another file getting its second copy.
+    /// Enters the files in the table. Fails with `Refused` if the tenant may not have them, and with `Unavailable` if
+    /// `patience` passes without another file getting its second copy. It may then be called again.
     pub async fn publish(
-        self,
+        &self,
         client: &NodeClient,
         by: Uploader,
         is_exempt_from_quota: bool,

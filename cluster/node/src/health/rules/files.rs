@@ -76,7 +76,7 @@ fn full_stores(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
     let (severity, effect) = if survey.is_full() {
         (
             Severity::Warning,
-            "self-play waits, and uploads may be refused",
+            "self-play waits, tasks may wait to store their outputs, and uploads may be refused",
         )
     } else {
         (Severity::Note, "new files go to other stores")

@@ -156,14 +156,12 @@ impl Programs {
         let output = part("output", is_done).or_else(|| part(FAILURE_FOLDER, has_evidence));
         let state = part("state", saves);
         let has_used_files = prepared.has_files || output.is_some() || !is_done;
-        let is_leaving = |signal: &GrantSignal| matches!(signal, GrantSignal::Leaving(_));
-        let ending = tokio::select! {
-            biased;
-            ending = self.publish(grant, checked(result), log, &workspace, [output, state]) => ending,
-            _ = signal.wait_for(is_leaving) => Ok(TaskResult::Cancelled.into()),
-        };
+        let (result, folders) = (checked(result), [output, state]);
+        let ending = self
+            .publish(grant, result, log, &workspace, folders, signal)
+            .await;
         self.put_back(slot, workspace, has_used_files).await;
-        Ok(ending?)
+        Ok(ending)
     }
 
     /// Makes the slot ready for another job. The folder of a warm program is looked at only if it may have changed.

@@ -1,12 +1,11 @@
 //! Stores the folders and the log that an attempt leaves.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use riftmesh_api::client::CallFailure;
-use riftmesh_base::BlobHash;
+use riftmesh_base::{BlobHash, JobId};
 use riftmesh_statemachine::bounds::LOG_TEXT_BYTES_MAX;
 use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::reply::Refusal;
@@ -14,13 +13,18 @@ use riftmesh_statemachine::task::{EndingLog, TaskEnding, TaskResult, Uploader};
 use riftmesh_tasks::folder::{FolderError, FolderLayout, FolderPacker};
 use riftmesh_tasks::log::{OpenLog, TaskLog};
 use riftmesh_tasks::process::Workspace;
+use tokio::sync::watch;
+use tokio::time::sleep;
 
 use super::Programs;
 use crate::blobs::NewFiles;
 use crate::protocol::{Request, Response};
+use crate::worker::grant::GrantSignal;
 
-/// The time after which a job gives up waiting for the next of its files to be copied.
+/// The time after which one try gives up waiting for the next of a job's files to be copied.
 const COPY_PATIENCE: Duration = Duration::from_secs(300);
+/// The pause between two tries to store the files of a job that is done.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Packs the folders of one attempt, and tells its log what they cannot keep as it is.
 struct OutputPacker {
@@ -72,9 +76,37 @@ fn is_long(log: &TaskLog) -> bool {
     log.end() > LOG_TEXT_BYTES_MAX as u64
 }
 
+/// True if the cluster would refuse the same files at any later time too.
+fn is_final(failure: &CallFailure) -> bool {
+    matches!(
+        failure,
+        CallFailure::Refused(Refusal::Invalid(_) | Refusal::Unknown(_))
+    )
+}
+
+/// Makes a call. For a job that is done it goes on until it succeeds or fails for good, because running the job again
+/// would repeat its effects and make no room.
+async fn persist<T, F: Future<Output = Result<T, CallFailure>>>(
+    job: JobId,
+    is_done: bool,
+    call: impl Fn() -> F,
+) -> Result<T, CallFailure> {
+    let mut is_told = false;
+    loop {
+        match call().await {
+            Err(failure) if is_done && !is_final(&failure) => {
+                if !std::mem::replace(&mut is_told, true) {
+                    tracing::warn!(%job, "the job is done, and waits until its files are stored: {failure}");
+                }
+            }
+            outcome => return outcome,
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
 impl Programs {
-    /// Returns the ending once its files have their second copy. It fails if the cluster cannot take them now, and
-    /// the job is then given back without using an attempt.
+    /// Returns the ending once its files have their second copy, or once `signal` ends the wait for that.
     pub(super) async fn publish(
         &self,
         grant: &TaskGrant,
@@ -82,14 +114,27 @@ impl Programs {
         log: &OpenLog,
         workspace: &Workspace,
         folders: [Option<PathBuf>; 2],
-    ) -> io::Result<TaskEnding> {
+        signal: &mut watch::Receiver<GrantSignal>,
+    ) -> TaskEnding {
         let (log, mut ending) = (log.copy(), TaskEnding::from(result));
         ending.log = tail_of(&log);
         if !is_long(&log) && folders == [None, None] {
-            return Ok(ending);
+            return ending;
         }
         let is_done = matches!(ending.result, TaskResult::Done(_));
-        match self.store(grant, log, workspace.clone(), folders).await {
+        // A job that was stopped by its cancellation still stores its log.
+        let ends_wait = |signal: &GrantSignal| {
+            matches!(signal, GrantSignal::Leaving(_)) || (is_done && *signal == GrantSignal::Over)
+        };
+        let stored = tokio::select! {
+            biased;
+            stored = self.store(grant, is_done, log, workspace.clone(), folders) => stored,
+            _ = signal.wait_for(ends_wait) => {
+                ending.result = TaskResult::Cancelled;
+                return ending;
+            }
+        };
+        match stored {
             Ok(([output, state], log)) => {
                 ending.log = log;
                 // A program would take a part of its state for the whole.
@@ -104,28 +149,27 @@ impl Programs {
             // Any other ending matters more than the files that come with it.
             Err(error) if is_done => {
                 let why = format!("cannot store its files: {error:#}");
-                let retry = match error.downcast_ref::<CallFailure>() {
-                    Some(CallFailure::Refused(Refusal::Invalid(_) | Refusal::Unknown(_))) => false,
-                    Some(_) => return Err(io::Error::new(io::ErrorKind::StorageFull, why)),
-                    None => !matches!(error.downcast_ref(), Some(FolderError::Invalid(_))),
-                };
+                let retry = !error.is::<CallFailure>()
+                    && !matches!(error.downcast_ref(), Some(FolderError::Invalid(_)));
                 ending.result = TaskResult::failed(why, retry);
             }
             Err(error) => {
                 tracing::warn!(job = %grant.job, "cannot store the job's log or state: {error:#}")
             }
         }
-        Ok(ending)
+        ending
     }
 
     async fn store(
         &self,
         grant: &TaskGrant,
+        is_done: bool,
         log: TaskLog,
         workspace: Workspace,
         folders: [Option<PathBuf>; 2],
     ) -> anyhow::Result<([Option<StoredFolder>; 2], Option<EndingLog>)> {
-        let keeps_layout = self.has_level_10().await?;
+        let (job, token) = (grant.job, grant.token);
+        let keeps_layout = persist(job, is_done, || self.has_level_10()).await?;
         let mut packer = OutputPacker {
             workspace,
             keeps_layout,
@@ -142,11 +186,9 @@ impl Programs {
             Ok(([output?, state?], log))
         });
         let (stored, files) = stored.await?;
-        let (job, token) = (grant.job, grant.token);
-        let uploader = Uploader::Attempt { job, token };
-        files
-            .publish(&self.client, uploader, false, COPY_PATIENCE)
-            .await?;
+        let uploader = || Uploader::Attempt { job, token };
+        let publish = || files.publish(&self.client, uploader(), false, COPY_PATIENCE);
+        persist(job, is_done, publish).await?;
         Ok(stored)
     }
 
@@ -158,5 +200,34 @@ impl Programs {
             self.has_level_10.store(true, Ordering::Relaxed);
         }
         Ok(self.has_level_10.load(Ordering::Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_job_that_is_done_waits_for_room() {
+        let full = || CallFailure::Refused(Refusal::Conflict(String::new()));
+        let uncopied = || CallFailure::Unavailable(String::new());
+        let invalid = || CallFailure::Refused(Refusal::Invalid(String::new()));
+        let cases = [
+            (true, full as fn() -> CallFailure, true),
+            (true, uncopied, true),
+            (true, invalid, false),
+            (false, uncopied, false),
+        ];
+        for (is_done, failure, is_stored) in cases {
+            let calls = Cell::new(0);
+            let call = || {
+                calls.set(calls.get() + 1);
+                std::future::ready((calls.get() == 100).then_some(()).ok_or_else(failure))
+            };
+            assert_eq!(persist(JobId(1), is_done, call).await.is_ok(), is_stored);
+            assert_eq!(calls.get(), if is_stored { 100 } else { 1 });
+        }
     }
 }
