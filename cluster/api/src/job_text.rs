@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
+use riftmesh_base::size::parse_mebibytes;
 use riftmesh_base::{ConfigurationName, JobId, Millis};
 use riftmesh_statemachine::bounds::{LABEL_BYTES_MAX, LABELS_MAX};
 use riftmesh_statemachine::cause::NameKind;
@@ -12,7 +13,6 @@ use riftmesh_statemachine::submission::{JobOption, NewJob};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Terms};
 use riftmesh_statemachine::{check_job, check_label};
 use riftmesh_userio::json::{parse_part, parts};
-use riftmesh_userio::size::parse_mebibytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};

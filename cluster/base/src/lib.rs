@@ -18,6 +18,7 @@ mod schema;
 pub mod scope;
 pub mod seed;
 pub mod shape;
+pub mod size;
 pub mod text;
 pub mod time;
 pub mod traffic;

@@ -52,6 +52,7 @@ impl State {
         for (ordinal, command) in (0..).zip(&batch.commands) {
             replies.push(self.apply_one(&mut context, ordinal, command));
         }
+        self.release_attempts_files();
         self.request_preemption(&mut context);
         context.effects.retain(|effect| !self.is_quiet(effect));
         (replies, context.effects)

@@ -5,8 +5,8 @@ use std::num::{NonZeroU16, NonZeroU64};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use riftmesh_base::size::parse_mebibytes;
 use riftmesh_userio::path::{folder_of, parse_path};
-use riftmesh_userio::size::parse_mebibytes;
 use serde::{Deserialize, Deserializer};
 
 /// The variables that every task takes from the node's environment.

@@ -3,8 +3,8 @@
 use std::num::NonZeroU64;
 
 use clap::Args;
+use riftmesh_base::size::{parse_mebibytes, parse_rate};
 use riftmesh_node::config::FileConfig;
-use riftmesh_userio::size::{parse_mebibytes, parse_rate};
 
 /// A node's limits for files.
 #[derive(Debug, Args)]

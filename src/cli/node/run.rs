@@ -10,6 +10,7 @@ use anyhow::Context;
 use clap::{Args, value_parser};
 use riftmesh_api::client::ApiClient;
 use riftmesh_base::duration::parse_duration;
+use riftmesh_base::size::parse_mebibytes;
 use riftmesh_base::{HostAddress, Millis, Role, Seed};
 use riftmesh_node::NodeEnd;
 use riftmesh_node::config::name::parse_cluster_name;
@@ -26,7 +27,6 @@ use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
 use riftmesh_tasks::settings::TaskOffers;
 use riftmesh_transport::{ClusterAuthority, JoinToken};
-use riftmesh_userio::size::parse_mebibytes;
 
 use super::api_args::ApiArgs;
 use super::file_args::FileArgs;

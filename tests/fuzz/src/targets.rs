@@ -10,6 +10,7 @@ use riftmesh_api::dates::rfc3339;
 use riftmesh_api::event_history::StoredEventQuery;
 use riftmesh_base::codec::{SEAL_BYTES, seal};
 use riftmesh_base::duration::parse_duration;
+use riftmesh_base::size::parse_mebibytes;
 use riftmesh_base::{HostAddress, Millis};
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::segment::{Segment, SegmentIndex, merge, split};
@@ -17,7 +18,6 @@ use riftmesh_node::{EventSearch, EventStore};
 use riftmesh_statemachine::Batch;
 use riftmesh_tasks::folder::{FolderManifest, check_name};
 use riftmesh_tasks::log::TaskLog;
-use riftmesh_userio::size::parse_mebibytes;
 use riftmesh_userio::text::{decode_text, named_file};
 use riftmesh_userio::time::{parse_moment, parse_query_time};
 

@@ -2,8 +2,8 @@
 
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
+use riftmesh_base::size::parse_mebibytes;
 use riftmesh_statemachine::State;
-use riftmesh_userio::size::parse_mebibytes;
 
 use super::SettingSpec;
 

@@ -241,6 +241,66 @@ fn a_repeated_upload_leaves_the_quota_with_its_job() {
 }
 
 #[test]
+fn the_files_of_an_attempt_last_as_long_as_it_does() {
+    for is_done in [false, true] {
+        let mut cluster = Cluster::new();
+        cluster.submit(task_of(""));
+        let granted = cluster.claim(1, 3).remove(0);
+        let (job, token) = (granted.grant.job, granted.grant.token);
+        let files = [("piece", vec![]), ("folder", vec![file("piece")])];
+        let files = Vec::from(files.map(|(name, parts)| NewUpload {
+            hash: file(name),
+            bytes: 10,
+            sha256: None,
+            parts,
+        }));
+        for _try in 0..2 {
+            cluster.apply(Body::Task(TaskVerb::Upload {
+                by: Uploader::Attempt { job, token },
+                files: files.clone(),
+                holder: NodeId(2),
+                quota: 45,
+            }));
+        }
+        assert_eq!(cluster.state.pending_uploads().count(), 2);
+        if is_done {
+            let output = Some(file("folder"));
+            cluster.end(&granted, TaskEnding { output, ..done() });
+            assert_eq!(cluster.state.uploaded_bytes(""), 20);
+            cluster.delete(job);
+        } else {
+            cluster.end(&granted, TaskResult::Cancelled.into());
+        }
+        assert_eq!(cluster.state.uploaded_bytes(""), 0);
+    }
+}
+
+#[test]
+fn a_tenant_with_many_files_leaves_entries_for_the_others() {
+    let mut cluster = Cluster::new();
+    let mut upload = |tenant: &str, batch: usize| {
+        let files = (0..500).map(|number| NewUpload {
+            hash: BlobHash::of(format!("{batch} {number}").as_bytes()),
+            bytes: 1,
+            sha256: None,
+            parts: Vec::new(),
+        });
+        let reply = cluster.apply_quickly(Body::Task(TaskVerb::Upload {
+            by: Uploader::Tenant(tenant.to_owned()),
+            files: files.collect(),
+            holder: NodeId(2),
+            quota: 1 << 30,
+        }));
+        reply == Reply::Done
+    };
+    let taken = (0..500).take_while(|batch| upload("busy", *batch)).count();
+    assert_eq!(taken * 500, 187_500);
+    assert!(upload("other", 0));
+    let is_held = |tenant| cluster.state.are_results_full(tenant);
+    assert_eq!(["busy", "other", "new"].map(is_held), [true, false, false]);
+}
+
+#[test]
 fn a_tenant_beyond_its_quota_waits_and_is_refused_until_there_is_room() {
     let set_quota = |value: &str| {
         Body::WriteSetting(SettingWrite {
@@ -258,7 +318,7 @@ fn a_tenant_beyond_its_quota_waits_and_is_refused_until_there_is_room() {
         cluster.submit(task_of("other"));
         cluster.apply(set_quota("0"));
         let admitted = cluster.state.check_admission(&submission(task_of("lab")));
-        assert_eq!(matches!(admitted, Err(Cause::OverQuota { .. })), is_held);
+        assert!(matches!(admitted, Err(Cause::OverQuota { .. })));
         cluster.drain(|_| done());
         assert_eq!(cluster.phase(FIRST) == Some(JobPhase::Ready), is_held);
         assert_eq!(cluster.phase(SECOND), Some(JobPhase::Done));

@@ -8,10 +8,10 @@ use std::str::FromStr;
 
 use clap::ValueEnum;
 use riftmesh_base::duration::parse_duration;
+use riftmesh_base::size::parse_mebibytes;
 use riftmesh_base::{ConfigurationName, EngineMix, Millis, OptimizerKind, Seed};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::roster::abilities::NETWORK_VERSION_KEY;
-use riftmesh_userio::size::parse_mebibytes;
 
 use super::list::LearningList;
 use super::settings::{LoopSettings, Preset};

@@ -159,7 +159,10 @@ impl State {
         self.check_uploaded(&tenant, ending.files().chain(ending.state))?;
         let mut ending = ending.clone().within_limits()?;
         let uploaded = ending.files().chain(ending.state);
-        self.tasks.uploads.end_leases(&tenant, uploaded);
+        let uploads = &mut self.tasks.uploads;
+        let leased = uploaded.filter(|file| !uploads.is_held_by((job, token), *file));
+        let leased = Vec::from_iter(leased);
+        uploads.end_leases(&tenant, leased);
         if held == Held::Cancelling {
             (ending.result, ending.output) = (TaskResult::Cancelled, None);
         }

@@ -113,12 +113,15 @@ impl State {
     /// True if no further task of a tenant may start, because its result or its files could not be kept. Results may
     /// take a larger part than submissions, so that a queue which has filled the room can run.
     pub fn are_results_full(&self, tenant: &str) -> bool {
+        if !self.has_level_10() {
+            return false;
+        }
         if self.check_file_room(tenant).is_err() {
             return true;
         }
         let (records, arrays) = (&self.queue.index().room, &self.tasks.array_bytes);
         let all = records.total.taken + records.total.promised + arrays.total;
-        if all <= TASK_ROOM_BYTES / 8 * 7 || !self.has_level_10() {
+        if all <= TASK_ROOM_BYTES / 8 * 7 {
             return false;
         }
         let own = records.of(tenant);

@@ -3,15 +3,17 @@
 //! Between its upload and the job that names it, a lease keeps a file. Each upload has a lease of its own, so that
 //! the deletion of one job cannot take the file from another that has yet to name it. Level 9 does not count leases,
 //! and ends them all when anything names the file.
+//!
+//! From level 10 on, an attempt's files have no lease. The attempt counts as their user for as long as it lasts.
 
 use std::collections::BTreeMap;
 
 use imbl::{OrdMap, OrdSet};
+use riftmesh_base::size::parse_mebibytes;
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
-use riftmesh_userio::size::parse_mebibytes;
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{COPIES, FILES_NAMED_MAX, UPLOAD_LEASE, UPLOADS_MAX};
+use crate::bounds::{COPIES, UPLOAD_LEASE, UPLOADS_MAX};
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::files::table::OwnedFile;
 use crate::files::{FileOwner, FileRecord};
@@ -65,7 +67,15 @@ pub struct Upload {
     was_named: bool,
 }
 
+impl Upload {
+    /// True if its jobs are gone, and only a further lease keeps it.
+    fn is_leftover(&self) -> bool {
+        self.users == 0 && self.was_named
+    }
+}
+
 type Key = (String, BlobHash);
+type AttemptKey = (JobId, FencingToken);
 
 /// The files of all tenants. Two tenants with the same file have an entry each.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +83,9 @@ pub(crate) struct Uploads {
     files: OrdMap<Key, Upload>,
     /// The number of commands that have entered files.
     revision: u64,
+    /// The tenant and the files of each running attempt that has entered some.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    attempts: OrdMap<AttemptKey, (String, OrdSet<BlobHash>)>,
     #[serde(skip)]
     index: UploadIndex,
 }
@@ -84,6 +97,24 @@ struct UploadIndex {
     by_sha256: OrdMap<Key, BlobHash>,
     /// The total size for each tenant that has files.
     bytes: OrdMap<String, u64>,
+    /// The number of files for each tenant that has some.
+    counts: OrdMap<String, u64>,
+    /// The number of times that leftover folders name a piece.
+    leftover_users: OrdMap<Key, u64>,
+    /// The sizes of the leftover files, and of the pieces that only they name.
+    leftovers: OrdMap<Key, u64>,
+    /// The total of those for each tenant.
+    leftover_bytes: OrdMap<String, u64>,
+}
+
+type Shift = fn(u64, u64) -> u64;
+
+/// Changes a sum, which has no entry while it is zero.
+fn shift<K: Ord + Clone>(sums: &mut OrdMap<K, u64>, key: &K, by: Shift, amount: u64) {
+    match by(sums.get(key).copied().unwrap_or(0), amount) {
+        0 => sums.remove(key),
+        sum => sums.insert(key.clone(), sum),
+    };
 }
 
 impl UploadIndex {
@@ -94,7 +125,7 @@ impl UploadIndex {
         if let Some(sha256) = upload.sha256 {
             self.by_sha256.insert((key.0.clone(), sha256), key.1);
         }
-        *self.bytes.entry(key.0.clone()).or_default() += upload.bytes;
+        self.count(key, upload, u64::saturating_add);
     }
 
     fn remove(&mut self, key: &Key, upload: &Upload) {
@@ -102,20 +133,70 @@ impl UploadIndex {
         if let Some(sha256) = upload.sha256 {
             self.by_sha256.remove(&(key.0.clone(), sha256));
         }
-        match self.bytes.get(&key.0).map(|bytes| bytes - upload.bytes) {
-            Some(left @ 1..) => self.bytes.insert(key.0.clone(), left),
-            _ => self.bytes.remove(&key.0),
-        };
+        self.count(key, upload, u64::saturating_sub);
+    }
+
+    fn count(&mut self, (tenant, _): &Key, upload: &Upload, by: Shift) {
+        shift(&mut self.bytes, tenant, by, upload.bytes);
+        shift(&mut self.counts, tenant, by, 1);
+        if upload.is_leftover() {
+            for part in &upload.parts {
+                shift(&mut self.leftover_users, &(tenant.clone(), *part), by, 1);
+            }
+        }
+    }
+
+    /// Decides anew whether a file's size counts as left over.
+    fn judge(&mut self, key: &Key, upload: Option<&Upload>) {
+        let sums = &mut self.leftover_bytes;
+        if let Some(bytes) = self.leftovers.remove(key) {
+            shift(sums, &key.0, u64::saturating_sub, bytes);
+        }
+        if let Some(upload) = upload
+            && (upload.is_leftover() || self.leftover_users.get(key) == Some(&upload.users))
+        {
+            self.leftovers.insert(key.clone(), upload.bytes);
+            shift(sums, &key.0, u64::saturating_add, upload.bytes);
+        }
     }
 }
 
 impl Uploads {
     fn change(&mut self, key: &Key, change: impl FnOnce(&mut Upload)) {
-        if let Some(upload) = self.files.get_mut(key) {
-            self.index.remove(key, upload);
-            change(upload);
-            self.index.add(key, upload);
+        let Some(upload) = self.files.get_mut(key) else {
+            return;
+        };
+        let was_leftover = upload.is_leftover();
+        self.index.remove(key, upload);
+        change(upload);
+        self.index.add(key, upload);
+        self.index.judge(key, Some(upload));
+        if was_leftover || upload.is_leftover() {
+            for part in upload.parts.clone() {
+                let part = (key.0.clone(), part);
+                self.index.judge(&part, self.files.get(&part));
+            }
         }
+    }
+
+    /// Makes an attempt a user of a file, once however often it enters it.
+    fn hold_for(&mut self, attempt: AttemptKey, (tenant, file): &Key) {
+        let entry = self.attempts.entry(attempt);
+        let (_, held) = entry.or_insert_with(|| (tenant.clone(), OrdSet::new()));
+        if held.insert(*file).is_none() {
+            self.hold(tenant, [*file]);
+        }
+    }
+
+    /// True if the attempt is a user of the file, which then has no lease of the attempt's.
+    pub fn is_held_by(&self, attempt: AttemptKey, file: BlobHash) -> bool {
+        let held = self.attempts.get(&attempt);
+        held.is_some_and(|(_, files)| files.contains(&file))
+    }
+
+    fn of_attempts(&self) -> impl Iterator<Item = (&str, BlobHash)> {
+        let held = self.attempts.values().rev();
+        held.flat_map(|(tenant, files)| files.iter().map(move |file| (tenant.as_str(), *file)))
     }
 
     /// Counts a user of each file.
@@ -144,24 +225,6 @@ impl Uploads {
         }
     }
 
-    /// Returns the size of a tenant's files whose jobs are gone, and which only a further lease keeps.
-    fn leftover_bytes(&self, tenant: &str) -> u64 {
-        let unused = self.index.unused.iter().filter(|(_, key)| key.0 == tenant);
-        let unused = unused.filter_map(|(_, key)| self.files.get(key));
-        let (mut bytes, mut parts) = (0, BTreeMap::new());
-        for upload in unused.filter(|upload| upload.was_named) {
-            bytes += upload.bytes;
-            for part in &upload.parts {
-                *parts.entry(*part).or_insert(0) += 1;
-            }
-        }
-        let parts = parts.into_iter().filter_map(|(part, users)| {
-            let upload = self.files.get(&(tenant.to_owned(), part))?;
-            (upload.users == users).then_some(upload.bytes)
-        });
-        bytes + parts.sum::<u64>()
-    }
-
     /// Undoes [`Self::hold`].
     pub fn release(&mut self, tenant: &str, files: impl IntoIterator<Item = BlobHash>) {
         for file in files {
@@ -178,6 +241,9 @@ impl Uploads {
         for (key, upload) in &self.files {
             self.index.add(key, upload);
         }
+        for (key, upload) in &self.files {
+            self.index.judge(key, Some(upload));
+        }
     }
 
     /// True if the index and the counts agree with the folders and with the files that jobs name.
@@ -187,7 +253,7 @@ impl Uploads {
             let parts = upload.parts.iter();
             parts.map(move |part| (tenant.as_str(), *part))
         });
-        for file in named.chain(parts) {
+        for file in named.chain(parts).chain(self.of_attempts()) {
             *users.entry(file).or_insert(0) += 1;
         }
         let used = self.files.iter().filter(|(_, upload)| upload.users > 0);
@@ -216,14 +282,17 @@ impl State {
         holder: NodeId,
         quota: u64,
     ) -> Result<Reply, Cause> {
-        let tenant = match by {
-            Uploader::Tenant(tenant) => tenant.clone(),
+        let (tenant, attempt) = match by {
+            Uploader::Tenant(tenant) => (tenant.clone(), None),
             Uploader::Attempt { job, token } => {
                 self.fence(*job, *token)?;
-                self.job(*job)?.terms.tenant.clone()
+                let attempt = self.has_level_10().then_some((*job, *token));
+                (self.job(*job)?.terms.tenant.clone(), attempt)
             }
         };
-        self.check_uploads(&tenant, files, holder, quota)?;
+        // Finished work may take the whole table, and so may everybody at level 9.
+        let has_share = self.has_level_10() && attempt.is_none();
+        self.check_uploads(&tenant, files, holder, quota, has_share)?;
         for file in files {
             let (key, uploads) = ((tenant.clone(), file.hash), &mut self.tasks.uploads);
             let upload = uploads.files.entry(key.clone()).or_insert_with(|| {
@@ -253,10 +322,15 @@ impl State {
                 upload.sha256 = upload.sha256.or(sha256);
                 upload.parts.extend(parts);
             });
-            self.lease_upload(&key);
+            match attempt {
+                Some(attempt) => uploads.hold_for(attempt, &key),
+                None => self.lease_upload(&key),
+            }
             let uploads = &mut self.tasks.uploads;
             uploads.hold(&tenant, parts.iter().copied());
-            uploads.end_leases(&tenant, file.parts.iter().copied());
+            if attempt.is_none() {
+                uploads.end_leases(&tenant, file.parts.iter().copied());
+            }
             let owned = OwnedFile {
                 hash: file.hash,
                 bytes: file.bytes,
@@ -289,6 +363,7 @@ impl State {
         files: &[NewUpload],
         holder: NodeId,
         quota: u64,
+        has_share: bool,
     ) -> Result<(), Cause> {
         if !tenant.is_empty() {
             check_label(NameKind::Tenant, tenant)?;
@@ -313,7 +388,18 @@ impl State {
         }
         let count = self.tasks.uploads.files.len() + new.len();
         check_full(Capacity::Uploads, count as u64, UPLOADS_MAX as u64)?;
+        if has_share {
+            self.check_share(tenant, new.len() as u64)?;
+        }
         self.check_quota(tenant, new.values().sum(), quota)
+    }
+
+    /// Checks that a tenant may have `more` entries. It may have three quarters of those that the others leave.
+    fn check_share(&self, tenant: &str, more: u64) -> Result<(), Cause> {
+        let uploads = &self.tasks.uploads;
+        let own = uploads.index.counts.get(tenant).copied().unwrap_or(0);
+        let left = (UPLOADS_MAX as u64).saturating_sub(uploads.files.len() as u64 - own);
+        check_full(Capacity::Uploads, (own + more).max(1), left / 4 * 3)
     }
 
     /// Returns the bytes that each tenant's files may take.
@@ -335,13 +421,9 @@ impl State {
         quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
     }
 
-    /// Checks that the outputs of a tenant's further tasks could be kept. From level 10 on, its tasks otherwise wait.
+    /// Checks that the outputs of a tenant's further tasks could be kept.
     pub fn check_file_room(&self, tenant: &str) -> Result<(), Cause> {
-        if !self.has_level_10() || self.uploaded_bytes(tenant) == 0 {
-            return Ok(());
-        }
-        let count = self.tasks.uploads.files.len() + FILES_NAMED_MAX;
-        check_full(Capacity::Uploads, count as u64, UPLOADS_MAX as u64)?;
+        self.check_share(tenant, 0)?;
         self.check_quota(tenant, 0, self.task_quota())
     }
 
@@ -349,7 +431,8 @@ impl State {
     /// size of the quota, because no order could remove it.
     pub fn check_quota(&self, tenant: &str, more: u64, quota: u64) -> Result<(), Cause> {
         let excess = (self.uploaded_bytes(tenant) + more).saturating_sub(quota);
-        if excess > 0 && excess > self.tasks.uploads.leftover_bytes(tenant).min(quota) {
+        let leftover = self.tasks.uploads.index.leftover_bytes.get(tenant);
+        if excess > leftover.map_or(0, |bytes| quota.min(*bytes)) {
             let tenant = tenant.to_owned();
             return Err(Cause::OverQuota { tenant, quota });
         }
@@ -367,6 +450,18 @@ impl State {
         }
     }
 
+    /// Lets go of the files of the attempts that are over, however they have ended.
+    pub(crate) fn release_attempts_files(&mut self) {
+        let attempts = self.tasks.uploads.attempts.keys().copied();
+        let over = attempts.filter(|(job, token)| self.fence(*job, *token).is_err());
+        for attempt in Vec::from_iter(over) {
+            if let Some((tenant, files)) = self.tasks.uploads.attempts.remove(&attempt) {
+                self.tasks.uploads.release(&tenant, files);
+                self.expire_uploads();
+            }
+        }
+    }
+
     /// Removes the files that have neither a user nor a lease.
     pub(super) fn expire_uploads(&mut self) {
         while let Some((until, key)) = self.tasks.uploads.index.unused.get_min().cloned()
@@ -374,6 +469,7 @@ impl State {
             && let Some(upload) = self.tasks.uploads.files.remove(&key)
         {
             self.tasks.uploads.index.remove(&key, &upload);
+            self.tasks.uploads.index.judge(&key, None);
             self.tasks.uploads.release(&key.0, upload.parts);
             self.files.disown(key.1, &FileOwner::Tenant(key.0));
         }
@@ -440,14 +536,16 @@ impl State {
         self.tasks.uploads.revision
     }
 
-    /// Returns the files that nothing names yet and their pieces, newest first. Somebody may wait for their copies.
+    /// Returns the files for whose copies somebody may wait: those of running attempts, and then those that nothing
+    /// names yet with their pieces, newest first.
     pub fn pending_uploads(&self) -> impl Iterator<Item = BlobHash> {
         let uploads = &self.tasks.uploads;
-        uploads.index.unused.iter().rev().flat_map(|(_, key)| {
+        let unused = uploads.index.unused.iter().rev().flat_map(|(_, key)| {
             let parts = uploads.files.get(key).into_iter();
             let parts = parts.flat_map(|upload| upload.parts.iter().copied());
             [key.1].into_iter().chain(parts)
-        })
+        });
+        uploads.of_attempts().map(|(_, file)| file).chain(unused)
     }
 
     /// True if a store other than `writer` has the file, or if the cluster has no such node and `writer` has it.
