@@ -14,6 +14,7 @@ mod diagnose;
 mod engine;
 mod events;
 mod exit;
+mod headings;
 mod help;
 mod hidden;
 mod inspect;
@@ -74,10 +75,11 @@ const BUILD: BuildFacts = BuildFacts {
     version = BUILD.version,
     about,
     help_template = help::TEMPLATE,
-    after_help = help::overview(),
+    after_help = help::first_page(),
     disable_help_subcommand = true,
     mut_subcommands(common::parsers::with_value_parsers),
-    mut_subcommands(wide::with_wide_option)
+    mut_subcommands(wide::with_wide_option),
+    mut_subcommands(headings::with_headings)
 )]
 struct Cli {
     #[command(subcommand)]
@@ -205,8 +207,11 @@ enum Command {
     Manual(manual::ManualArgs),
     /// Explain a command, such as `riftmesh help job submit`
     Help {
-        /// Command to explain; omit it to list all commands
+        /// Command to explain; omit it to list the main commands
         command: Vec<String>,
+        /// List all commands
+        #[arg(long, conflicts_with = "command")]
+        all: bool,
     },
 }
 
@@ -332,7 +337,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Ratings(args) => ratings::run(&args),
         Command::Report(args) => report::run(&args),
         Command::Completions(args) => completions::run(&args, Cli::command()),
-        Command::Help { command } => Ok(help::run(&command)),
+        Command::Help { command, all } => Ok(help::run(&command, all)),
     }
 }
 

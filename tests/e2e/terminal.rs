@@ -186,4 +186,8 @@ fn help_is_a_command() {
         assert_eq!(shown, help(same), "{words}");
     }
     assert_eq!(help("help job sumbit").0, Some(64));
+    let (first, all) = (help("help"), help("help --all"));
+    assert_eq!(all.0, Some(0));
+    assert!(first.1.contains("\n  job submit ") && !first.1.contains("\n  rollout "));
+    assert!(all.1.contains("\n  rollout "), "{}", all.1);
 }

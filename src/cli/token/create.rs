@@ -44,7 +44,7 @@ pub struct CreateTokenArgs {
     /// Addresses for the token to carry, such as a host name of all voters. Default: those that the voters advertise
     #[arg(long, value_delimiter = ',')]
     seeds: Vec<HostAddress>,
-    /// Carry no addresses, so that a worker of version 0.1.0 can read the token
+    /// Carry no addresses; a node that joins with the token then needs --seeds
     #[arg(long, conflicts_with = "seeds")]
     no_seeds: bool,
     #[command(flatten)]

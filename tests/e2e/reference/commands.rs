@@ -9,6 +9,8 @@ use super::page::{code, prose, table};
 const COMMON_FROM: usize = 15;
 /// The indentation from which a line continues the entry above it.
 const CONTINUATION: &str = "        ";
+/// The commands that `help --all` names only as variants of others.
+const VARIANTS: [&str; 2] = ["members", "snapshot"];
 
 /// An argument or option, and its description.
 type Entry = (String, String);
@@ -25,11 +27,14 @@ struct Help {
 }
 
 pub fn render() -> String {
-    let overview = run_help("");
+    let overview = run_help("help --all");
     let (groups, _) = overview.split_once("\nExamples:").unwrap();
     let mut commands = Vec::new();
     for line in groups.lines().filter(|line| line.starts_with("  ")) {
         collect(line.split_whitespace().next().unwrap(), &mut commands);
+    }
+    for name in VARIANTS {
+        collect(name, &mut commands);
     }
 
     let mut uses = BTreeMap::<&Entry, usize>::new();
@@ -49,7 +54,7 @@ pub fn render() -> String {
 
 /// Adds the command at `path` and all commands below it.
 fn collect(path: &str, commands: &mut Vec<Help>) {
-    let help = Help::parse(path, &run_help(path));
+    let help = Help::parse(path, &run_help(&format!("{path} --help")));
     let below = help.subcommands.clone();
     commands.push(help);
     for (name, _) in below {
@@ -57,16 +62,15 @@ fn collect(path: &str, commands: &mut Vec<Help>) {
     }
 }
 
-fn run_help(path: &str) -> String {
+fn run_help(line: &str) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-        .args(path.split_whitespace())
-        .arg("--help")
+        .args(line.split_whitespace())
         // The help shows the values of some variables, and wraps its lines at `COLUMNS`.
         .env_clear()
         .env("COLUMNS", "10000")
         .output()
         .unwrap();
-    assert!(output.status.success(), "{path}: {output:?}");
+    assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -82,9 +86,11 @@ impl Help {
         };
         let mut lines = rest.lines().peekable();
         while let Some(heading) = lines.next() {
+            let has_options = lines.peek().is_some_and(|it| it.trim_start().starts_with('-'));
             let entries = match heading {
                 "Commands:" => &mut help.subcommands,
                 "Arguments:" | "Options:" => &mut help.options,
+                _ if has_options && heading.ends_with(':') && help.closing.is_empty() => &mut help.options,
                 _ => {
                     help.closing += &format!("{heading}\n");
                     continue;
