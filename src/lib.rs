@@ -9,6 +9,7 @@ pub mod cli;
 #[doc(hidden)]
 pub mod fuzz;
 mod interrupt;
+mod match_jobs;
 mod output;
 mod up;
 

@@ -13,20 +13,41 @@ const GROUPS: [(&str, &[Group]); 7] = [
     (
         "node run",
         &[
-            ("Founding or joining", "found join alone seeds role credential bootstrap-expect"),
-            ("Jobs", "slots kinds gpu gpu-memory-mib label tasks-on-voter job-silence"),
+            (
+                "Founding or joining",
+                "found join alone seeds role credential bootstrap-expect",
+            ),
+            (
+                "Jobs",
+                "slots kinds gpu gpu-memory-mib label tasks-on-voter job-silence",
+            ),
             ("Network", "listen advertise dial-out pause-tolerance"),
-            ("HTTP API", "http http-open health api api-cert api-cert-key api-name"),
-            ("Storage", "log-engine zone store upload-limit download-limit"),
-            ("Stopping and updating", "stop-grace leave-when-idle accept-updates"),
-            ("Learning in a new cluster", "configuration preset shape budget batch seed"),
+            (
+                "HTTP API",
+                "http http-open health api api-cert api-cert-key api-name",
+            ),
+            (
+                "Storage",
+                "log-engine zone store upload-limit download-limit",
+            ),
+            (
+                "Stopping and updating",
+                "stop-grace leave-when-idle accept-updates",
+            ),
+            (
+                "Learning in a new cluster",
+                "configuration preset shape budget batch seed",
+            ),
         ],
     ),
     (
         "up",
         &[
             ("Nodes", "voters workers slots device port"),
-            ("Learning", "configuration from preset shape budget batch seed"),
+            (
+                "Learning",
+                "configuration from preset shape budget batch seed",
+            ),
         ],
     ),
     (
@@ -40,7 +61,10 @@ const GROUPS: [(&str, &[Group]); 7] = [
         "job submit",
         &[
             ("Built-in jobs", "configuration payload key scope"),
-            ("Scheduling", "priority after after-policy delay every tenant gives-way"),
+            (
+                "Scheduling",
+                "priority after after-policy delay every tenant gives-way",
+            ),
             ("Resources", "slots device gpu-memory-mib label"),
             ("Attempts", "time-limit attempts backoff backoff-max"),
         ],
@@ -52,7 +76,10 @@ const GROUPS: [(&str, &[Group]); 7] = [
             "model beginner shape simulations full-percent engine temperature progress-percent",
         )],
     ),
-    ("rollout", &[("Choosing nodes", "state role label zone name draining")]),
+    (
+        "rollout",
+        &[("Choosing nodes", "state role label zone name draining")],
+    ),
     (
         "events publish",
         &[("Receivers", "mqtt topic mqtt-version webhook jsonl form")],

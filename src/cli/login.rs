@@ -13,7 +13,6 @@ use crate::cli::Exit;
 use crate::cli::common::access::AccessArgs;
 use crate::cli::common::cluster_name::cluster_name;
 use crate::cli::common::logins::{LOCAL, Login, Logins};
-use crate::cli::common::order::report_failure;
 use crate::output::{eprint_line, json, print_line, table};
 
 /// Options of `login`.
@@ -74,9 +73,7 @@ pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
                     .login(parse_addresses(cluster).map_err(anyhow::Error::msg)?),
             )?;
             let client = login.apply(ApiClient::new(&login.addresses))?;
-            if let Err(error) = client.get::<LeaderAnswer>("/v1/leader") {
-                return Ok(report_failure(&error));
-            }
+            client.get::<LeaderAnswer>("/v1/leader")?;
             let name = args.name.clone().or_else(|| cluster_name(&client));
             let name = name.context("the cluster has no name; give --name")?;
             add(&mut logins, &name, login)?;

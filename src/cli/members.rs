@@ -16,15 +16,14 @@ use crate::cli::Exit;
 use crate::cli::common::members::{
     MemberFilter, builds, devices, fetch_filtered_members, format_address, format_state, load,
 };
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::Column::{Spare, Whole, Wide};
 use crate::output::terminal::page;
 use crate::output::{
-    eprint_line, is_ansi_terminal, is_open, json, or_dash, print_freshness, print_line, staleness,
-    table_lines, write,
+    eprint_line, is_ansi_terminal, is_open, or_dash, print_answer, print_freshness, print_line,
+    staleness, table_lines, write,
 };
 
 /// Member fields that change constantly and are not reported as changes.
@@ -60,21 +59,16 @@ pub struct MembersArgs {
 
 pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     let client = args.ask.client();
-    let envelope = match fetch_filtered_members(&client, &args.filter) {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let envelope = fetch_filtered_members(&client, &args.filter)?;
     if args.watch {
         return watch(args, &client, envelope);
     }
-    if args.ask.json {
-        json(&envelope)?;
-    } else {
+    print_answer(args.ask.json, &envelope, || {
         lines(&envelope.answer)
             .iter()
             .for_each(|line| print_line(line));
         print_freshness(&envelope);
-    }
+    })?;
     let fine = |member: &MemberAnswer| member.state == "up" || member.state == "left";
     Ok(Exit::of(envelope.answer.iter().all(fine)))
 }

@@ -1,7 +1,8 @@
-//! The command line: one folder per command family and one file per subcommand. A family's `mod.rs` holds its clap enum
-//! and dispatch, and `common` holds the helpers that families share.
+//! The command line: one file or folder per command family. A family's `mod.rs` holds its clap enum, its dispatch and
+//! its short commands, and `common` holds the helpers that families share.
 //!
-//! Data goes to stdout and messages to stderr. Text and `--json` output are built from the same values.
+//! Data goes to stdout and messages to stderr. Text and `--json` output are built from the same values. A
+//! command returns a failed request as its error, and `run_to_exit` turns that into advice and an exit code.
 
 mod backup;
 mod cert;
@@ -259,7 +260,20 @@ fn parse_and_run() -> Exit {
 }
 
 fn run_to_exit(command: Command) -> Exit {
-    match catch_fault(|| run(command)).unwrap_or_else(|fault| Err(fault.into())) {
+    // These commands start nodes or servers themselves, so the advice to ask another node would mislead.
+    let starts_servers = matches!(
+        command,
+        Command::Up(_)
+            | Command::Node(node::NodeCommand::Run(_))
+            | Command::Service(_)
+            | Command::Serve(_)
+            | Command::Backup(backup::BackupCommand::Verify(_))
+    );
+    let mut outcome = catch_fault(|| run(command)).unwrap_or_else(|fault| Err(fault.into()));
+    if !starts_servers {
+        outcome = with_request_exit(outcome);
+    }
+    match outcome {
         Ok(exit) => exit,
         Err(error) => {
             eprint_line(&format!("error: {}", format_error_chain(&error)));
@@ -295,7 +309,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Service(command) => {
             service::run(&command).or_else(|error| Ok(help::explain(&error.downcast()?)))
         }
-        Command::Rollout(args) => with_request_exit(rollout::run(&args)),
+        Command::Rollout(args) => rollout::run(&args),
         Command::Login(args) => login::run(&args),
         Command::Logout(args) => login::logout(&args),
         Command::Manual(args) => manual::run(&args, Cli::command()),

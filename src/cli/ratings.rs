@@ -10,7 +10,6 @@ use riftmesh_learning::matches::stats::Z_95;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::cli::common::values::parse_configuration;
 use crate::output::Column::{Cut, Spare, Whole};
@@ -50,10 +49,7 @@ pub fn run(args: &RatingsArgs) -> anyhow::Result<Exit> {
         };
         return ask_and_print(&args.ask, &path(name), print, |_| Exit::Ok);
     }
-    let envelope = match fetch_all(&args.ask) {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let envelope = fetch_all(&args.ask)?;
     if args.ask.json {
         return json(&envelope).map(|()| Exit::Ok);
     }

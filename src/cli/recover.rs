@@ -16,7 +16,7 @@ use riftmesh_storage::inspect::StoppedNode;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::output::{eprint_line, json, print_line};
+use crate::output::{eprint_line, print_answer, print_line};
 
 /// Options of `recover`.
 #[derive(Debug, Args)]
@@ -72,11 +72,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<Exit> {
         done: args.yes,
         holdings: holdings.with_context(|| format!("cannot recover {}", args.dir.display()))?,
     };
-    if args.json {
-        json(&answer)?;
-    } else {
-        print_recovery(&answer, address);
-    }
+    print_answer(args.json, &answer, || print_recovery(&answer, address))?;
     Ok(if args.yes { Exit::Ok } else { Exit::Failed })
 }
 

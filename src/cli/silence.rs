@@ -11,7 +11,7 @@ use riftmesh_base::duration::parse_duration;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 use crate::cli::Exit;
-use crate::cli::common::order::{OrderArgs, order, report_failure};
+use crate::cli::common::order::{OrderArgs, order};
 use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::{json, print_freshness, table};
@@ -116,10 +116,7 @@ pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
 }
 
 fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut envelope = match ask.client().get::<ClusterStatus>("/v1/status") {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let mut envelope = ask.client().get::<ClusterStatus>("/v1/status")?;
     let silences = std::mem::take(&mut envelope.answer.silences);
     if ask.json {
         return json(&envelope.with(silences)).map(|()| Exit::Ok);

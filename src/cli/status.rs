@@ -12,12 +12,11 @@ use riftmesh_base::text::printable;
 use crate::cli::Exit;
 use crate::cli::common::cluster_name::cluster_name;
 use crate::cli::common::members::builds;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::problems::{problem_lines, problem_lines_within};
 use crate::output::status::{leader_line, progress_table, quorum_line};
 use crate::output::terminal::{TerminalSize, fitted_size, height, wrap};
-use crate::output::{Colour, count, eprint_line, json, paint, print_line, staleness};
+use crate::output::{Colour, count, eprint_line, paint, print_answer, print_line, staleness};
 
 pub const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -95,16 +94,11 @@ impl StatusArgs {
 }
 
 pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
-    let envelope = match fetch(args) {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
-    if args.ask.json {
-        json(&envelope)?;
-    } else {
+    let envelope = fetch(args)?;
+    print_answer(args.ask.json, &envelope, || {
         let more = Particulars::fetch(&args.ask, &envelope.answer);
         print_line(&lines(&envelope, &more, args.all, fitted_size()).join("\n"));
-    }
+    })?;
     let health = envelope.answer.health;
     Ok(if args.accepts(health) {
         Exit::Ok

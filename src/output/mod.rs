@@ -127,6 +127,19 @@ pub fn json<T: Serialize>(value: &T) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Prints a command's answer: `value` as JSON if `as_json` is set, and otherwise whatever `text` prints.
+pub fn print_answer<T: Serialize>(
+    as_json: bool,
+    value: &T,
+    text: impl FnOnce(),
+) -> anyhow::Result<()> {
+    if as_json {
+        return json(value);
+    }
+    text();
+    Ok(())
+}
+
 /// Prints the [`staleness`] of a response, if it has any.
 pub fn print_freshness<T>(envelope: &Envelope<T>) {
     if let Some(line) = staleness(envelope) {

@@ -7,7 +7,6 @@ mod first_networks;
 mod layout;
 mod link;
 mod logs;
-mod matches;
 mod options;
 mod ports;
 mod program;

@@ -13,10 +13,10 @@ use riftmesh_selfplay::planner::start::StartOptions;
 use riftmesh_selfplay::runner::judge::seating;
 use riftmesh_statemachine::job::Player;
 
-use super::matches::Match;
 use super::options::learning_list;
 use super::view::View;
-use crate::output::count;
+use crate::match_jobs::{MatchJobs, MatchState};
+use crate::output::{count, score_text};
 
 /// The games per match in the final report. Several configurations divide them, so that the report stays short.
 const FINAL_GAMES: u32 = 200;
@@ -36,6 +36,9 @@ const STRONG_SIMULATIONS: u32 = 32;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1_800);
 
+/// Submitting again is safe, because the request's key deduplicates the match.
+const SUBMIT_ATTEMPTS: usize = 5;
+
 /// A match that the report wants.
 struct Pairing {
     label: String,
@@ -43,6 +46,33 @@ struct Pairing {
     /// The champion's search budget.
     simulations: u32,
     opponent: Player,
+}
+
+/// A match that the cluster has accepted.
+struct Match {
+    label: String,
+    goal: &'static str,
+    jobs: MatchJobs,
+}
+
+impl Match {
+    /// Returns the line with the result or the failure, or `None` while jobs are unfinished or no node answers.
+    fn outcome(&mut self, client: &ApiClient) -> Option<Result<String, String>> {
+        let Self { label, goal, jobs } = self;
+        match jobs.collect(client).ok()? {
+            MatchState::Playing(..) => None,
+            MatchState::Failed(job, record) => {
+                let note = record.note;
+                Some(Err(format!(
+                    "{label}: {job} ended without a result: {note}"
+                )))
+            }
+            MatchState::Finished => {
+                let score = score_text(&jobs.score, jobs.chance);
+                Some(Ok(format!("{label}: {score}; {goal}")))
+            }
+        }
+    }
 }
 
 /// A configuration on the cluster's list.
@@ -192,7 +222,7 @@ impl<'a> Report<'a> {
     /// Requests the early check once it is due, and returns its line once it has finished. Its goal assumes the whole
     /// machine, so a cluster with several configurations has none.
     pub fn advance(&mut self, elapsed: Duration) -> Option<String> {
-        match &self.early {
+        match &mut self.early {
             EarlyCheck::NotDue if elapsed >= EARLY_AT => {
                 self.early = match &Subject::all(self.client, &self.start).ok()?[..] {
                     [only] => {
@@ -286,7 +316,7 @@ impl<'a> Report<'a> {
         let start = Instant::now();
         let mut is_complete = true;
         while !waiting.is_empty() && start.elapsed() < REPORT_TIMEOUT {
-            waiting.retain(|playing| {
+            waiting.retain_mut(|playing| {
                 let Some(outcome) = playing.outcome(self.client) else {
                     return true;
                 };
@@ -307,9 +337,9 @@ impl<'a> Report<'a> {
                 Ok(()) | Err(RecvTimeoutError::Disconnected) => break,
             }
         }
-        waiting
-            .iter()
-            .for_each(|playing| playing.cancel(self.client));
+        for playing in &waiting {
+            playing.jobs.cancel(self.client);
+        }
         is_complete && waiting.is_empty()
     }
 
@@ -325,6 +355,10 @@ impl<'a> Report<'a> {
             key: format!("report/{}/{}", self.run, self.submitted),
         };
         let label = format!("{}{}", subject.prefix, pairing.label);
-        Match::submit(self.client, &request, label, goal, chance)
+        let post = || self.client.post("/v1/matches", &request);
+        let posted = (1..SUBMIT_ATTEMPTS).fold(post(), |last, _| last.or_else(|_| post()));
+        let refusal = |error| format!("{label}: the cluster did not accept the match: {error}");
+        let jobs = MatchJobs::new(chance, posted.map_err(refusal)?.answer);
+        Ok(Match { label, goal, jobs })
     }
 }

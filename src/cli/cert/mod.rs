@@ -1,20 +1,20 @@
 //! `cert`: manages node certificates and the certificate authority.
 
-mod authority;
 mod list;
-mod renew;
-mod revoke;
 mod rotate_ca;
 mod show;
 
 use clap::Subcommand;
+use riftmesh_api::certificate::NodeCertificates;
+use riftmesh_api::orders::Order;
 use riftmesh_base::NodeId;
 
 use self::rotate_ca::{ROTATE_EXAMPLES, RotateArgs};
 use crate::cli::Exit;
 use crate::cli::common::address::ignoring_login;
-use crate::cli::common::order::OrderArgs;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::order::{OrderArgs, order};
+use crate::cli::common::query::{AskArgs, print_node};
+use crate::output::{print_answer, print_line};
 
 /// The `cert` family.
 #[derive(Debug, Subcommand)]
@@ -78,10 +78,26 @@ Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 outcome unknown")]
 pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
     match command {
         CertCommand::Show { ask } => show::run(&ask),
-        CertCommand::Authority { ask } => authority::run(&ask),
+        CertCommand::Authority { ask } => {
+            let pem = ask.client().get::<String>("/v1/authority/certificates")?;
+            print_answer(ask.json, &pem, || pem.answer.lines().for_each(print_line))?;
+            Ok(Exit::Ok)
+        }
         CertCommand::List { ask } => list::run(&ask),
-        CertCommand::Renew { ask } => renew::run(&ask),
-        CertCommand::Revoke { node, reason, ask } => revoke::run(node, reason, &ask),
+        CertCommand::Renew { ask } => {
+            let renewed = ask
+                .client()
+                .post::<NodeCertificates>("/v1/certificate/renew", &())?;
+            print_answer(ask.json, &renewed, || {
+                show::print_own(&renewed.answer);
+                print_node(&renewed);
+            })?;
+            Ok(Exit::Ok)
+        }
+        CertCommand::Revoke { node, reason, ask } => {
+            let done = format!("{node} is no longer trusted");
+            order(&ask, Order::RevokeCertificate { node, reason }, |_| done)
+        }
         CertCommand::RotateCa(args) => rotate_ca::run(&args),
     }
 }

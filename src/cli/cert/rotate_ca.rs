@@ -10,7 +10,7 @@ use riftmesh_base::duration::parse_duration;
 use riftmesh_statemachine::rotation::RotationPhase;
 
 use crate::cli::Exit;
-use crate::cli::common::order::{report_failure, send_order};
+use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
 use crate::output::{eprint_line, json, print_line};
 
@@ -46,7 +46,7 @@ pub struct RotateArgs {
 }
 
 pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
-    rotate(args).or_else(|error| Ok(report_failure(&error)))
+    Ok(rotate(args)?)
 }
 
 fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {

@@ -8,9 +8,8 @@ use serde::de::DeserializeOwned;
 
 use super::access::AccessArgs;
 use super::address::{AddressParser, LOCAL_NODES};
-use super::order::report_failure;
 use crate::cli::Exit;
-use crate::output::{Colour, json, paint, print_freshness, print_line};
+use crate::output::{Colour, paint, print_answer, print_freshness, print_line};
 
 /// Options shared by all commands that contact a node.
 #[derive(Debug, Clone, Args)]
@@ -80,15 +79,8 @@ fn ask_and_print_envelope<T: DeserializeOwned + Serialize>(
     print: impl FnOnce(&Envelope<T>),
     exit: impl FnOnce(&T) -> Exit,
 ) -> anyhow::Result<Exit> {
-    let envelope: Envelope<T> = match args.client().get(path) {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
-    if args.json {
-        json(&envelope)?;
-    } else {
-        print(&envelope);
-    }
+    let envelope: Envelope<T> = args.client().get(path)?;
+    print_answer(args.json, &envelope, || print(&envelope))?;
     Ok(exit(&envelope.answer))
 }
 

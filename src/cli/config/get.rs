@@ -8,7 +8,6 @@ use riftmesh_statemachine::setting::is_leader_record;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print, missing};
 use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::{json, print_line, table};
@@ -17,10 +16,7 @@ pub const SECRET: &str = "(secret)";
 
 /// Prints the bare value, for scripts. A setting that does not exist is a failure, not an empty value.
 pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope: Envelope<Vec<SettingAnswer>> = match ask.client().get("/v1/settings") {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let envelope: Envelope<Vec<SettingAnswer>> = ask.client().get("/v1/settings")?;
     let mut settings = envelope.answer.iter();
     let found = settings.find(|setting| setting.record.key == key);
     let Some(setting) = found.cloned() else {
@@ -31,7 +27,7 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
         } else {
             format!("there is no setting `{key}`; `config list` lists them")
         };
-        return Ok(report_failure(&missing(&envelope, why)));
+        return Err(missing(&envelope, why).into());
     };
     if ask.json {
         json(&envelope.with(setting))?;

@@ -4,16 +4,12 @@ use riftmesh_api::answers::SettingAnswer;
 
 use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Whole};
 use crate::output::{json, print_freshness, print_line, table};
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope = match ask.client().get::<Vec<SettingAnswer>>("/v1/settings") {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let envelope = ask.client().get::<Vec<SettingAnswer>>("/v1/settings")?;
     let settings = SettingCatalogue::new(&envelope.answer).list();
     if ask.json {
         return json(&envelope.with(settings)).map(|()| Exit::Ok);

@@ -12,7 +12,7 @@ use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 use super::webhook;
 use crate::cli::Exit;
-use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
+use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::cli::common::secret::SecretOrFile;
 use crate::output::eprint_line;
 
@@ -65,10 +65,7 @@ pub fn run(
     let value = match value {
         Some(source) if key == WEBHOOK_SETTING => {
             let source = SecretOrFile::new(&source).map_err(|error| anyhow!("{key}: {error}"))?;
-            match webhook::seal(webhook::read(&source)?, &ask.ask) {
-                Ok(sealed) => Some(sealed),
-                Err(error) => return Ok(report_failure(&error)),
-            }
+            Some(webhook::seal(webhook::read(&source)?, &ask.ask)?)
         }
         Some(plain) => Some(
             plain

@@ -9,7 +9,6 @@ use riftmesh_userio::spelling::nearest;
 use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, missing};
 use crate::output::{Colour, json, paint, print_freshness, print_line, wrapped};
 
@@ -21,16 +20,13 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
         !is_leader_record(key),
         "{key} is a record of the leader; `riftmesh config history {key}` shows it"
     );
-    let envelope = match ask.client().get::<Vec<SettingAnswer>>("/v1/settings") {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let envelope = ask.client().get::<Vec<SettingAnswer>>("/v1/settings")?;
     let catalogue = SettingCatalogue::new(&envelope.answer);
     let Some(setting) = catalogue.describe(key) else {
         let hint =
             nearest(key, catalogue.keys()).map(|(near, _)| format!("; the nearest is {near}"));
         let why = format!("there is no setting {key}{}", hint.unwrap_or_default());
-        return Ok(report_failure(&missing(&envelope, why)));
+        return Err(missing(&envelope, why).into());
     };
     if ask.json {
         return json(&envelope.with(setting)).map(|()| Exit::Ok);

@@ -8,10 +8,9 @@ use riftmesh_api::problem::{SealAnswer, SealRequest};
 use riftmesh_userio::text::read_text;
 
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::secret::SecretOrFile;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 /// Far more than any address.
 const FILE_BYTES_MAX: u64 = 16 << 10;
@@ -45,13 +44,9 @@ pub fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
 
 /// Runs `config test-webhook`.
 pub fn test(ask: &AskArgs) -> anyhow::Result<Exit> {
-    match ask
+    let envelope = ask
         .client()
-        .post_within::<String>("/v1/webhook/test", &(), TEST_DEADLINE)
-    {
-        Ok(envelope) if ask.json => json(&envelope)?,
-        Ok(envelope) => print_line(&envelope.answer),
-        Err(error) => return Ok(report_failure(&error)),
-    }
+        .post_within::<String>("/v1/webhook/test", &(), TEST_DEADLINE)?;
+    print_answer(ask.json, &envelope, || print_line(&envelope.answer))?;
     Ok(Exit::Ok)
 }

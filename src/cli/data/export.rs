@@ -15,7 +15,7 @@ use crate::cli::Exit;
 use crate::cli::common::files::segments;
 use crate::cli::common::values::parse_configuration;
 use crate::interrupt::stop_flag;
-use crate::output::{count, eprint_line, json, print_line, table};
+use crate::output::{count, eprint_line, print_answer, print_line, table};
 
 /// Options of `data export`.
 #[derive(Debug, Args)]
@@ -41,11 +41,7 @@ pub fn run(args: &DataExportArgs) -> anyhow::Result<Exit> {
         configuration.transpose()?,
         &args.out,
     )?;
-    if args.json {
-        json(&summary)?;
-    } else {
-        print_export(&summary, &args.out);
-    }
+    print_answer(args.json, &summary, || print_export(&summary, &args.out))?;
     for (other, games) in &summary.other_configurations {
         eprint_line(&format!(
             "left out {} of {other}: an archive holds one configuration; export them with --configuration {other}",

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::files::segments;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 #[derive(Debug, Serialize)]
 struct Inspection {
@@ -106,11 +106,7 @@ pub fn run(given: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
         .iter()
         .map(|path| inspect(path))
         .collect::<Vec<_>>();
-    if as_json {
-        json(&found)?;
-    } else {
-        found.iter().for_each(Inspection::print);
-    }
+    print_answer(as_json, &found, || found.iter().for_each(Inspection::print))?;
     Ok(Exit::of(found.iter().all(Inspection::is_good)))
 }
 

@@ -15,7 +15,6 @@ use clap::Subcommand;
 
 pub use self::risk::{lose_last_copies, risk_path};
 use crate::cli::Exit;
-use crate::cli::common::remote::with_request_exit;
 
 /// The `data` family.
 #[derive(Debug, Subcommand)]
@@ -52,11 +51,11 @@ pub enum DataCommand {
 pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
     match command {
         DataCommand::List(args) => list::run(args),
-        DataCommand::Pull(args) => with_request_exit(pull::run(args)),
-        DataCommand::Push(args) => with_request_exit(push::run(args)),
-        DataCommand::Risk(args) => with_request_exit(risk::run(args)),
-        DataCommand::WriteOff(args) => with_request_exit(write_off::run(args)),
-        DataCommand::Scrub(args) => with_request_exit(scrub::run(args)),
+        DataCommand::Pull(args) => pull::run(args),
+        DataCommand::Push(args) => push::run(args),
+        DataCommand::Risk(args) => risk::run(args),
+        DataCommand::WriteOff(args) => write_off::run(args),
+        DataCommand::Scrub(args) => scrub::run(args),
         DataCommand::Export(args) => export::run(args),
         DataCommand::Inspect {
             segments: given,

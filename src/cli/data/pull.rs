@@ -19,7 +19,7 @@ use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{count, eprint_line, json, print_line};
+use crate::output::{count, eprint_line, print_answer, print_line};
 
 /// The number of times that the files are listed, because some may be merged during the download.
 const LISTINGS_MAX: usize = 5;
@@ -130,9 +130,7 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
             None => bail!("no game of {} can be downloaded now", args.configuration),
         };
     }
-    if args.ask.json {
-        json(&pulled)?;
-    } else {
+    print_answer(args.ask.json, &pulled, || {
         let (games, segments) = (
             count(pulled.games, "game"),
             count(pulled.segments, "segment"),
@@ -141,7 +139,7 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
         print_line(&format!(
             "{games} of {name}, {rows} rows, {segments} in {folder}"
         ));
-    }
+    })?;
     let is_unlisted = |part: &LeftOutRows| matches!(part.cause, LeftOutCause::Unlisted);
     Ok(Exit::of(pulled.left_out.iter().all(is_unlisted)))
 }

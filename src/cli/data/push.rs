@@ -14,7 +14,7 @@ use crate::cli::Exit;
 use crate::cli::common::files::segments;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::remote::progress_bar;
-use crate::output::{count, eprint_line, json, print_line};
+use crate::output::{count, eprint_line, print_answer, print_line};
 
 /// The mean size of the pieces of a large file. It leaves room for pieces with longer games.
 const PIECE_BYTES: usize = PUSH_BYTES_MAX / 4;
@@ -79,9 +79,7 @@ pub fn run(args: &PushArgs) -> anyhow::Result<Exit> {
         bar.inc(1);
     }
     drop(bar);
-    if args.ask.json {
-        json(&pushed)?;
-    } else {
+    print_answer(args.ask.json, &pushed, || {
         let (games, refused) = (
             count(pushed.games, "game"),
             count(pushed.refused.len(), "file"),
@@ -90,7 +88,7 @@ pub fn run(args: &PushArgs) -> anyhow::Result<Exit> {
         print_line(&format!(
             "{games} added with {rows} rows, {known} already there, {refused} refused"
         ));
-    }
+    })?;
     Ok(Exit::of(pushed.refused.is_empty()))
 }
 

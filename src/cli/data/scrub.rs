@@ -10,7 +10,7 @@ use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::units::megabytes;
-use crate::output::{count, json, print_line};
+use crate::output::{count, print_answer, print_line};
 
 const PATH: &str = "/v1/files/scrub";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -50,9 +50,7 @@ pub fn run(args: &ScrubArgs) -> anyhow::Result<Exit> {
         damaged,
         ..
     } = scrub.answer;
-    if args.ask.json {
-        json(&scrub)?;
-    } else {
+    print_answer(args.ask.json, &scrub, || {
         let read = format!(
             "{} read {} ({})",
             scrub.name,
@@ -63,6 +61,6 @@ pub fn run(args: &ScrubArgs) -> anyhow::Result<Exit> {
             0 => format!("{read}; none is damaged"),
             _ => format!("{read} and set {damaged} aside; see `riftmesh data risk`"),
         });
-    }
+    })?;
     Ok(Exit::of(damaged == 0))
 }

@@ -16,9 +16,8 @@ use riftmesh_base::text::printable;
 use self::archive::DiagnosisArchive;
 use self::collect::{DEADLINE, DiagnosisSummary, collect};
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::{count, eprint_line, json, print_line};
+use crate::output::{count, eprint_line, print_answer, print_line};
 
 /// The number of reasons for missing parts that are printed. The archive lists all.
 const MISSING_SHOWN: usize = 10;
@@ -41,10 +40,7 @@ pub struct DiagnoseArgs {
 pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
     let began = Instant::now();
     let mut archive = DiagnosisArchive::create(&args.out)?;
-    let (members, voter) = match list_members(&args.ask) {
-        Ok(asked) => asked,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let (members, voter) = list_members(&args.ask)?;
     let nodes = count(members.answer.len(), "node");
     eprint_line(&format!(
         "asking {nodes} through {}, for at most {} s",
@@ -58,10 +54,7 @@ pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
     }
     let summary = collect(&voter, members, began, &mut archive)?;
     archive.finish()?;
-    match args.ask.json {
-        true => json(&summary)?,
-        false => print(args, &summary),
-    }
+    print_answer(args.ask.json, &summary, || print(args, &summary))?;
     Ok(Exit::Ok)
 }
 

@@ -14,7 +14,6 @@ use riftmesh_userio::time::{TypedTime, parse_moment};
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, percent_encode};
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, print_line};
@@ -86,10 +85,8 @@ pub fn run(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow::Resul
         }
     };
     exit_when_stdout_closes()?;
-    Ok(match follow(filter, until, count, ask) {
-        Ok(()) => Exit::Ok,
-        Err(error) => report_failure(&error),
-    })
+    follow(filter, until, count, ask)?;
+    Ok(Exit::Ok)
 }
 
 fn follow(

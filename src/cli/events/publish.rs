@@ -19,7 +19,6 @@ use serde_json::json;
 use super::mqtt::MqttVersion;
 use super::receivers::{Broker, PublishFailure, Receiver, WebhookUrl};
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::secret::{SecretOrFile, SecretParser};
 use crate::output::{eprint_line, print_line};
@@ -165,8 +164,8 @@ pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
         };
         let page = match client.events(&filter, wait) {
             Ok(page) => page,
-            Err(error @ CallFailure::Refused(_)) => return Ok(report_failure(&error)),
-            Err(error) if is_first || args.once => return Ok(report_failure(&error)),
+            Err(error @ CallFailure::Refused(_)) => return Err(error.into()),
+            Err(error) if is_first || args.once => return Err(error.into()),
             Err(error) => {
                 eprint_line(&format!("{error}; trying again"));
                 continue;

@@ -8,7 +8,6 @@ use riftmesh_base::Millis;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, print_line};
@@ -19,10 +18,7 @@ pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<E
         Some(after) => format!("/v1/events?after={after}"),
         None => "/v1/events".to_owned(),
     };
-    let lines = match ask.client().stream(&path) {
-        Ok(lines) => lines,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let lines = ask.client().stream(&path)?;
     exit_when_stdout_closes()?;
 
     let (mut last, mut ending) = (after, "the node ended the stream".to_owned());

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::stopped_node::{NodeArgs, load_state, open};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct ArchiveReport {
@@ -64,11 +64,9 @@ pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
         jobs: state.archived_jobs(),
         found: check(&state, |hash| read(&node, hash), file),
     };
-    if args.json {
-        json(&report)?;
-    } else {
-        lines(&report).iter().for_each(|line| print_line(line));
-    }
+    print_answer(args.json, &report, || {
+        lines(&report).iter().for_each(|line| print_line(line))
+    })?;
     Ok(Exit::of(report.found.broken.is_none()))
 }
 

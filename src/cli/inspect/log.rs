@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::stopped_node::{NodeArgs, open};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 const READ_BYTES: usize = 8 << 20;
 
@@ -40,11 +40,7 @@ pub fn run(args: &NodeArgs, from: Option<u64>, count: u64) -> anyhow::Result<Exi
         log: inspect::summary(&report.head)?,
         shown: entries(&log, from, count)?,
     };
-    if args.json {
-        json(&answer)?;
-    } else {
-        print_log(&answer);
-    }
+    print_answer(args.json, &answer, || print_log(&answer))?;
     Ok(Exit::Ok)
 }
 

@@ -11,7 +11,7 @@ use super::state::{StateAnswer, print_state};
 use super::stopped_node::{NodeArgs, open};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 #[derive(Debug, Serialize)]
 struct SnapshotAnswer {
@@ -39,9 +39,7 @@ pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
         image_hash: found.report.image_hash,
         state: StateAnswer::of(node.node(), &stopped),
     };
-    if args.json {
-        json(&answer)?;
-    } else {
+    print_answer(args.json, &answer, || {
         print_line(&format!(
             "{}: {}, snapshot of {} with hash {}",
             answer.path.display(),
@@ -50,6 +48,6 @@ pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
             answer.image_hash
         ));
         print_state(&answer.state);
-    }
+    })?;
     Ok(answer.state.exit())
 }

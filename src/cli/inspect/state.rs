@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::stopped_node::{NodeArgs, load_state, open};
 use crate::cli::Exit;
 use crate::cli::common::state_summary::print_state_summary;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 #[derive(Debug, Serialize)]
 pub(super) struct StateAnswer {
@@ -46,11 +46,7 @@ pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
     let node = open(&args.dir)?;
     let stopped = load_state(&node, args)?;
     let answer = StateAnswer::of(node.node(), &stopped);
-    if args.json {
-        json(&answer)?;
-    } else {
-        print_state(&answer);
-    }
+    print_answer(args.json, &answer, || print_state(&answer))?;
     Ok(answer.exit())
 }
 

@@ -9,7 +9,7 @@ use super::store::KeyStore;
 use crate::cli::Exit;
 use crate::cli::common::query::ask_and_print;
 use crate::output::Column::{Cut, Spare, Whole};
-use crate::output::{json, print_line, table};
+use crate::output::{print_answer, print_line, table};
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
@@ -23,10 +23,7 @@ pub fn run(store: &KeyStore) -> anyhow::Result<Exit> {
         );
     };
     let keys = key_file::read(path)?;
-    match store.ask.json {
-        true => json(&keys)?,
-        false => print_keys(&keys),
-    }
+    print_answer(store.ask.json, &keys, || print_keys(&keys))?;
     Ok(Exit::Ok)
 }
 

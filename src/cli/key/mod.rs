@@ -3,19 +3,18 @@
 mod create;
 mod list;
 mod owner;
-mod revoke;
 mod rotate;
 mod store;
 
 use clap::Subcommand;
-use riftmesh_api::client::AskError;
+use riftmesh_statemachine::trust::keys::KeyVerb;
 
 use self::create::NewKeyArgs;
 use self::owner::OwnerArgs;
 use self::rotate::RotateKeyArgs;
 use self::store::KeyStore;
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
+use crate::output::{print_answer, print_line};
 
 /// The `key` family.
 #[derive(Debug, Subcommand)]
@@ -64,12 +63,21 @@ Exit codes: 0 replaced, 1 refused, 3 no node answered, 4 outcome unknown")]
 }
 
 pub fn run(command: KeyCommand) -> anyhow::Result<Exit> {
-    let outcome = match command {
+    match command {
         KeyCommand::Create(args) => create::run(args),
         KeyCommand::List(store) => list::run(&store),
         KeyCommand::Owner(args) => owner::run(&args),
-        KeyCommand::Revoke { id, store } => revoke::run(&id, &store),
+        KeyCommand::Revoke { id, store } => revoke(&id, &store),
         KeyCommand::Rotate(args) => rotate::run(&args),
-    };
-    outcome.or_else(|error| Ok(report_failure(&error.downcast::<AskError>()?)))
+    }
+}
+
+fn revoke(wanted: &str, store: &KeyStore) -> anyhow::Result<Exit> {
+    let mut key = store.find(wanted)?;
+    store.change(KeyVerb::Revoke(key.id))?;
+    key.revoked = true;
+    print_answer(store.ask.json, &key, || {
+        print_line(&format!("key {} is revoked", key.id))
+    })?;
+    Ok(Exit::Ok)
 }

@@ -12,7 +12,7 @@ use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 use super::list::listed;
 use crate::cli::Exit;
-use crate::cli::common::order::{report_failure, send_order};
+use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
 use crate::output::wrapped;
@@ -152,10 +152,7 @@ fn state_settings(
 /// Runs `learn pause`, `resume` or `remove`, for which `all` means all that are on the list.
 pub fn set_state(args: &ListChangeArgs, state: ListState) -> anyhow::Result<Exit> {
     let named: WeightedConfigurations = args.configurations.iter().cloned().collect();
-    let known = match listed(&args.writer.ask) {
-        Ok(envelope) => envelope.answer,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let known = listed(&args.writer.ask)?.answer;
     let is_all = named.names().count() == Configuration::ALL.len();
     let mut settings = Vec::new();
     for name in named.names() {
@@ -192,9 +189,7 @@ impl Writer {
                 author: self.by.clone(),
                 guard: None,
             };
-            if let Err(error) = send_order(&self.ask, Order::WriteSetting(write)) {
-                return Ok(report_failure(&error));
-            }
+            send_order(&self.ask, Order::WriteSetting(write))?;
             match value {
                 _ if self.ask.json => written.push(serde_json::json!({"key": key, "value": value})),
                 Some(value) => print_line(&format!("{key} = {value}")),

@@ -4,7 +4,6 @@ use riftmesh_api::answers::{Envelope, LearningAnswer, LearningState, ProgressDet
 use riftmesh_api::client::AskError;
 
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Whole, Wide};
 use crate::output::status::percent;
@@ -42,10 +41,8 @@ pub fn print(
 }
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    match listed(ask) {
-        Ok(envelope) => print(ask, &envelope, table),
-        Err(error) => Ok(report_failure(&error)),
-    }
+    let envelope = listed(ask)?;
+    print(ask, &envelope, table)
 }
 
 fn table(all: &[(&ProgressDetails, &LearningAnswer)]) -> Vec<String> {

@@ -6,17 +6,13 @@ use riftmesh_base::ConfigurationName;
 
 use super::list::{listed, print};
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Whole};
 use crate::output::status::percent;
 use crate::output::{table_lines, wrapped};
 
 pub fn run(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut envelope = match listed(ask) {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let mut envelope = listed(ask)?;
     if let Some(name) = only {
         envelope
             .answer

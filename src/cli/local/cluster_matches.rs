@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use indicatif::ProgressBar;
-use riftmesh_api::answers::{JobAnswer, ModelAnswer};
+use riftmesh_api::answers::ModelAnswer;
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::orders::Order;
 use riftmesh_api::payload::Payload;
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, NetShape, Seed};
+use riftmesh_base::{BlobHash, ConfigurationName, NetShape, Seed};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_rules::Configuration;
 use riftmesh_selfplay::runner::judge::{job_sizes, match_terms, seating};
 use riftmesh_statemachine::Reply;
-use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, Output, Player};
+use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, Player};
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::terms::JobRequest;
 
@@ -23,6 +23,7 @@ use crate::cli::common::model_files::read_model;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::query::percent_encode;
 use crate::cli::common::remote::progress_bar;
+use crate::match_jobs::{MatchJobs, MatchState};
 use crate::output::eprint_line;
 
 /// Someone is waiting, so these jobs go before the learning loop's.
@@ -48,8 +49,7 @@ pub struct ClusterMatchSettings {
 pub struct ClusterMatches {
     client: ApiClient,
     settings: ClusterMatchSettings,
-    /// For each match, the win rate by chance and the open jobs, last submitted first.
-    matches: Vec<(f64, Vec<JobId>)>,
+    matches: Vec<MatchJobs>,
     bar: ProgressBar,
 }
 
@@ -178,13 +178,12 @@ impl ClusterMatches {
             give_way: false,
         };
         let id = self.client.new_id(&order);
-        let Reply::Submitted { mut jobs } = retry(|| self.client.order(id, &order))?.answer.reply
+        let Reply::Submitted { jobs } = retry(|| self.client.order(id, &order))?.answer.reply
         else {
             bail!("the cluster did not answer with the match's jobs");
         };
-        jobs.reverse();
-        self.matches
-            .push((seating.chance(configuration.players()), jobs));
+        let chance = seating.chance(configuration.players());
+        self.matches.push(MatchJobs::new(chance, jobs));
         self.bar
             .inc_length(sizes.iter().copied().map(u64::from).sum());
         Ok(())
@@ -196,63 +195,47 @@ impl ClusterMatches {
         number: usize,
         is_stopped: impl Fn() -> bool,
     ) -> anyhow::Result<(f64, MatchScore)> {
-        let (chance, open) = self
+        let jobs = self
             .matches
             .get_mut(number)
             .context("the match was not submitted")?;
-        let mut score = MatchScore::default();
+        let games_before = self.bar.position();
         let mut hint = Some(Instant::now() + HINT_AFTER);
-        while let Some(job) = open.last().filter(|_| !is_stopped()) {
-            let record = retry(|| self.client.get::<JobAnswer>(&format!("/v1/jobs/{job}")))?
-                .answer
-                .record;
-            match (record.state.phase(), &record.outputs[..]) {
-                (JobPhase::Done, [Output::Match(result)]) => {
-                    score += &MatchScore::new(result.wins, result.losses, &result.openings.0);
-                    self.bar.inc((result.wins + result.losses).into());
-                    open.pop();
-                }
-                (phase, _) if phase.is_final() => {
+        while !is_stopped() {
+            let state = retry(|| jobs.collect(&self.client))?;
+            let games = games_before + u64::from(jobs.score.games());
+            self.bar.set_position(games);
+            match state {
+                MatchState::Finished => break,
+                MatchState::Failed(job, record) => {
+                    let phase = record.state.phase();
                     bail!("job {job} of the match is {phase}: {}", record.note)
                 }
-                (phase, _) => {
-                    if phase == JobPhase::Ready
-                        && hint.take_if(|at| *at <= Instant::now()).is_some()
-                    {
-                        self.bar.suspend(|| {
-                            eprint_line(&format!(
-                                "{job} is waiting for a worker: see `riftmesh status`"
-                            ))
-                        });
-                    }
-                    std::thread::park_timeout(POLL_INTERVAL);
+                MatchState::Playing(job, JobPhase::Ready)
+                    if hint.is_some_and(|at| at <= Instant::now()) =>
+                {
+                    hint = None;
+                    let line = format!("{job} is waiting for a worker: see `riftmesh status`");
+                    self.bar.suspend(|| eprint_line(&line));
                 }
+                MatchState::Playing(..) => std::thread::park_timeout(POLL_INTERVAL),
             }
         }
-        Ok((*chance, score))
+        Ok((jobs.chance, jobs.score.clone()))
     }
 }
 
 impl Drop for ClusterMatches {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
-        for job in self.matches.iter().rev().flat_map(|(_, open)| open) {
-            let order = Order::CancelJob(*job);
-            // A job that has finished refuses the order.
-            if !matches!(
-                self.client.order(self.client.new_id(&order), &order),
-                Ok(_) | Err(AskError::Refused(_))
-            ) {
-                return eprint_line(
-                    "some of the jobs could not be cancelled: see `riftmesh job list`",
-                );
-            }
+        if !self.matches.iter().rev().all(|it| it.cancel(&self.client)) {
+            eprint_line("some of the jobs could not be cancelled: see `riftmesh job list`");
         }
     }
 }
 
 /// Repeats an idempotent request while the cluster is unavailable.
-fn retry<T>(request: impl Fn() -> Result<T, AskError>) -> Result<T, AskError> {
+fn retry<T>(mut request: impl FnMut() -> Result<T, AskError>) -> Result<T, AskError> {
     let begin = Instant::now();
     loop {
         match request() {

@@ -6,9 +6,8 @@ use riftmesh_base::ConfigurationName;
 use super::match_context::{GamesArgs, MatchContext};
 use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
-use crate::cli::common::remote::with_request_exit;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{json, print_text};
+use crate::output::{print_answer, print_text};
 
 /// Options of `match`.
 #[derive(Debug, Args)]
@@ -40,18 +39,12 @@ pub struct MatchArgs {
 }
 
 pub fn run(args: &MatchArgs) -> anyhow::Result<Exit> {
-    with_request_exit(play(args))
-}
-
-fn play(args: &MatchArgs) -> anyhow::Result<Exit> {
     let pair = (&args.candidate, &args.opponent);
     let mut context = MatchContext::new(&args.games, &args.configuration, &[pair])?;
     let played = context.play(&args.candidate, &args.opponent, 0)?;
     let exit = context.finish();
-    if args.games.local.json {
-        json(&played)?;
-    } else {
-        print_text(&played.line());
-    }
+    print_answer(args.games.local.json, &played, || {
+        print_text(&played.line())
+    })?;
     exit
 }

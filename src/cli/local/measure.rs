@@ -24,7 +24,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{eprint_line, json, table};
+use crate::output::{eprint_line, print_answer, table};
 
 /// Returns the largest difference that rounding can explain. NVIDIA's tensor cores round 32-bit factors to TF32, which
 /// moves a gradient by up to 0.1 % of its length, and 16 bits move it by 1 %.
@@ -162,11 +162,7 @@ pub fn run(args: &MeasureArgs) -> anyhow::Result<Exit> {
             false => write_file(path, &results, EARLIER_RESULTS)?,
         }
     }
-    if args.json {
-        json(&measured)?;
-    } else {
-        measured.print();
-    }
+    print_answer(args.json, &measured, || measured.print())?;
     Ok(Exit::of(measured.agrees != Some(false)))
 }
 

@@ -8,7 +8,6 @@ use serde::Serialize;
 use super::match_context::{GamesArgs, MatchContext, MatchResult};
 use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
-use crate::cli::common::remote::with_request_exit;
 use crate::cli::common::values::parse_configuration;
 use crate::cli::ratings::{RatedPlayer, print_rated, rate_players, reference_of};
 use crate::output::{json, print_text};
@@ -54,10 +53,6 @@ impl Tournament {
 }
 
 pub fn run(args: &TournamentArgs) -> anyhow::Result<Exit> {
-    with_request_exit(play(args))
-}
-
-fn play(args: &TournamentArgs) -> anyhow::Result<Exit> {
     let mut names: Vec<String> = args.players.iter().map(ToString::to_string).collect();
     names.sort();
     names.dedup();

@@ -9,7 +9,6 @@ use riftmesh_api::dates::rfc3339;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::nodes::find;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, print_line};
@@ -24,10 +23,7 @@ pub fn run(
     // Filter by id, because a node's first events are recorded before its name is known.
     let id = node.map(|wanted| resolve_id(&client, wanted));
     let path = format!("/v1/mesh/events?follow={follow}");
-    let lines = match client.stream(&path) {
-        Ok(lines) => lines,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let lines = client.stream(&path)?;
     exit_when_stdout_closes()?;
     let mut left = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
     for text in lines.lines() {

@@ -6,24 +6,18 @@ use riftmesh_base::{NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 /// The response to a leave request: the node's id.
 #[derive(Debug, Serialize, Deserialize)]
 struct Leaving(NodeId);
 
 pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope = match leave(&ask.client(), force) {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
-    if ask.json {
-        json(&envelope)?;
-    } else {
-        print_line(&format!("{} leaves", envelope.name));
-    }
+    let envelope = leave(&ask.client(), force)?;
+    print_answer(ask.json, &envelope, || {
+        print_line(&format!("{} leaves", envelope.name))
+    })?;
     Ok(Exit::Ok)
 }
 

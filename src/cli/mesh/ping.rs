@@ -13,7 +13,6 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::nodes::find;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
@@ -40,7 +39,7 @@ pub struct PingArgs {
 
 pub fn run(args: &PingArgs) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
-    ping(args).or_else(|error| Ok(report_failure(&error)))
+    Ok(ping(args)?)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -7,7 +7,7 @@ use riftmesh_base::BlobHash;
 
 use super::resolve::model_path;
 use crate::cli::Exit;
-use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
+use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::output::eprint_line;
 
 pub const DECIDE_EXAMPLES: &str = "\
@@ -19,7 +19,7 @@ Exit codes: 0 done, 1 refused: the match results are insufficient, or the champi
 
 /// Looks up the model and its configuration's champion, then sends the order built by `make`. The order names both by
 /// hash, so the cluster refuses it if the champion has changed meanwhile.
-pub fn decide(
+fn decide(
     ask: &OrderArgs,
     wanted: &str,
     make: impl FnOnce(&ModelAnswer, Option<BlobHash>) -> Order,
@@ -30,13 +30,8 @@ pub fn decide(
         "`{wanted}` may be another model by now: with --repeat, name it by its hash"
     );
     let client = ask.ask.client();
-    let found = model_path(&client, wanted)
-        .and_then(|place| client.get::<ModelAnswer>(&place))
-        .and_then(|model| Ok((model, client.get::<Vec<ModelAnswer>>("/v1/models")?)));
-    let (model, models) = match found {
-        Ok((model, models)) => (model.answer, models.answer),
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let model: ModelAnswer = client.get(&model_path(&client, wanted)?)?.answer;
+    let models: Vec<ModelAnswer> = client.get("/v1/models")?.answer;
     let mut champions = models
         .iter()
         .filter(|other| other.configuration == model.configuration && other.champion);
@@ -49,4 +44,29 @@ pub fn decide(
         ));
     }
     Ok(exit)
+}
+
+pub fn promote(model: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    decide(ask, model, |model, expected| Order::JudgeModel {
+        configuration: model.configuration.clone(),
+        model: model.entry.record.hash,
+        expected,
+    })
+}
+
+pub fn reject(model: &str, reason: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    decide(ask, model, |model, _| Order::RejectModel {
+        configuration: model.configuration.clone(),
+        model: model.entry.record.hash,
+        reason: reason.to_owned(),
+    })
+}
+
+pub fn rollback(model: &str, reason: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    decide(ask, model, |model, expected| Order::RollBackModel {
+        configuration: model.configuration.clone(),
+        model: model.entry.record.hash,
+        expected,
+        reason: reason.to_owned(),
+    })
 }

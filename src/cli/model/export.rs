@@ -17,7 +17,6 @@ use serde::Serialize;
 use super::resolve::model_path;
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::cli::local::output_dir::write_network;
 use crate::output::{json, print_line};
@@ -62,10 +61,7 @@ pub fn run(args: &ExportArgs) -> anyhow::Result<Exit> {
     if is_onnx && wanted.contains('/') {
         return write_onnx(&ModelFiles::find(&args.model, None)?.read()?, args);
     }
-    let (found, parcel) = match fetch(&ask.client(), wanted) {
-        Ok(fetched) => fetched,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let (found, parcel) = fetch(&ask.client(), wanted)?;
     let (manifest, weights) = unpack(&parcel).map_err(anyhow::Error::msg)?;
     let record = &found.answer.entry.record;
     for (file, expected) in [(manifest, record.manifest), (weights, record.hash)] {

@@ -9,9 +9,8 @@ use riftmesh_learning::net::checkpoint::read_manifest_bytes;
 
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 /// Validates the model locally, so that errors are reported early, then uploads it.
 pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result<Exit> {
@@ -20,17 +19,13 @@ pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result
     let weights = std::fs::read(&files.weights)
         .with_context(|| format!("cannot read {}", files.weights.display()))?;
     let parcel = pack(&read_manifest_bytes(&files.manifest)?, &weights);
-    match ask
+    let envelope = ask
         .client()
-        .upload::<ModelEnteredAnswer>("/v1/models", &parcel)
-    {
-        Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
-        Ok(envelope) => {
-            print_line(&format_result(&envelope.answer));
-            Ok(Exit::Ok)
-        }
-        Err(error) => Ok(report_failure(&error)),
-    }
+        .upload::<ModelEnteredAnswer>("/v1/models", &parcel)?;
+    print_answer(ask.json, &envelope, || {
+        print_line(&format_result(&envelope.answer));
+    })?;
+    Ok(Exit::Ok)
 }
 
 fn format_result(entered: &ModelEnteredAnswer) -> String {

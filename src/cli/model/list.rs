@@ -6,25 +6,19 @@ use riftmesh_statemachine::models::ModelState;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Spare, Whole, Wide};
-use crate::output::{json, print_freshness, table};
+use crate::output::{print_answer, print_freshness, table};
 
 pub fn run(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut models = match ask.client().get::<Vec<ModelAnswer>>("/v1/models") {
-        Ok(models) => models,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let mut models = ask.client().get::<Vec<ModelAnswer>>("/v1/models")?;
     models
         .answer
         .retain(|model| configuration.is_none_or(|name| *name == model.configuration));
-    if ask.json {
-        json(&models)?;
-    } else {
+    print_answer(ask.json, &models, || {
         print_models(&models.answer);
         print_freshness(&models);
-    }
+    })?;
     Ok(Exit::Ok)
 }
 

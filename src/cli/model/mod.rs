@@ -6,10 +6,7 @@ mod import;
 mod inspect;
 mod lineage;
 mod list;
-mod promote;
-mod reject;
 mod resolve;
-mod rollback;
 mod show;
 
 use std::path::PathBuf;
@@ -144,13 +141,13 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
         ModelCommand::Lineage { model, ask } => lineage::run(model, ask),
         ModelCommand::Import { path, weights, ask } => import::run(ask, path, weights.as_deref()),
         ModelCommand::Export(args) => export::run(args),
-        ModelCommand::Promote { model, ask } => promote::run(model, ask),
-        ModelCommand::Reject { model, reason, ask } => reject::run(model, reason, ask),
+        ModelCommand::Promote { model, ask } => decide::promote(model, ask),
+        ModelCommand::Reject { model, reason, ask } => decide::reject(model, reason, ask),
         ModelCommand::Inspect {
             path,
             weights,
             json,
         } => inspect::run(path, weights.as_deref(), *json),
-        ModelCommand::Rollback { model, reason, ask } => rollback::run(model, reason, ask),
+        ModelCommand::Rollback { model, reason, ask } => decide::rollback(model, reason, ask),
     }
 }

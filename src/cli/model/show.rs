@@ -7,15 +7,12 @@ use super::list::state;
 use super::resolve::model_path;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{print_text, score_text};
 
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    match model_path(&ask.client(), model) {
-        Ok(place) => ask_and_print(ask, &place, print_model, |_| Exit::Ok),
-        Err(error) => Ok(report_failure(&error)),
-    }
+    let place = model_path(&ask.client(), model)?;
+    ask_and_print(ask, &place, print_model, |_| Exit::Ok)
 }
 
 fn print_model(model: &ModelAnswer) {

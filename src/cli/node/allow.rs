@@ -8,7 +8,7 @@ use super::target::{NamedNode, target};
 use crate::cli::Exit;
 use crate::cli::common::order::send_order;
 use crate::cli::common::rights::RightsArgs;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 /// Options of `node allow`.
 #[derive(Debug, Args)]
@@ -35,10 +35,6 @@ pub fn run(args: &AllowArgs) -> anyhow::Result<Exit> {
     );
     let (done, node) = (format!("{} may {rights}", member.name), member.node);
     let envelope = send_order(&args.node.ask, Order::AllowNode { node, rights })?;
-    if args.node.ask.json {
-        json(&envelope)?;
-    } else {
-        print_line(&done);
-    }
+    print_answer(args.node.ask.json, &envelope, || print_line(&done))?;
     Ok(Exit::Ok)
 }

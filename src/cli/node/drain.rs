@@ -1,4 +1,4 @@
-//! `node drain`: stops giving a node new jobs.
+//! `node drain` and `node undrain`: stop giving a node new jobs, and start again.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +9,8 @@ use riftmesh_base::duration::parse_duration;
 
 use super::target::{NamedNode, target, wait_until_idle};
 use crate::cli::Exit;
-use crate::cli::common::order::{report_failure, send_order};
-use crate::output::{eprint_line, json, print_line};
+use crate::cli::common::order::send_order;
+use crate::output::{eprint_line, json, print_answer, print_line};
 
 pub const DRAIN_EXAMPLES: &str = "\
 Examples, on a voter's machine:
@@ -38,17 +38,9 @@ pub struct DrainArgs {
 pub fn run(args: &DrainArgs) -> anyhow::Result<Exit> {
     let ask = &args.target.ask;
     let end = args.wait.map(|wait| Instant::now() + wait);
-    let drained = target(&args.target).and_then(|member| {
-        let within = args.within.map(Millis::from);
-        let node = member.node;
-        let envelope = send_order(ask, Order::DrainNode { node, within })?;
-        let progress = wait_until_idle(ask, node, end.unwrap_or_else(Instant::now))?;
-        Ok((envelope, progress))
-    });
-    let (envelope, progress) = match drained {
-        Ok(drained) => drained,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let (node, within) = (target(&args.target)?.node, args.within.map(Millis::from));
+    let envelope = send_order(ask, Order::DrainNode { node, within })?;
+    let progress = wait_until_idle(ask, node, end.unwrap_or_else(Instant::now))?;
     let member = &progress.member;
     if ask.json {
         json(&envelope.with(&progress))?;
@@ -77,4 +69,12 @@ pub fn run(args: &DrainArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(
         end.is_none() || (progress.is_settled() && !has_files),
     ))
+}
+
+pub fn undrain(args: &NamedNode) -> anyhow::Result<Exit> {
+    let member = target(args)?;
+    let envelope = send_order(&args.ask, Order::UndrainNode(member.node))?;
+    let line = format!("{} gets work again", member.name);
+    print_answer(args.ask.json, &envelope, || print_line(&line))?;
+    Ok(Exit::Ok)
 }

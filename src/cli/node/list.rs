@@ -8,10 +8,9 @@ use crate::cli::Exit;
 use crate::cli::common::members::{
     MemberFilter, devices, fetch_filtered_members, format_state, load,
 };
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Spare, Whole};
-use crate::output::{json, or_dash, print_freshness, table};
+use crate::output::{or_dash, print_answer, print_freshness, table};
 
 /// Options of `node list`.
 #[derive(Debug, Clone, Args)]
@@ -33,19 +32,14 @@ pub struct ListArgs {
 }
 
 pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
-    let mut envelope = match fetch_filtered_members(&args.ask.client(), &args.filter) {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let mut envelope = fetch_filtered_members(&args.ask.client(), &args.filter)?;
     let active = |member: &MemberAnswer| {
         !member.draining && ["up", "suspect"].contains(&member.state.as_str())
     };
     envelope
         .answer
         .retain(|member| !args.active || active(member));
-    if args.ask.json {
-        json(&envelope)?;
-    } else {
+    print_answer(args.ask.json, &envelope, || {
         table(
             &[
                 Whole("NAME"),
@@ -62,7 +56,7 @@ pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
             envelope.answer.iter().map(row),
         );
         print_freshness(&envelope);
-    }
+    })?;
     Ok(Exit::Ok)
 }
 

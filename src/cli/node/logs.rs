@@ -8,9 +8,8 @@ use riftmesh_base::text::printable;
 
 use super::target::NamedNode;
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::percent_encode;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 /// Longer than a voter waits for the node, so that its explanation arrives.
 const DEADLINE: Duration = Duration::from_secs(7);
@@ -35,14 +34,11 @@ pub struct LogsArgs {
 pub fn run(args: &LogsArgs) -> anyhow::Result<Exit> {
     let (node, ask) = (percent_encode(&args.target.node), &args.target.ask);
     let path = format!("/v1/nodes/{node}/logs?lines={}", args.lines);
-    match ask.client().get_within::<NodeLogs>(&path, DEADLINE) {
-        Err(error) => return Ok(report_failure(&error)),
-        Ok(logs) if ask.json => json(&logs)?,
-        Ok(logs) => {
-            for line in &logs.answer.lines {
-                print_line(&printable(line));
-            }
+    let logs = ask.client().get_within::<NodeLogs>(&path, DEADLINE)?;
+    print_answer(ask.json, &logs, || {
+        for line in &logs.answer.lines {
+            print_line(&printable(line));
         }
-    }
+    })?;
     Ok(Exit::Ok)
 }

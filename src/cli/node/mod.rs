@@ -13,7 +13,6 @@ mod run;
 mod run_values;
 mod show;
 mod target;
-mod undrain;
 
 use clap::Subcommand;
 
@@ -24,7 +23,6 @@ use self::run::RUN_EXAMPLES;
 pub use self::run::{RunArgs, is_founded};
 use self::target::NamedNode;
 use crate::cli::Exit;
-use crate::cli::common::remote::with_request_exit;
 
 /// The `node` family.
 #[derive(Debug, Subcommand)]
@@ -59,9 +57,9 @@ pub fn run(command: NodeCommand) -> anyhow::Result<Exit> {
         NodeCommand::List(args) => list::run(&args),
         NodeCommand::Show(args) => show::run(&args),
         NodeCommand::Logs(args) => logs::run(&args),
-        NodeCommand::Allow(args) => with_request_exit(allow::run(&args)),
+        NodeCommand::Allow(args) => allow::run(&args),
         NodeCommand::Drain(args) => drain::run(&args),
-        NodeCommand::Undrain(args) => undrain::run(&args),
+        NodeCommand::Undrain(args) => drain::undrain(&args),
         NodeCommand::Retire(args) => retire::run(&args),
     }
 }

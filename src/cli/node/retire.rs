@@ -12,7 +12,7 @@ use riftmesh_base::{Millis, Role};
 use super::target::{NamedNode, wait_until_idle};
 use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, is_running, require_listed, resolve};
-use crate::cli::common::order::{report_failure, send_order};
+use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
 use crate::cli::data::lose_last_copies;
 use crate::output::{eprint_line, json, print_line};
@@ -44,19 +44,18 @@ pub struct RetireArgs {
 }
 
 pub fn run(args: &RetireArgs) -> anyhow::Result<Exit> {
-    match retire_node(args) {
-        Ok(Some(envelope)) if args.target.ask.json => json(&envelope).map(|()| Exit::Ok),
-        Ok(Some(_)) => {
+    match retire_node(args)? {
+        Some(envelope) if args.target.ask.json => json(&envelope).map(|()| Exit::Ok),
+        Some(_) => {
             print_line(&format!("{} is retired", args.target.node));
             Ok(Exit::Ok)
         }
-        Ok(None) => {
+        None => {
             eprint_line(
                 "it still holds jobs, or files without a copy; run the same command again to resume, or add --lose-files",
             );
             Ok(Exit::Failed)
         }
-        Err(error) => Ok(report_failure(&error)),
     }
 }
 

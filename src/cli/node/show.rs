@@ -7,27 +7,21 @@ use super::target::NamedNode;
 use crate::cli::Exit;
 use crate::cli::common::members::{format_address, format_state};
 use crate::cli::common::nodes::{fetch_members, find_member};
-use crate::cli::common::order::report_failure;
 use crate::cli::common::units::micros;
-use crate::output::{count, json, print_freshness, print_text};
+use crate::output::{count, print_answer, print_freshness, print_text};
 
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
     let shown = fetch_members(&args.ask).and_then(|envelope| {
         let member = find_member(&args.node, &envelope)?;
         Ok(envelope.with(member))
     });
-    let envelope = match shown {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
-    if args.ask.json {
-        json(&envelope)?;
-    } else {
+    let envelope = shown?;
+    print_answer(args.ask.json, &envelope, || {
         for (name, value) in details(&envelope.answer) {
             print_text(&format!("{name:<12}{value}"));
         }
         print_freshness(&envelope);
-    }
+    })?;
     Ok(Exit::Ok)
 }
 

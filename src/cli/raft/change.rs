@@ -11,7 +11,6 @@ use riftmesh_raft::MemberOrder;
 
 use crate::cli::Exit;
 use crate::cli::common::nodes::{ResolvedNode, resolve};
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::{eprint_line, json, print_line};
 
@@ -36,10 +35,7 @@ pub fn change(
     order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
 ) -> anyhow::Result<Exit> {
     let client = args.ask.client();
-    let (order, seen) = match prepare(&client, &args.node, order) {
-        Ok(prepared) => prepared,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+    let (order, seen) = prepare(&client, &args.node, order)?;
     let outcome = send_until_done(
         &client,
         order,
@@ -47,7 +43,7 @@ pub fn change(
         Instant::now() + args.wait,
         args.ask.json,
     );
-    outcome.or_else(|error| Ok(report_failure(&error)))
+    Ok(outcome?)
 }
 
 pub fn prepare(

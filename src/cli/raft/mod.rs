@@ -1,7 +1,5 @@
 //! `raft`: manages Raft membership, leadership and snapshots.
 
-mod add_learner;
-mod add_voter;
 mod change;
 mod remove_voter;
 mod snapshot;
@@ -9,8 +7,9 @@ mod status;
 mod transfer_leader;
 
 use clap::Subcommand;
+use riftmesh_raft::MemberOrder;
 
-use self::change::ChangeArgs;
+use self::change::{ChangeArgs, change};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 
@@ -67,8 +66,14 @@ Exit codes: 0 done, 1 refused or not done in time (run it again to resume), 3 no
 pub fn run(command: &RaftCommand) -> anyhow::Result<Exit> {
     match command {
         RaftCommand::Status(ask) => status::run(ask),
-        RaftCommand::AddLearner(args) => add_learner::run(args),
-        RaftCommand::AddVoter(args) => add_voter::run(args),
+        RaftCommand::AddLearner(args) => change(args, |found| {
+            let (node, address) = found.to_add()?;
+            Ok(MemberOrder::AddLearner { node, address })
+        }),
+        RaftCommand::AddVoter(args) => change(args, |found| {
+            let (node, address) = found.to_add()?;
+            Ok(MemberOrder::AddVoter { node, address })
+        }),
         RaftCommand::RemoveVoter(args) => remove_voter::run(args),
         RaftCommand::TransferLeader { node, ask } => transfer_leader::run(node.as_deref(), ask),
         RaftCommand::Snapshot(ask) => snapshot::run(ask),

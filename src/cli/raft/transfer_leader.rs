@@ -6,7 +6,6 @@ use riftmesh_raft::MemberOrder;
 
 use super::change::{prepare, send_until_done};
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 
 pub fn run(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -18,11 +17,10 @@ pub fn run(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
             })
         })
     });
-    let order = match to.transpose() {
-        Ok(Some((order, _))) => order,
-        Ok(None) => MemberOrder::MoveLeader { to: None },
-        Err(error) => return Ok(report_failure(&error)),
+    let order = match to.transpose()? {
+        Some((order, _)) => order,
+        None => MemberOrder::MoveLeader { to: None },
     };
     let moved = send_until_done(&client, order, None, Instant::now(), ask.json);
-    moved.or_else(|error| Ok(report_failure(&error)))
+    Ok(moved?)
 }

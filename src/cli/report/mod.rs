@@ -22,10 +22,9 @@ use self::collect::{Collected, ConfigurationFacts};
 use self::losses::HEADS;
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::remote::with_request_exit;
 use crate::cli::common::values::parse_configuration;
 use crate::cli::ratings::{RatedPlayer, print_rated, reference_of};
-use crate::output::{eprint_line, json, print_line};
+use crate::output::{eprint_line, print_answer, print_line};
 
 /// Options of `report`.
 #[derive(Debug, Args)]
@@ -79,7 +78,7 @@ enum PageData<'a> {
 pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
     match &args.folder {
         Some(folder) => report_folder(args, folder),
-        None => with_request_exit(cluster::run(args)),
+        None => cluster::run(args),
     }
 }
 
@@ -122,14 +121,12 @@ fn report_folder(args: &ReportArgs, folder: &Path) -> anyhow::Result<Exit> {
         unreadable,
         drawings,
     };
-    if args.ask.json {
-        json(&report)?;
-    } else {
+    print_answer(args.ask.json, &report, || {
         report.configurations.iter().for_each(print);
         for drawing in report.drawings.iter().chain(&index) {
             print_line(&drawing.display().to_string());
         }
-    }
+    })?;
     Ok(Exit::of(report.unreadable.is_empty()))
 }
 

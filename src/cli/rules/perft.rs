@@ -6,7 +6,7 @@ use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, per
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::output::{json, print_line, table};
+use crate::output::{print_answer, print_line, table};
 
 /// Options of `rules perft`.
 #[derive(Debug, Args)]
@@ -58,11 +58,7 @@ pub fn run(args: &PerftArgs) -> anyhow::Result<Exit> {
         args.configuration
     );
     let counts = count(&position, args.depth);
-    if args.json {
-        json(&counts)?;
-    } else {
-        print(&counts, args.divide);
-    }
+    print_answer(args.json, &counts, || print(&counts, args.divide))?;
     Ok(Exit::Ok)
 }
 

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::records::{GameText, GameTexts, RecordFile, record_files};
-use crate::output::{Colour, eprint_line, ink, json, paint, print_line, table};
+use crate::output::{Colour, eprint_line, ink, paint, print_answer, print_line, table};
 
 /// The number of games held in memory and verified in parallel.
 const GAMES_AT_ONCE: usize = 256;
@@ -70,11 +70,7 @@ struct Divergence {
 
 pub fn run(files: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
     let found = verify(files)?;
-    if as_json {
-        json(&found)?;
-    } else {
-        print(&found);
-    }
+    print_answer(as_json, &found, || print(&found))?;
     Ok(Exit::of(found.mismatches + found.unreadable == 0))
 }
 

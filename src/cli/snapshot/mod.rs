@@ -1,7 +1,6 @@
 //! `snapshot`: saves, inspects and restores the replicated state. `backup` also saves the files.
 
 mod file;
-mod inspect;
 mod restore;
 mod restored_node;
 mod save;
@@ -11,6 +10,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use riftmesh_base::HostAddress;
 
+use self::file::{FileAnswer, read};
 pub use self::restored_node::{RestoreAnswer, RestoredNode, SavedState};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
@@ -73,7 +73,10 @@ Exit codes: 0 restored, 1 refused, and nothing was changed")]
 pub fn run(command: &SnapshotCommand) -> anyhow::Result<Exit> {
     match command {
         SnapshotCommand::Save { file, stale, ask } => save::run(file, *stale, ask),
-        SnapshotCommand::Inspect { file, json } => inspect::run(file, *json),
+        SnapshotCommand::Inspect { file, json } => {
+            FileAnswer::of(file, &read(file)?)?.print(*json)?;
+            Ok(Exit::Ok)
+        }
         SnapshotCommand::Restore {
             file,
             dir,

@@ -9,7 +9,7 @@ use riftmesh_node::config::reach::own_address;
 use super::file::read;
 use super::restored_node::{RestoredNode, SavedState};
 use crate::cli::Exit;
-use crate::output::{eprint_line, json};
+use crate::output::{eprint_line, print_answer};
 
 pub fn run(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyhow::Result<Exit> {
     let address = own_address(listen).context("--listen")?;
@@ -20,13 +20,11 @@ pub fn run(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyh
     let answer = RestoredNode::begin(dir)?.finish(saved, address, |state, node| {
         state.restart_on(node, |_| false)
     })?;
-    if as_json {
-        json(&answer)?;
-    } else {
+    print_answer(as_json, &answer, || {
         answer.print(listen);
         eprint_line(
             "a snapshot holds no games, networks or files of jobs: copy an old `blobs` folder into it, if there is one",
         );
-    }
+    })?;
     Ok(Exit::Ok)
 }

@@ -8,7 +8,6 @@ use riftmesh_userio::output::{OutputFile, Replace};
 
 use super::file::FileAnswer;
 use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::eprint_line;
 
@@ -16,13 +15,9 @@ pub fn run(file: &Path, is_stale: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
     // The state has the parameters of users' jobs in clear.
     let mut output = OutputFile::create_private(file, Replace::Nothing)?;
     let read = if is_stale { "?read=stale" } else { "" };
-    let bytes = match ask
+    let bytes = ask
         .client()
-        .download(&format!("/v1/raft/snapshot{read}"), FILE_BYTES_MAX as u64)
-    {
-        Ok(bytes) => bytes,
-        Err(error) => return Ok(report_failure(&error)),
-    };
+        .download(&format!("/v1/raft/snapshot{read}"), FILE_BYTES_MAX as u64)?;
     // Validate the download as a restore would, before saving it as a backup.
     let answer = FileAnswer::of(file, &bytes)?;
     output.write_all(&bytes)?;

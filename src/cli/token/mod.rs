@@ -3,16 +3,15 @@
 mod create;
 mod invitation;
 mod list;
-mod revoke;
 
 use clap::Subcommand;
+use riftmesh_api::orders::Order;
 use riftmesh_base::JoinTokenId;
 
 pub use self::invitation::{Invitation, invite};
 use crate::cli::Exit;
-use crate::cli::common::order::OrderArgs;
+use crate::cli::common::order::{OrderArgs, order};
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::remote::with_request_exit;
 
 /// The `token` family.
 #[derive(Debug, Subcommand)]
@@ -43,8 +42,11 @@ Exit codes: 0 revoked, 1 refused: no such token, or not on a voter's machine, 3 
 
 pub fn run(command: TokenCommand) -> anyhow::Result<Exit> {
     match command {
-        TokenCommand::Create(args) => with_request_exit(create::run(&args)),
+        TokenCommand::Create(args) => create::run(&args),
         TokenCommand::List { ask } => list::run(&ask),
-        TokenCommand::Revoke { id, ask } => revoke::run(id, &ask),
+        TokenCommand::Revoke { id, ask } => {
+            let done = format!("token {id} is revoked");
+            order(&ask, Order::RevokeToken(id), |_| done)
+        }
     }
 }

@@ -86,11 +86,15 @@ impl Help {
         };
         let mut lines = rest.lines().peekable();
         while let Some(heading) = lines.next() {
-            let has_options = lines.peek().is_some_and(|it| it.trim_start().starts_with('-'));
+            let has_options = lines
+                .peek()
+                .is_some_and(|it| it.trim_start().starts_with('-'));
             let entries = match heading {
                 "Commands:" => &mut help.subcommands,
                 "Arguments:" | "Options:" => &mut help.options,
-                _ if has_options && heading.ends_with(':') && help.closing.is_empty() => &mut help.options,
+                _ if has_options && heading.ends_with(':') && help.closing.is_empty() => {
+                    &mut help.options
+                }
                 _ => {
                     help.closing += &format!("{heading}\n");
                     continue;

@@ -1,14 +1,13 @@
 //! `cluster`: creates a cluster's credential and raises its feature level.
 
-mod create;
-mod upgrade;
-
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use riftmesh_api::orders::Order;
 
 use crate::cli::Exit;
-use crate::cli::common::order::OrderArgs;
+use crate::cli::common::order::{OrderArgs, order, outcome_text};
+use crate::output::eprint_line;
 
 /// The `cluster` family.
 #[derive(Debug, Subcommand)]
@@ -36,7 +35,14 @@ Exit codes: 0 done, 1 refused: a voter does not know the next level, 3 no node a
 
 pub fn run(command: &ClusterCommand) -> anyhow::Result<Exit> {
     match command {
-        ClusterCommand::Create { out } => create::run(out),
-        ClusterCommand::Upgrade { ask } => upgrade::run(ask),
+        ClusterCommand::Create { out } => {
+            riftmesh_node::make_credential(out)?;
+            eprint_line(&format!(
+                "wrote {}; copy it to each machine of the cluster, readable by its riftmesh user alone",
+                out.display()
+            ));
+            Ok(Exit::Ok)
+        }
+        ClusterCommand::Upgrade { ask } => order(ask, Order::RaiseLevel, outcome_text),
     }
 }

@@ -1,17 +1,20 @@
 //! `lock`: manages cluster-wide locks with fencing tokens.
 
-mod acquire;
-mod list;
-mod release;
-
 use std::time::Duration;
 
 use clap::Subcommand;
+use riftmesh_api::answers::LockAnswer;
+use riftmesh_api::orders::Order;
 use riftmesh_base::duration::parse_duration;
+use riftmesh_statemachine::lock::LockVerb;
+use riftmesh_statemachine::reply::Reply;
 
 use crate::cli::Exit;
-use crate::cli::common::order::OrderArgs;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::dates::format_date;
+use crate::cli::common::order::{OrderArgs, order};
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::Column::{Cut, Spare, Whole};
+use crate::output::table;
 
 /// The `lock` family.
 #[derive(Debug, Subcommand)]
@@ -61,13 +64,56 @@ Exit codes: 0 done, 1 refused: somebody else holds it, 3 no node answered, 4 out
 
 pub fn run(command: LockCommand) -> anyhow::Result<Exit> {
     match command {
-        LockCommand::List { ask } => list::run(&ask),
+        LockCommand::List { ask } => ask_and_print(
+            &ask,
+            "/v1/locks",
+            |locks: &Vec<_>| print_locks(locks),
+            |_| Exit::Ok,
+        ),
         LockCommand::Acquire {
             name,
             by,
             duration,
             ask,
-        } => acquire::run(name, by, duration, &ask),
-        LockCommand::Release { name, token, ask } => release::run(name, &token, &ask),
+        } => {
+            let verb = LockVerb::Acquire {
+                name,
+                owner: by,
+                ttl: duration.into(),
+            };
+            order(&ask, Order::Lock(verb), |answer| match answer.reply {
+                // Print only the token, because scripts must pass it to every later command about the lock.
+                Reply::Locked { token, .. } => token.to_string(),
+                _ => answer.said.clone(),
+            })
+        }
+        LockCommand::Release { name, token, ask } => {
+            let token = token.parse()?;
+            let done = format!("{name} is free");
+            let verb = LockVerb::Release { name, token };
+            order(&ask, Order::Lock(verb), |_| done)
+        }
     }
+}
+
+fn print_locks(locks: &[LockAnswer]) {
+    table(
+        &[
+            Whole("LOCK"),
+            Cut("OWNER"),
+            Whole("TOKEN"),
+            Spare("SINCE", 2),
+            Spare("UNTIL", 1),
+        ],
+        locks.iter().map(|answer| {
+            let lock = &answer.record;
+            vec![
+                lock.name.clone(),
+                lock.owner.clone(),
+                lock.token.to_string(),
+                format_date(answer.since_date.as_deref(), lock.since),
+                format_date(answer.until_date.as_deref(), lock.until),
+            ]
+        }),
+    );
 }
