@@ -3,7 +3,7 @@
 use riftmesh_api::answers::LeaderAnswer;
 
 use crate::cli::Exit;
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::query::{AskArgs, ask_and_check};
 use crate::output::print_text;
 use crate::output::status::leader_line;
 
@@ -14,7 +14,7 @@ Examples:
 Exit codes: 0 a quorum confirms it, 2 it is not known or not confirmed, 3 no node answered";
 
 pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(
+    ask_and_check(
         args,
         "/v1/leader",
         |leader: &LeaderAnswer| print_text(&leader_line(leader)),

@@ -64,12 +64,9 @@ Exit codes: 0 done, 1 refused: somebody else holds it, 3 no node answered, 4 out
 
 pub fn run(command: LockCommand) -> anyhow::Result<Exit> {
     match command {
-        LockCommand::List { ask } => ask_and_print(
-            &ask,
-            "/v1/locks",
-            |locks: &Vec<_>| print_locks(locks),
-            |_| Exit::Ok,
-        ),
+        LockCommand::List { ask } => {
+            ask_and_print(&ask, "/v1/locks", |locks: &Vec<_>| print_locks(locks))
+        }
         LockCommand::Acquire {
             name,
             by,

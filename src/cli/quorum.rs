@@ -3,7 +3,7 @@
 use riftmesh_api::answers::QuorumAnswer;
 
 use crate::cli::Exit;
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::query::{AskArgs, ask_and_check};
 use crate::output::Column::{Spare, Whole};
 use crate::output::status::quorum_line;
 use crate::output::{age, print_line, table};
@@ -15,7 +15,7 @@ Examples:
 Exit codes: 0 all voters are up, 1 one is down, 2 no quorum, 3 no node answered";
 
 pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(args, "/v1/quorum", print_quorum, |quorum: &QuorumAnswer| {
+    ask_and_check(args, "/v1/quorum", print_quorum, |quorum: &QuorumAnswer| {
         let missing = quorum.voters.iter().any(|voter| voter.up == Some(false));
         match (quorum.confirmed, missing) {
             (false, _) => Exit::NoQuorum,

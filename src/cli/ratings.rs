@@ -14,7 +14,7 @@ use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::cli::common::values::parse_configuration;
 use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::terminal::fitted_size;
-use crate::output::{Colour, json, paint, print_freshness, print_line, print_text, table};
+use crate::output::{Colour, paint, print_answer, print_freshness, print_line, print_text, table};
 
 /// A rating from fewer games is mostly luck, so it is listed after the others.
 const GAMES_MIN: u64 = 20;
@@ -47,23 +47,22 @@ pub fn run(args: &RatingsArgs) -> anyhow::Result<Exit> {
             print(ratings);
             print_legend(std::slice::from_ref(ratings));
         };
-        return ask_and_print(&args.ask, &path(name), print, |_| Exit::Ok);
+        return ask_and_print(&args.ask, &path(name), print);
     }
     let envelope = fetch_all(&args.ask)?;
-    if args.ask.json {
-        return json(&envelope).map(|()| Exit::Ok);
-    }
-    if envelope.answer.is_empty() {
-        print_line("the cluster has no configuration yet");
-    }
-    for ratings in &envelope.answer {
-        if is_played(ratings) {
-            print_line(&paint(Colour::Bold, ratings.configuration.as_str()));
+    print_answer(args.ask.json, &envelope, || {
+        if envelope.answer.is_empty() {
+            print_line("the cluster has no configuration yet");
         }
-        print(ratings);
-    }
-    print_legend(&envelope.answer);
-    print_freshness(&envelope);
+        for ratings in &envelope.answer {
+            if is_played(ratings) {
+                print_line(&paint(Colour::Bold, ratings.configuration.as_str()));
+            }
+            print(ratings);
+        }
+        print_legend(&envelope.answer);
+        print_freshness(&envelope);
+    })?;
     Ok(Exit::Ok)
 }
 

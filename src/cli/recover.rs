@@ -73,7 +73,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<Exit> {
         holdings: holdings.with_context(|| format!("cannot recover {}", args.dir.display()))?,
     };
     print_answer(args.json, &answer, || print_recovery(&answer, address))?;
-    Ok(if args.yes { Exit::Ok } else { Exit::Failed })
+    Ok(Exit::of(args.yes))
 }
 
 fn print_recovery(answer: &RecoverAnswer, address: SocketAddr) {

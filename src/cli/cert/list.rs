@@ -10,12 +10,7 @@ use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::{print_line, table};
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(
-        ask,
-        "/v1/certificates",
-        |known: &CertificatesAnswer| print_known(known),
-        |_| Exit::Ok,
-    )
+    ask_and_print(ask, "/v1/certificates", print_known)
 }
 
 fn print_known(known: &CertificatesAnswer) {

@@ -1,6 +1,7 @@
 //! Sends a query to a node and prints the response.
 
 use clap::Args;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::client::{ApiClient, AskError};
 use serde::Serialize;
@@ -42,8 +43,17 @@ pub fn missing<T>(envelope: &Envelope<T>, why: String) -> AskError {
     }
 }
 
-/// Fetches `path`, prints the response as JSON or with `print`, and returns the exit code chosen by `exit`.
+/// Fetches `path`, and prints the response as JSON or with `print`.
 pub fn ask_and_print<T: DeserializeOwned + Serialize>(
+    args: &AskArgs,
+    path: &str,
+    print: impl FnOnce(&T),
+) -> anyhow::Result<Exit> {
+    ask_and_check(args, path, print, |_| Exit::Ok)
+}
+
+/// Like [`ask_and_print`], for a command whose exit code depends on the answer.
+pub fn ask_and_check<T: DeserializeOwned + Serialize>(
     args: &AskArgs,
     path: &str,
     print: impl FnOnce(&T),
@@ -84,12 +94,12 @@ fn ask_and_print_envelope<T: DeserializeOwned + Serialize>(
     Ok(exit(&envelope.answer))
 }
 
+/// Encodes all but the characters that RFC 3986 leaves unreserved.
 pub fn percent_encode(text: &str) -> String {
-    let one = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-            char::from(byte).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(one).collect()
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
 }

@@ -10,7 +10,7 @@ use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print, missing};
 use crate::output::Column::{Cut, Spare, Whole};
-use crate::output::{json, print_line, table};
+use crate::output::{print_answer, print_line, table};
 
 pub const SECRET: &str = "(secret)";
 
@@ -29,22 +29,16 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
         };
         return Err(missing(&envelope, why).into());
     };
-    if ask.json {
-        json(&envelope.with(setting))?;
-    } else {
-        print_line(&setting.record.value);
-    }
+    let value = &setting.record.value;
+    print_answer(ask.json, &envelope.with(&setting), || print_line(value))?;
     Ok(Exit::Ok)
 }
 
 /// Runs `config get` without a key.
 pub fn run_all(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(
-        ask,
-        "/v1/settings",
-        |settings: &Vec<SettingAnswer>| print_settings(settings),
-        |_| Exit::Ok,
-    )
+    ask_and_print(ask, "/v1/settings", |settings: &Vec<SettingAnswer>| {
+        print_settings(settings)
+    })
 }
 
 fn print_settings(settings: &[SettingAnswer]) {

@@ -16,7 +16,6 @@ pub fn run(key: Option<String>, ask: &AskArgs) -> anyhow::Result<Exit> {
         ask,
         &format!("/v1/settings/changes{of}"),
         |changes: &Vec<SettingChangeAnswer>| print_changes(changes),
-        |_| Exit::Ok,
     )
 }
 

@@ -30,18 +30,10 @@ pub struct DataListArgs {
 
 pub fn run(args: &DataListArgs) -> anyhow::Result<Exit> {
     match &args.configuration {
-        None => ask_and_print(
-            &args.ask,
-            "/v1/data",
-            |all: &Vec<_>| print_summaries(all),
-            |_| Exit::Ok,
-        ),
-        Some(name) => ask_and_print(
-            &args.ask,
-            &format!("/v1/data/{name}"),
-            |files: &Vec<_>| print_files(files),
-            |_| Exit::Ok,
-        ),
+        None => ask_and_print(&args.ask, "/v1/data", |all: &Vec<_>| print_summaries(all)),
+        Some(name) => ask_and_print(&args.ask, &format!("/v1/data/{name}"), |files: &Vec<_>| {
+            print_files(files)
+        }),
     }
 }
 

@@ -9,7 +9,7 @@ use riftmesh_base::NodeId;
 use crate::cli::Exit;
 use crate::cli::common::nodes::{MemberList, fetch_members, find_member};
 use crate::cli::common::order::send_order;
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::query::{AskArgs, ask_and_check};
 use crate::cli::common::units::megabytes;
 use crate::output::Column::{Spare, Whole};
 use crate::output::{count, eprint_line, print_line, table};
@@ -77,7 +77,7 @@ pub fn run(args: &RiskArgs) -> anyhow::Result<Exit> {
         });
         print_losses(risk);
     };
-    ask_and_print(&args.ask, &risk_path(&nodes), print, |risk| {
+    ask_and_check(&args.ask, &risk_path(&nodes), print, |risk| {
         Exit::of(is_safe(risk))
     })
 }

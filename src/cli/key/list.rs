@@ -15,12 +15,9 @@ const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
 pub fn run(store: &KeyStore) -> anyhow::Result<Exit> {
     let Some(path) = &store.file else {
-        return ask_and_print(
-            &store.ask,
-            "/v1/keys",
-            |keys: &Vec<KeyRecord>| print_keys(keys),
-            |_| Exit::Ok,
-        );
+        return ask_and_print(&store.ask, "/v1/keys", |keys: &Vec<KeyRecord>| {
+            print_keys(keys)
+        });
     };
     let keys = key_file::read(path)?;
     print_answer(store.ask.json, &keys, || print_keys(&keys))?;

@@ -7,7 +7,7 @@ use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Whole, Wide};
 use crate::output::status::percent;
-use crate::output::{json, or_dash, print_freshness, print_line, table_lines};
+use crate::output::{or_dash, print_answer, print_freshness, print_line, table_lines};
 
 pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressDetails>>, AskError> {
     let mut envelope: Envelope<Vec<ProgressDetails>> = ask.client().get("/v1/progress")?;
@@ -24,19 +24,20 @@ pub fn print(
     envelope: &Envelope<Vec<ProgressDetails>>,
     lines: fn(&[(&ProgressDetails, &LearningAnswer)]) -> Vec<String>,
 ) -> anyhow::Result<Exit> {
-    if ask.json {
-        return json(envelope).map(|()| Exit::Ok);
-    }
-    let all = envelope.answer.iter();
-    let all: Vec<_> = all
-        .filter_map(|details| Some((details, details.progress.learning.as_ref()?)))
-        .collect();
-    if all.is_empty() {
-        print_line("no configuration is on the list; add one with `riftmesh learn add hex8_2p`");
-    } else {
-        lines(&all).iter().for_each(|line| print_line(line));
-    }
-    print_freshness(envelope);
+    print_answer(ask.json, envelope, || {
+        let all = envelope.answer.iter();
+        let all: Vec<_> = all
+            .filter_map(|details| Some((details, details.progress.learning.as_ref()?)))
+            .collect();
+        if all.is_empty() {
+            print_line(
+                "no configuration is on the list; add one with `riftmesh learn add hex8_2p`",
+            );
+        } else {
+            lines(&all).iter().for_each(|line| print_line(line));
+        }
+        print_freshness(envelope);
+    })?;
     Ok(Exit::Ok)
 }
 

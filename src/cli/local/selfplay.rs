@@ -19,7 +19,7 @@ use super::LocalArgs;
 use super::runner::LocalRunner;
 use crate::cli::Exit;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{eprint_line, json, print_line};
+use crate::output::{eprint_line, print_answer, print_line};
 
 /// Options of `selfplay`.
 #[derive(Debug, Args)]
@@ -179,34 +179,32 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
 
 impl Played {
     fn print(&self, as_json: bool) -> anyhow::Result<()> {
-        if as_json {
-            return json(self);
-        }
-        print_line(&format!(
-            "{}{} games of {}, {} rows, in {:.1} s ({:.2} games/s) on {}",
-            if self.stopped { "stopped after " } else { "" },
-            self.games,
-            self.configuration,
-            self.rows,
-            self.seconds,
-            self.games_per_second,
-            self.device
-        ));
-        if self.games_earlier > 0 {
-            print_line(&format!("  {} of them played before", self.games_earlier));
-        }
-        if let Some(evaluator) = &self.evaluator {
-            print_line(&format!("  {evaluator}"));
-        }
-        if self.played_again.differed > 0 {
-            let ReplayCheck { games, differed } = self.played_again;
-            eprint_line(&format!(
-                "{differed} of {games} games came out differently when they were played again: do not trust this machine"
+        print_answer(as_json, self, || {
+            print_line(&format!(
+                "{}{} games of {}, {} rows, in {:.1} s ({:.2} games/s) on {}",
+                if self.stopped { "stopped after " } else { "" },
+                self.games,
+                self.configuration,
+                self.rows,
+                self.seconds,
+                self.games_per_second,
+                self.device
             ));
-        }
-        for segment in &self.segments {
-            print_line(&format!("  {}", segment.display()));
-        }
-        Ok(())
+            if self.games_earlier > 0 {
+                print_line(&format!("  {} of them played before", self.games_earlier));
+            }
+            if let Some(evaluator) = &self.evaluator {
+                print_line(&format!("  {evaluator}"));
+            }
+            if self.played_again.differed > 0 {
+                let ReplayCheck { games, differed } = self.played_again;
+                eprint_line(&format!(
+                    "{differed} of {games} games came out differently when they were played again: do not trust this machine"
+                ));
+            }
+            for segment in &self.segments {
+                print_line(&format!("  {}", segment.display()));
+            }
+        })
     }
 }

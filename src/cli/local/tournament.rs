@@ -10,7 +10,7 @@ use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::values::parse_configuration;
 use crate::cli::ratings::{RatedPlayer, print_rated, rate_players, reference_of};
-use crate::output::{json, print_text};
+use crate::output::{print_answer, print_text};
 
 /// Options of `tournament`.
 #[derive(Debug, Args)]
@@ -41,14 +41,12 @@ struct Tournament {
 
 impl Tournament {
     fn print(&self, as_json: bool) -> anyhow::Result<()> {
-        if as_json {
-            return json(self);
-        }
-        print_rated(&self.ratings);
-        for played in &self.matches {
-            print_text(&played.line());
-        }
-        Ok(())
+        print_answer(as_json, self, || {
+            print_rated(&self.ratings);
+            for played in &self.matches {
+                print_text(&played.line());
+            }
+        })
     }
 }
 

@@ -16,7 +16,7 @@ use super::output_dir::{check_free, write_network};
 use crate::cli::Exit;
 use crate::cli::common::model_files::read_model;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 /// Options of `transfer`.
 #[derive(Debug, Args)]
@@ -75,24 +75,16 @@ pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
         model: child.manifest.weights,
         folder: args.out.clone(),
     };
-    if args.json {
-        json(&done)?;
-    } else if done.from == done.to {
-        print_line(&format!(
-            "{} of {} is in {}",
-            done.model.short(),
-            done.to,
-            done.folder.display()
-        ));
-    } else {
-        print_line(&format!(
-            "{} of {} became {} of {} in {}",
-            done.parent.short(),
-            done.from,
-            done.model.short(),
-            done.to,
-            done.folder.display()
-        ));
-    }
+    print_answer(args.json, &done, || {
+        let (model, to, folder) = (done.model.short(), &done.to, done.folder.display());
+        if done.from == done.to {
+            print_line(&format!("{model} of {to} is in {folder}"));
+        } else {
+            let (parent, from) = (done.parent.short(), &done.from);
+            print_line(&format!(
+                "{parent} of {from} became {model} of {to} in {folder}"
+            ));
+        }
+    })?;
     Ok(Exit::Ok)
 }

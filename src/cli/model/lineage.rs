@@ -13,6 +13,5 @@ pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
         ask,
         &format!("{place}/lineage"),
         |models: &Vec<ModelAnswer>| print_models(models),
-        |_| Exit::Ok,
     )
 }

@@ -12,7 +12,7 @@ use crate::output::{print_text, score_text};
 
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     let place = model_path(&ask.client(), model)?;
-    ask_and_print(ask, &place, print_model, |_| Exit::Ok)
+    ask_and_print(ask, &place, print_model)
 }
 
 fn print_model(model: &ModelAnswer) {

@@ -15,7 +15,7 @@ use crate::cli::common::nodes::{fetch_members, is_running, require_listed, resol
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
 use crate::cli::data::lose_last_copies;
-use crate::output::{eprint_line, json, print_line};
+use crate::output::{eprint_line, print_answer, print_line};
 
 /// Options of `node retire`.
 #[derive(Debug, Clone, Args)]
@@ -44,19 +44,15 @@ pub struct RetireArgs {
 }
 
 pub fn run(args: &RetireArgs) -> anyhow::Result<Exit> {
-    match retire_node(args)? {
-        Some(envelope) if args.target.ask.json => json(&envelope).map(|()| Exit::Ok),
-        Some(_) => {
-            print_line(&format!("{} is retired", args.target.node));
-            Ok(Exit::Ok)
-        }
-        None => {
-            eprint_line(
-                "it still holds jobs, or files without a copy; run the same command again to resume, or add --lose-files",
-            );
-            Ok(Exit::Failed)
-        }
-    }
+    let Some(envelope) = retire_node(args)? else {
+        eprint_line(
+            "it still holds jobs, or files without a copy; run the same command again to resume, or add --lose-files",
+        );
+        return Ok(Exit::Failed);
+    };
+    let line = format!("{} is retired", args.target.node);
+    print_answer(args.target.ask.json, &envelope, || print_line(&line))?;
+    Ok(Exit::Ok)
 }
 
 /// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node is not idle yet.

@@ -11,11 +11,9 @@ use crate::cli::common::units::micros;
 use crate::output::{count, print_answer, print_freshness, print_text};
 
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
-    let shown = fetch_members(&args.ask).and_then(|envelope| {
-        let member = find_member(&args.node, &envelope)?;
-        Ok(envelope.with(member))
-    });
-    let envelope = shown?;
+    let members = fetch_members(&args.ask)?;
+    let member = find_member(&args.node, &members)?;
+    let envelope = members.with(member);
     print_answer(args.ask.json, &envelope, || {
         for (name, value) in details(&envelope.answer) {
             print_text(&format!("{name:<12}{value}"));

@@ -9,7 +9,7 @@ use crate::output::Column::{Cut, Whole};
 use crate::output::{job_state, print_line, print_text, table};
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(ask, "/v1/queue", print_queue, |_| Exit::Ok)
+    ask_and_print(ask, "/v1/queue", print_queue)
 }
 
 fn print_queue(queue: &QueueView) {

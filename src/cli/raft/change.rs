@@ -12,7 +12,7 @@ use riftmesh_raft::MemberOrder;
 use crate::cli::Exit;
 use crate::cli::common::nodes::{ResolvedNode, resolve};
 use crate::cli::common::query::AskArgs;
-use crate::output::{eprint_line, json, print_line};
+use crate::output::{eprint_line, print_answer, print_line};
 
 /// The interval at which an unfinished membership change is resent.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,14 +36,8 @@ pub fn change(
 ) -> anyhow::Result<Exit> {
     let client = args.ask.client();
     let (order, seen) = prepare(&client, &args.node, order)?;
-    let outcome = send_until_done(
-        &client,
-        order,
-        seen,
-        Instant::now() + args.wait,
-        args.ask.json,
-    );
-    Ok(outcome?)
+    let until = Instant::now() + args.wait;
+    send_until_done(&client, order, seen, until, args.ask.json)
 }
 
 pub fn prepare(
@@ -67,7 +61,7 @@ pub fn send_until_done(
     seen: Option<LogIndex>,
     until: Instant,
     as_json: bool,
-) -> Result<Exit, AskError> {
+) -> anyhow::Result<Exit> {
     let mut request = MemberRequest {
         order,
         expected: seen,
@@ -78,17 +72,11 @@ pub fn send_until_done(
         let answer = &envelope.answer;
         let over = Instant::now() >= until;
         if answer.done || over {
-            let printed = if as_json {
-                json(&envelope)
-            } else {
-                print_line(&answer.said);
-                Ok(())
-            };
-            printed.map_err(|error| AskError::Refused(error.to_string()))?;
+            print_answer(as_json, &envelope, || print_line(&answer.said))?;
             if !answer.done {
                 eprint_line("not done yet; run the same command again to resume");
             }
-            return Ok(if answer.done { Exit::Ok } else { Exit::Failed });
+            return Ok(Exit::of(answer.done));
         }
         if last_printed != answer.said {
             last_printed.clone_from(&answer.said);

@@ -4,7 +4,7 @@ use riftmesh_api::answers::RaftAnswer;
 use riftmesh_raft::{AutopilotReport, MemberStatus, RaftRole, RaftStatus};
 
 use crate::cli::Exit;
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::query::{AskArgs, ask_and_check};
 use crate::output::Column::{Spare, Whole};
 use crate::output::{Colour, age, or_dash, paint, print_text, table};
 
@@ -12,7 +12,7 @@ use crate::output::{Colour, age, or_dash, paint, print_text, table};
 const SILENCE_MS: u64 = 10_000;
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(ask, "/v1/raft", print_status, health)
+    ask_and_check(ask, "/v1/raft", print_status, health)
 }
 
 fn health(answer: &RaftAnswer) -> Exit {

@@ -21,6 +21,5 @@ pub fn run(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
         Some((order, _)) => order,
         None => MemberOrder::MoveLeader { to: None },
     };
-    let moved = send_until_done(&client, order, None, Instant::now(), ask.json);
-    Ok(moved?)
+    send_until_done(&client, order, None, Instant::now(), ask.json)
 }

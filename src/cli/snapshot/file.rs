@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::cli::common::state_summary::print_state_summary;
 use crate::cli::common::units::megabytes;
-use crate::output::{json, print_line};
+use crate::output::{print_answer, print_line};
 
 #[derive(Debug, Serialize)]
 pub(super) struct FileAnswer {
@@ -43,18 +43,16 @@ impl FileAnswer {
     }
 
     pub fn print(&self, as_json: bool) -> anyhow::Result<()> {
-        if as_json {
-            return json(self);
-        }
-        print_line(&format!(
-            "{}: {}, made by {} in epoch {}",
-            self.file.display(),
-            megabytes(self.bytes),
-            self.origin.node,
-            epoch::name(self.origin.epoch)
-        ));
-        print_state_summary(self.last, &self.voters, self.state_hash, &self.summary);
-        Ok(())
+        print_answer(as_json, self, || {
+            print_line(&format!(
+                "{}: {}, made by {} in epoch {}",
+                self.file.display(),
+                megabytes(self.bytes),
+                self.origin.node,
+                epoch::name(self.origin.epoch)
+            ));
+            print_state_summary(self.last, &self.voters, self.state_hash, &self.summary);
+        })
     }
 }
 

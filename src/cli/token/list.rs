@@ -11,12 +11,9 @@ use crate::output::Column::{Cut, Whole};
 use crate::output::table;
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(
-        ask,
-        "/v1/tokens",
-        |tokens: &Vec<JoinTokenView>| print_tokens(tokens),
-        |_| Exit::Ok,
-    )
+    ask_and_print(ask, "/v1/tokens", |tokens: &Vec<JoinTokenView>| {
+        print_tokens(tokens)
+    })
 }
 
 fn print_tokens(tokens: &[JoinTokenView]) {
