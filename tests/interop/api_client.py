@@ -7,8 +7,8 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from harness import OPENER
 from jsonschema import Draft202012Validator
+from local_http import OPENER
 from nodes import TIMEOUT_SECONDS, Server, wait_for
 
 JSON = "application/json"

@@ -10,7 +10,8 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from harness import OPENER, ROOT, program
+from harness import ROOT, program
+from local_http import OPENER
 from nodes import Launcher, Server, free_port, wait_for
 
 FILES = ROOT / "docs/monitoring"
