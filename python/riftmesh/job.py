@@ -54,7 +54,7 @@ class Remote:
 
     def files(self) -> list[dict[str, Any]]:
         """Lists the output files of a job that has ended. A link to a file counts as that file."""
-        return list(self._transport.get(f"{self._path}/files", self._query))
+        return list(self._transport.get(f"{self._path}/files", {**self._query, "folder": "output"}))
 
     def logs(self, follow: bool = False) -> Iterator[str]:
         """Yields what its last attempt has printed, with `follow` until it has ended."""
@@ -77,7 +77,7 @@ class Remote:
 
     def _download(self, folder: Path, force: bool) -> list[Path]:
         try:
-            files = self._transport.get(f"{self._path}/files", {**self._query, "all": "true"})
+            files = self._transport.get(f"{self._path}/files", {**self._query, "folder": "output", "all": "true"})
         except Refused:
             # During a rollout, a voter of the last release knows only files. Any other refusal comes again.
             files = self.files()

@@ -174,6 +174,7 @@ def test_a_lost_result_fails_its_own_future_and_the_newest_backup(launcher, tmp_
         assert cluster.job(other.id).result(TIMEOUT_SECONDS) == 1
         with pytest.raises(riftmesh.Refused, match="lost"):
             cluster.job(lost.id).result(TIMEOUT_SECONDS)
+        assert voter.ask(f"/v1/tasks/{lost}")["result"] == {"$file": ".result.json"}
     assert "it lacks" in failing(voter, "backup", "create", tmp_path / "backups")
     verified = subprocess.run([BINARY, "backup", "verify", tmp_path / "backups", "--json"], capture_output=True)
     newest = max(path.stem for path in (tmp_path / "backups/backups").iterdir())

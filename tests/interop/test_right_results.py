@@ -387,12 +387,23 @@ def test_every_client_gets_a_large_result(cluster, length):
     assert f"1\t{text}" in run(cluster, "job", "results", members)
     assert json.loads(run(cluster, "job", "show", f"{members}.1", "--json"))["result"] == value
     assert len(run(cluster, "job", "show", job)) < 1000
-    listed = cluster.jobs("count", limit=1)[0]
-    for record in (job.info(), listed):
-        assert (record.get("result"), record["result_in_file"]) == (
-            (value, False) if length < 1 << 20 else (None, True)
-        )
-        assert not record["has_files"]
+    listed, info, is_large = cluster.jobs("count", limit=1)[0], job.info(), length > 1 << 20
+    assert (info["result_in_file"], listed["result_in_file"]) == (is_large, is_large)
+    assert (info["result"], listed.get("result")) == ((STAND_IN, None) if is_large else (value, value))
+    assert job.files() == []
+
+
+def test_a_result_that_no_answer_has_room_for_is_found_by_its_stand_in(cluster):
+    def ask(path):
+        return cluster._transport.get(f"/v1/tasks/{path}")
+
+    job, members = cluster.submit("count", {"length": 17 << 20}), cluster.map("count", [17 << 20])
+    assert job.result(TIMEOUT_SECONDS) == next(iter(members))
+    member = ask(f"{members}/results")["results"][0]
+    for record in (ask(job), member):
+        assert (record["result"], record["result_in_file"], record["has_files"]) == (STAND_IN, True, True)
+    assert [file["name"] for file in ask(f"{job}/files")] == [STAND_IN["$file"]]
+    assert job.files() == []
 
 
 def test_a_large_result_is_none_of_the_jobs_files(cluster, tmp_path):

@@ -147,7 +147,7 @@ pub struct TaskJob {
     pub progress: u8,
     /// The result of a completed job.
     pub result: Option<JsonText>,
-    /// True if `result` is left out because of its size. It is then the one file of the folder `result`.
+    /// True if `result` is only the stand-in `{"$file": NAME}`. The result is then the one file of the folder `result`.
     #[serde(default)]
     pub result_in_file: bool,
     /// The end of its last error.
@@ -296,7 +296,7 @@ pub struct MemberResult {
     /// The result of a completed member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<JsonText>,
-    /// True if `result` is left out because of its size. It is then the one file of the folder `result`.
+    /// True if `result` is only the stand-in `{"$file": NAME}`. The result is then the one file of the folder `result`.
     #[serde(default)]
     pub result_in_file: bool,
     /// The end of a failed member's error.

@@ -70,19 +70,13 @@ fn json(text: &str) -> JsonText {
         .unwrap_or_else(|_| serde_json::Value::from(text).into())
 }
 
-pub fn result_of(ending: &TaskEnding) -> Option<JsonText> {
-    match &ending.result {
+/// Returns the result as the program has reported it, and true if that stands for a file.
+fn inline_result(ending: &TaskEnding) -> (Option<JsonText>, bool) {
+    let result = match &ending.result {
         TaskResult::Done(text) if !text.is_empty() => Some(json(text)),
         _ => None,
-    }
-}
-
-/// Returns the result, or else true if it is stored as a file. No client sees what stands for such a file in the state.
-fn inline_result(ending: &TaskEnding) -> (Option<JsonText>, bool) {
-    match ending.result_file() {
-        Some(_) => (None, true),
-        None => (result_of(ending), false),
-    }
+    };
+    (result, ending.result_file().is_some())
 }
 
 /// No retry follows a failure that the program has called final.

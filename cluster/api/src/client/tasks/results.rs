@@ -11,8 +11,15 @@ impl TaskClient {
     /// Downloads the result of a job that has `result_in_file`.
     pub fn with_result(&self, mut job: TaskJob) -> Result<TaskJob, AskError> {
         if std::mem::take(&mut job.result_in_file) {
-            match self.large_result(TaskRef::new(job.id, job.index))? {
-                Ok(result) => job.result = Some(result),
+            job.result = None;
+            let id = TaskRef::new(job.id, job.index);
+            match self.large_result(id)? {
+                Ok(result) => {
+                    job.result = Some(result);
+                    // The result's own file may have counted.
+                    job.has_files =
+                        job.has_files && !self.entries(id, FolderKind::Output)?.is_empty();
+                }
                 Err(why) => (job.status, job.error) = (TaskStatus::Error, Some(why)),
             }
         }
@@ -25,6 +32,7 @@ impl TaskClient {
         member: &mut MemberResult,
     ) -> Result<(), AskError> {
         if std::mem::take(&mut member.result_in_file) {
+            member.result = None;
             match self.large_result(TaskRef::new(array, Some(member.index)))? {
                 Ok(result) => member.result = Some(result),
                 Err(why) => (member.status, member.error) = (TaskStatus::Error, Some(why)),

@@ -25,6 +25,7 @@ use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::time::{Duration, Instant};
 
+use super::results::INLINE_BYTES_MAX;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::protocol::Inspection;
 use crate::queries::task_view::{Found, has_ended};
@@ -190,6 +191,8 @@ async fn list(
     ) {
         (Some(FolderKind::Result), Some((result, _))) => Arc::new(result),
         (Some(FolderKind::Result), None) => Arc::default(),
+        // No answer has room for this result, so the file that its stand-in names must be found.
+        (None, Some((result, _))) if result.bytes() > INLINE_BYTES_MAX => stored,
         (_, Some((_, others))) => Arc::new(others),
         (_, None) => stored,
     };

@@ -1,6 +1,7 @@
 //! Puts the results that are stored as files into answers.
 //!
-//! A result that an answer has no room for is left out and marked with `result_in_file`. The clients download it.
+//! A result that an answer has no room for keeps its stand-in, so that nobody takes it for `null`, and is marked with
+//! `result_in_file`. The clients download it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{TaskHandler, Viewer, unavailable};
-use crate::queries::task_view::{describe, describe_found, describe_result, result_of};
+use crate::queries::task_view::{describe, describe_found, describe_result};
 
 /// The largest result that a voter takes into its memory for an answer.
 pub(super) const INLINE_BYTES_MAX: u64 = 16 << 20;
@@ -184,15 +185,17 @@ impl TaskHandler {
         let split = output.split_result(name, RESULT_BYTES_MAX);
         let Some((only, others)) = split.map_err(unavailable)? else {
             // It was the program's own result, and only looked like a stand-in.
-            (*result, *is_in_file) = (ending.and_then(result_of), false);
+            *is_in_file = false;
             return Ok(0);
         };
-        *has_files = others.has_folder("");
         let bytes = only.bytes();
         if bytes <= room {
-            *result = self.read_json(only).await?;
-            *is_in_file = result.is_none();
+            let Some(json) = self.read_json(only).await? else {
+                return Ok(bytes);
+            };
+            (*result, *is_in_file) = (Some(json), false);
         }
+        *has_files = others.has_folder("") || bytes > INLINE_BYTES_MAX;
         Ok(bytes)
     }
 
