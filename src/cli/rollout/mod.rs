@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
 use riftmesh_api::answers::{LeaderAnswer, MemberAnswer};
+use riftmesh_api::client::ApiClient;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{Millis, NodeId};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use self::binary::Binary;
 use self::plan::{RolloutPlan, Stage};
@@ -99,6 +100,7 @@ impl<'a> Outcome<'a> {
 
 pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
     let client = args.ask.client();
+    check_level(&client)?;
     let binary = args
         .binary
         .as_deref()
@@ -136,6 +138,24 @@ pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
         Millis::from(began.elapsed())
     ));
     Ok(Exit::Ok)
+}
+
+/// Refuses a cluster below level 9, because the first leader of this build would raise it for good.
+fn check_level(client: &ApiClient) -> anyhow::Result<()> {
+    /// Only the leader's metrics name the level, but every node tells whether it has level 9's copies of games.
+    #[derive(Deserialize)]
+    struct Risk {
+        copies_games: bool,
+    }
+    let risk = client.get::<Risk>("/v1/files/risk");
+    let risk =
+        risk.context("cannot tell whether the cluster is at level 9, so nothing was restarted")?;
+    ensure!(
+        risk.answer.copies_games,
+        "the cluster is below level 9, at which this build does not run, so nothing was restarted;\n\
+         repeat `riftmesh cluster upgrade` until it reaches 9, which cannot be undone"
+    );
+    Ok(())
 }
 
 /// Returns the nodes to restart, after checking that each of them can.
@@ -225,4 +245,24 @@ fn walk(
         }
     }
     Ok(bar.position() as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::common::fake_node::fake_node_with;
+
+    #[test]
+    fn a_cluster_below_level_9_is_refused() {
+        let check = |copies_games: bool| {
+            let envelope = serde_json::json!({
+                "node": NodeId(1), "name": "v1", "mode": "linearizable", "answer": {"copies_games": copies_games},
+            });
+            let node = fake_node_with(Some("200 OK"), envelope.to_string());
+            check_level(&ApiClient::new(&[node]))
+        };
+        check(true).unwrap();
+        let refusal = check(false).unwrap_err().to_string();
+        assert!(refusal.contains("`riftmesh cluster upgrade`"), "{refusal}");
+    }
 }
