@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use riftmesh_base::Role;
+use riftmesh_base::{NodeId, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::level::OLDEST_RUNNING_LEVEL;
 use riftmesh_statemachine::{Body, Command, Reply, State};
@@ -23,6 +23,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 fn is_raised(state: &State) -> bool {
     state.level() >= OLDEST_RUNNING_LEVEL
+}
+
+fn voters(state: &State) -> Vec<NodeId> {
+    let nodes = state.nodes().map(|entry| entry.record.id);
+    nodes.filter(|node| state.is_voter(*node)).collect()
 }
 
 /// True for what the raise may need: a voter in the roster, and room for the limits among the settings.
@@ -56,24 +61,24 @@ impl VoterService {
     /// Tries to raise the level whenever this voter leads, until some leader has.
     pub async fn raise_old_level(self: Arc<Self>) {
         while !self.raft.read(|_, state| is_raised(state)) {
-            if self.catch_up().await.is_ok()
-                && let Err(error) = self.raise().await
-            {
-                tracing::warn!("the cluster serves nobody until its level is raised: {error:#}");
-                sleep(RETRY_PAUSE).await;
+            if self.catch_up().await.is_ok() {
+                let (level, known) = self.raft.read(|_, state| (state.level(), voters(state)));
+                if let Err(error) = self.raise(level, &known).await {
+                    // The raise must name every voter, and those of a new cluster are admitted at this very time.
+                    if self.raft.read(|_, state| voters(state)) != known {
+                        continue;
+                    }
+                    tracing::warn!(
+                        "the cluster serves nobody until its level is raised: {error:#}"
+                    );
+                    sleep(RETRY_PAUSE).await;
+                }
             }
             sleep(CHECK_INTERVAL).await;
         }
     }
 
-    async fn raise(&self) -> anyhow::Result<()> {
-        let (level, voters) = self.raft.read(|_, state| {
-            let nodes = state.nodes().map(|entry| entry.record.id);
-            (
-                state.level(),
-                Vec::from_iter(nodes.filter(|node| state.is_voter(*node))),
-            )
-        });
+    async fn raise(&self, level: u32, voters: &[NodeId]) -> anyhow::Result<()> {
         if level >= OLDEST_RUNNING_LEVEL || voters.is_empty() {
             return Ok(());
         }
@@ -85,7 +90,7 @@ impl VoterService {
         // No voter is asked, because one that was lost would block the cluster. A build that lacks the level halts.
         let upgrades = (level + 1..=OLDEST_RUNNING_LEVEL).map(|level| Body::UpgradeTo {
             level,
-            advertised: voters.clone(),
+            advertised: voters.to_vec(),
         });
         self.commit(upgrades.collect()).await
     }

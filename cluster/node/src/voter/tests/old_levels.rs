@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use riftmesh_base::Role;
 use riftmesh_statemachine::Body;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::exchanges::{admit, client};
 use super::{ALL, Machines, SOON, no_blobs, until};
@@ -44,6 +44,25 @@ async fn the_next_leader_goes_on_whenever_the_first_is_killed() {
         };
         let agree = || states() == [(9, states()[0].1); 3];
         until("equal states at level 9", || agree().then_some(())).await;
+        for node in ALL {
+            machines.kill(node).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_is_admitted_during_the_raise_causes_no_pause() {
+    let (_folder, blobs) = no_blobs();
+    for delay in 0..60 {
+        let mut machines = Machines::all(&blobs).await;
+        machines.leader(&ALL).await;
+        let user = client(&machines, 8);
+        admit(&user, 1, Role::Voter).await;
+        sleep(Duration::from_millis(delay)).await;
+        admit(&user, 2, Role::Voter).await;
+        let admitted = Instant::now();
+        user.propose(Body::Tick, SOON).await.unwrap();
+        assert!(admitted.elapsed() < Duration::from_secs(1), "{delay} ms");
         for node in ALL {
             machines.kill(node).await;
         }
