@@ -8,7 +8,8 @@ use futures::future::join_all;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::{FencingToken, JobId, Millis, NodeId, SessionId};
 
-use riftmesh_statemachine::job::{GrantedJob, JobKind, JobPhase, JobSpec};
+use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner, JobPhase, JobSpec};
+use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Body, Command, Refusal, Reply};
@@ -222,4 +223,35 @@ async fn every_job_is_granted_once_under_faults() {
         let distinct: BTreeSet<_> = granted.iter().collect();
         assert_eq!((granted.len(), distinct.len()), (JOBS, JOBS), "seed {seed}");
     }
+}
+
+/// A worker binds the planner's jobs to its devices differently, and a key tells nothing about the owner.
+#[tokio::test(start_paused = true)]
+async fn a_worker_learns_the_owners() {
+    let (_folder, blobs) = no_blobs();
+    let machines = Machines::all(&blobs).await;
+    let user = serving(&machines).await;
+    let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
+    let training = |key: &str| {
+        Body::submit(vec![JobSpec {
+            unique_key: Some(key.to_owned()),
+            ..JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}")
+        }])
+    };
+    user.propose(training("train/resnet/1"), SOON)
+        .await
+        .unwrap();
+    let mut body = training("train/hex8_2p/1");
+    if let Body::Submit(submission) = &mut body {
+        submission.jobs[0].purpose = Some(JobPurpose::Training);
+    }
+    leader
+        .propose(Command { origin: None, body }, SOON)
+        .await
+        .unwrap();
+    let mut worker = Worker::open(&machines, 9).await;
+    let mut jobs = worker.exchange(Vec::new()).await.unwrap().jobs;
+    jobs.sort_by_key(|job| job.grant.job);
+    let owners = Vec::from_iter(jobs.iter().map(|job| job.owner));
+    assert_eq!(owners, [JobOwner::User, JobOwner::Planner]);
 }
