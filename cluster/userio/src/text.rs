@@ -83,12 +83,55 @@ pub fn decode_file(name: &Path, file: impl Read + 'static) -> Box<dyn BufRead> {
 }
 
 /// Converts UTF-16 to UTF-8 as it is read, and drops a byte order mark. All other bytes pass unchanged.
+/// Damaged UTF-16 is an error.
 pub fn decode_text(text: impl Read + 'static) -> Box<dyn BufRead> {
     let decoded = DecodeReaderBytesBuilder::new()
         .utf8_passthru(true)
         .strip_bom(true)
-        .build(text);
+        .build(Utf16Check {
+            text,
+            mark: None,
+            odd_byte: None,
+            is_pair_open: false,
+        });
     Box::new(BufReader::new(decoded))
+}
+
+/// Passes bytes on, and fails where they are damaged UTF-16. The decoder would silently put U+FFFD there.
+struct Utf16Check<R> {
+    text: R,
+    /// The first two bytes.
+    mark: Option<[u8; 2]>,
+    odd_byte: Option<u8>,
+    is_pair_open: bool,
+}
+
+impl<R: Read> Read for Utf16Check<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let damaged = || io::Error::new(ErrorKind::InvalidData, "invalid UTF-16; save it as UTF-8");
+        let length = self.text.read(out)?;
+        for &byte in &out[..length] {
+            let Some(first) = self.odd_byte.take() else {
+                self.odd_byte = Some(byte);
+                continue;
+            };
+            let high = match self.mark.get_or_insert([first, byte]) {
+                [0xff, 0xfe] => byte,
+                [0xfe, 0xff] => first,
+                _ => return Ok(length),
+            };
+            if (0xdc..0xe0).contains(&high) != self.is_pair_open {
+                return Err(damaged());
+            }
+            self.is_pair_open = (0xd8..0xdc).contains(&high);
+        }
+        let is_utf16 = matches!(self.mark, Some([0xff, 0xfe] | [0xfe, 0xff]));
+        let is_at_end = length == 0 && !out.is_empty();
+        if is_utf16 && is_at_end && (self.odd_byte.is_some() || self.is_pair_open) {
+            return Err(damaged());
+        }
+        Ok(length)
+    }
 }
 
 #[cfg(test)]
@@ -130,6 +173,21 @@ mod tests {
         for short in ["", "1", "[]"] {
             assert_eq!(read("a", short.into()).unwrap(), short);
         }
+    }
+
+    #[test]
+    fn a_damaged_text_in_utf16_is_refused() {
+        let damaged: [&[u8]; 4] = [
+            b"\xff\xfea\0x",
+            b"\xff\xfea\0\0\xd8",
+            b"\xff\xfe\0\xd8a\0",
+            b"\xfe\xff\0a\xdc\0",
+        ];
+        for bytes in damaged {
+            let error = read("a", bytes.to_vec()).unwrap_err();
+            assert!(error.to_string().contains("UTF-16"), "{bytes:?}");
+        }
+        assert_eq!(read("a", b"\xff\xfe\xfd\xff".to_vec()).unwrap(), "\u{fffd}");
     }
 
     #[test]
