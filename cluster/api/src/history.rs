@@ -3,7 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
-use riftmesh_base::{BlobHash, ConfigurationName, JobId};
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis};
 use riftmesh_statemachine::archive::ArchiveLink;
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord};
 use schemars::JsonSchema;
@@ -63,6 +63,9 @@ impl<J> HistoryAnswer<J> {
 pub enum HistoryPlace {
     /// After this job, which was still in the state.
     After(JobId),
+    /// After this built-in job, if one has been passed, and before this time and id among the tasks. It needs no record
+    /// of a task, because that may expire.
+    AmongTasks(Option<JobId>, (Millis, JobId)),
     /// The beginning of this batch.
     Batch(ArchiveLink),
     /// After this job, which is in this batch or one that is scanned later.
@@ -79,6 +82,8 @@ impl Display for HistoryPlace {
         let batch = |link: &ArchiveLink| format!("{}.{}", link.number, link.hash);
         match self {
             Self::After(job) => write!(f, "{job}"),
+            Self::AmongTasks(None, (at, task)) => write!(f, "{}-{}", at.0, task.0),
+            Self::AmongTasks(Some(job), (at, task)) => write!(f, "{job}-{}-{}", at.0, task.0),
             Self::Batch(link) => f.write_str(&batch(link)),
             Self::Within(job, link) => write!(f, "{job}.{}", batch(link)),
         }
@@ -94,8 +99,17 @@ impl FromStr for HistoryPlace {
             let (number, hash) = (number.parse().ok()?, hash.parse::<BlobHash>().ok()?);
             Some(ArchiveLink { number, hash })
         };
+        let bound =
+            |at: &str, task: &str| Some((Millis(at.parse().ok()?), JobId(task.parse().ok()?)));
         let place = match parts[..] {
-            [after] => job(after).map(Self::After),
+            [in_state] => match Vec::from_iter(in_state.split('-'))[..] {
+                [after] => job(after).map(Self::After),
+                [at, task] => bound(at, task).map(|bound| Self::AmongTasks(None, bound)),
+                [after, at, task] => job(after)
+                    .zip(bound(at, task))
+                    .map(|(job, bound)| Self::AmongTasks(Some(job), bound)),
+                _ => None,
+            },
             [number, hash] => link(number, hash).map(Self::Batch),
             [after, number, hash] => job(after)
                 .zip(link(number, hash))

@@ -6,7 +6,7 @@ use riftmesh_api::filter::ListFilter;
 use riftmesh_api::history::{
     HISTORY_BATCHES, HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace, HistoryQuery,
 };
-use riftmesh_base::{BlobHash, JobId};
+use riftmesh_base::{BlobHash, JobId, Millis};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
@@ -48,18 +48,13 @@ pub fn search(
         },
     };
     let batch = match query.from {
-        None => scan.through_state(viewer),
+        None => scan.through_state(viewer, None, (Millis(u64::MAX), JobId(0)))?,
         Some(HistoryPlace::After(job)) => {
-            scan.skip_through = Some(job);
-            let known = state.job_record(job).filter(|job| is_visible(job, viewer));
-            if known.is_some_and(|record| !record.state.phase().is_final()) {
-                return Err(AnswerError::Invalid(format!(
-                    "{job} is being retried, so the cursor is invalid; start from the first page"
-                )));
-            }
-            // If the job has moved to the archive, so have all that finished before it, and the state is skipped.
-            scan.through_state(viewer)
+            let ended = state.ended().find(|ended| ended.id == job);
+            let tasks = ended.map_or((Millis(0), JobId(0)), tasks_after);
+            scan.through_state(viewer, Some(job), tasks)?
         }
+        Some(HistoryPlace::AmongTasks(job, tasks)) => scan.through_state(viewer, job, tasks)?,
         Some(HistoryPlace::Batch(link)) => Some(link),
         Some(HistoryPlace::Within(job, link)) => {
             scan.skip_through = Some(job);
@@ -72,8 +67,16 @@ pub fn search(
     Ok(scan.page)
 }
 
-fn is_visible(job: &StoredJob, viewer: Option<&Viewer>) -> bool {
-    job.spec.kind().is_some() || viewer.is_some_and(|viewer| viewer.sees(&job.terms.tenant))
+fn is_built_in(job: &StoredJob) -> bool {
+    job.spec.kind().is_some()
+}
+
+/// Returns the bound of the tasks that follow a job. Built-in jobs precede the tasks that ended at the same time.
+fn tasks_after(job: &StoredJob) -> (Millis, JobId) {
+    match is_built_in(job) {
+        true => (job.changed + Millis(1), JobId(0)),
+        false => (job.changed, job.id),
+    }
 }
 
 struct Scan<'a> {
@@ -81,38 +84,70 @@ struct Scan<'a> {
     job: Option<JobId>,
     filter: ResolvedFilter,
     limit: u32,
-    /// The cursor's job, until the scan has passed it.
+    /// The cursor's built-in job, until the scan has passed it.
     skip_through: Option<JobId>,
     page: HistoryAnswer<StoredJob>,
 }
 
 impl Scan<'_> {
-    /// Returns the batch with which the scan goes on, unless the page is full.
-    fn through_state(&mut self, viewer: Option<&Viewer>) -> Option<ArchiveLink> {
+    /// Scans the built-in jobs after `passed` and the tasks below `bound`. Returns the batch with which the scan goes
+    /// on, unless the page is full.
+    fn through_state(
+        &mut self,
+        viewer: Option<&Viewer>,
+        mut passed: Option<JobId>,
+        mut bound: (Millis, JobId),
+    ) -> Result<Option<ArchiveLink>, AnswerError> {
         let state = self.state;
-        let mut ended = Vec::from_iter(state.ended().filter(|job| is_visible(job, None)));
-        if viewer.is_some() {
+        if let Some(job) = passed.and_then(|job| state.job_record(job))
+            && is_built_in(job)
+            && !job.state.phase().is_final()
+        {
+            return Err(AnswerError::Invalid(format!(
+                "{} is being retried, so the cursor is invalid; start from the first page",
+                job.id
+            )));
+        }
+        // If that job has moved to the archive, so have all that finished before it, and only tasks remain here.
+        self.skip_through = passed;
+        let mut ended = Vec::from_iter(
+            state
+                .ended()
+                .filter(|job| is_built_in(job) && !self.skips(job)),
+        );
+        let tasks = Vec::from_iter(viewer.into_iter().flat_map(|viewer| {
             let tasks = state.kept_tasks(JobId(u64::MAX));
-            ended.extend(
-                tasks.filter(|job| job.state.phase().is_final() && is_visible(job, viewer)),
-            );
+            tasks.filter(move |job| job.state.phase().is_final() && viewer.sees(&job.terms.tenant))
+        }));
+        if !tasks.is_empty() {
+            ended.extend(tasks.iter().filter(|job| (job.changed, job.id) < bound));
             ended.sort_by_key(|job| Reverse(job.changed));
         }
-        match ended.into_iter().find(|job| self.fills_page(job)) {
-            Some(last) => {
-                self.page.next = Some(HistoryPlace::After(last.id));
-                None
+        for job in ended {
+            bound = bound.min(tasks_after(job));
+            if is_built_in(job) {
+                passed = Some(job.id);
             }
-            None => state.archive_head(),
+            if self.fills_page(job) {
+                self.page.next = Some(match tasks.is_empty() {
+                    true => HistoryPlace::After(job.id),
+                    false => HistoryPlace::AmongTasks(passed, bound),
+                });
+                return Ok(None);
+            }
         }
+        Ok(state.archive_head())
+    }
+
+    /// True for the built-in jobs up to the cursor's.
+    fn skips(&mut self, job: &StoredJob) -> bool {
+        let is_skipped = self.skip_through.is_some();
+        self.skip_through.take_if(|cursor| *cursor == job.id);
+        is_skipped
     }
 
     /// Adds the job to the page if it matches. Returns true if the page is then full.
     fn fills_page(&mut self, job: &StoredJob) -> bool {
-        if self.skip_through.is_some() {
-            self.skip_through.take_if(|cursor| *cursor == job.id);
-            return false;
-        }
         if self.job.is_none_or(|wanted| wanted == job.id) && self.filter.admits(self.state, job) {
             self.page.jobs.push(job.clone());
         }
@@ -138,7 +173,9 @@ impl Scan<'_> {
                     .iter()
                     .flat_map(|batch| batch.jobs.iter().rev())
             };
-            if let Some(last) = jobs().find(|job| is_visible(job, None) && self.fills_page(job)) {
+            if let Some(last) =
+                jobs().find(|job| is_built_in(job) && !self.skips(job) && self.fills_page(job))
+            {
                 self.page.next = Some(HistoryPlace::Within(last.id, link));
                 return Ok(());
             }

@@ -1,10 +1,11 @@
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::bounds::ARCHIVE_BATCH_JOBS;
-use riftmesh_statemachine::job::JobPhase;
+use riftmesh_statemachine::job::{JobOwner, JobPhase, Task, TaskSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::script::{
     ArchiveFiles, apply_one, copy_archive, end_one_job, ended_jobs,
 };
+use riftmesh_statemachine::task::{TaskSetup, TaskVerb};
 
 use super::*;
 
@@ -133,5 +134,64 @@ fn the_tenant_filter_reaches_into_the_archive() {
             |hash| Ok(files[hash].clone()),
         );
         assert_eq!(ids(&found.unwrap()), expected);
+    }
+}
+
+fn end_one_task(state: &mut State) -> JobId {
+    let mut spec = TaskSpec::plain(Task::Named("resize".into()), "{}");
+    spec.setup = Some(Box::new(TaskSetup::default()));
+    let (owner, jobs) = (JobOwner::User, vec![spec.into()]);
+    let Reply::Submitted { jobs } = apply_one(state, Body::SubmitTasks { owner, jobs }) else {
+        panic!("the task is refused");
+    };
+    apply_one(state, Body::cancel(jobs[0]));
+    jobs[0]
+}
+
+/// After the first page, its tasks are deleted and all built-in jobs move to the archive.
+#[test]
+fn a_cursor_outlives_its_task_and_the_archiving_of_its_job() {
+    let viewer = Viewer {
+        tenant: String::new(),
+        is_admin: true,
+    };
+    for limit in 1..6 {
+        let (mut state, mut files) = ended_jobs(0);
+        for _ in 0..3 {
+            end_one_task(&mut state);
+            end_one_job(&mut state);
+        }
+        let (mut query, mut found) = (
+            HistoryQuery {
+                limit,
+                ..HistoryQuery::default()
+            },
+            Vec::new(),
+        );
+        loop {
+            let read = |hash: &BlobHash| Ok(files[hash].clone());
+            let page = search(&state, &query, &ListFilter::default(), Some(&viewer), read).unwrap();
+            found.extend(ids(&page));
+            let Some(next) = page.next else { break };
+            if query
+                .from
+                .replace(next.to_string().parse().unwrap())
+                .is_some()
+            {
+                continue;
+            }
+            for task in page.jobs.iter().filter(|job| job.is_kept()) {
+                assert_eq!(
+                    apply_one(&mut state, Body::Task(TaskVerb::Delete { job: task.id })),
+                    Reply::Done
+                );
+            }
+            for _ in 0..JOBS {
+                end_one_job(&mut state);
+                copy_archive(&mut state, &mut files);
+            }
+        }
+        found.sort_unstable();
+        assert_eq!(found, [1, 2, 3, 4, 5, 6], "pages of {limit}");
     }
 }
