@@ -23,7 +23,7 @@ use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::Route;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
+use riftmesh_statemachine::job::{JobOwner, StoredJob, Task, TaskSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::submission::{JobOption, NewTask};
 use riftmesh_statemachine::task::{ArraySpec, TaskInput, TaskSetup, TaskVerb, Uploader};
@@ -451,8 +451,8 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
     })
 }
 
-/// True if two submissions would compute the same.
-fn is_same_work(one: &TaskSpec, other: &TaskSpec) -> bool {
+/// True if two submissions would compute the same, and as often.
+fn is_same_work(known: &StoredJob, new: &NewTask) -> bool {
     let work = |spec: &TaskSpec| {
         let inputs = spec.setup.iter().flat_map(|setup| setup.inputs.clone());
         let inputs = inputs.map(|input| {
@@ -470,7 +470,7 @@ fn is_same_work(one: &TaskSpec, other: &TaskSpec) -> bool {
             array,
         )
     };
-    work(one) == work(other)
+    work(&known.spec) == work(&new.spec) && known.terms.every == new.terms.every
 }
 
 async fn submit(
@@ -542,12 +542,14 @@ async fn submit_checked(
         return Err(AnswerError::Unknown(format!("unexpected answer {reply}")));
     };
     if node.raft()?.read(|_, state| {
-        state
+        // A job that has just ended may have handed its name and its period on to its successor.
+        let named = state
             .job_record(id)
-            .is_some_and(|job| !is_same_work(&job.spec, &task.spec))
+            .filter(|job| job.spec.unique_key.is_some());
+        named.is_some_and(|job| !is_same_work(job, &task))
     }) {
         return Err(AnswerError::Refused(format!(
-            "{id} has this name, but another task, parameters or files; choose another name, or delete {id}"
+            "{id} has this name, but another task, parameters, files or period; choose another name, or delete {id}"
         )));
     }
     let state = node.until(wait, |state| has_ended(state, id.into())).await;

@@ -115,9 +115,10 @@ impl State {
         spec.not_before = next_time(record, every, context.now);
         // Dependencies apply only to the first job of a series.
         spec.after.clear();
+        let mut name = None;
         if let Some(setup) = &mut spec.setup {
-            // A task holds its name for as long as it is kept, and each run starts without a saved state.
-            (spec.unique_key, setup.state) = (None, None);
+            // Each run starts without a saved state.
+            (name, setup.state) = (spec.unique_key.take(), None);
         }
         let successor = StoredJob {
             options: record.options.clone(),
@@ -127,6 +128,13 @@ impl State {
         let next = self.enter(context, successor);
         self.queue
             .change(job, context.now, |record| record.terms.every = None);
+        // A task holds its name even after its end, so it hands it on. The series then outlives its first job.
+        if name.is_some() {
+            self.queue
+                .amend(job, |record| record.spec.unique_key = None);
+            self.queue
+                .amend(next, |record| record.spec.unique_key = name);
+        }
         context.emit(Effect::JobRecurs { job, next });
     }
 }

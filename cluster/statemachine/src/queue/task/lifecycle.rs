@@ -102,7 +102,8 @@ impl State {
         };
         let (uploads, tenant) = (&mut self.tasks.uploads, &record.terms.tenant);
         uploads.hold(tenant, record.files());
-        // Nobody has uploaded for a later job of a series, so it must not end the lease of another submission.
+        // Nobody has uploaded for a later job of a series, which enters without a name, so it must not end the lease
+        // of another submission.
         if record.terms.every.is_none() || record.spec.unique_key.is_some() {
             uploads.end_leases(tenant, record.files());
         }
