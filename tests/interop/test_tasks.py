@@ -55,6 +55,11 @@ def shell(cluster, script, **options):
     return cluster.submit("shell", files={"run.sh": script.encode()}, attempts=1, **options)
 
 
+def said(node, *words):
+    """Returns the standard error of a command that succeeds."""
+    return subprocess.run([BINARY, *words, "--addr", node.address], capture_output=True, text=True, check=True).stderr
+
+
 def failing(node, *words):
     done = subprocess.run([BINARY, *words, "--addr", node.address], capture_output=True, text=True)
     assert done.returncode != 0, done.stdout
@@ -99,7 +104,9 @@ def test_lists_and_changes_take_tasks_arrays_and_members(nodes, cluster):
     assert listed("history", "--tenant", "mixed") == listed("history", failed.id) == [failed.id]
     assert "  attempts" in voter.run("job", "show", failed.id)
     as_json = json.loads(voter.run("job", "list", "--tenant", "mixed", "--json"))
-    assert (as_json["answer"], len(as_json["tasks"])) == ([], 3)
+    assert (as_json["answer"], "tasks" in as_json) == ([], False)
+    assert len(json.loads(voter.run("job", "list", "--tenant", "mixed", "--tasks", "--json"))["jobs"]) == 3
+    assert json.loads(voter.run("job", "history", "--tenant", "mixed", "--json"))["answer"]["jobs"] == []
 
     # Programs that do not ask for tasks, and keys that may not see them, get none.
     assert voter.ask("/v1/jobs?tenant=mixed") == []
@@ -109,7 +116,13 @@ def test_lists_and_changes_take_tasks_arrays_and_members(nodes, cluster):
         assert listed("history", "--tenant", "mixed", "--key", key) == []
         assert "is a task" in failing(voter, "job", "show", failed.id, "--key", key)
 
-    assert "cancelled 1 of 1 job" in voter.run("job", "cancel", "--tenant", "mixed", "--state", "ready", "--yes")
+    cancel = ("job", "cancel", "--tenant", "mixed", "--state", "ready", "--yes")
+    assert "leaving out 1 matching task" in said(voter, *cancel)
+    assert waiting.info()["state"] == "ready"
+    assert "cancelled 1 of 1 job" in voter.run(*cancel, "--tasks")
+    voter.run("job", "retry", waiting.id)
+    own = voter.run("key", "create", "--scope", "submit", "--tenant", "mixed").strip()
+    assert "cancelled 1 of 1 job" in voter.run(*cancel, "--key", own)
     assert "has no member 0" in failing(voter, "job", "cancel", f"{waiting.id}.0")
     voter.run("job", "cancel", member)
     wait_for("its end", lambda: array.id in listed("history", "--tenant", "mixed"))
@@ -118,13 +131,45 @@ def test_lists_and_changes_take_tasks_arrays_and_members(nodes, cluster):
     voter.run("job", "cancel", array.id)
 
 
+def test_a_worker_never_omits_tasks_silently(nodes, cluster):
+    voter, other = nodes
+    job = cluster.submit("quiet", labels=["nobody"], tenant="far")
+    key = ("--key", voter.run("key", "create", "--scope", "submit", "--tenant", "far").strip())
+    status = [BINARY, "queue", "status", *key, "--addr", other.address]
+    wait_for("the key", lambda: subprocess.run(status, capture_output=True).returncode == 0)
+    for verb in ("list", "history"):
+        assert "tasks are left out" in said(other, "job", verb, *key)
+    cancel = ("job", "cancel", "--state", "ready", "--tenant", "far", "--yes", *key)
+    assert "ask a voter" in failing(other, *cancel)
+    assert "found 1 job" in said(voter, *cancel, "--addr", other.address)
+    assert job.info()["state"] == "cancelled"
+
+
+def test_a_watch_outlives_a_task_that_is_deleted(nodes, cluster):
+    first, second = (cluster.submit("quiet", labels=["nobody"]).id for _ in range(2))
+    nodes[0].run("job", "cancel", first)
+    command = [BINARY, "job", "watch", first, second, "--addr", nodes[0].address]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watch:
+        assert "cancelled" in watch.stdout.readline()
+        nodes[0].run("job", "delete", first)
+        nodes[0].run("job", "cancel", second)
+        assert f"{second} quiet cancelled" in watch.communicate(timeout=TIMEOUT_SECONDS)[0]
+    assert watch.returncode == 1
+
+
 def test_a_task_waits_for_its_delay_and_recurs(nodes, cluster):
     late = cluster.submit("quiet", delay="1h")
     assert late.info()["state"] == "delayed"
     late.cancel()
     shell(cluster, "true", every="1h", name="hourly", tenant="series").result(TIMEOUT_SECONDS)
     later, first = nodes[0].ask("/v1/tasks?tenant=series")["jobs"]
-    assert (first["name"], later["name"], later["state"]) == ("hourly", None, "delayed")
+    assert (first["name"], later["name"], later["state"]) == (None, "hourly", "delayed")
+    voter = nodes[0]
+    voter.run("job", "delete", first["id"])
+    assert shell(cluster, "true", every="1h", name="hourly", tenant="series").id == later["id"]
+    for other in ({"every": "2h"}, {}):
+        with pytest.raises(riftmesh.Refused, match="has this name"):
+            shell(cluster, "true", name="hourly", tenant="series", **other)
     nodes[0].run("job", "cancel", later["id"])
     assert "single job" in failing(nodes[0], "job", "submit", "--task", "quiet", "--count", "2", "--every", "1h")
 

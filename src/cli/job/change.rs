@@ -44,7 +44,8 @@ pub fn change_help(change: JobChange) -> String {
 Examples:
   riftmesh job {first}
   riftmesh job {second}
-Filters select only the jobs whose state allows the change.
+Filters select only the jobs whose state allows the change. They select tasks
+only with --tasks or --task, or if the key is a tenant's.
 Each job is a separate order, so --repeat works with one job only.
 Exit codes: 0 done, 1 not confirmed, or one is refused: there is no such job, or
 its state does not allow it, 3 no node answered, 4 outcome unknown"

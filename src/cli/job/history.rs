@@ -2,16 +2,16 @@
 
 use clap::Args;
 use riftmesh_api::answers::{AnyJob, Envelope};
-use riftmesh_api::client::AskError;
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace};
 use riftmesh_api::tasks::TaskRef;
 
-use super::row::{JobRow, list_as_json};
-use super::select::{JobFilterArgs, find, parameter};
+use super::row::JobRow;
+use super::select::{JobFilterArgs, find, parameter, read_jobs};
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, missing};
 use crate::output::Column::{Cut, Spare, Whole, Wide};
-use crate::output::{count, job_state, or_dash, print_freshness, print_line, table};
+use crate::output::{count, job_state, json, or_dash, print_freshness, print_line, table};
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -22,6 +22,7 @@ Examples:
   riftmesh job history --from j42               continue an earlier listing
 The state keeps tasks for their --keep, and the last ten thousand built-in jobs that ended.
 Older ones are read from the archive of the voter that answers, which names no node.
+With --json, a task is shown only by its id; `job list --tasks --json` lists them.
 Exit codes: 0 done, 1 there is no such job, or a part of the archive is missing or damaged there, 3 no node answered";
 
 #[derive(Debug, Args)]
@@ -41,7 +42,8 @@ pub struct HistoryArgs {
 }
 
 pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
-    let mut envelope = collect(args)?;
+    let wants_tasks = (args.id.is_some() || !args.ask.json) && args.filter.admits_tasks();
+    let envelope = read_jobs(&args.ask, wants_tasks, |client| collect(&client, args))?;
     let answer = &envelope.answer;
     let failure = match (&answer.broken, args.id) {
         (Some(broken), _) => Some(AskError::Refused(format!(
@@ -56,16 +58,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
         (None, _) => None,
     };
     if args.ask.json {
-        list_as_json(std::mem::take(&mut envelope.answer.jobs), |jobs| {
-            let HistoryAnswer { archived, next, .. } = envelope.answer;
-            let broken = envelope.answer.broken.take();
-            envelope.with(HistoryAnswer {
-                jobs,
-                archived,
-                next,
-                broken,
-            })
-        })?;
+        json(&envelope)?;
     } else {
         print(answer);
         print_freshness(&envelope);
@@ -74,8 +67,10 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
 }
 
 /// Fetches pages until the limit is reached or no jobs are left.
-fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<AnyJob>>, AskError> {
-    let client = args.ask.client().with_tasks();
+fn collect(
+    client: &ApiClient,
+    args: &HistoryArgs,
+) -> Result<Envelope<HistoryAnswer<AnyJob>>, AskError> {
     let limit = args.id.map_or(args.limit, |_| 1) as usize;
     let filter = args.filter.parameters() + &parameter("job", args.id.map(|job| job.id));
     let (mut jobs, mut from) = (Vec::new(), args.from);

@@ -7,8 +7,8 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::job::JobPhase;
 use serde::Serialize;
 
-use super::row::{JobRow, list_as_json};
-use super::select::{JobSelection, LISTED_MAX, fetch_page};
+use super::row::JobRow;
+use super::select::{JobSelection, LISTED_MAX, fetch_page, read_jobs};
 use super::task;
 use crate::cli::Exit;
 use crate::cli::common::dates::time_since;
@@ -22,7 +22,8 @@ pub const EXAMPLES: &str = "\
 KIND is the name of a task, or the kind of a built-in job. NODE runs the job now,
 and AGE counts from its submission. FAILURES are attempts in which the job
 failed, and LOST those that it lost with its worker.
-Only a voter lists tasks, and only those that your key may see.
+Only a voter lists tasks, and only those that your key may see. With --json,
+they are listed only if --tasks or --task asks for them.
 
 Examples:
   riftmesh job list
@@ -38,9 +39,6 @@ Exit codes: 0 listed, 1 there is no such node, 3 no node answered";
 pub struct JobListArgs {
     #[command(flatten)]
     selection: JobSelection,
-    /// Only tasks and arrays, and then the tasks that workers offer
-    #[arg(long, conflicts_with_all = ["kind", "configuration"])]
-    tasks: bool,
     #[command(flatten)]
     page: PageArgs,
 }
@@ -81,11 +79,14 @@ pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
     if selection.filter.node.is_some() {
         selection.filter.state.get_or_insert(JobPhase::Leased);
     }
-    if args.tasks || selection.task.is_some() {
+    if selection.names_tasks() {
         return list_tasks(&selection.of_tasks(before, limit), ask);
     }
-    let mut envelope = fetch_page(ask, &selection.filter, before, LISTED_MAX.min(limit + 1))?;
-    let mut jobs = std::mem::take(&mut envelope.answer);
+    let filter = &selection.filter;
+    let mut envelope = read_jobs(ask, !ask.json && filter.admits_tasks(), |client| {
+        fetch_page(&client, filter, before, LISTED_MAX.min(limit + 1))
+    })?;
+    let jobs = &mut envelope.answer;
     let found = jobs.len();
     jobs.truncate(limit as usize);
     let last = jobs
@@ -93,7 +94,7 @@ pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
         .map(|last| last.id().own_id())
         .unwrap_or_default();
     if ask.json {
-        list_as_json(jobs, |jobs| envelope.with(jobs))?;
+        json(&envelope)?;
     } else {
         print(jobs.iter().map(JobRow::from));
         print_freshness(&envelope);

@@ -4,22 +4,55 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdin};
 
 use anyhow::{Context, ensure};
-use riftmesh_api::client::AskError;
+use riftmesh_api::client::{ApiClient, AskError};
+use riftmesh_api::keys::WhoAmI;
+use riftmesh_base::Scope;
 
 use super::change::JobChange;
 use super::row::JobRow;
-use super::select::{JobSelection, LISTED_MAX, fetch_page};
+use super::select::{JobSelection, LISTED_MAX, fetch_page, read_jobs};
 use super::task;
 use crate::cli::common::query::AskArgs;
 use crate::output::{count, eprint_line, job_state};
 
-/// Returns the jobs that match the filters and whose state allows the change, oldest first.
+const WHOAMI_BYTES_MAX: u64 = 64 << 10;
+
+/// Returns the jobs that match the filters and whose state allows the change, oldest first. An admin's filters
+/// would reach the programs of every tenant, so they take tasks only if an option names them.
 pub fn matching(
     change: JobChange,
     selection: &JobSelection,
     ask: &AskArgs,
 ) -> Result<Vec<JobRow>, AskError> {
     let selection = selection.resolved(ask)?;
+    let search = |client: ApiClient| search(change, &selection, ask, &client);
+    if selection.names_tasks() || !selection.filter.admits_tasks() {
+        return search(ask.client());
+    }
+    let caller = ask.client().download("/v1/whoami", WHOAMI_BYTES_MAX)?;
+    let caller: WhoAmI = serde_json::from_slice(&caller).map_err(|error| {
+        AskError::Unavailable(format!("cannot tell whose key this is: {error}"))
+    })?;
+    if caller.tenant.is_some() && caller.scope != Some(Scope::Admin) {
+        return search(ask.client().with_tasks());
+    }
+    let mut found = read_jobs(ask, true, search)?;
+    let tasks = found.extract_if(.., |job| job.is_task()).count();
+    if tasks > 0 {
+        let tasks = count(tasks, "matching task");
+        eprint_line(&format!(
+            "leaving out {tasks}; --tasks selects tasks instead of built-in jobs"
+        ));
+    }
+    Ok(found)
+}
+
+fn search(
+    change: JobChange,
+    selection: &JobSelection,
+    ask: &AskArgs,
+    client: &ApiClient,
+) -> Result<Vec<JobRow>, AskError> {
     let filter = &selection.filter;
     // A node alone selects the jobs that it runs, except for a retry, which needs jobs that have ended.
     let is_placed = filter.node.is_some() && filter.state.is_none() && change != JobChange::Retry;
@@ -28,11 +61,11 @@ pub fn matching(
     let mut found: Vec<JobRow> = Vec::new();
     let mut before = None;
     loop {
-        let page: Vec<_> = if selection.task.is_some() {
+        let page: Vec<_> = if selection.names_tasks() {
             let list = task::client(ask).list(&selection.clone().of_tasks(before, LISTED_MAX))?;
             list.jobs.iter().map(JobRow::from).collect()
         } else {
-            let list = fetch_page(ask, filter, before, LISTED_MAX)?;
+            let list = fetch_page(client, filter, before, LISTED_MAX)?;
             list.answer.iter().map(JobRow::from).collect()
         };
         before = page

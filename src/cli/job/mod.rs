@@ -65,7 +65,7 @@ Exit codes: 0 shown, 1 there is no such job (`job history` may have it), 3 no no
 Examples:
   riftmesh job watch j42                         ends when it is over
   riftmesh job watch $(riftmesh job submit --file jobs.json) && echo all done
-  riftmesh job watch --json                      the newest thousand, an object for each change
+  riftmesh job watch --json                      the newest built-in jobs, an object for each change
 Exit codes: 0 all are done, 1 one is dead or cancelled, or there is none, 3 no node answered")]
     Watch {
         /// Job ids, such as `j42 j43`, or `j42.7` for a member of an array

@@ -1,17 +1,15 @@
 //! What lists, watches and changes show of a job, in the same words for every sort of job.
 
-use riftmesh_api::answers::{AnyJob, Envelope, JobAnswer};
+use riftmesh_api::answers::{AnyJob, JobAnswer};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::tasks::{TaskJob, TaskRef};
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::JobPhase;
-use serde::Serialize;
 
 use super::show::{node_name, progress};
 use super::task;
 use super::task::results::last_line;
 use crate::cli::common::dates::format_date;
-use crate::output::json;
 
 pub struct JobRow {
     pub id: TaskRef,
@@ -35,6 +33,10 @@ pub struct JobRow {
 }
 
 impl JobRow {
+    pub fn is_task(&self) -> bool {
+        self.configuration.is_none()
+    }
+
     /// True if one node holds the job now.
     pub fn is_held(&self) -> bool {
         matches!(self.phase, JobPhase::Leased | JobPhase::Cancelling) && !self.is_array
@@ -100,27 +102,4 @@ impl From<&TaskJob> for JobRow {
 /// Formats milliseconds since the Unix epoch.
 pub fn local_date(at: Millis) -> String {
     format_date(rfc3339(at).as_deref(), at)
-}
-
-/// Prints a list as JSON. Scripts rely on the fields of built-in jobs in the answer, which `envelope` makes of them, so
-/// tasks stand beside it.
-pub fn list_as_json<T: Serialize>(
-    jobs: Vec<AnyJob>,
-    envelope: impl FnOnce(Vec<JobAnswer>) -> Envelope<T>,
-) -> anyhow::Result<()> {
-    #[derive(Serialize)]
-    struct Listing<E> {
-        #[serde(flatten)]
-        envelope: E,
-        tasks: Vec<TaskJob>,
-    }
-    let (mut built_in, mut tasks) = (Vec::new(), Vec::new());
-    for job in jobs {
-        match job {
-            AnyJob::BuiltIn(job) => built_in.push(*job),
-            AnyJob::Task(job) => tasks.push(*job),
-        }
-    }
-    let envelope = envelope(built_in);
-    json(&Listing { envelope, tasks })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{AnyJob, Envelope};
-use riftmesh_api::client::AskError;
+use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::tasks::{TaskFilter, TaskRef};
 use riftmesh_base::{ConfigurationName, JobId, Millis};
@@ -16,6 +16,7 @@ use super::{KindArg, task};
 use crate::cli::common::nodes::fetch_named_member;
 use crate::cli::common::query::{AskArgs, percent_encode};
 use crate::cli::common::values::parse_configuration;
+use crate::output::eprint_line;
 
 /// The maximum number of jobs that a node returns in one list.
 pub const LISTED_MAX: u32 = 1_000;
@@ -48,6 +49,10 @@ pub struct JobFilterArgs {
 }
 
 impl JobFilterArgs {
+    pub fn admits_tasks(&self) -> bool {
+        self.kind.is_none() && self.configuration.is_none()
+    }
+
     /// Returns the options as a continuation of a query string.
     pub fn parameters(&self) -> String {
         let kind = self.kind.and_then(|kind| kind.to_possible_value());
@@ -70,12 +75,15 @@ pub struct JobSelection {
     pub filter: JobFilterArgs,
     /// Only jobs of the task with this name
     #[arg(long, value_name = "NAME", conflicts_with_all = ["kind", "configuration"])]
-    pub task: Option<String>,
+    task: Option<String>,
+    /// Only tasks and arrays
+    #[arg(long, conflicts_with_all = ["kind", "configuration"])]
+    tasks: bool,
 }
 
 impl JobSelection {
     /// The ids of the options.
-    pub const OPTIONS: [&str; 7] = [
+    pub const OPTIONS: [&str; 8] = [
         "kind",
         "state",
         "configuration",
@@ -83,7 +91,12 @@ impl JobSelection {
         "tenant",
         "since",
         "task",
+        "tasks",
     ];
+
+    pub fn names_tasks(&self) -> bool {
+        self.tasks || self.task.is_some()
+    }
 
     /// Returns the selection with the id of its node.
     pub fn resolved(&self, ask: &AskArgs) -> Result<Self, AskError> {
@@ -122,9 +135,27 @@ pub fn find(ask: &AskArgs, job: TaskRef) -> Result<Envelope<AnyJob>, AskError> {
     Ok(found)
 }
 
+/// Reads with a client that also asks for tasks, if they are wanted. Built-in jobs can be listed at a worker and
+/// without a quorum too, so it then reads only those, and says so.
+pub fn read_jobs<T>(
+    ask: &AskArgs,
+    wants_tasks: bool,
+    read: impl Fn(ApiClient) -> Result<T, AskError>,
+) -> Result<T, AskError> {
+    if !wants_tasks {
+        return read(ask.client());
+    }
+    match read(ask.client().with_tasks()) {
+        Err(why @ CallFailure::Unavailable(_)) => {
+            read(ask.client()).inspect(|_| eprint_line(&format!("tasks are left out: {why}")))
+        }
+        all => all,
+    }
+}
+
 /// Returns the newest jobs that meet the filters. A page with fewer than `limit` is the last.
 pub fn fetch_page(
-    ask: &AskArgs,
+    client: &ApiClient,
     filter: &JobFilterArgs,
     before: Option<JobId>,
     limit: u32,
@@ -134,7 +165,6 @@ pub fn fetch_page(
         filter.parameters(),
         parameter("before", before)
     );
-    let client = ask.client().with_tasks();
     if limit <= SHORT_LIST_MAX {
         return client.get(&path);
     }

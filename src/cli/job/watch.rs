@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use riftmesh_api::answers::AnyJob;
-use riftmesh_api::client::{AskError, CallFailure};
+use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_statemachine::job::JobPhase;
 
 use super::row::JobRow;
-use super::select::{JobFilterArgs, LISTED_MAX, fetch_page, find};
+use super::select::{JobFilterArgs, LISTED_MAX, fetch_page, find, read_jobs};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
@@ -22,17 +22,25 @@ type Seen = BTreeMap<TaskRef, String>;
 
 pub fn run(ids: &[TaskRef], ask: &AskArgs) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
-    // A job that is done is not asked for again, because the cluster may no longer have it.
-    let (mut open, mut seen) = (ids.to_vec(), Seen::new());
+    let client = match ids {
+        [] if !ask.json => read_jobs(ask, true, |client| {
+            fetch_page(&client, &JobFilterArgs::default(), None, 1).map(|_| client)
+        })?,
+        _ => ask.client(),
+    };
+    let (mut open, mut seen, mut has_failed) = (ids.to_vec(), Seen::new(), false);
     while is_open() {
-        match fetch_jobs(ask, &open) {
+        match fetch_jobs(ask, &client, &open) {
             Ok(jobs) => {
                 seen = print_changes(&jobs, &seen, ask.json)?;
                 if !ids.is_empty() {
+                    // The cluster may drop a job that is done, or a task that has ended, so they are not asked for again.
                     let mut undone = Vec::from_iter(jobs.iter().map(JobRow::from));
                     undone.retain(|job| job.phase != JobPhase::Done);
+                    let failed = undone.extract_if(.., |job| job.is_task() && job.phase.is_final());
+                    has_failed |= failed.count() > 0;
                     if undone.iter().all(|job| job.phase.is_final()) {
-                        return Ok(Exit::of(undone.is_empty()));
+                        return Ok(Exit::of(undone.is_empty() && !has_failed));
                     }
                     open = undone.iter().map(|job| job.id).collect();
                 }
@@ -49,9 +57,9 @@ pub fn run(ids: &[TaskRef], ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 /// Fetches the jobs in `ids`, or else the newest jobs with the oldest first.
-fn fetch_jobs(ask: &AskArgs, ids: &[TaskRef]) -> Result<Vec<AnyJob>, AskError> {
+fn fetch_jobs(ask: &AskArgs, client: &ApiClient, ids: &[TaskRef]) -> Result<Vec<AnyJob>, AskError> {
     if ids.is_empty() {
-        let newest = fetch_page(ask, &JobFilterArgs::default(), None, LISTED_MAX)?;
+        let newest = fetch_page(client, &JobFilterArgs::default(), None, LISTED_MAX)?;
         return Ok(newest.answer.into_iter().rev().collect());
     }
     ids.iter().map(|id| Ok(find(ask, *id)?.answer)).collect()

@@ -122,7 +122,7 @@ impl ApiClient {
     }
 
     /// Asks `/v1/jobs` and `/v1/history` for tasks too, so that their jobs are [`AnyJob`](crate::answers::AnyJob). A
-    /// voter with a quorum adds the tasks that the key may see.
+    /// voter with a quorum adds the tasks that the key may see, and the lists of any other node are then unavailable.
     #[must_use]
     pub fn with_tasks(mut self) -> Self {
         self.prefers_tasks = true;

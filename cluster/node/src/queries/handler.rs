@@ -167,7 +167,7 @@ impl QueryHandler {
         }
     }
 
-    /// Answers from the state as it is. Like `/v1/tasks`, it shows tasks only when a quorum has confirmed that state.
+    /// Answers from the state as it is.
     pub(super) async fn answer_as(
         self: &Arc<Self>,
         query: Query,
@@ -175,7 +175,6 @@ impl QueryHandler {
         viewer: Option<Viewer>,
     ) -> Answer {
         let is_confirmed = mode == ReadMode::Linearizable;
-        let viewer = viewer.filter(|_| is_confirmed);
         let coalescer = self.coalescer(&query, mode);
         let answer = async move {
             let at_leader = match query {

@@ -61,7 +61,8 @@ impl QueryService {
         self.answer_to(None, query, consistency).await
     }
 
-    /// Like [`Self::answer`]. A voter that has a quorum adds the viewer's tasks to lists of jobs.
+    /// Like [`Self::answer`]. Lists of jobs include the viewer's tasks. A node that cannot show those counts as
+    /// unavailable, so that the client goes on to its next address.
     pub(crate) async fn answer_to(
         &self,
         viewer: Option<Viewer>,
@@ -69,10 +70,25 @@ impl QueryService {
         consistency: ReadConsistency,
     ) -> Answer {
         use ReadConsistency::{Bounded, Newest, Stale};
+        let is_list = matches!(
+            query,
+            Query::JobList(_) | Query::History(_) | Query::FilteredHistory(..)
+        );
+        if is_list && viewer.is_some() {
+            let name = &self.responder.name;
+            let own = self.own.as_ref();
+            let own = own.ok_or_else(|| {
+                unavailable(format!("{name} is a worker; ask a voter about tasks"))
+            })?;
+            let mode = own.mode(&query, Newest).await;
+            let mode =
+                mode.ok_or_else(|| unavailable("no quorum confirms an answer about tasks now"))?;
+            return own.answer_as(query, mode, viewer).await;
+        }
         if let Some(own) = &self.own
             && let Some(mode) = own.mode(&query, consistency).await
         {
-            return own.answer_as(query, mode, viewer).await;
+            return own.answer_as(query, mode, None).await;
         }
         let forwarded = match &query {
             // This query describes the voter that is asked.
