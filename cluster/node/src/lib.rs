@@ -4,6 +4,7 @@
 //! endpoint, which carries the heartbeats. The third runs client requests, queries, HTTP, the worker agent and blob
 //! transfers. Jobs run in child processes.
 
+pub mod background;
 pub mod blobs;
 mod bootstrap;
 pub mod client;
@@ -29,7 +30,6 @@ pub mod queries;
 pub mod restart;
 mod sessions;
 pub mod settings;
-pub mod tasks;
 pub mod trust;
 pub mod view;
 mod voter;

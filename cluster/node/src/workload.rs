@@ -9,12 +9,12 @@ use std::sync::Arc;
 use riftmesh_base::ConfigurationName;
 use serde_json::Value;
 
+use crate::background::Background;
 use crate::blobs::BlobAccess;
 use crate::client::factory::ClientFactory;
 use crate::http::HttpHandlers;
 use crate::leader::scheduler::Planner;
 use crate::settings::SettingSpec;
-use crate::tasks::Tasks;
 use crate::view::{VoterServices, WorkloadView};
 use crate::worker::handler::JobHandler;
 use riftmesh_httpd::answer::Responder;
@@ -54,7 +54,7 @@ pub trait Workload: Send + Sync + 'static {
         None
     }
 
-    /// Starts its background tasks on a node, and returns its routes.
+    /// Starts its background work on a node, and returns its routes.
     fn start(&self, _node: &NodeServices) -> Vec<Route> {
         Vec::new()
     }
@@ -68,7 +68,7 @@ pub struct NodeServices {
     pub handlers: HttpHandlers,
     pub blobs: Arc<BlobAccess>,
     pub clients: ClientFactory,
-    pub tasks: Tasks,
+    pub background: Background,
     /// `None` on a worker.
     pub voter: Option<VoterServices>,
 }

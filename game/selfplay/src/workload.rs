@@ -69,7 +69,7 @@ impl Workload for Selfplay {
             blobs: Arc::clone(&node.blobs),
             client: node.clients.make(),
         };
-        node.tasks.spawn(merger.run());
+        node.background.spawn(merger.run());
         if let Some(voter) = &node.voter {
             let VoterServices {
                 raft, mesh, blobs, ..
@@ -80,7 +80,7 @@ impl Workload for Selfplay {
                 blobs,
                 client: node.clients.make(),
             };
-            node.tasks.spawn(recorder.run());
+            node.background.spawn(recorder.run());
         }
         super::routes::all(node, &self.start)
     }

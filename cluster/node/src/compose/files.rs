@@ -1,4 +1,4 @@
-//! Starts the tasks that keep a node's files and watch its disk.
+//! Starts the loops that keep a node's files and watch its disk.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Parts {
     pub(super) fn start_files(&self, clients: &ClientFactory) -> Arc<FileHandler> {
-        let (tasks, dir) = (&self.tasks, self.data.path().to_owned());
+        let (background, dir) = (&self.background, self.data.path().to_owned());
         let table = || TableClient {
             node: self.node,
             client: clients.make(),
@@ -41,17 +41,17 @@ impl Parts {
         self.work
             .spawn(FileKeeper::new(config, Arc::clone(&self.blobs), table(), policy).run());
         let scrubber = Arc::new(Scrubber::new(Arc::clone(&self.blobs), &dir));
-        tasks.spawn(Arc::clone(&scrubber).run(policies.clone()));
+        background.spawn(Arc::clone(&scrubber).run(policies.clone()));
         if self.config.role == Role::Voter {
-            tasks.spawn(ballast::keep(dir.clone()));
+            background.spawn(ballast::keep(dir.clone()));
         }
         if self.config.slots > 0 {
             self.devices
                 .set_disk_short(DiskSpace::of(&dir).is_some_and(|space| space.is_short(None)));
-            tasks.spawn(pause_while_short(dir, policies, Arc::clone(&self.devices)));
+            background.spawn(pause_while_short(dir, policies, Arc::clone(&self.devices)));
         }
         let blobs = Arc::clone(&self.blobs);
-        tasks.fail_on(async move {
+        background.fail_on(async move {
             while !blobs.has_failed() {
                 sleep(CHECK_INTERVAL).await;
             }

@@ -44,6 +44,7 @@ use super::trust::{
 };
 use super::worker::{AgentConfig, WorkerAgent, WorkerDevices};
 use super::{dial_back, executable, hardware};
+use crate::background::Background;
 use crate::client::factory::ClientFactory;
 use crate::config::NodeConfig;
 use crate::config::reach::NodeAddresses;
@@ -63,7 +64,6 @@ use crate::queries::{QueryHandler, QueryService};
 use crate::restart::Restarts;
 use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
-use crate::tasks::Tasks;
 use crate::view::VoterServices;
 use crate::worker::executor::ProcessExecutor;
 use crate::workload::{NodeServices, Workload};
@@ -83,7 +83,7 @@ pub struct Node {
     link: SharedLink,
     membership: Membership,
     raft: Option<RaftNode>,
-    tasks: Tasks,
+    background: Background,
     departure: CancellationToken,
     leaving: watch::Receiver<bool>,
     pub(crate) restarts: Arc<Restarts>,
@@ -126,7 +126,7 @@ pub(super) struct Parts {
     pub progress: LiveProgress,
     pub consensus: Handle,
     pub work: Handle,
-    pub tasks: Tasks,
+    pub background: Background,
     pub workload: Arc<dyn Workload>,
     pub settings: SettingRegistry,
     pub data: DataDir,
@@ -169,7 +169,7 @@ pub async fn start(
     let link: SharedLink = Arc::clone(&quic) as SharedLink;
     let store = Arc::new(BlobStore::open(&data.blobs())?);
     let listener = work.spawn(OwnedListener::bind(config.http)).await??;
-    let tasks = Tasks::on(work.clone());
+    let background = Background::on(work.clone());
     duplicates::ensure_duplicate_gone(data.path(), &link, node, reach.address).await?;
     let membership = start_membership(&config, &reach, &data, &link)?;
     // Sessions need this node's generation, which appears in the view after the mesh's first step.
@@ -187,7 +187,7 @@ pub async fn start(
     let responder = Responder { node, name };
     let mesh_handler = {
         let (log, link) = (mesh_log.clone(), Arc::clone(&link));
-        // Not one of `tasks`, because gossip goes on while the node stops.
+        // Not part of `background`, because gossip goes on while the node stops.
         tokio::spawn(log.clone().follow(membership.clone()));
         let (responder, mesh) = (responder.clone(), Arc::clone(&mesh));
         let mesh_handler = MeshHandler::new(responder, link, mesh, log, mesh_settings(&config));
@@ -209,7 +209,7 @@ pub async fn start(
             client,
         ))
     };
-    tasks.spawn(Arc::clone(&keeper).run());
+    background.spawn(Arc::clone(&keeper).run());
     let cluster = data.cluster().context("the directory has no cluster")?;
     tracing::info!(%node, name = config.name, %cluster, listen = %reach.listen, http = %config.http, "starting the node");
     let devices = gpus.devices;
@@ -249,7 +249,7 @@ pub async fn start(
         progress: LiveProgress::default(),
         consensus,
         work: work.clone(),
-        tasks: tasks.clone(),
+        background: background.clone(),
         settings: SettingRegistry::new(workload.settings()),
         workload,
         data,
@@ -270,7 +270,7 @@ pub async fn start(
         handlers: http_handlers,
         blobs: Arc::clone(&parts.blobs),
         clients: clients.clone(),
-        tasks: tasks.clone(),
+        background: background.clone(),
         voter,
     };
     let files = parts.start_files(&clients);
@@ -284,31 +284,31 @@ pub async fn start(
         gpus.pci_addresses,
         cooldown_reason,
     );
-    tasks.spawn(async move {
+    background.spawn(async move {
         if let Err(error) = publishing.await {
             tracing::error!("stopped publishing this node's load: {error:#}");
         }
     });
     parts.start_agent(clients)?;
-    tasks.spawn(Arc::clone(&restarts).confirm());
+    background.spawn(Arc::clone(&restarts).confirm());
     let addresses = parts.reach.to_watch();
-    tasks.fail_on(async move {
+    background.fail_on(async move {
         address_watch::lost(|| addresses.iter().copied().any(address_watch::is_local)).await;
         address_watch::exit_message(addresses[0])
     });
     let dir = parts.data.path().to_owned();
-    tasks.fail_on(duplicates::wait_for_duplicate(
+    background.fail_on(duplicates::wait_for_duplicate(
         membership.clone(),
         raft.clone(),
         dir,
     ));
-    tasks.fail_on(data_watch::deleted(&parts.data));
+    background.fail_on(data_watch::deleted(&parts.data));
     Ok(Node {
         departure: parts.serve_http(routes, listener, api),
         link,
         membership,
         raft,
-        tasks,
+        background,
         leaving: parts.mesh_handler.leaving(),
         restarts,
         queries: services.handlers.queries,
@@ -383,9 +383,9 @@ impl Parts {
             None,
         );
         let clients = self.clients(None);
-        self.tasks
+        self.background
             .spawn(poll_revocations(clients.make(), Arc::clone(&self.quic)));
-        self.tasks
+        self.background
             .spawn(poll_authorities(Arc::clone(&self.keeper), clients.make()));
         let offers = NodeRights {
             tasks: self.config.tasks.tasks().keys().cloned().collect(),
@@ -393,7 +393,8 @@ impl Parts {
         };
         if offers != NodeRights::default() {
             let rights = RightsSource::new(clients.make(), None);
-            self.tasks.spawn(rights.report_withheld(self.node, offers));
+            self.background
+                .spawn(rights.report_withheld(self.node, offers));
         }
         let http_handlers = self.http_handlers(None, &clients);
         Started {
@@ -530,10 +531,10 @@ impl Parts {
             blobs: Arc::clone(&self.blobs),
         };
         let agent = WorkerAgent::new(config, clients.make(), executor);
-        let tasks = self.tasks.clone();
-        self.tasks.spawn_graceful(|stop| async move {
+        let background = self.background.clone();
+        self.background.spawn_graceful(|stop| async move {
             if let Err(error) = agent.run(stop).await {
-                tasks.fail(format!("the worker agent: {error:#}"));
+                background.fail(format!("the worker agent: {error:#}"));
             }
         });
         Ok(())
@@ -542,7 +543,7 @@ impl Parts {
 
 impl Node {
     pub async fn failure(&self) -> String {
-        self.tasks.failure().await
+        self.background.failure().await
     }
 
     /// Waits until the node reaches a quorum. A member of Raft has then applied the whole log.
@@ -615,9 +616,9 @@ impl Node {
             .unwrap_or(true)
     }
 
-    /// Ends the tasks and Raft after a failure. The node still gossips and reports its disk.
+    /// Ends the background work and Raft after a failure. The node still gossips and reports its disk.
     pub async fn halt(&self) {
-        self.tasks.stop().await;
+        self.background.stop().await;
         if let Some(raft) = &self.raft {
             raft.halt().await;
         }
@@ -626,8 +627,8 @@ impl Node {
     /// Lets the jobs save their work and the stores fetch its files. Then transfers leadership and leaves the mesh.
     pub async fn stop(self) {
         let end = Instant::now() + self.stop_grace.duration();
-        self.tasks.stop().await;
-        let is_served = !self.tasks.has_failed()
+        self.background.stop().await;
+        let is_served = !self.background.has_failed()
             && self
                 .raft
                 .as_ref()

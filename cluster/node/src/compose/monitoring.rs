@@ -37,9 +37,9 @@ impl Parts {
             store: sources.events.clone(),
             task_log: TaskEventLog::new(self.data.path()),
         };
-        self.tasks
+        self.background
             .spawn(Arc::clone(&sources.metrics).run(queries.workload()));
-        self.tasks.spawn_graceful(|stop| async {
+        self.background.spawn_graceful(|stop| async {
             if let Err(error) = recorder.run(stop).await {
                 tracing::error!("stopped recording events: {error:#}");
             }

@@ -83,7 +83,7 @@ impl Parts {
             queries: Arc::clone(&handlers.queries),
             membership: self.membership.clone(),
             consensus: self.consensus.clone(),
-            tasks: self.tasks.clone(),
+            background: self.background.clone(),
         };
         http::probes::start(parts, self.config.health, &self.work).await
     }

@@ -100,7 +100,7 @@ impl Parts {
             mesh: Arc::clone(&self.mesh),
             report,
         };
-        self.tasks.spawn(autopilot.run());
+        self.background.spawn(autopilot.run());
         self.start_monitoring(&raft, Arc::clone(&answers), service.key_uses());
         let http_handlers = self.http_handlers(Some(answers), &clients);
         Ok(Started {
@@ -131,9 +131,9 @@ impl Parts {
         service: &Arc<VoterService>,
         clients: &ClientFactory,
     ) {
-        let (tasks, raft) = (&self.tasks, &voter.raft);
-        tasks.spawn(watch_revocations(raft.clone(), Arc::clone(&self.quic)));
-        tasks.spawn(watch_authorities(
+        let (background, raft) = (&self.background, &voter.raft);
+        background.spawn(watch_revocations(raft.clone(), Arc::clone(&self.quic)));
+        background.spawn(watch_authorities(
             Arc::clone(&self.keeper),
             raft.clone(),
             clients.make(),
@@ -142,18 +142,20 @@ impl Parts {
             raft: raft.clone(),
             mesh: Arc::clone(&self.mesh),
             keep_alives: service.keep_alives(),
-            watchdog: tasks.watchdog.clone(),
+            watchdog: background.watchdog.clone(),
         };
-        tasks.spawn(Arc::clone(service).raise_old_level());
-        tasks.spawn(after_raise(raft.clone(), sessions.run()));
+        background.spawn(Arc::clone(service).raise_old_level());
+        background.spawn(after_raise(raft.clone(), sessions.run()));
         let (workload, planned) = (Arc::clone(&self.workload), voter.clone());
         let mut settings = Vec::new();
         if let Some(name) = &self.config.found {
             settings.extend([first_value(NAME_SETTING, name), grow_to_three()]);
         }
         let scheduler = Scheduler::new(raft.clone(), self.cluster, clients.make(), settings);
-        let scheduling = scheduler.run(tasks.watchdog.clone(), move || workload.planner(&planned));
-        tasks.spawn(after_raise(raft.clone(), scheduling));
+        let scheduling = scheduler.run(background.watchdog.clone(), move || {
+            workload.planner(&planned)
+        });
+        background.spawn(after_raise(raft.clone(), scheduling));
         let VoterServices {
             raft,
             mesh,
@@ -161,21 +163,21 @@ impl Parts {
             progress,
             ..
         } = voter.clone();
-        tasks.spawn(progress.follow(raft.clone(), clients.make()));
+        background.spawn(progress.follow(raft.clone(), clients.make()));
         let pager = ResultPager {
             raft: raft.clone(),
             blobs: Arc::clone(&blobs),
             client: clients.make(),
         };
-        tasks.spawn(pager.run());
+        background.spawn(pager.run());
         let archive = ArchiveKeeper {
             raft: raft.clone(),
             mesh,
             blobs,
             client: clients.make(),
         };
-        tasks.spawn(after_raise(raft, archive.run()));
-        tasks.spawn(admit(clients.make(), self.record()));
+        background.spawn(after_raise(raft, archive.run()));
+        background.spawn(admit(clients.make(), self.record()));
     }
 
     fn watch_health(&self, monitor: Arc<HealthMonitor>, clients: &ClientFactory) {
@@ -191,13 +193,13 @@ impl Parts {
             monitor,
             client: clients.make(),
         };
-        driver.start(notifier, &self.tasks);
+        driver.start(notifier, &self.background);
     }
 
-    /// Spawns the tasks that bootstrap the cluster, keep Raft up to date and report a fatal Raft error.
+    /// Spawns the loops that bootstrap the cluster, keep Raft up to date and report a fatal Raft error.
     fn watch_consensus(&self, raft: &RaftNode, known: &Arc<Introductions>) {
         let death = raft.death();
-        self.tasks
+        self.background
             .fail_on(async move { format!("consensus has died: {}", death.await) });
         // These serve Raft until it has handed over its leadership, which is after the stop signal.
         self.work
@@ -205,11 +207,11 @@ impl Parts {
         self.work.spawn(stay_confirmed(raft.clone()));
         self.work
             .spawn(crate::protocol::trace::log_applied(raft.clone()));
-        let (tasks, raft) = (self.tasks.clone(), raft.clone());
+        let (background, raft) = (self.background.clone(), raft.clone());
         let (link, known) = (Arc::clone(&self.link), Arc::clone(known));
-        self.tasks.spawn(async move {
+        self.background.spawn(async move {
             if let Err(error) = bootstrap::join(&raft, &link, &known).await {
-                tasks.fail(format!("{error:#}"));
+                background.fail(format!("{error:#}"));
             }
         });
     }

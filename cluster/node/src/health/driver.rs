@@ -1,4 +1,4 @@
-//! The periodic tasks of a voter's monitor. Each has its own loop, so that a slow node or webhook delays no other.
+//! The periodic duties of a voter's monitor. Each has its own loop, so that a slow node or webhook delays no other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{HealthMonitor, Notifier, vitals};
+use crate::background::Background;
+use crate::background::leadership::Leadership;
 use crate::client::{NodeClient, deadlines};
 use crate::disk::chosen_reserve;
 use crate::gossip::MeshMember;
-use crate::tasks::Tasks;
-use crate::tasks::leadership::Leadership;
 
 pub const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A check reads every node, so this many of them add another [`CHECK_EVERY`], up to [`REVIEW_EVERY`].
@@ -30,12 +30,12 @@ pub struct HealthDriver {
 }
 
 impl HealthDriver {
-    pub fn start(self, notifier: Notifier, tasks: &Tasks) {
+    pub fn start(self, notifier: Notifier, background: &Background) {
         let driver = Arc::new(self);
-        tasks.spawn(Arc::clone(&driver).check());
-        tasks.spawn(Arc::clone(&driver).review());
-        tasks.spawn(async move { driver.ask_for_vitals().await });
-        tasks.spawn(notifier.run());
+        background.spawn(Arc::clone(&driver).check());
+        background.spawn(Arc::clone(&driver).review());
+        background.spawn(async move { driver.ask_for_vitals().await });
+        background.spawn(notifier.run());
     }
 
     async fn check(self: Arc<Self>) {

@@ -20,8 +20,8 @@ use super::settings::{HealthSettings, leader_write};
 use super::vitals::{self, OUTAGE_FILE};
 use super::webhook::{DeliveryFailure, Webhook};
 use super::{HealthMonitor, seal};
+use crate::background::leadership::Leadership;
 use crate::client::{NodeClient, deadlines};
-use crate::tasks::leadership::Leadership;
 use crate::trust::AuthorityRing;
 
 const BACKOFF_MAX: Duration = Duration::from_secs(60);

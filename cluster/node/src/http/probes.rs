@@ -17,8 +17,8 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
+use crate::background::Background;
 use crate::queries::QueryService;
-use crate::tasks::Tasks;
 use riftmesh_httpd::connections;
 use riftmesh_httpd::error::{ApiError, with_json_errors};
 use riftmesh_httpd::route::{Access, Route};
@@ -36,15 +36,15 @@ pub(crate) struct ProbedParts {
     pub queries: Arc<QueryService>,
     pub membership: Membership,
     pub consensus: Handle,
-    pub tasks: Tasks,
+    pub background: Background,
 }
 
 impl ProbedParts {
     async fn check_loops(&self) -> Finding {
-        if self.tasks.has_failed() {
+        if self.background.has_failed() {
             return Err("a component has failed; see the node's log".to_owned());
         }
-        self.tasks.watchdog.check()?;
+        self.background.watchdog.check()?;
         responds("the consensus runtime", async {
             self.consensus.spawn(async {}).await.is_ok()
         })
@@ -156,7 +156,7 @@ async fn healthz(State(probes): State<Arc<Probes>>) -> Result<&'static str, ApiE
 }
 
 async fn readyz(State(probes): State<Arc<Probes>>) -> Result<&'static str, ApiError> {
-    if probes.parts.tasks.is_stopping() {
+    if probes.parts.background.is_stopping() {
         return Err(failure("not-ready", "this node is stopping"));
     }
     healthz(State(Arc::clone(&probes))).await?;

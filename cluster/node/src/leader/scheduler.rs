@@ -17,9 +17,9 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::roster;
+use crate::background::leadership::Leadership;
+use crate::background::watchdog::{Watchdog, WatchedLoop};
 use crate::client::NodeClient;
-use crate::tasks::leadership::Leadership;
-use crate::tasks::watchdog::{Watchdog, WatchedLoop};
 
 /// The minimum interval between rounds. Followers check for leadership at this interval too.
 const ROUND: Duration = Duration::from_millis(250);

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::jobs::{JobMetrics, kind_label, kinds};
 use super::{consensus, files, problems};
+use crate::background::leadership::Leadership;
 use crate::health::HealthMonitor;
-use crate::tasks::leadership::Leadership;
 use crate::view::WorkloadView;
 use riftmesh_httpd::metrics::exposition::Exposition;
 

@@ -13,9 +13,9 @@ use riftmesh_statemachine::roster::SessionRecord;
 use riftmesh_transport::{Target, relayed};
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::background::leadership::Leadership;
+use crate::background::watchdog::Watchdog;
 use crate::gossip::{MeshMember, SharedMesh};
-use crate::tasks::leadership::Leadership;
-use crate::tasks::watchdog::Watchdog;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const PROBES_MAX: usize = 32;

@@ -11,9 +11,9 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::task::{TaskVerb, Uploader, encode_page};
 use tokio::time::sleep;
 
+use crate::background::leadership::Leadership;
 use crate::blobs::BlobAccess;
 use crate::client::{NodeClient, deadlines};
-use crate::tasks::leadership::Leadership;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The estimated size of a full page. A running array keeps as much again in the state, for the clients that follow it.

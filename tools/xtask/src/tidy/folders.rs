@@ -52,7 +52,7 @@ const CRATES: &[Layers] = &[
         order: &[
             "executable",
             "logging",
-            "tasks",
+            "background",
             "settings",
             "job",
             "gossip",

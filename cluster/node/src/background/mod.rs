@@ -1,4 +1,4 @@
-//! Runs a node's background tasks: until the node stops, or while it leads.
+//! Runs a node's background work: until the node stops, or while it leads.
 
 pub mod leadership;
 pub mod watchdog;
@@ -13,18 +13,18 @@ use tokio_util::sync::CancellationToken;
 
 use self::watchdog::Watchdog;
 
-/// Starts the background tasks of one node. Clones share them.
+/// Starts the background work of one node. Clones share it.
 #[derive(Clone)]
-pub struct Tasks {
+pub struct Background {
     runtime: Handle,
     stop: CancellationToken,
     running: Arc<Mutex<Vec<JoinHandle<()>>>>,
     failure: watch::Sender<Option<String>>,
-    /// Names a periodic task that hangs.
+    /// Names a loop that hangs.
     pub watchdog: Watchdog,
 }
 
-impl Tasks {
+impl Background {
     pub fn on(runtime: Handle) -> Self {
         Self {
             runtime,
@@ -36,7 +36,7 @@ impl Tasks {
     }
 
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        // With a single type of task, tokio's code is compiled once.
+        // With a single type of future, tokio's code is compiled once.
         self.spawn_boxed(Box::pin(work));
     }
 
@@ -51,17 +51,17 @@ impl Tasks {
         &self,
         work: impl FnOnce(CancellationToken) -> F,
     ) {
-        let task = self.runtime.spawn(work(self.stop.clone()));
+        let handle = self.runtime.spawn(work(self.stop.clone()));
         self.running
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .push(task);
+            .push(handle);
     }
 
     /// Makes the node fail if `reason` ever completes.
     pub fn fail_on(&self, reason: impl Future<Output = String> + Send + 'static) {
-        let tasks = self.clone();
-        self.spawn(async move { tasks.fail(reason.await) });
+        let background = self.clone();
+        self.spawn(async move { background.fail(reason.await) });
     }
 
     pub fn fail(&self, reason: String) {
@@ -85,14 +85,14 @@ impl Tasks {
         self.stop.is_cancelled()
     }
 
-    /// Stops all tasks and waits for them.
+    /// Stops all work and waits for it.
     pub async fn stop(&self) {
         self.stop.cancel();
         let running =
             std::mem::take(&mut *self.running.lock().unwrap_or_else(PoisonError::into_inner));
-        for task in running {
-            if let Err(error) = task.await {
-                tracing::warn!(%error, "a task failed during shutdown");
+        for handle in running {
+            if let Err(error) = handle.await {
+                tracing::warn!(%error, "background work failed during shutdown");
             }
         }
     }
@@ -107,16 +107,16 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_stop_drops_plain_tasks_and_waits_for_graceful_ones() {
-        let (tasks, begin) = (Tasks::on(Handle::current()), Instant::now());
-        tasks.spawn(sleep(Duration::from_secs(60)));
-        tasks.spawn_graceful(|stop| async move {
+    async fn a_stop_drops_plain_work_and_waits_for_graceful_work() {
+        let (background, begin) = (Background::on(Handle::current()), Instant::now());
+        background.spawn(sleep(Duration::from_secs(60)));
+        background.spawn_graceful(|stop| async move {
             stop.cancelled().await;
             sleep(Duration::from_secs(1)).await;
         });
-        tasks.fail_on(async { "the disk is gone".to_owned() });
-        assert_eq!(tasks.failure().await, "the disk is gone");
-        tasks.stop().await;
+        background.fail_on(async { "the disk is gone".to_owned() });
+        assert_eq!(background.failure().await, "the disk is gone");
+        background.stop().await;
         assert_eq!(begin.elapsed(), Duration::from_secs(1));
     }
 }
