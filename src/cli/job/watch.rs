@@ -34,7 +34,7 @@ pub fn run(ids: &[TaskRef], ask: &AskArgs) -> anyhow::Result<Exit> {
             Ok(jobs) => {
                 seen = print_changes(&jobs, &seen, ask.json)?;
                 if !ids.is_empty() {
-                    // The cluster may drop a job that is done, or a task that has ended, so they are not asked for again.
+                    // Jobs that are done and tasks that have ended may be dropped, so they are not asked for again.
                     let mut undone = Vec::from_iter(jobs.iter().map(JobRow::from));
                     undone.retain(|job| job.phase != JobPhase::Done);
                     let failed = undone.extract_if(.., |job| job.is_task() && job.phase.is_final());
