@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
 
-use super::command::{INSTALLED, Needs};
+use super::command::Needs;
 use super::{Stamp, TaskSurvey, entries};
 
 /// The endings of files that programs load.
@@ -21,7 +21,7 @@ const SECRET: [&str; 5] = [".credential", ".key", ".token", ".env", "node.toml"]
 const NODE_MARKER: &str = "riftmesh.node";
 /// The entries that are looked at below one folder, the nearest first.
 const ENTRIES_MAX: usize = 5_000;
-/// The same for a folder of the system. Beyond [`ENTRIES_MAX`], the programs and libraries in it come last.
+/// The same for a folder of the system.
 const SYSTEM_ENTRIES_MAX: usize = 50_000;
 /// The most files of code that are looked at before each job.
 const CODE_FILES_MAX: usize = 200;
@@ -133,24 +133,9 @@ impl Needs {
     fn scan(&mut self, top: &Path, usual: u32, entries_max: usize) -> Vec<PathBuf> {
         self.read.insert(top.to_owned());
         let (mut open, mut code, mut seen) = (VecDeque::from([top.to_owned()]), Vec::new(), 0);
-        // A command that needs these names them, and then gets them even if the scan does not reach them.
-        let is_installed = |folder: &Path| {
-            let mut parts = folder.iter().skip(top.iter().count());
-            parts.any(|part| INSTALLED.iter().any(|it| part == *it))
-        };
-        let mut last = VecDeque::new();
-        while seen < entries_max {
-            let folder = match open.pop_front() {
-                Some(folder) if seen >= ENTRIES_MAX && is_installed(&folder) => {
-                    last.push_back(folder);
-                    continue;
-                }
-                Some(folder) => folder,
-                None => match last.pop_front() {
-                    Some(folder) => folder,
-                    None => break,
-                },
-            };
+        while seen < entries_max
+            && let Some(folder) = open.pop_front()
+        {
             self.scanned_folders.add(&folder);
             // Python gives a module's bytecode the mode of its source, so it is looked at, but is no entry of its own.
             let weight = usize::from(name_of(&folder) != "__pycache__");
@@ -171,7 +156,6 @@ impl Needs {
                 }
             }
         }
-        open.append(&mut last);
         self.unscanned.insert(top.to_owned(), open.into());
         code
     }

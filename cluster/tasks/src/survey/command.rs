@@ -11,7 +11,7 @@ use super::{Stamps, entries, real_paths};
 use crate::settings::{TaskSettings, find_program};
 
 /// The parts of an installation. Its other folders may hold anything, such as the tokens in `~/.cargo`.
-pub(super) const INSTALLED: [&str; 8] = [
+const INSTALLED: [&str; 8] = [
     "bin",
     "sbin",
     "lib",
