@@ -44,6 +44,12 @@ pub struct HistoryArgs {
 pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
     let wants_tasks = (args.id.is_some() || !args.ask.json) && args.filter.admits_tasks();
     let envelope = read_jobs(&args.ask, wants_tasks, |client| collect(&client, args))?;
+    // The job may be a task that this answer has left out, so only an answer with tasks can deny it.
+    let envelope = if wants_tasks && args.id.is_some() && envelope.answer.jobs.is_empty() {
+        collect(&args.ask.client().with_tasks(), args)?
+    } else {
+        envelope
+    };
     let answer = &envelope.answer;
     let failure = match (&answer.broken, args.id) {
         (Some(broken), _) => Some(AskError::Refused(format!(
