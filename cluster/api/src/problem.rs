@@ -120,7 +120,7 @@ problem_codes! {
     JobsUnschedulable = "jobs-unschedulable", Warning;
     /// Jobs of a built-in task died recently, and none of their kind has completed since.
     JobsDead = "jobs-dead", Warning;
-    /// A running job of a built-in task makes no progress.
+    /// A running job of a built-in task makes no progress, or no store copies the files of a task that has run.
     JobStalled = "job-stalled", Warning;
     /// The number of ready jobs only rises.
     QueueGrowing = "queue-growing", Warning;

@@ -218,6 +218,14 @@ fn an_upload_waits_for_no_store_that_may_not_have_it() {
         let mut cluster = Cluster::new(10, rights(&[], store));
         cluster.upload_folder();
         assert_eq!(cluster.0.has_second_copy(PIECE, VOTER), !store);
+        cluster.apply(Body::DrainNode {
+            node: WORKER,
+            grace: None,
+        });
+        assert!(
+            cluster.0.has_second_copy(PIECE, VOTER),
+            "nor for one that is drained"
+        );
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use riftmesh_api::problem::ProblemKind;
 use riftmesh_base::text::printable;
-use riftmesh_base::{Millis, NodeId, Role};
+use riftmesh_base::{JobId, Millis, NodeId, Role};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::attempt::NodeCooldown;
 use riftmesh_statemachine::cause::Cause;
@@ -138,7 +138,9 @@ pub struct HealthFacts {
     pub at_risk: FileLoss,
     /// The room of each tenant that has tasks.
     pub task_rooms: Vec<TenantRoom>,
-    /// The tenants whose tasks wait for room for their files.
+    /// The tasks that wait for second copies of their files, each with the number of those.
+    pub awaiting_copies: Vec<(JobId, u64)>,
+    /// The tenants that have no room for more files.
     pub full_file_rooms: Vec<(String, Cause)>,
     pub workload: Vec<RuleFinding>,
 }
@@ -178,6 +180,7 @@ impl HealthFacts {
             dead: dead.collect(),
             unschedulable: state.stranded(),
             task_rooms: state.task_rooms().collect(),
+            awaiting_copies: state.tasks_awaiting_copies().collect(),
             full_file_rooms: Vec::from_iter(state.task_rooms().filter_map(|room| {
                 let cause = state.check_file_room(&room.tenant).err()?;
                 Some((room.tenant, cause))

@@ -263,6 +263,7 @@ fn the_files_of_an_attempt_last_as_long_as_it_does() {
             }));
         }
         assert_eq!(cluster.state.pending_uploads().count(), 2);
+        assert!(cluster.state.tasks_awaiting_copies().eq([(job, 2)]));
         if is_done {
             let output = Some(file("folder"));
             cluster.end(&granted, TaskEnding { output, ..done() });
@@ -296,8 +297,12 @@ fn a_tenant_with_many_files_leaves_entries_for_the_others() {
     let taken = (0..500).take_while(|batch| upload("busy", *batch)).count();
     assert_eq!(taken * 500, 187_500);
     assert!(upload("other", 0));
-    let is_held = |tenant| cluster.state.are_results_full(tenant);
-    assert_eq!(["busy", "other", "new"].map(is_held), [true, false, false]);
+    let is_refused = |tenant| cluster.state.check_file_room(tenant).is_err();
+    assert_eq!(
+        ["busy", "other", "new"].map(is_refused),
+        [true, false, false]
+    );
+    assert!(!cluster.state.are_results_full("busy"), "its queue runs on");
 }
 
 #[test]

@@ -17,6 +17,7 @@ const ROOM_BYTES_MIN: u64 = 1 << 20;
 
 pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
     let mut found = stalled_jobs(facts);
+    found.extend(uncopied_outputs(facts));
     found.extend(dead_jobs(facts));
     found.extend(growing_queue(facts, memory));
     found.extend(full_rooms(facts));
@@ -68,7 +69,7 @@ fn full_rooms(facts: &HealthFacts) -> Option<RuleFinding> {
 fn full_file_rooms(facts: &HealthFacts) -> Option<RuleFinding> {
     let (tenant, cause) = facts.full_file_rooms.first()?;
     let summary = format!(
-        "{} tenant(s), such as {tenant:?}, have no room for more files; their tasks wait, and new ones are refused",
+        "{} tenant(s), such as {tenant:?}, have no room for more files; new tasks are refused, and queued ones may wait",
         facts.full_file_rooms.len()
     );
     Some(RuleFinding::new(
@@ -116,6 +117,18 @@ fn stalled_jobs(facts: &HealthFacts) -> Vec<RuleFinding> {
         )
     });
     jobs.collect()
+}
+
+fn uncopied_outputs(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
+    let after = time_to_find(Code::JobStalled, &facts.settings);
+    facts.awaiting_copies.iter().map(move |(job, files)| {
+        let summary =
+            format!("task {job} has run, but for over {after} no store has copied its files");
+        let advice =
+            "`riftmesh data risk` lists the stores; start those that are down, or drain them";
+        RuleFinding::new(Code::JobStalled, &job.to_string(), summary, advice)
+            .unless_moving((job.0, *files), after)
+    })
 }
 
 fn growing_queue(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {

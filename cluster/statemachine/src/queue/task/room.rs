@@ -116,7 +116,7 @@ impl State {
         if !self.has_level_10() {
             return false;
         }
-        if self.check_file_room(tenant).is_err() {
+        if self.are_files_full(tenant) {
             return true;
         }
         let (records, arrays) = (&self.queue.index().room, &self.tasks.array_bytes);

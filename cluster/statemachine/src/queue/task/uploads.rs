@@ -389,17 +389,17 @@ impl State {
         let count = self.tasks.uploads.files.len() + new.len();
         check_full(Capacity::Uploads, count as u64, UPLOADS_MAX as u64)?;
         if has_share {
-            self.check_share(tenant, new.len() as u64)?;
+            self.check_share(tenant, new.len() as u64, 6)?;
         }
         self.check_quota(tenant, new.values().sum(), quota)
     }
 
-    /// Checks that a tenant may have `more` entries. It may have three quarters of those that the others leave.
-    fn check_share(&self, tenant: &str, more: u64) -> Result<(), Cause> {
+    /// Checks that a tenant with `more` entries has at most `eighths` of those that the others leave.
+    fn check_share(&self, tenant: &str, more: u64, eighths: u64) -> Result<(), Cause> {
         let uploads = &self.tasks.uploads;
         let own = uploads.index.counts.get(tenant).copied().unwrap_or(0);
         let left = (UPLOADS_MAX as u64).saturating_sub(uploads.files.len() as u64 - own);
-        check_full(Capacity::Uploads, (own + more).max(1), left / 4 * 3)
+        check_full(Capacity::Uploads, (own + more).max(1), left / 8 * eighths)
     }
 
     /// Returns the bytes that each tenant's files may take.
@@ -421,10 +421,16 @@ impl State {
         quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
     }
 
-    /// Checks that the outputs of a tenant's further tasks could be kept.
+    /// Checks that the outputs of a tenant's further submissions could be kept.
     pub fn check_file_room(&self, tenant: &str) -> Result<(), Cause> {
-        self.check_share(tenant, 0)?;
+        self.check_share(tenant, 0, 6)?;
         self.check_quota(tenant, 0, self.task_quota())
+    }
+
+    /// True if the outputs of a tenant's queued tasks could not be kept. They may take more entries than submissions.
+    pub(super) fn are_files_full(&self, tenant: &str) -> bool {
+        let quota = self.check_quota(tenant, 0, self.task_quota());
+        quota.and(self.check_share(tenant, 0, 7)).is_err()
     }
 
     /// Checks that a tenant may have `more` bytes. What is left over from its deleted jobs does not count, up to the
@@ -553,9 +559,23 @@ impl State {
         let holders = self.holders(file);
         let is_store = |node| self.is_store(node) && self.may_store_for_tenants(node);
         let could_copy = |node: NodeId| node != writer && (is_store(node) || self.is_voter(node));
-        match self.nodes.roster.keys().copied().any(could_copy) {
-            true => holders.into_iter().any(could_copy),
-            false => holders.contains(&writer),
+        let mut lasting = self.nodes().filter(|entry| !entry.draining);
+        if lasting.any(|entry| could_copy(entry.record.id)) {
+            holders.into_iter().any(could_copy)
+        } else {
+            holders.contains(&writer)
         }
+    }
+
+    /// Returns the running tasks that wait for second copies of their files, each with the number of those.
+    pub fn tasks_awaiting_copies(&self) -> impl Iterator<Item = (JobId, u64)> {
+        let attempts = self.tasks.uploads.attempts.iter();
+        attempts.filter_map(|((job, _), (_, files))| {
+            let writer = self.job(*job).ok()?.state.lease()?.node;
+            let waiting = files
+                .iter()
+                .filter(|file| !self.has_second_copy(**file, writer));
+            Some((*job, waiting.count() as u64)).filter(|(_, count)| *count > 0)
+        })
     }
 }
