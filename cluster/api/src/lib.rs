@@ -1,6 +1,6 @@
 //! The HTTP API of a riftmesh cluster: queries, responses, orders and a client.
 //!
-//! This crate depends on neither the learning code nor the consensus code.
+//! This crate depends on neither the crates of the game nor the consensus code.
 
 #![warn(missing_docs)]
 
@@ -27,4 +27,4 @@ pub mod tasks;
 pub mod trace;
 
 #[doc(inline)]
-pub use riftmesh_search::requests as play;
+pub use riftmesh_base::game::requests as play;

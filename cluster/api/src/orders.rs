@@ -6,9 +6,9 @@
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
+use riftmesh_base::game::Configuration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, JoinTokenId, LogIndex, Millis, NodeId};
-use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::{Body, Command, Origin, Sequence};
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::files::FileVerb;

@@ -1,7 +1,7 @@
 //! The parameters of each kind of job, carried as JSON in `JobSpec::payload`.
 
+use riftmesh_base::game::{SIMULATIONS_MAX, TemperatureSchedule};
 use riftmesh_base::{BlobHash, EngineMix, JobId, NetShape, Recipe, Seed};
-use riftmesh_search::{SIMULATIONS_MAX, TemperatureSchedule};
 use riftmesh_statemachine::job::{JobKind, Player};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -9,6 +9,7 @@ pub mod codec;
 pub mod consensus;
 pub mod duration;
 pub mod engine;
+pub mod game;
 pub mod histogram;
 pub mod ids;
 pub mod limits;

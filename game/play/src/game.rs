@@ -1,7 +1,7 @@
 //! Reads positions and moves from untrusted text.
 
+use riftmesh_base::game::requests::MoveRequest;
 use riftmesh_rules::{Action, Position, RuleOptions, notation};
-use riftmesh_search::requests::MoveRequest;
 
 /// The number of legal moves that an error lists.
 const EXAMPLES: usize = 6;

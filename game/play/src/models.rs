@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use riftmesh_base::game::requests::ServedModel;
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, Weights};
 use riftmesh_rules::Configuration;
-use riftmesh_search::requests::ServedModel;
 
 /// A network in memory, or the heuristic.
 pub struct LoadedModel {

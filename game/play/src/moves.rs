@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use riftmesh_learning::matches::analysis::{AnalysisResult, SearchEffort};
-use riftmesh_rules::{Position, RuleOptions, Seat, notation};
-use riftmesh_search::requests::{
+use riftmesh_base::game::requests::{
     MoveAnswer, MoveProbability, MoveRequest, POSITIONS_MAX, PositionPrediction, PredictRequest,
     ServedModel,
 };
+use riftmesh_learning::matches::analysis::{AnalysisResult, SearchEffort};
+use riftmesh_rules::{Position, RuleOptions, Seat, notation};
 
 use crate::levels::{SIMULATIONS_DEFAULT, effort_of};
 use crate::models::LoadedModel;

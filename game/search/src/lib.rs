@@ -14,7 +14,6 @@ mod minimax;
 pub mod noise;
 mod prefetch;
 pub mod proofs;
-pub mod requests;
 mod rivals;
 pub mod search;
 pub mod settings;
@@ -28,11 +27,12 @@ pub mod values;
 pub use evaluator::{Evaluation, Evaluator, Leaf, ScriptedEvaluator, UniformEvaluator, run};
 pub use game::Game;
 pub use heuristic::{HEURISTIC_VERSION, heuristic_action, heuristic_values, random_action};
+pub use riftmesh_base::game::SIMULATIONS_MAX;
 pub use rivals::fixed_action;
 pub use search::{Search, SearchOutcome, Step};
 pub use settings::{
     Algorithm, BestFirstSettings, FixedDepthSettings, GumbelSettings, PuctSettings, RootBatching,
-    SIMULATIONS_MAX, SearchSettings, parse_budget,
+    SearchSettings, parse_budget,
 };
 pub use temperature::{TemperatureContext, TemperatureSchedule};
 pub use transform::ValueTransform;

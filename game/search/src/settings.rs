@@ -1,5 +1,6 @@
 //! The settings of searches.
 
+use riftmesh_base::game::SIMULATIONS_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::transform::ValueTransform;
@@ -50,9 +51,6 @@ pub const BUDGETS: [(&str, u32); 4] = [
     ("quality", 800),
     ("ultimate", 1_600),
 ];
-
-/// The maximum number of simulations per decision. Larger values are rejected as likely mistakes.
-pub const SIMULATIONS_MAX: u32 = 100_000;
 
 /// Parses a budget: a number of simulations, or a name from [`BUDGETS`].
 pub fn parse_budget(text: &str) -> Result<u32, String> {

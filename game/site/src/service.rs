@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::BlobHash;
+use riftmesh_base::game::requests::{
+    AnalysisAnswer, AnalysisRequest, MoveRequest, PlayersAnswer, PredictAnswer, ServedModel,
+};
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask, SearchEffort};
 use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_learning::{Backend, Checkpoint};
@@ -17,9 +20,6 @@ use riftmesh_play::moves::{
 use riftmesh_play::territory::expected_territory;
 use riftmesh_rules::{Configuration, Position};
 use riftmesh_search::Step;
-use riftmesh_search::requests::{
-    AnalysisAnswer, AnalysisRequest, MoveRequest, PlayersAnswer, PredictAnswer, ServedModel,
-};
 use serde::Serialize;
 use serde_json::json;
 
@@ -224,9 +224,9 @@ impl SiteService {
 #[cfg(test)]
 mod tests {
     use riftmesh_base::Seed;
+    use riftmesh_base::game::requests::MoveAnswer;
     use riftmesh_learning::NetShape;
     use riftmesh_learning::train::untrained;
-    use riftmesh_search::requests::MoveAnswer;
 
     use super::*;
 

@@ -22,10 +22,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("raft", &["base", "statemachine", "storage", "transport"]),
     ("tasks", &["base", "userio"]),
     // Every client program compiles these.
-    (
-        "api",
-        &["base", "userio", "rules", "search", "statemachine"],
-    ),
+    ("api", &["base", "userio", "statemachine"]),
     (
         "httpd",
         &["api", "base", "userio", "statemachine", "transport"],
@@ -283,6 +280,20 @@ mod tests {
                     "{from} -> {to}"
                 );
             }
+        }
+    }
+
+    /// The list is in the order of its edges, so one pass from its end finds all that `node` may link.
+    #[test]
+    fn node_reaches_no_crate_of_the_game() {
+        let mut reached = vec!["node"];
+        for (from, allowed) in EDGES.iter().rev() {
+            if reached.contains(from) {
+                reached.extend_from_slice(allowed);
+            }
+        }
+        for game in ["rules", "search", "learning", "play", "site", "selfplay"] {
+            assert!(!reached.contains(&game), "node -> {game}");
         }
     }
 

@@ -6,10 +6,11 @@
 
 use std::num::NonZeroU8;
 
-use riftmesh_base::{BlobHash, ConfigurationName};
-use riftmesh_rules::Configuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use super::Configuration;
+use crate::{BlobHash, ConfigurationName};
 
 /// The most positions in a [`PredictRequest`].
 pub const POSITIONS_MAX: usize = 1_024;
