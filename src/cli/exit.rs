@@ -51,7 +51,7 @@ impl From<Exit> for ExitCode {
             Exit::Unreachable => 3,
             Exit::NotKnown => 4,
             Exit::Idle => 5,
-            Exit::Proven => riftmesh_node::restart::PROVEN_EXIT_CODE,
+            Exit::Proven => riftmesh_node::cluster::restart::PROVEN_EXIT_CODE,
             Exit::Usage => 64,
         })
     }

@@ -8,8 +8,8 @@ use std::process::Command;
 
 use anyhow::Context;
 use riftmesh_api::keys::KEY_PREFIX;
-use riftmesh_node::config::JOIN_VARIABLE;
-use riftmesh_node::executable;
+use riftmesh_node::runtime::config::JOIN_VARIABLE;
+use riftmesh_node::runtime::executable;
 
 /// Stands for a secret. The variable [`variable`] of its position holds it.
 const PLACEHOLDER: &str = "(hidden)";

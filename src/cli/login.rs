@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use riftmesh_api::answers::LeaderAnswer;
 use riftmesh_api::client::{ApiClient, parse_addresses};
-use riftmesh_node::config::name::parse_cluster_name;
+use riftmesh_node::runtime::config::name::parse_cluster_name;
 use serde::Serialize;
 
 use crate::cli::Exit;

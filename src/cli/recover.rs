@@ -8,7 +8,7 @@ use clap::Args;
 use rand::RngExt;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{HostAddress, NodeId};
-use riftmesh_node::config::reach::own_address;
+use riftmesh_node::runtime::config::reach::own_address;
 use riftmesh_raft::recovery::{self, StoreSummary};
 use riftmesh_raft::{RaftStore, epoch};
 use riftmesh_storage::DataDir;

@@ -17,7 +17,7 @@ use riftmesh_httpd::metrics::http::HttpMetrics;
 use riftmesh_httpd::tls::ServerTls;
 use riftmesh_learning::device::{DeviceFault, fault_of};
 use riftmesh_learning::{Backend, DeviceChoice};
-use riftmesh_node::logging::LogSettings;
+use riftmesh_node::runtime::logging::LogSettings;
 use riftmesh_search::parse_budget;
 use riftmesh_selfplay::runner::exec::lower_priority;
 use rustix::process::{Signal, getpid, kill_process};

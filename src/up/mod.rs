@@ -25,7 +25,7 @@ use riftmesh_api::answers::ClusterStatus;
 use riftmesh_api::client::ApiClient;
 use riftmesh_learning::device::choice::{Backend, DeviceChoice};
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
-use riftmesh_node::logging::LogSettings;
+use riftmesh_node::runtime::logging::LogSettings;
 use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::WeightedConfigurations;
 use riftmesh_selfplay::planner::tuning::Tuning;

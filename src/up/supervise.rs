@@ -203,7 +203,7 @@ fn spawn(command: &NodeCommandLine) -> anyhow::Result<Child> {
         .append(true)
         .open(&command.log)
         .with_context(|| format!("cannot write the log {}", command.log.display()))?;
-    Command::new(riftmesh_node::executable::running())
+    Command::new(riftmesh_node::runtime::executable::running())
         .arg0(&command.exe)
         .args(&command.args)
         .stdin(Stdio::piped())

@@ -1,37 +1,24 @@
 //! A riftmesh node: Raft, gossip, the scheduler, the HTTP API and the worker agent.
 //!
+//! The folders from `runtime` to `monitoring` have one subject each. `queries`, `voter` and `http` take requests about
+//! all subjects, and `compose` starts everything. `ARCHITECTURE.md` lists them in the order of their imports.
+//!
 //! Three runtimes isolate latency-sensitive work. The first runs only Raft. The second runs gossip and the QUIC
 //! endpoint, which carries the heartbeats. The third runs client requests, queries, HTTP, the worker agent and blob
 //! transfers. Jobs run in child processes.
 
-pub mod background;
-pub mod blobs;
-mod bootstrap;
-pub mod client;
+pub mod cluster;
 pub mod compose;
-pub mod config;
-mod dial_back;
-pub mod disk;
-mod event_history;
-pub mod executable;
-pub mod founding;
-pub mod gossip;
-pub mod hardware;
-pub mod health;
+pub mod files;
 pub mod http;
 #[cfg(test)]
 mod instant_disk;
-pub mod job;
-pub mod leader;
-pub mod logging;
-pub mod metrics;
-pub mod protocol;
+pub mod jobs;
+pub mod monitoring;
+pub mod peers;
 pub mod queries;
-pub mod restart;
-mod sessions;
-pub mod settings;
+pub mod runtime;
 pub mod trust;
-pub mod view;
 mod voter;
 pub mod worker;
 pub mod workload;
@@ -53,10 +40,11 @@ use riftmesh_userio::output::{OutputFile, Replace};
 use tokio::runtime::{Builder, Runtime};
 use zeroize::Zeroizing;
 
-use crate::config::NodeConfig;
-pub use crate::event_history::store::{EventSearch, EventStore, RecordedUpTo};
-use crate::restart::Handover;
-pub use crate::sessions::LiveProgress;
+use crate::cluster::restart::Handover;
+pub use crate::jobs::sessions::LiveProgress;
+pub use crate::monitoring::event_history::store::{EventSearch, EventStore, RecordedUpTo};
+use crate::runtime::config::NodeConfig;
+use crate::runtime::{disk, logging};
 use crate::workload::Workload;
 
 /// The shutdown timeout for each runtime.

@@ -11,9 +11,9 @@ use riftmesh_statemachine::query::{JobCount, JobFilter};
 
 use crate::planner::fleet::runs_planned_jobs;
 use crate::promotion::lineage::losses_in_a_row;
-use riftmesh_node::health::facts::{HealthFacts, NodeFacts};
-use riftmesh_node::health::rules::time_to_find;
-use riftmesh_node::health::tracker::RuleFinding;
+use riftmesh_node::monitoring::health::facts::{HealthFacts, NodeFacts};
+use riftmesh_node::monitoring::health::rules::time_to_find;
+use riftmesh_node::monitoring::health::tracker::RuleFinding;
 
 /// Learning stands still after this many rejections in a row.
 const REJECTIONS_MAX: usize = 20;
@@ -190,9 +190,11 @@ mod tests {
 
     use super::*;
     use crate::data::window::UsableFiles;
-    use riftmesh_node::health::ExcludedGames;
-    use riftmesh_node::health::facts::WorkloadRules;
-    use riftmesh_node::health::world::{HealthWorld, board, plant_in, spend_ten_healthy_hours};
+    use riftmesh_node::monitoring::health::ExcludedGames;
+    use riftmesh_node::monitoring::health::facts::WorkloadRules;
+    use riftmesh_node::monitoring::health::world::{
+        HealthWorld, board, plant_in, spend_ten_healthy_hours,
+    };
 
     struct TrainingIsDue;
 

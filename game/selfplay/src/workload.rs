@@ -15,9 +15,9 @@ use super::planner::start::StartOptions;
 use super::queries::LearningView;
 use super::runner::handler::LearningJobs;
 use riftmesh_httpd::route::Route;
-use riftmesh_node::leader::scheduler::Planner;
-use riftmesh_node::settings::{SettingRegistry, SettingSpec};
-use riftmesh_node::view::{VoterServices, WorkloadView};
+use riftmesh_node::cluster::scheduler::Planner;
+use riftmesh_node::monitoring::workload_view::{VoterServices, WorkloadView};
+use riftmesh_node::runtime::settings::{SettingRegistry, SettingSpec};
 use riftmesh_node::worker::handler::JobHandler;
 use riftmesh_node::workload::{NodeServices, Workload};
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use riftmesh_base::HostAddress;
-use riftmesh_node::config::reach::own_address;
+use riftmesh_node::runtime::config::reach::own_address;
 use riftmesh_storage::BlobStore;
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use riftmesh_api::answers::SettingAnswer;
 use riftmesh_api::client::ApiClient;
-use riftmesh_node::config::name::{NAME_SETTING, parse_cluster_name};
+use riftmesh_node::runtime::config::name::{NAME_SETTING, parse_cluster_name};
 
 pub fn cluster_name(client: &ApiClient) -> Option<String> {
     let settings = client

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use riftmesh_api::answers::SettingAnswer;
 use riftmesh_base::Millis;
-use riftmesh_node::logging::redact::redact;
-use riftmesh_node::settings::{SettingRegistry, SettingRole};
+use riftmesh_node::runtime::logging::redact::redact;
+use riftmesh_node::runtime::settings::{SettingRegistry, SettingRole};
 use riftmesh_node::workload::Workload;
 use riftmesh_selfplay::planner::list::LearningList;
 use riftmesh_selfplay::workload::Selfplay;

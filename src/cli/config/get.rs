@@ -1,8 +1,8 @@
 //! `config get`: shows one setting or all settings.
 
 use riftmesh_api::answers::{Envelope, SettingAnswer};
-use riftmesh_node::logging::redact::redact;
-use riftmesh_node::settings::SettingRegistry;
+use riftmesh_node::runtime::logging::redact::redact;
+use riftmesh_node::runtime::settings::SettingRegistry;
 use riftmesh_selfplay::workload;
 use riftmesh_statemachine::setting::is_leader_record;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use riftmesh_base::time::wall_clock;
-use riftmesh_node::logging::redact::redact;
+use riftmesh_node::runtime::logging::redact::redact;
 use riftmesh_userio::output::{OutputFile, Replace};
 use serde::Serialize;
 

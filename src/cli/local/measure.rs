@@ -15,7 +15,7 @@ use riftmesh_learning::NetShape;
 use riftmesh_learning::device::choice::{Backend, DeviceChoice, GpuKind, Precision};
 use riftmesh_learning::device::load::EvaluatorStats;
 use riftmesh_learning::measure::{NetBenchmark, SelfPlayRate, TrainingRate, matrix_product};
-use riftmesh_node::hardware;
+use riftmesh_node::monitoring::hardware;
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
 use riftmesh_userio::output::{Replace, check_output, write_file};

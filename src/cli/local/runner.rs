@@ -11,7 +11,7 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::Backend;
 use riftmesh_learning::net::checkpoint::Manifest;
-use riftmesh_node::job::fault::MachineFault;
+use riftmesh_node::runtime::fault::MachineFault;
 use riftmesh_selfplay::runner::assignment::{Assignment, JobOutput};
 use riftmesh_selfplay::runner::run;
 use riftmesh_selfplay::runner::training::TrainTuning;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{bail, ensure};
 use clap::Args;
 use riftmesh_httpd::tls::parse_server_name;
-use riftmesh_node::config::ApiConfig;
+use riftmesh_node::runtime::config::ApiConfig;
 
 /// `--api` and its certificate.
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use anyhow::Context;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, CommandFactory, Parser};
-use riftmesh_node::config::NodeConfig;
+use riftmesh_node::runtime::config::NodeConfig;
 use riftmesh_tasks::settings::{TaskOffers, TaskSettings};
 use riftmesh_userio::spelling::nearest;
 use riftmesh_userio::text::read_text;

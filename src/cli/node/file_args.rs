@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 
 use clap::Args;
 use riftmesh_base::size::{parse_mebibytes, parse_rate};
-use riftmesh_node::config::FileConfig;
+use riftmesh_node::runtime::config::FileConfig;
 
 /// A node's limits for files.
 #[derive(Debug, Args)]

@@ -13,9 +13,9 @@ use riftmesh_base::duration::parse_duration;
 use riftmesh_base::size::parse_mebibytes;
 use riftmesh_base::{HostAddress, Millis, Role, Seed};
 use riftmesh_node::NodeEnd;
-use riftmesh_node::config::name::parse_cluster_name;
-use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
-use riftmesh_node::restart::Handover;
+use riftmesh_node::cluster::restart::Handover;
+use riftmesh_node::runtime::config::name::parse_cluster_name;
+use riftmesh_node::runtime::config::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_node::trust::CREDENTIAL_FILES;
 use riftmesh_selfplay::gpu_room::JOBS_PER_GPU;
 use riftmesh_selfplay::planner::settings::Preset;
@@ -204,7 +204,7 @@ impl RunArgs {
     fn found_alone(&mut self) {
         let own = SocketAddr::from((Ipv4Addr::LOCALHOST, self.http.port()));
         self.listen.get_or_insert(HostAddress::Ip(own));
-        self.found = Some(riftmesh_node::founding::ALONE.to_owned());
+        self.found = Some(riftmesh_node::cluster::founding::ALONE.to_owned());
         self.slots.get_or_insert_with(cores);
         self.configuration.clear();
     }

@@ -1,7 +1,7 @@
 //! Tests the options of `node run`.
 
 use clap::Parser;
-use riftmesh_node::config::reach::NodeAddresses;
+use riftmesh_node::runtime::config::reach::NodeAddresses;
 
 use super::*;
 use crate::cli::node::NodeCommand;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use riftmesh_base::HostAddress;
-use riftmesh_node::config::reach::own_address;
+use riftmesh_node::runtime::config::reach::own_address;
 
 use super::file::read;
 use super::restored_node::{RestoredNode, SavedState};

@@ -11,7 +11,7 @@ use riftmesh_api::orders::Order;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{HostAddress, JoinTokenId, Millis, Role};
-use riftmesh_node::config::JOIN_VARIABLE;
+use riftmesh_node::runtime::config::JOIN_VARIABLE;
 use riftmesh_statemachine::trust::NewToken;
 use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_transport::{JoinToken, TokenSecret};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use riftmesh_api::client::ApiClient;
 use riftmesh_base::Millis;
-use riftmesh_node::config::JOIN_VARIABLE;
+use riftmesh_node::runtime::config::JOIN_VARIABLE;
 use riftmesh_transport::JoinToken;
 
 use super::create::TokenTerms;

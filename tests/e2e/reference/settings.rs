@@ -1,6 +1,6 @@
 //! Renders the registry of settings.
 
-use riftmesh_node::settings::{SettingRegistry, SettingRole, SettingSpec};
+use riftmesh_node::runtime::settings::{SettingRegistry, SettingRole, SettingSpec};
 use riftmesh_node::workload::Workload;
 use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::workload::Selfplay;

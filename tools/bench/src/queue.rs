@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::bail;
-use riftmesh_node::client::{NodeClient, deadlines};
+use riftmesh_node::peers::client::{NodeClient, deadlines};
 use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
 use riftmesh_statemachine::{Body, Reply};
 

@@ -8,10 +8,10 @@ use riftmesh_base::Role;
 use tokio::net::TcpListener;
 
 use super::Parts;
-use crate::client::factory::ClientFactory;
-use crate::config::{ApiConfig, NodeConfig};
-use crate::http::keys::{self, KeyHandler};
+use crate::peers::client::factory::ClientFactory;
+use crate::runtime::config::{ApiConfig, NodeConfig};
 use crate::trust::KeySource;
+use crate::trust::key_routes::{self, KeyHandler};
 use riftmesh_httpd::connections;
 use riftmesh_httpd::guard::Guard;
 use riftmesh_httpd::route::Route;
@@ -75,7 +75,7 @@ impl Parts {
             source,
             keeper: Arc::clone(&self.keeper),
         });
-        (guard, keys::routes(&handler))
+        (guard, key_routes::routes(&handler))
     }
 
     pub(super) fn serve_api(&self, mut api: BoundApi, router: Router) {

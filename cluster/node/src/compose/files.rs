@@ -10,13 +10,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::Parts;
-use crate::blobs::keeper::{FileKeeper, KeeperConfig};
-use crate::blobs::scrub::Scrubber;
-use crate::blobs::table_client::TableClient;
-use crate::client::factory::ClientFactory;
-use crate::disk::{DiskSpace, ballast};
-use crate::http::files::FileHandler;
-use crate::protocol::files::FilePolicy;
+use crate::files::keeper::{FileKeeper, KeeperConfig};
+use crate::files::routes::FileHandler;
+use crate::files::scrub::Scrubber;
+use crate::files::table_client::TableClient;
+use crate::peers::client::factory::ClientFactory;
+use crate::peers::protocol::files::FilePolicy;
+use crate::runtime::disk::{DiskSpace, ballast};
 use crate::trust::RightsSource;
 use crate::worker::WorkerDevices;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use anyhow::Context;
 use futures::future::try_join_all;
 
-use crate::config::NodeConfig;
-use crate::hardware::device_at;
+use crate::monitoring::hardware::device_at;
+use crate::runtime::config::NodeConfig;
 use crate::worker::handler::JobHandler;
 use crate::worker::{WarmRunner, WorkerDevices};
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use riftmesh_raft::RaftNode;
 
 use super::Parts;
-use crate::event_history::key_uses::KeyUses;
-use crate::event_history::recorder::EventRecorder;
-use crate::event_history::store::EventStore;
-use crate::event_history::task_events::TaskEventLog;
-use crate::metrics::cluster::VoterMetrics;
+use crate::jobs::task_events::TaskEventLog;
+use crate::monitoring::event_history::key_uses::KeyUses;
+use crate::monitoring::event_history::recorder::EventRecorder;
+use crate::monitoring::event_history::store::EventStore;
+use crate::monitoring::inspector::InspectedVoter;
+use crate::monitoring::metrics::cluster::VoterMetrics;
 use crate::queries::QueryHandler;
-use crate::queries::inspector::InspectedVoter;
 
 impl Parts {
     /// The recorder writes its last batch when the node stops.

@@ -8,9 +8,9 @@ use riftmesh_httpd::route::Route;
 use tokio::sync::Semaphore;
 
 use super::Parts;
-use crate::client::factory::ClientFactory;
-use crate::event_history::task_events::TaskEventLog;
 use crate::http::tasks::{self, TaskHandler};
+use crate::jobs::task_events::TaskEventLog;
+use crate::peers::client::factory::ClientFactory;
 use crate::worker::programs::{ProgramConfig, Programs};
 use crate::workload::NodeServices;
 

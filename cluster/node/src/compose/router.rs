@@ -12,10 +12,10 @@ use tokio::io::AsyncReadExt;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::blobs::BlobAccess;
-use crate::client::{Caller, LocalService};
-use crate::protocol::{BlobRight, Request, Response, call};
-use crate::queries::inspector::Inspector;
+use crate::files::BlobAccess;
+use crate::monitoring::inspector::Inspector;
+use crate::peers::client::{Caller, LocalService};
+use crate::peers::protocol::{BlobRight, Request, Response, call};
 use crate::trust::{Issuer, RightsSource};
 use crate::workload::Workload;
 

@@ -7,9 +7,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::Parts;
 use super::api::BoundApi;
-use crate::http::files::FileHandler;
+use crate::files::routes::FileHandler;
 use crate::http::{self, HttpHandlers};
+use crate::monitoring::health::webhook_routes;
 use crate::workload::NodeServices;
+use crate::{files, monitoring};
 use riftmesh_httpd::guard::Guard;
 use riftmesh_httpd::listener::OwnedListener;
 use riftmesh_httpd::route::Route;
@@ -31,18 +33,18 @@ impl Parts {
         } = services;
         let mut routes = http::routes::routes(handlers);
         routes.extend(self.workload.start(services));
-        routes.extend(http::webhook::seal_routes(
+        routes.extend(webhook_routes::seal_routes(
             self.responder.clone(),
             self.authority.clone(),
         ));
-        routes.push(http::webhook::webhook_trial_route(
+        routes.push(webhook_routes::webhook_trial_route(
             self.responder.clone(),
             self.authority.clone(),
             Arc::clone(&self.inspector),
         ));
-        routes.extend(http::files::routes(files));
+        routes.extend(files::routes::routes(files));
         routes.extend(self.task_routes(services));
-        routes.extend(http::monitoring::routes(&self.inspector));
+        routes.extend(monitoring::routes::routes(&self.inspector));
         routes.extend(http::restart::routes(&self.inspector));
         routes.extend(self.probes(handlers).await?);
         let (guard, key_routes) = self.guard(clients);

@@ -11,23 +11,23 @@ use riftmesh_statemachine::roster::NodeRecord;
 use tokio::sync::watch;
 
 use super::{Parts, Started};
-use crate::blobs::surveyor::Surveyor;
-use crate::bootstrap::{self, Introductions};
-use crate::client::factory::ClientFactory;
-use crate::client::{NodeClient, deadlines};
-use crate::config::name::NAME_SETTING;
-use crate::event_history::task_events::TaskEventLog;
-use crate::health::{HealthDriver, HealthMonitor, Notifier};
-use crate::leader::scheduler::Scheduler;
+use crate::cluster::autopilot::{Autopilot, grow_to_three};
+use crate::cluster::bootstrap::{self, Introductions};
+use crate::cluster::scheduler::Scheduler;
+use crate::files::surveyor::Surveyor;
+use crate::jobs::archive::ArchiveKeeper;
+use crate::jobs::pager::ResultPager;
+use crate::jobs::sessions::SessionKeeper;
+use crate::jobs::task_events::TaskEventLog;
+use crate::monitoring::health::{HealthDriver, HealthMonitor, Notifier};
+use crate::monitoring::workload_view::VoterServices;
+use crate::peers::client::factory::ClientFactory;
+use crate::peers::client::{NodeClient, deadlines};
 use crate::queries::QueryHandler;
-use crate::sessions::SessionKeeper;
-use crate::settings::first_value;
+use crate::runtime::config::name::NAME_SETTING;
+use crate::runtime::settings::first_value;
 use crate::trust::{Issuer, watch_authorities, watch_revocations};
-use crate::view::VoterServices;
-use crate::voter::archive::ArchiveKeeper;
-use crate::voter::autopilot::{Autopilot, grow_to_three};
 use crate::voter::old_levels::after_raise;
-use crate::voter::pager::ResultPager;
 use crate::voter::{Admission, VoterService};
 
 /// The interval of a background read barrier. It lets bounded-staleness reads be served locally, even during an
@@ -206,7 +206,7 @@ impl Parts {
             .spawn(set_addresses(raft.clone(), self.membership.clone()));
         self.work.spawn(stay_confirmed(raft.clone()));
         self.work
-            .spawn(crate::protocol::trace::log_applied(raft.clone()));
+            .spawn(crate::peers::protocol::trace::log_applied(raft.clone()));
         let (background, raft) = (self.background.clone(), raft.clone());
         let (link, known) = (Arc::clone(&self.link), Arc::clone(known));
         self.background.spawn(async move {

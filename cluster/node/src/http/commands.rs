@@ -6,9 +6,9 @@ use riftmesh_base::Millis;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 
-use crate::client::NodeClient;
-use crate::protocol::{Request, Response};
-use crate::settings::SettingRegistry;
+use crate::peers::client::NodeClient;
+use crate::peers::protocol::{Request, Response};
+use crate::runtime::settings::SettingRegistry;
 use crate::worker::handler::JobHandler;
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest};

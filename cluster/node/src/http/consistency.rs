@@ -9,8 +9,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::HttpHandlers;
+use crate::jobs::filter::Viewer;
 use crate::queries::QueryService;
-use crate::queries::filter::Viewer;
 use riftmesh_api::answers::{Query, ReadConsistency};
 use riftmesh_httpd::answer::AnswerError;
 

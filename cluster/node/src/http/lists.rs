@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
-use crate::queries::jobs::JOBS_LISTED_MAX;
+use crate::jobs::lookup::JOBS_LISTED_MAX;
 use riftmesh_httpd::answer::{AnswerError, json};
 use riftmesh_httpd::route::Route;
 

@@ -28,8 +28,8 @@ use tokio::time::Instant;
 
 use super::HttpHandlers;
 use super::events::{Watchers, as_line};
-use crate::gossip::SharedMesh;
-use crate::gossip::event_log::MeshLog;
+use crate::peers::gossip::SharedMesh;
+use crate::peers::gossip::event_log::MeshLog;
 
 /// The maximum ping timeout, which leaves time to answer the user within two seconds.
 const PING_MAX: Duration = Duration::from_millis(1_400);

@@ -1,23 +1,21 @@
 //! The HTTP API, on loopback by default. Every JSON answer names the responding node and its freshness
 //! (`answers::Envelope`).
+//!
+//! The routes here need the query service or the leader. Those for files, keys and monitoring lie with their subjects.
 
 pub(crate) mod commands;
 pub mod consistency;
 pub(crate) mod departure;
 mod event_stream;
 mod events;
-pub mod files;
-pub(crate) mod keys;
 pub mod lists;
 pub(crate) mod mesh;
-pub mod monitoring;
 pub mod probes;
 mod raft;
 pub(crate) mod restart;
 pub mod routes;
 mod submit;
 pub(crate) mod tasks;
-pub mod webhook;
 
 use std::sync::Arc;
 

@@ -17,8 +17,8 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::background::Background;
 use crate::queries::QueryService;
+use crate::runtime::background::Background;
 use riftmesh_httpd::connections;
 use riftmesh_httpd::error::{ApiError, with_json_errors};
 use riftmesh_httpd::route::{Access, Route};

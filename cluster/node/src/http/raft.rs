@@ -17,8 +17,8 @@ use super::HttpHandlers;
 use super::commands::{DEADLINE, unexpected};
 use super::consistency::{ReadParameter, Reader};
 use super::routes::query_route;
-use crate::protocol::{self, Request};
-use crate::queries::unavailable;
+use crate::peers::answer::unavailable;
+use crate::peers::protocol::{self, Request};
 
 const SAVE_MAX: Duration = Duration::from_secs(30);
 

@@ -15,9 +15,9 @@ use riftmesh_httpd::route::{JSON, Route};
 use tempfile::NamedTempFile;
 use tokio::io::AsyncWriteExt;
 
-use super::monitoring::{Answer, Node, typed};
-use crate::protocol::Inspection;
-use crate::queries::inspector::Inspector;
+use crate::monitoring::inspector::Inspector;
+use crate::monitoring::routes::{Answer, Node, typed};
+use crate::peers::protocol::Inspection;
 
 pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
     let node = || Arc::clone(inspector);

@@ -9,8 +9,8 @@ use riftmesh_raft::RaftStatus;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::query::{RosterRow, StateSummary};
 
-use crate::gossip::{MemberMetadata, MeshMember, MeshState};
-use crate::health::{HealthReport, no_voter_answers};
+use crate::monitoring::health::{HealthReport, no_voter_answers};
+use crate::peers::gossip::{MemberMetadata, MeshMember, MeshState};
 use riftmesh_api::answers::{
     ClusterStatus, Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer,
     VoterAnswer,

@@ -27,18 +27,21 @@ use tokio::task::spawn_blocking;
 
 use super::cluster_view::{self, ClusterView};
 use super::coalescer::Coalescer;
-use super::filter::Viewer;
-use super::jobs::{self, JobPage};
-use super::{Answer, event_page, history, may_be_behind, records, unavailable};
-use crate::blobs::BlobAccess;
-use crate::client::NodeClient;
-use crate::gossip::MeshMember;
-use crate::health::HealthMonitor;
-use crate::protocol::{Request, Response};
-use crate::sessions::LiveProgress;
-use crate::settings::SettingRegistry;
+use super::records;
+use crate::files::BlobAccess;
+use crate::jobs::filter::Viewer;
+use crate::jobs::history;
+use crate::jobs::lookup::{self, JobPage};
+use crate::jobs::sessions::LiveProgress;
+use crate::monitoring::event_page;
+use crate::monitoring::health::HealthMonitor;
+use crate::monitoring::workload_view::{VoterServices, WorkloadView};
+use crate::peers::answer::{Answer, may_be_behind, unavailable};
+use crate::peers::client::NodeClient;
+use crate::peers::gossip::MeshMember;
+use crate::peers::protocol::{Request, Response};
+use crate::runtime::settings::SettingRegistry;
 use crate::trust::Expiries;
-use crate::view::{VoterServices, WorkloadView};
 
 /// The timeout for the linearizable read barrier.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
@@ -126,7 +129,7 @@ impl QueryHandler {
         let mode = self.confirm().await;
         let _permit = self.permits.acquire().await.map_err(unavailable)?;
         self.build(mode, move |own, state| {
-            let jobs = jobs::list(state, own.progress(), &query, None)?;
+            let jobs = lookup::list(state, own.progress(), &query, None)?;
             raw(JobPage::first(&jobs).map_err(unavailable)?)
         })
         .await
@@ -296,8 +299,8 @@ impl QueryHandler {
             }
             Query::Raft => raw(self.raft(state, status())),
             Query::Members => raw(self.members(state)),
-            Query::Job(job) => raw(jobs::built_in(state, progress, *job)?),
-            Query::JobList(query) => raw(jobs::list(state, progress, query, viewer)?),
+            Query::Job(job) => raw(lookup::built_in(state, progress, *job)?),
+            Query::JobList(query) => raw(lookup::list(state, progress, query, viewer)?),
             Query::History(query) => {
                 raw(self.history(state, query, &ListFilter::default(), viewer)?)
             }
@@ -390,7 +393,7 @@ impl QueryHandler {
             })
         };
         let page = history::search(state, query, filter, viewer, read)?;
-        Ok(page.filter_map(|job| jobs::describe(state, self.progress(), &job)))
+        Ok(page.filter_map(|job| lookup::describe(state, self.progress(), &job)))
     }
 }
 

@@ -2,52 +2,9 @@
 
 mod cluster_view;
 mod coalescer;
-mod event_page;
-pub(crate) mod filter;
 mod handler;
-mod history;
-pub(crate) mod inspector;
-pub(crate) mod jobs;
-pub mod records;
+mod records;
 mod service;
-pub(crate) mod task_view;
-
-use riftmesh_httpd::answer::AnswerError;
 
 pub use self::handler::QueryHandler;
 pub use self::service::QueryService;
-use crate::protocol::Response;
-
-/// An envelope as JSON text.
-type Answer = Result<String, AnswerError>;
-
-/// Returns the error for a read that cannot meet the requested consistency.
-pub(crate) fn unconfirmed() -> AnswerError {
-    unavailable(
-        "no quorum confirms an answer now, and this node's own state may be too old; `read=stale` returns it anyway",
-    )
-}
-
-/// Returns the error for an item that the node `name` lacks while it has no quorum. Callers take "not found" as final,
-/// so only a quorum may say that.
-fn may_be_behind(name: &str, missing: &str) -> AnswerError {
-    unavailable(format!("{name} has no quorum and may be behind: {missing}"))
-}
-
-pub fn invalid(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Invalid(format!("{error:#}"))
-}
-
-pub fn unavailable(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Unavailable(format!("{error:#}"))
-}
-
-/// Converts an answer to the response for another node.
-pub fn to_response(answer: Answer) -> Response {
-    match answer {
-        Ok(json) => Response::Answer { json },
-        Err(error) => Response::Invalid {
-            reason: error.to_string(),
-        },
-    }
-}

@@ -10,13 +10,14 @@ use riftmesh_api::filter::JobListQuery;
 use riftmesh_httpd::answer::{AnswerError, Responder, from_json, to_json};
 use serde::de::DeserializeOwned;
 
-use super::filter::Viewer;
+use super::cluster_view;
 use super::handler::{FORWARD_TIMEOUT, QueryHandler};
-use super::jobs::JobPage;
-use super::{Answer, cluster_view, invalid, unavailable, unconfirmed};
-use crate::client::{NodeClient, deadlines};
-use crate::gossip::SharedMesh;
-use crate::protocol::{Request, Response, is_lookup};
+use crate::jobs::filter::Viewer;
+use crate::jobs::lookup::JobPage;
+use crate::peers::answer::{Answer, invalid, unavailable, unconfirmed};
+use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::gossip::SharedMesh;
+use crate::peers::protocol::{Request, Response, is_lookup};
 
 pub struct QueryService {
     pub(crate) responder: Responder,
@@ -195,7 +196,7 @@ mod tests {
     use futures::stream::iter;
 
     use super::*;
-    use crate::queries::to_response;
+    use crate::peers::answer::to_response;
 
     #[tokio::test]
     async fn a_confirmed_answer_beats_an_earlier_refusal() {

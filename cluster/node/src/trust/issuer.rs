@@ -18,8 +18,8 @@ use riftmesh_transport::link::BoxFuture;
 use riftmesh_transport::{JoinHandler, KeyRequest, Peer, Refused, RejectedPeers};
 
 use super::ring::AuthorityRing;
-use crate::client::NodeClient;
-use crate::protocol::{JoinReply, JoinRequest, Response, SecretText};
+use crate::peers::client::NodeClient;
+use crate::peers::protocol::{JoinReply, JoinRequest, Response, SecretText};
 use riftmesh_api::client::CallFailure;
 
 /// The timeout for committing a token use. The joining node then retries.

@@ -12,8 +12,8 @@ use riftmesh_transport::{ClusterAuthority, CredentialError, JoinToken, NodeCrede
 
 use super::join_call::ask;
 use super::ring::AuthorityRing;
-use crate::config::NodeConfig;
-use crate::protocol::{JoinReply, JoinRequest};
+use crate::peers::protocol::{JoinReply, JoinRequest};
+use crate::runtime::config::NodeConfig;
 
 /// The file in the data directory that holds the node's key until it is certified.
 const KEY_FILE: &str = "node.key";

@@ -9,8 +9,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use riftmesh_transport::{CallError, JoinToken, request_join};
 use tokio::time::{Instant, sleep};
 
-use crate::config::hosts::{HostList, SHORT_TTL};
-use crate::protocol::{JoinReply, JoinRequest};
+use crate::peers::protocol::{JoinReply, JoinRequest};
+use crate::runtime::config::hosts::{HostList, SHORT_TTL};
 
 /// The head start of each seed over the next. A token may list addresses that this machine cannot reach.
 const HEAD_START: Duration = Duration::from_millis(500);

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::join::Identity;
 use super::ring::AuthorityRing;
-use crate::client::NodeClient;
-use crate::protocol::{Request, Response};
+use crate::peers::client::NodeClient;
+use crate::peers::protocol::{Request, Response};
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
 use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::client::CallFailure;
@@ -300,7 +300,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::client::VoterDirectory;
+    use crate::peers::client::VoterDirectory;
 
     const NODE: NodeId = NodeId(7);
 

@@ -9,8 +9,8 @@ use riftmesh_base::NodeId;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 
-use crate::client::NodeClient;
-use crate::protocol::{Request, Response};
+use crate::peers::client::NodeClient;
+use crate::peers::protocol::{Request, Response};
 use riftmesh_httpd::keys::ring::{Fetched, KeyRing};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

@@ -4,6 +4,7 @@ mod issuer;
 mod join;
 mod join_call;
 mod keeper;
+pub(crate) mod key_routes;
 mod key_source;
 mod node_rights;
 mod permits;

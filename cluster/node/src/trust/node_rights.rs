@@ -11,8 +11,8 @@ use riftmesh_statemachine::trust::rights::NodeRights;
 use tokio::time::sleep;
 
 use super::watch::{CHECK_INTERVAL, POLL_INTERVAL};
-use crate::client::{NodeClient, deadlines};
-use crate::protocol::{BlobRight, Request, Response};
+use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::protocol::{BlobRight, Request, Response};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -116,7 +116,7 @@ mod tests {
     use riftmesh_statemachine::trust::TrustVerb;
 
     use super::*;
-    use crate::health::world::HealthWorld;
+    use crate::monitoring::health::world::HealthWorld;
 
     const UPLOAD: BlobHash = BlobHash([0x77; 32]);
     const RENTAL: NodeId = NodeId(11);

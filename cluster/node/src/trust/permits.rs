@@ -7,9 +7,9 @@ use riftmesh_statemachine::job::Output;
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::trust::TrustVerb;
 
-use crate::client::Caller;
-use crate::protocol::Request;
-use crate::settings::controls_the_cluster;
+use crate::peers::client::Caller;
+use crate::peers::protocol::Request;
+use crate::runtime::settings::controls_the_cluster;
 
 /// Checks that `caller` may send `request`. `owner` maps a session to its node.
 pub fn permit(

@@ -12,8 +12,8 @@ use riftmesh_statemachine::terms::{JobRequest, KeyScope};
 use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
-use crate::protocol::KeyedRequest;
-use crate::settings::{Mebibytes, Setting, declare};
+use crate::peers::protocol::KeyedRequest;
+use crate::runtime::settings::{Mebibytes, Setting, declare};
 
 declare! {
     /// Lets keys with the scope `submit` use the task `python`, and so run any code on the workers that offer it.
@@ -237,7 +237,7 @@ fn describe(tenant: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::world::HealthWorld;
+    use crate::monitoring::health::world::HealthWorld;
 
     use riftmesh_base::LogIndex;
     use riftmesh_statemachine::command::Command;

@@ -17,8 +17,8 @@ use tokio::time::sleep;
 
 use super::keeper::{CertificateKeeper, Expiries, Renewal};
 use super::watch::{CHECK_INTERVAL, POLL_INTERVAL};
-use crate::client::{NodeClient, deadlines};
-use crate::protocol::{AuthorityState, Request, Response};
+use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::protocol::{AuthorityState, Request, Response};
 use riftmesh_httpd::answer::AnswerError;
 
 const TRUSTED_MAX: usize = 2;

@@ -6,8 +6,8 @@ use riftmesh_transport::Peer;
 
 use super::keeper::Renewal;
 use super::{CertificateKeeper, Issuer};
-use crate::client::deadlines;
-use crate::protocol::{Request, Response};
+use crate::peers::client::deadlines;
+use crate::peers::protocol::{Request, Response};
 use riftmesh_httpd::tls::{ServerCertifier, certify_server};
 
 impl Issuer {

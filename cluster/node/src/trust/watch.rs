@@ -10,8 +10,8 @@ use riftmesh_statemachine::bounds::REVOCATIONS_MAX;
 use riftmesh_transport::QuicLink;
 use tokio::time::sleep;
 
-use crate::client::{NodeClient, deadlines};
-use crate::protocol::{Request, Response};
+use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::protocol::{Request, Response};
 
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(15);

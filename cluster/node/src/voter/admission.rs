@@ -14,7 +14,7 @@ use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::task::{TaskResult, TaskVerb};
 use riftmesh_statemachine::{State, check_name};
 
-use crate::settings::SettingRegistry;
+use crate::runtime::settings::SettingRegistry;
 
 /// The total size limit for the errors of unfinished jobs. The queue's own limit excludes them, and in a full queue of
 /// failing jobs they would fill most of a snapshot.

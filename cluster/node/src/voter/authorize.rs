@@ -11,10 +11,10 @@ use riftmesh_statemachine::trust::keys::KeyRecord;
 use riftmesh_transport::Peer;
 
 use super::{READ_TIMEOUT, VoterService};
-use crate::client::Caller;
-use crate::event_history::describe;
-use crate::event_history::key_uses::KeyUses;
-use crate::protocol::{KeyedRequest, Request, Response};
+use crate::monitoring::event_history::describe;
+use crate::monitoring::event_history::key_uses::KeyUses;
+use crate::peers::client::Caller;
+use crate::peers::protocol::{KeyedRequest, Request, Response};
 use crate::trust::{is_order, permit, permit_key, permit_token_worker};
 
 impl VoterService {

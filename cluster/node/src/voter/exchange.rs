@@ -10,9 +10,9 @@ use riftmesh_statemachine::waiting::IdleWorker;
 use tokio::time::{Instant, sleep_until};
 
 use super::{PROPOSE_TIMEOUT, VoterService};
-use crate::client::Caller;
-use crate::protocol::exchange::{ENDINGS_MAX, Exchange, Exchanged};
-use crate::protocol::{Request, Response};
+use crate::peers::client::Caller;
+use crate::peers::protocol::exchange::{ENDINGS_MAX, Exchange, Exchanged};
+use crate::peers::protocol::{Request, Response};
 
 /// The pause after a worker was woken in vain for the second time. It doubles, because each claim is a log entry.
 const VAIN_CLAIM_PAUSE: Duration = Duration::from_millis(10);

@@ -9,9 +9,9 @@ use riftmesh_statemachine::State;
 use tokio::task::spawn_blocking;
 
 use super::{READ_TIMEOUT, VoterService};
-use crate::blobs::surveyor::uncopied;
-use crate::protocol::files::FileRequest;
-use crate::protocol::{Holder, Located, Response};
+use crate::files::surveyor::uncopied;
+use crate::peers::protocol::files::FileRequest;
+use crate::peers::protocol::{Holder, Located, Response};
 
 /// The longest wait for second copies. It is below the time after which a client also asks the next voter.
 const COPIES_WAIT: Duration = Duration::from_millis(300);

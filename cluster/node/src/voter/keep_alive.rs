@@ -5,7 +5,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::JobState;
 
 use super::{READ_TIMEOUT, VoterService};
-use crate::protocol::{GrantProgress, Response};
+use crate::peers::protocol::{GrantProgress, Response};
 
 impl VoterService {
     /// Acks a keep-alive, which lets the worker run for one TTL from when it sent the request.

@@ -15,8 +15,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 
 use super::VoterService;
-use crate::blobs::survey::FileSurvey;
-use crate::protocol::Response;
+use crate::files::survey::FileSurvey;
+use crate::peers::protocol::Response;
 
 /// Keeps other removals waiting, so that two nodes cannot each be removed for the other's copy.
 type RemovalTurn = Option<OwnedSemaphorePermit>;

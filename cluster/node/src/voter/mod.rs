@@ -1,18 +1,14 @@
 //! A voter's handlers for requests on the client lane.
 
 mod admission;
-pub mod archive;
 mod authorize;
-pub mod autopilot;
 mod exchange;
 mod files;
 mod keep_alive;
 mod keeping;
 pub mod old_levels;
-pub mod pager;
 #[cfg(test)]
 mod tests;
-mod waiting_room;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -32,17 +28,17 @@ use tokio::task::spawn_blocking;
 
 pub use self::admission::Admission;
 use self::admission::error_bytes_max;
-use self::waiting_room::WaitingRoom;
-use super::client::{Caller, LocalService};
-use super::gossip::SharedMesh;
-use super::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response};
 use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, blob_right, keys_response};
-use crate::event_history::key_uses::KeyUses;
-use crate::event_history::task_events::TaskEventLog;
-use crate::protocol::files::FileRequest;
-use crate::queries::to_response;
-use crate::sessions::KeepAlives;
+use crate::jobs::sessions::KeepAlives;
+use crate::jobs::task_events::TaskEventLog;
+use crate::jobs::waiting_room::WaitingRoom;
+use crate::monitoring::event_history::key_uses::KeyUses;
+use crate::peers::answer::to_response;
+use crate::peers::client::{Caller, LocalService};
+use crate::peers::gossip::SharedMesh;
+use crate::peers::protocol::files::FileRequest;
+use crate::peers::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::context::{current_trace, is_requested};
 
@@ -168,7 +164,7 @@ impl VoterService {
                 *quota = self.quota_for(by, *quota).await?;
             }
         }
-        crate::protocol::trace::attach(&mut command.body);
+        crate::peers::protocol::trace::attach(&mut command.body);
         Ok(command)
     }
 
@@ -407,7 +403,9 @@ impl VoterService {
             },
             // `VitalsService` answers these before they get here.
             Request::Vitals | Request::ApiCertificate => self.not_leader(),
-            Request::DialBack { address, nonce } => crate::dial_back::answer(address, nonce).await,
+            Request::DialBack { address, nonce } => {
+                crate::peers::dial_back::answer(address, nonce).await
+            }
             Request::Introduce => Response::Introduction((self.introduction)()),
             Request::Level => Response::Level {
                 node: self.raft.node(),

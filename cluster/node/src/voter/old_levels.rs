@@ -14,8 +14,9 @@ use riftmesh_statemachine::{Body, Command, Reply, State};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::{PROPOSE_TIMEOUT, READ_TIMEOUT, VoterService, archive};
-use crate::protocol::Response;
+use super::{PROPOSE_TIMEOUT, READ_TIMEOUT, VoterService};
+use crate::jobs::archive;
+use crate::peers::protocol::Response;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a failure, which may have cost an entry.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::config::FileConfig;
+use crate::runtime::config::FileConfig;
 use bytes::Bytes;
 
 use riftmesh_base::limits::{SESSION_GRACE, SUBMIT_JOBS_MAX};
@@ -40,20 +40,20 @@ use tokio::time::{Instant, sleep};
 use self::exchanges::serving;
 use super::VoterService;
 use super::admission::Admission;
-use crate::blobs::BlobAccess;
-use crate::bootstrap::{self, Introductions};
-use crate::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadlines};
-use crate::config::NodeConfig;
-use crate::config::reach::NodeAddresses;
-use crate::event_history::task_events::TaskEventLog;
-use crate::gossip::{MemberMetadata, MeshMember, MeshView};
+use crate::cluster::bootstrap::{self, Introductions};
+use crate::files::BlobAccess;
 use crate::instant_disk::{self, FirstEntries};
-use crate::protocol::exchange::Exchange;
-use crate::protocol::{Request, Response, call};
+use crate::jobs::task_events::TaskEventLog;
+use crate::monitoring::workload_view::VoterServices;
+use crate::peers::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadlines};
+use crate::peers::gossip::{MemberMetadata, MeshMember, MeshView};
+use crate::peers::protocol::exchange::Exchange;
+use crate::peers::protocol::{Request, Response, call};
 use crate::queries::{QueryHandler, QueryService};
-use crate::settings::SettingRegistry;
+use crate::runtime::config::NodeConfig;
+use crate::runtime::config::reach::NodeAddresses;
+use crate::runtime::settings::SettingRegistry;
 use crate::trust::Expiries;
-use crate::view::VoterServices;
 use riftmesh_api::answers::{Envelope, Query, ReadConsistency, is_confirmed};
 use riftmesh_api::filter::JobListQuery;
 use riftmesh_httpd::answer::Responder;
@@ -227,11 +227,11 @@ impl Machines {
             VoterServices {
                 raft: raft.clone(),
                 mesh: Arc::new(EmptyMesh),
-                files: Arc::new(crate::blobs::surveyor::Surveyor::new(
+                files: Arc::new(crate::files::surveyor::Surveyor::new(
                     raft.clone(),
                     Arc::new(EmptyMesh),
                 )),
-                progress: crate::sessions::LiveProgress::default(),
+                progress: crate::jobs::sessions::LiveProgress::default(),
                 blobs: Arc::new(BlobAccess::new(
                     Arc::clone(&self.blobs),
                     shared.clone(),

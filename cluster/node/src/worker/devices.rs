@@ -8,9 +8,9 @@ use riftmesh_base::FencingToken;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, Needs, TaskSpec};
 
 use super::warm::WarmRunner;
-use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
-use crate::job::fault::MachineFault;
-use crate::job::wire::DeviceTotals;
+use super::wire::DeviceTotals;
+use crate::peers::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
+use crate::runtime::fault::MachineFault;
 
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
 

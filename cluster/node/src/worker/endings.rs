@@ -10,7 +10,7 @@ use riftmesh_statemachine::reply::Refusal;
 use tokio::time::Instant;
 
 use super::report::truncate;
-use crate::protocol::exchange::ENDINGS_MAX;
+use crate::peers::protocol::exchange::ENDINGS_MAX;
 
 struct Ending {
     job: JobId,

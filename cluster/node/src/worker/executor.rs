@@ -16,8 +16,8 @@ use super::devices::BoundDevice;
 use super::grant::{GrantRunner, GrantSignal, WORK_DIR, clear_work_dir};
 use super::handler::JobHandler;
 use super::programs::Programs;
-use crate::blobs::BlobAccess;
-use crate::client::NodeClient;
+use crate::files::BlobAccess;
+use crate::peers::client::NodeClient;
 
 pub trait JobExecutor: Send + Sync + 'static {
     /// Prepares for the first job. An error ends the agent.

@@ -22,11 +22,11 @@ use super::handler::{InvalidJob, JobHandler, LocalJob, PreparedJob};
 use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
 use super::report::{GrantEnd, final_command};
 use super::supervise::SupervisionEnd;
-use crate::blobs::{BlobAccess, BlobPin};
-use crate::client::{NodeClient, deadlines};
-use crate::job::fault::MachineFault;
-use crate::protocol::files::{FileRequest, FileResponse};
-use crate::protocol::{Request, Response};
+use crate::files::{BlobAccess, BlobPin};
+use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::protocol::files::{FileRequest, FileResponse};
+use crate::peers::protocol::{Request, Response};
+use crate::runtime::fault::MachineFault;
 
 pub const WORK_DIR: &str = "work";
 

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::devices::GpuSharing;
 use super::process::JobProgram;
-use crate::blobs::{BlobAccess, BlobPin};
-use crate::client::NodeClient;
+use crate::files::{BlobAccess, BlobPin};
+use crate::peers::client::NodeClient;
 
 #[derive(Clone, Copy)]
 pub struct LocalJob<'a> {
@@ -54,8 +54,8 @@ pub struct InvalidJob(pub String);
 
 /// Runs a workload's jobs on a worker. The defaults are for jobs without files.
 pub trait JobHandler: Send + Sync + 'static {
-    /// Returns the names of its tasks, beside the built-in ones that [`NodeConfig::kinds`](crate::config::NodeConfig)
-    /// selects.
+    /// Returns the names of its tasks, beside the built-in ones that
+    /// [`NodeConfig::kinds`](crate::runtime::config::NodeConfig) selects.
     fn tasks(&self) -> BTreeSet<String> {
         BTreeSet::new()
     }
@@ -74,7 +74,7 @@ pub trait JobHandler: Send + Sync + 'static {
     }
 
     /// Downloads the job's inputs and builds its assignment. An [`InvalidJob`] ends the job, and a
-    /// [fault of the machine](crate::job::fault::MachineFault) costs no attempt.
+    /// [fault of the machine](crate::runtime::fault::MachineFault) costs no attempt.
     fn prepare<'a>(
         &'a self,
         job: LocalJob<'a>,

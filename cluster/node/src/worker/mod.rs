@@ -23,6 +23,7 @@ mod tests;
 mod warm;
 #[cfg(test)]
 mod warm_tests;
+pub mod wire;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,9 +47,9 @@ use self::executor::JobExecutor;
 pub use self::process::JobProgram;
 use self::session::{Beat, Session};
 pub use self::warm::WarmRunner;
-use super::client::{ExchangeError, NodeClient, deadlines};
-use super::protocol::WORK_WAIT;
-use super::protocol::exchange::{Exchanged, Room};
+use crate::peers::client::{ExchangeError, NodeClient, deadlines};
+use crate::peers::protocol::WORK_WAIT;
+use crate::peers::protocol::exchange::{Exchanged, Room};
 use riftmesh_api::client::CallFailure;
 
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);

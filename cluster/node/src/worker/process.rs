@@ -18,9 +18,9 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::runner_output::RunnerOutput;
-use crate::config::JOIN_VARIABLE;
-use crate::job::fault::MachineFault;
-use crate::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
+use super::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
+use crate::runtime::config::JOIN_VARIABLE;
+use crate::runtime::fault::MachineFault;
 
 /// The number of trailing stderr bytes kept for the error message.
 const STDERR_KEPT: usize = 2_000;
@@ -37,7 +37,7 @@ pub struct JobProgram {
 
 impl JobProgram {
     pub fn own() -> Self {
-        Self::new(crate::executable::running(), ["job", "exec"])
+        Self::new(crate::runtime::executable::running(), ["job", "exec"])
     }
 
     /// Returns another program, which must speak the protocol of `job exec`.

@@ -10,7 +10,7 @@ use riftmesh_statemachine::reply::Reply;
 
 use super::grant::GrantRunner;
 use super::handler::CompletedJob;
-use crate::client::deadlines;
+use crate::peers::client::deadlines;
 
 pub enum GrantEnd {
     Completed(CompletedJob),

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::process::ChildEnd;
-use crate::job::wire::{Addressed, ChildLine, DeviceTotals};
+use super::wire::{Addressed, ChildLine, DeviceTotals};
 
 const LINE_BYTES_MAX: u64 = 64 << 10;
 /// The lines that may wait for one job's supervisor.

@@ -21,9 +21,9 @@ use super::devices::BoundDevice;
 use super::endings::Endings;
 use super::executor::{JobExecutor, ProgressCell, StartedJob};
 use super::grant::GrantSignal;
-use crate::client::NodeClient;
-use crate::protocol::Response;
-use crate::protocol::exchange::{Exchange, Exchanged, Room};
+use crate::peers::client::NodeClient;
+use crate::peers::protocol::Response;
+use crate::peers::protocol::exchange::{Exchange, Exchanged, Room};
 
 /// The longest that an exchange waits for short jobs.
 const GATHER_MAX: Duration = Duration::from_millis(40);

@@ -15,7 +15,7 @@ use super::GrantedJob;
 use super::grant::{GrantRunner, GrantSignal};
 use super::process::{ChildEnd, RunningJob};
 use super::stall::{CHECK_INTERVAL, JobLimits, JobPace, ProgressWatch};
-use crate::job::wire::{ChildLine, Saved};
+use super::wire::{ChildLine, Saved};
 
 /// The time that a preempted child has to write its checkpoint. The rest of the grace period is for committing it.
 pub const SAVE_MAX: Duration = Duration::from_secs(PREEMPTION_GRACE.0 / 1_000 * 3 / 4);

@@ -23,10 +23,10 @@ use super::executor::{ProcessExecutor, ProgressCell};
 use super::grant::{GrantRunner, GrantSignal};
 use super::handler::{CompletedJob, JobHandler, LocalJob, PreparedJob};
 use super::*;
-use crate::blobs::BlobAccess;
-use crate::client::{Caller, LocalService, VoterDirectory};
-use crate::job::fault::MachineFault;
-use crate::protocol::{Holder, Located, Request, Response};
+use crate::files::BlobAccess;
+use crate::peers::client::{Caller, LocalService, VoterDirectory};
+use crate::peers::protocol::{Holder, Located, Request, Response};
+use crate::runtime::fault::MachineFault;
 
 const LEADER: NodeId = NodeId(1);
 const WORKER: NodeId = NodeId(2);

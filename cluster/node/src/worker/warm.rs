@@ -8,7 +8,7 @@ use anyhow::bail;
 use tokio::time::{Instant, sleep};
 
 use super::process::{ChildEnd, JobProgram, RunnerProcess, RunnerUse};
-use crate::job::wire::DeviceTotals;
+use super::wire::DeviceTotals;
 
 /// The interval between looks at a runner that tests its GPU.
 const TEST_POLL_INTERVAL: Duration = Duration::from_millis(20);

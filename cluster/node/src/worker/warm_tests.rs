@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::process::{ChildEnd, JobProgram, RunningJob};
 use super::warm::WarmRunner;
-use crate::job::fault::MachineFault;
-use crate::job::wire::ChildLine;
+use super::wire::ChildLine;
+use crate::runtime::fault::MachineFault;
 
 const PATIENT: Duration = Duration::from_secs(60);
 

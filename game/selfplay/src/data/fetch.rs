@@ -6,9 +6,9 @@ use riftmesh_api::data::{DataQuery, GameFile, SegmentList};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use serde::de::DeserializeOwned;
 
-use riftmesh_node::client::{NodeClient, deadlines};
-use riftmesh_node::gossip::SharedMesh;
-use riftmesh_node::protocol::{Holder, Request, Response};
+use riftmesh_node::peers::client::{NodeClient, deadlines};
+use riftmesh_node::peers::gossip::SharedMesh;
+use riftmesh_node::peers::protocol::{Holder, Request, Response};
 
 /// Asks any voter.
 pub(super) async fn ask<T: DeserializeOwned>(

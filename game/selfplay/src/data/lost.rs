@@ -5,9 +5,9 @@ use riftmesh_api::problem::{ProblemKind, Severity};
 use riftmesh_statemachine::State;
 
 use super::retention::losses;
-use riftmesh_node::health::facts::HealthFacts;
-use riftmesh_node::health::rules::FIRST_ANSWERS;
-use riftmesh_node::health::tracker::RuleFinding;
+use riftmesh_node::monitoring::health::facts::HealthFacts;
+use riftmesh_node::monitoring::health::rules::FIRST_ANSWERS;
+use riftmesh_node::monitoring::health::tracker::RuleFinding;
 
 /// The lost part of a window that is a warning. A rental that vanishes often takes its last seconds of games along.
 const WARNING_PERCENT: u64 = 10;

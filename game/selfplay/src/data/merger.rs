@@ -18,8 +18,8 @@ use tokio::time::sleep;
 
 use super::fetch::ask;
 use super::window::UsableFiles;
-use riftmesh_node::blobs::BlobAccess;
-use riftmesh_node::client::{NodeClient, deadlines};
+use riftmesh_node::files::BlobAccess;
+use riftmesh_node::peers::client::{NodeClient, deadlines};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The newest files stay as they are, because waiting jobs may name them by hash.

@@ -11,7 +11,7 @@ use super::ratings::RatingCache;
 use super::window::UsableFiles;
 use super::{curves, merger};
 use riftmesh_httpd::answer::AnswerError;
-use riftmesh_node::gossip::SharedMesh;
+use riftmesh_node::peers::gossip::SharedMesh;
 
 /// Returns the answer as JSON. A configuration without data has an empty answer.
 pub fn answer(

@@ -22,10 +22,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fetch::reachable;
 use super::ratings::{RatingInput, Ratings};
-use riftmesh_node::background::leadership::Leadership;
-use riftmesh_node::blobs::BlobAccess;
-use riftmesh_node::client::{NodeClient, deadlines};
-use riftmesh_node::gossip::SharedMesh;
+use riftmesh_node::files::BlobAccess;
+use riftmesh_node::peers::client::{NodeClient, deadlines};
+use riftmesh_node::peers::gossip::SharedMesh;
+use riftmesh_node::runtime::background::leadership::Leadership;
 
 /// A new model or champion gets a point after at most this time.
 const INTERVAL: Duration = Duration::from_secs(3);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId, Seed};
-use riftmesh_node::settings::raised_limit;
+use riftmesh_node::runtime::settings::raised_limit;
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::query::SegmentEntry;
 use riftmesh_statemachine::retention::Retention;

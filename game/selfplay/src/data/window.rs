@@ -9,7 +9,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::data::NO_JOB;
 use riftmesh_statemachine::query::SegmentEntry;
 
-use riftmesh_node::health::ExcludedGames;
+use riftmesh_node::monitoring::health::ExcludedGames;
 
 /// The number of hashes that fit a training payload. Each takes 64 digits, quotes and a comma.
 const NAMED_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;

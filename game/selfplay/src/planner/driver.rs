@@ -17,11 +17,11 @@ use super::start::StartOptions;
 use super::steps::{Judged, judged_by};
 use super::transfer::due_transfers;
 use crate::data::retention;
-use riftmesh_node::blobs::BlobAccess;
-use riftmesh_node::blobs::surveyor::Surveyor;
-use riftmesh_node::gossip::SharedMesh;
-use riftmesh_node::leader::scheduler::{Planner, Proposer};
-use riftmesh_node::view::VoterServices;
+use riftmesh_node::cluster::scheduler::{Planner, Proposer};
+use riftmesh_node::files::BlobAccess;
+use riftmesh_node::files::surveyor::Surveyor;
+use riftmesh_node::monitoring::workload_view::VoterServices;
+use riftmesh_node::peers::gossip::SharedMesh;
 
 /// The windows move with every segment, but an entry for each move would double the log.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(10);

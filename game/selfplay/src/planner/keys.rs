@@ -17,7 +17,7 @@ use super::list::LearningList;
 use super::settings::{LoopSettings, Preset};
 use super::start::{StartOptions, WeightedConfigurations};
 use super::tuning::{rows, simulations};
-use riftmesh_node::settings::{SettingRole, SettingSpec};
+use riftmesh_node::runtime::settings::{SettingRole, SettingSpec};
 
 pub(super) const PREFIX: &str = "learning.";
 /// The setting that holds the cluster's [`StartOptions`].

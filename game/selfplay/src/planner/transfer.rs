@@ -15,7 +15,7 @@ use riftmesh_statemachine::job::{JobKind, ModelRecord};
 
 use super::growth::is_free;
 use super::round::{LoopInput, RoundInput};
-use riftmesh_node::blobs::BlobAccess;
+use riftmesh_node::files::BlobAccess;
 
 /// A champion is transferred only if it has this many times the training steps of every network of the receiver. The
 /// result inherits the steps, so a transfer is not repeated until the source has pulled as far ahead again.

@@ -27,12 +27,12 @@ use super::promotion::lineage;
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::metrics::exposition::Exposition;
 use riftmesh_node::LiveProgress;
-use riftmesh_node::blobs::BlobAccess;
-use riftmesh_node::gossip::SharedMesh;
-use riftmesh_node::health::facts::{HealthFacts, WorkloadRules};
-use riftmesh_node::health::tracker::RuleFinding;
-use riftmesh_node::queries::records;
-use riftmesh_node::view::{VoterServices, WorkloadView};
+use riftmesh_node::files::BlobAccess;
+use riftmesh_node::jobs::records;
+use riftmesh_node::monitoring::health::facts::{HealthFacts, WorkloadRules};
+use riftmesh_node::monitoring::health::tracker::RuleFinding;
+use riftmesh_node::monitoring::workload_view::{VoterServices, WorkloadView};
+use riftmesh_node::peers::gossip::SharedMesh;
 
 pub struct LearningView {
     raft: RaftNode,

@@ -16,7 +16,7 @@ use crate::planner::round::RoundInput;
 use riftmesh_api::answers::{
     ChampionAnswer, ProgressAnswer, ProgressDetails, RunningAnswer, VerdictAnswer,
 };
-use riftmesh_node::blobs::BlobAccess;
+use riftmesh_node::files::BlobAccess;
 
 /// The prefix of the manifest metrics to show: each head's mean loss over the last training steps.
 const LOSS_PREFIX: &str = "training_";

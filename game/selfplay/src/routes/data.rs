@@ -30,13 +30,13 @@ use crate::data::curves;
 use crate::data::latest_game::{GameAnswer, latest_game};
 use riftmesh_httpd::answer::{AnswerError, FILE, json};
 use riftmesh_httpd::route::Route;
-use riftmesh_node::blobs::BorrowedBlob;
-use riftmesh_node::client::deadlines;
+use riftmesh_node::files::BorrowedBlob;
+use riftmesh_node::files::routes::file_response;
 use riftmesh_node::http::HttpHandlers;
 use riftmesh_node::http::consistency::{ReadParameter, Reader};
-use riftmesh_node::http::files::file_response;
-use riftmesh_node::protocol::Located;
-use riftmesh_node::queries::{invalid, unavailable};
+use riftmesh_node::peers::answer::{invalid, unavailable};
+use riftmesh_node::peers::client::deadlines;
+use riftmesh_node::peers::protocol::Located;
 
 /// The files of games that are decoded at a time.
 const DECODERS_MAX: usize = 2;

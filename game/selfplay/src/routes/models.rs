@@ -18,9 +18,9 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
 use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
-use riftmesh_node::blobs::BlobAccess;
-use riftmesh_node::client::{NodeClient, deadlines};
-use riftmesh_node::protocol::Holder;
+use riftmesh_node::files::BlobAccess;
+use riftmesh_node::peers::client::{NodeClient, deadlines};
+use riftmesh_node::peers::protocol::Holder;
 use riftmesh_node::queries::QueryService;
 
 /// The timeout for registering a model once its files are stored, or for submitting a match.

@@ -238,7 +238,7 @@ impl ServeChild {
             let name = name.to_string_lossy();
             name.starts_with("RIFTMESH_LOG") || HOME_VARIABLES.contains(&&*name)
         });
-        let mut process = Command::new(riftmesh_node::executable::running())
+        let mut process = Command::new(riftmesh_node::runtime::executable::running())
             .arg0("riftmesh")
             .args(["serve", "champion", "--node-child", "--json", "--threads=1"])
             .args(["--listen=127.0.0.1:0", "--addr", &node.to_string()])

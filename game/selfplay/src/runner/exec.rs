@@ -12,8 +12,8 @@ use std::time::Duration;
 use anyhow::Context;
 use riftmesh_base::build::uses_linux;
 use riftmesh_learning::device::choice::keep_kernels_in;
-use riftmesh_node::job::fault::MachineFault;
-use riftmesh_node::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
+use riftmesh_node::runtime::fault::MachineFault;
+use riftmesh_node::worker::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -4,7 +4,7 @@ use riftmesh_learning::CheckpointError;
 use riftmesh_learning::games::segment::SegmentError;
 use riftmesh_learning::train::TrainError;
 
-use riftmesh_node::job::fault::MachineFault;
+use riftmesh_node::runtime::fault::MachineFault;
 
 /// Returns the fault behind an error, if it is the machine's and not the job's.
 pub fn machine_fault(error: &anyhow::Error) -> Option<MachineFault> {

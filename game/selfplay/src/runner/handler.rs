@@ -17,8 +17,8 @@ use serde_json::Value;
 
 use super::assignment::{Assignment, FinishedJob, JobOutput};
 use crate::data::fetch::resolve_list;
-use riftmesh_node::client::deadlines;
-use riftmesh_node::protocol::{Request, Response};
+use riftmesh_node::peers::client::deadlines;
+use riftmesh_node::peers::protocol::{Request, Response};
 use riftmesh_node::worker::handler::{CompletedJob, InvalidJob, JobHandler, LocalJob, PreparedJob};
 use riftmesh_node::worker::{GpuSharing, JobProgram};
 

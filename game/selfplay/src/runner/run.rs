@@ -27,8 +27,8 @@ use super::implied::imply_recipe;
 use super::judge::Pairing;
 use super::training::TrainTuning;
 use riftmesh_api::payload::Payload;
-use riftmesh_node::job::fault::MachineFault;
-use riftmesh_node::job::wire::Saved;
+use riftmesh_node::runtime::fault::MachineFault;
+use riftmesh_node::worker::wire::Saved;
 
 /// Games in play at a time: one batch of the evaluator.
 pub const CONCURRENT: usize = 32;

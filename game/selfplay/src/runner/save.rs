@@ -11,7 +11,7 @@ use riftmesh_learning::train::{TrainControl, TrainObserver, TrainProgress};
 
 use super::assignment::Assignment;
 use super::run::Progress;
-use riftmesh_node::job::wire::Saved;
+use riftmesh_node::worker::wire::Saved;
 
 /// The checkpoint file of a run that was asked to stop.
 pub const CHECKPOINT_FILE: &str = "pause";

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant, SystemTime};
 use riftmesh_learning::device::choice::{Backend, DeviceChoice, DeviceError, Gpu};
 use riftmesh_learning::device::{fault_of, load_of};
 
-use riftmesh_node::job::fault::MachineFault;
-use riftmesh_node::job::wire::{ChildLine, DeviceTotals};
+use riftmesh_node::runtime::fault::MachineFault;
+use riftmesh_node::worker::wire::{ChildLine, DeviceTotals};
 
 const CACHE_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -27,8 +27,8 @@ use tokio::time::{Duration, Instant};
 
 use super::results::INLINE_BYTES_MAX;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
-use crate::protocol::Inspection;
-use crate::queries::task_view::{Found, has_ended};
+use crate::jobs::task_view::{Found, has_ended};
+use crate::peers::protocol::Inspection;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// The interval at which a reader looks whether a job has begun to print.

@@ -33,14 +33,14 @@ pub use self::stored::RecentReads;
 use super::HttpHandlers;
 use super::commands::{CommandHandler, unexpected};
 use super::consistency::take_parameter;
-use crate::blobs::BlobAccess;
-use crate::client::{NodeClient, deadlines};
-use crate::event_history::task_events::TaskEventLog;
-use crate::protocol::{Request, Response};
-use crate::queries::filter::Viewer;
-use crate::queries::inspector::Inspector;
-use crate::queries::{invalid, unavailable};
-use crate::sessions::LiveProgress;
+use crate::files::BlobAccess;
+use crate::jobs::filter::Viewer;
+use crate::jobs::sessions::LiveProgress;
+use crate::jobs::task_events::TaskEventLog;
+use crate::monitoring::inspector::Inspector;
+use crate::peers::answer::{invalid, unavailable};
+use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::protocol::{Request, Response};
 
 /// The number of uploads that a node has in memory.
 pub const UPLOADS_AT_ONCE: usize = 8;

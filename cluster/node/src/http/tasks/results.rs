@@ -21,7 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{TaskHandler, Viewer, unavailable};
-use crate::queries::task_view::{describe, describe_found, describe_result};
+use crate::jobs::task_view::{describe, describe_found, describe_result};
 
 /// The largest result that a voter takes into its memory for an answer.
 pub(super) const INLINE_BYTES_MAX: u64 = 16 << 20;

@@ -14,9 +14,9 @@ use riftmesh_tasks::folder::FolderManifest;
 use tokio::task::spawn_blocking;
 
 use super::{TaskHandler, unavailable};
-use crate::blobs::{BorrowedBlob, RecentFiles};
-use crate::client::deadlines;
-use crate::queries::task_view::{Found, check_index, member_record};
+use crate::files::{BorrowedBlob, RecentFiles};
+use crate::jobs::task_view::{Found, check_index, member_record};
+use crate::peers::client::deadlines;
 
 /// The number of files of each kind that are cached, each for `LIFE`. A cached piece cannot be deleted.
 const FILES_KEPT: usize = 4;

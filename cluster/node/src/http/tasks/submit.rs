@@ -39,9 +39,9 @@ use tokio::task::spawn_blocking;
 
 use super::text::{CheckedText, ItemLines};
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
-use crate::blobs::NewFiles;
-use crate::job::fault::MachineFault;
-use crate::queries::task_view::has_ended;
+use crate::files::NewFiles;
+use crate::jobs::task_view::has_ended;
+use crate::runtime::fault::MachineFault;
 
 /// The largest submission. It has room for the longest list of files.
 const TEXT_BYTES_MAX: usize = 16 << 20;

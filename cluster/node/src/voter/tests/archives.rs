@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 use super::exchanges::{client, serving, submit};
 use super::{ALL, EmptyMesh, Machines, SOON, address, no_blobs, until};
-use crate::blobs::BlobAccess;
-use crate::voter::archive::ArchiveKeeper;
+use crate::files::BlobAccess;
+use crate::jobs::archive::ArchiveKeeper;
 
 /// Keeps a voter's archive in `store`, over links of its own.
 fn keep(machines: &Machines, voter: u64, store: &Arc<BlobStore>) {

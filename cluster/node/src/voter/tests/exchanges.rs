@@ -17,8 +17,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{ALL, Machines, SOON, address, config, no_blobs};
-use crate::client::{ExchangeError, NodeClient};
-use crate::protocol::exchange::{Exchange, Exchanged, Room};
+use crate::peers::client::{ExchangeError, NodeClient};
+use crate::peers::protocol::exchange::{Exchange, Exchanged, Room};
 
 const SLOTS: u16 = 3;
 

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use super::admissions::agent_config;
 use super::exchanges::{Worker, client, ending, serving, submit};
 use super::{ALL, EmptyMesh, Machines, SOON, no_blobs};
-use crate::protocol::Response;
-use crate::sessions::SessionKeeper;
+use crate::jobs::sessions::SessionKeeper;
+use crate::peers::protocol::Response;
 use crate::worker::WorkerAgent;
 use crate::worker::executor::{JobExecutor, StartedJob};
 

@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use super::ProgramConfig;
-use crate::disk::DiskSpace;
+use crate::runtime::disk::DiskSpace;
 use crate::worker::executor::ProgressCell;
 use crate::worker::grant::GrantSignal;
 use crate::worker::supervise::SAVE_MAX;

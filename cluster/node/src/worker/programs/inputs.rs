@@ -21,9 +21,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::task::spawn_blocking;
 
-use crate::blobs::{BlobAccess, RecentFiles};
-use crate::client::NodeClient;
-use crate::job::fault::MissingBlob;
+use crate::files::{BlobAccess, RecentFiles};
+use crate::peers::client::NodeClient;
+use crate::runtime::fault::MissingBlob;
 use crate::worker::grant::WORK_DIR;
 
 /// The number of arrays whose items are cached, each for `ITEMS_LIFE`.

@@ -25,10 +25,10 @@ use self::inputs::InputCache;
 use self::pool::{PooledSlot, SlotPool};
 use super::executor::StartedJob;
 use super::grant::GrantSignal;
-use crate::blobs::BlobAccess;
-use crate::client::NodeClient;
-use crate::job::fault::MachineFault;
-use crate::protocol::files::FilePolicy;
+use crate::files::BlobAccess;
+use crate::peers::client::NodeClient;
+use crate::peers::protocol::files::FilePolicy;
+use crate::runtime::fault::MachineFault;
 
 /// The folder that is kept as the output of an attempt that has failed.
 const FAILURE_FOLDER: &str = "output/.failure";

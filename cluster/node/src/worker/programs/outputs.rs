@@ -17,8 +17,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::Programs;
-use crate::blobs::NewFiles;
-use crate::protocol::{Request, Response};
+use crate::files::NewFiles;
+use crate::peers::protocol::{Request, Response};
 use crate::worker::grant::GrantSignal;
 
 /// The time after which one try gives up waiting for the next of a job's files to be copied.

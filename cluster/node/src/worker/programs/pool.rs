@@ -119,7 +119,7 @@ impl SlotPool {
             }
         }
         let survey = self.survey(settings).await?;
-        let mut reaper = Command::new(crate::executable::running());
+        let mut reaper = Command::new(crate::runtime::executable::running());
         reaper
             .arg0(&*reaper::NAME.to_string_lossy())
             .args(["job", "reap"]);

@@ -1,0 +1,221 @@
+//! Restarts a node with another build, under any supervisor or none (`docs/adr/0066-rollouts.md`).
+//!
+//! The node stops and executes its own binary again, which frees all ports and locks. That process runs the new build
+//! as a child until it reaches a quorum. It then executes the new build, or else the old one. The process id stays.
+
+mod handover;
+mod sent;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::Context;
+use riftmesh_api::restart::{
+    RestartAnswer, RestartOrder, RestartPhase, RestartReport, SignedBuild,
+};
+use riftmesh_base::BlobHash;
+use riftmesh_base::time::wall_clock;
+use riftmesh_transport::authority::has_signed_build;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+use self::handover::Candidate;
+pub use self::handover::{Handover, PROVEN_EXIT_CODE};
+use self::sent::SentBuilds;
+use crate::files::{BlobAccess, BlobPin};
+use crate::runtime::config::NodeConfig;
+use crate::trust::CertificateKeeper;
+
+/// Long enough for a worker to open its session and begin a job.
+const PROBATION: Duration = Duration::from_secs(3);
+
+pub struct Restarts {
+    pub(crate) dir: PathBuf,
+    pub(crate) blobs: Arc<BlobAccess>,
+    keeper: Arc<CertificateKeeper>,
+    accepts_updates: bool,
+    is_trial: bool,
+    /// Keeps the latest binary from the collector, because the state does not name it.
+    offered: Mutex<Option<(BlobHash, BlobPin)>>,
+    gpus: usize,
+    handover: watch::Sender<Handover>,
+}
+
+impl Restarts {
+    pub(crate) fn new(
+        config: &NodeConfig,
+        keeper: Arc<CertificateKeeper>,
+        blobs: Arc<BlobAccess>,
+    ) -> anyhow::Result<Arc<Self>> {
+        let handover = Handover::of_this_process()?;
+        if let Some(error) = handover.latest.as_ref().and_then(|it| it.error.as_ref()) {
+            tracing::error!("the last restart has failed: {error}");
+        }
+        Ok(Arc::new(Self {
+            dir: config.dir.clone(),
+            is_trial: config.is_trial,
+            offered: Mutex::new(handover.sent.map(|hash| (hash, blobs.pin(hash)))),
+            blobs,
+            keeper,
+            accepts_updates: config.accept_updates,
+            gpus: config.gpus.len(),
+            handover: watch::Sender::new(handover),
+        }))
+    }
+
+    pub(crate) fn answer(&self, follows_log: bool) -> RestartAnswer {
+        let handover = self.handover.borrow();
+        RestartAnswer {
+            version: riftmesh_base::build::version().to_owned(),
+            sent: handover.sent,
+            follows_log,
+            accepts_updates: self.accepts_updates,
+            gpus: self.gpus,
+            latest: handover.latest.clone(),
+        }
+    }
+
+    /// Keeps this binary for the other nodes, in place of the last one.
+    pub(crate) fn offer(&self, hash: BlobHash) {
+        *self.offered.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((hash, self.blobs.pin(hash)));
+    }
+
+    pub(crate) fn offers(&self, blob: BlobHash) -> bool {
+        let offered = self.offered.lock().unwrap_or_else(PoisonError::into_inner);
+        offered.as_ref().is_some_and(|(hash, _)| *hash == blob)
+    }
+
+    /// Checks that the holder of the cluster's credential has lately vouched for a binary.
+    pub(crate) async fn verify(&self, build: &SignedBuild) -> Result<(), String> {
+        let has_signed = |authority: &Vec<u8>| {
+            has_signed_build(authority, build.hash, build.expires, &build.signature)
+        };
+        if !self.keeper.authorities().await.iter().any(has_signed) {
+            return Err("the binary is not signed with the cluster's credential; `riftmesh rollout --binary` signs it".to_owned());
+        }
+        if build.expires < wall_clock() {
+            return Err("the signature of the binary has expired, or a clock is wrong".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Begins a restart in the background, unless it has begun already.
+    pub(crate) async fn begin(self: &Arc<Self>, order: RestartOrder) -> Result<(), String> {
+        if let Some(build) = &order.build {
+            if !self.accepts_updates {
+                return Err(
+                    "the node takes no binary, because it was started without --accept-updates"
+                        .to_owned(),
+                );
+            }
+            self.verify(build).await?;
+        }
+        let mut outcome = Ok(());
+        self.handover
+            .send_modify(|handover| match &handover.latest {
+                Some(latest) if latest.id == order.id => {}
+                Some(latest) if !latest.phase.is_over() => {
+                    outcome = Err("another restart of the node is under way".to_owned());
+                }
+                _ => {
+                    handover.latest = Some(RestartReport {
+                        id: order.id,
+                        phase: RestartPhase::Preparing,
+                        error: None,
+                    });
+                    tokio::spawn(Arc::clone(self).prepare(order));
+                }
+            });
+        outcome
+    }
+
+    async fn prepare(self: Arc<Self>, order: RestartOrder) {
+        let candidate = self.candidate(order).await;
+        self.handover.send_modify(|handover| match candidate {
+            Ok(candidate) => {
+                handover.note(RestartPhase::Trying, None);
+                handover.candidate = Some(candidate);
+            }
+            Err(error) => {
+                tracing::warn!("this node does not restart: {error:#}");
+                handover.note(RestartPhase::Failed, Some(error));
+            }
+        });
+    }
+
+    async fn candidate(&self, order: RestartOrder) -> anyhow::Result<Candidate> {
+        let mut sent = order.build.map(|build| build.hash);
+        let (builds, voters) = (SentBuilds::of(&self.dir), self.blobs.running_voters().len());
+        if let Some(hash) = sent {
+            let download = self
+                .blobs
+                .borrow_blob(hash, &self.blobs.running_voters())
+                .await;
+            let download = download.context("cannot fetch the binary")?;
+            spawn_blocking(move || builds.store(hash, download.path())).await??;
+        } else if self.accepts_updates {
+            let installed = self.handover.borrow().installed.clone();
+            sent = spawn_blocking(move || builds.chosen(&installed)).await??;
+        }
+        handover::check_options().await?;
+        // A download can take long enough to outdate the rollout's look at the voters.
+        anyhow::ensure!(
+            self.blobs.running_voters().len() >= voters,
+            "a voter has gone meanwhile"
+        );
+        Ok(Candidate {
+            sent,
+            within: order.within,
+        })
+    }
+
+    /// Makes later starts run the new build too, once it has worked for a while. If it crashes before that, the node's
+    /// supervisor starts the earlier one.
+    pub(crate) async fn confirm(self: Arc<Self>) {
+        tokio::time::sleep(PROBATION).await;
+        let (handover, builds) = (self.handover.borrow().clone(), SentBuilds::of(&self.dir));
+        let is_rollout = handover.latest.is_some();
+        let is_new = match handover.latest {
+            Some(latest) => latest.phase == RestartPhase::Probation,
+            // A sent binary that an installed one has replaced must not return if the earlier file is put back.
+            None => self.accepts_updates && !self.is_trial && handover.sent.is_none(),
+        };
+        if is_new {
+            let stored =
+                spawn_blocking(move || builds.choose(handover.sent, &handover.installed)).await;
+            let error = stored.unwrap_or_else(|error| Err(error.into())).err();
+            match (is_rollout, error) {
+                (true, error) => self
+                    .handover
+                    .send_modify(|handover| handover.note(RestartPhase::Done, error)),
+                (false, Some(error)) => tracing::warn!("{error:#}"),
+                (false, None) => {}
+            }
+        }
+    }
+
+    /// Returns what the next process must know after a full disk, which ends a restart that is under way.
+    pub(crate) fn after_full_disk(&self) -> Handover {
+        let mut handover = self.handover.borrow().clone();
+        let phase = handover.latest.as_ref().map(|latest| latest.phase);
+        if handover.candidate.take().is_some() || phase == Some(RestartPhase::Preparing) {
+            handover.note(
+                RestartPhase::Failed,
+                Some(anyhow::anyhow!("the disk is full")),
+            );
+        }
+        handover
+    }
+
+    /// Waits until the node should stop for a restart, and returns what the next process must know.
+    pub(crate) async fn prepared(&self) -> Handover {
+        self.handover
+            .subscribe()
+            .wait_for(|it| it.candidate.is_some())
+            .await
+            .ok();
+        self.handover.borrow().clone()
+    }
+}

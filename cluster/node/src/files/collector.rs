@@ -1,0 +1,205 @@
+//! The one collector: deletes files that the state no longer names, and makes room when a disk needs it.
+//!
+//! Each sweep touches the named files, so a file's time says how long it has been unnamed, also across a restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{BlobHash, Millis};
+use riftmesh_raft::mutants::ApplyMutant;
+use riftmesh_storage::StorageError;
+use tokio::time::Instant;
+
+use super::BlobAccess;
+use super::inventory::Inventory;
+use crate::peers::protocol::files::{CopyWorth, FilePolicy, FileStanding};
+
+/// A node makes room once its files take `FILL_HIGH` percent of its budget, until they take `FILL_LOW` percent.
+pub const FILL_HIGH: u64 = 80;
+const FILL_LOW: u64 = 75;
+/// A younger unnamed file may be a job's output whose completion is on its way, unless it is known to be settled.
+const OUTPUT_AGE_MAX: Millis = Millis::from_secs(120);
+/// The sweep interval is a quarter of the retention period, clamped to these bounds.
+const EVERY_MIN: Duration = Duration::from_secs(1);
+const EVERY_MAX: Duration = Duration::from_secs(600);
+
+pub fn sweep_interval(policy: &FilePolicy) -> Duration {
+    policy.keep_unnamed.map_or(EVERY_MAX, |keep| {
+        (keep.duration() / 4).clamp(EVERY_MIN, EVERY_MAX)
+    })
+}
+
+/// Returns the size of the unlisted files that no sweep could delete now: inputs in use and fresh outputs.
+/// The voters cannot see them, so they come off the budget. It blocks.
+pub fn bytes_in_use(
+    blobs: &BlobAccess,
+    inventory: &Inventory,
+    standings: &[(BlobHash, Option<FileStanding>)],
+) -> u64 {
+    let is_fresh = |blob: &BlobHash| {
+        let is_settled = blobs.remembered().is_settled(*blob, Instant::now());
+        let is_young = |at| wall_clock().since(at) < OUTPUT_AGE_MAX;
+        !is_settled && blobs.store.last_use(blob).is_ok_and(is_young)
+    };
+    let in_use = standings.iter().filter(|(blob, standing)| match standing {
+        Some(standing) => !standing.worth.is_listed() && blobs.is_pinned(*blob),
+        None => blobs.is_pinned(*blob) || is_fresh(blob),
+    });
+    let in_use = in_use.filter_map(|(blob, _)| inventory.blobs.get(blob));
+    in_use
+        .filter(|blob| blob.batch.is_none())
+        .map(|blob| blob.bytes)
+        .sum()
+}
+
+/// Returns the bytes to free if the files take `used` of `budget`.
+pub fn excess(used: u64, budget: u64) -> u64 {
+    match used > budget / 100 * FILL_HIGH {
+        true => used - budget / 100 * FILL_LOW,
+        false => 0,
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Collector {
+    /// The blobs that the last sweep found unnamed. Only those are deleted, so that a clock jump cannot remove a new
+    /// blob that is about to be named.
+    unnamed: BTreeSet<BlobHash>,
+}
+
+pub struct Sweep {
+    pub policy: FilePolicy,
+    pub standings: Vec<(BlobHash, Option<FileStanding>)>,
+    /// The bytes to free.
+    pub excess: u64,
+    pub now: Millis,
+    /// A moment before the standings were asked for.
+    pub asked: Instant,
+}
+
+impl Collector {
+    /// Deletes unnamed files that are old or whose room is needed, and then caches. Returns the listed copies that have
+    /// to go as well, for which the log must agree first. It blocks.
+    pub fn sweep(
+        &mut self,
+        blobs: &BlobAccess,
+        inventory: &mut Inventory,
+        mut sweep: Sweep,
+    ) -> Result<BTreeMap<BlobHash, CopyWorth>, StorageError> {
+        // Another task may delete a file at any time. The next look at the disk notices that.
+        let age = |blob: &BlobHash| Some(sweep.now.since(blobs.store.last_use(blob).ok()?));
+        let (mut named, mut unnamed) = (Vec::new(), Vec::new());
+        for (blob, standing) in std::mem::take(&mut sweep.standings) {
+            let Some(age) = age(&blob) else { continue };
+            let batch = inventory.blobs.get(&blob).and_then(|local| local.batch);
+            match (standing, batch) {
+                (_, Some(number)) if number > sweep.policy.archive_trimmed => {}
+                (Some(standing), _) => {
+                    blobs.remembered().settle(blob);
+                    if age.duration() >= sweep_interval(&sweep.policy) / 2 {
+                        drop(blobs.store.touch(&blob));
+                    }
+                    let worth = if ApplyMutant::DropUnasked.is_planted() {
+                        CopyWorth::Cache
+                    } else {
+                        standing.worth
+                    };
+                    named.push((FileStanding { worth, ..standing }, blob));
+                }
+                (None, Some(_)) => unnamed.push((Millis(u64::MAX), blob)),
+                (None, None) => unnamed.push((age, blob)),
+            }
+        }
+        let before = std::mem::replace(
+            &mut self.unnamed,
+            unnamed.iter().map(|(_, blob)| *blob).collect(),
+        );
+        unnamed.sort_unstable();
+        let is_due = |age: Millis, excess: u64| {
+            sweep.policy.keep_unnamed.is_some_and(|keep| age >= keep)
+                || (excess > 0 && age >= OUTPUT_AGE_MAX)
+        };
+        let (mut excess, mut removed) = (sweep.excess, 0);
+        for leftover in std::mem::take(&mut inventory.leftovers) {
+            let modified = leftover.path.metadata().and_then(|file| file.modified());
+            let age = modified
+                .ok()
+                .and_then(|at| at.elapsed().ok())
+                .unwrap_or_default();
+            let is_replaced = inventory.blobs.contains_key(&leftover.hash);
+            if (is_replaced || is_due(age.into(), excess))
+                && blobs.unless_pinned(leftover.hash, || {
+                    std::fs::remove_file(&leftover.path).is_ok()
+                }) == Some(true)
+            {
+                excess = excess.saturating_sub(leftover.bytes);
+            }
+        }
+        for (age, blob) in unnamed.into_iter().rev() {
+            // An upload is pinned until it is settled, so the pin has to be looked at first.
+            let is_deleted =
+                !blobs.is_pinned(blob) && blobs.remembered().is_settled(blob, sweep.asked);
+            let may_go =
+                (is_deleted && excess > 0) || (before.contains(&blob) && is_due(age, excess));
+            if may_go && remove(blobs, blob)? {
+                excess = excess.saturating_sub(inventory.forget(blob));
+                removed += 1;
+            }
+        }
+        // The next sweep can delete the files that this one has only just found unnamed.
+        let next = self
+            .unnamed
+            .difference(&before)
+            .filter(|blob| age(blob).is_some_and(|age| age >= OUTPUT_AGE_MAX));
+        excess = excess.saturating_sub(
+            next.filter_map(|blob| inventory.blobs.get(blob))
+                .map(|blob| blob.bytes)
+                .sum(),
+        );
+        named.retain(|(standing, blob)| {
+            standing.worth < CopyWorth::Needed && !blobs.is_pinned(*blob)
+        });
+        named.sort_unstable_by_key(|(standing, blob)| (standing.worth, standing.made, *blob));
+        let mut listed = BTreeMap::new();
+        for (standing, blob) in named {
+            if excess == 0 {
+                break;
+            } else if standing.worth.is_listed() {
+                excess = excess
+                    .saturating_sub(inventory.blobs.get(&blob).map_or(0, |local| local.bytes));
+                listed.insert(blob, standing.worth);
+            } else if remove(blobs, blob)? {
+                excess = excess.saturating_sub(inventory.forget(blob));
+                removed += 1;
+            }
+        }
+        if removed > 0 {
+            tracing::info!(removed, "deleted unnamed and cached files");
+        }
+        Ok(listed)
+    }
+}
+
+/// Deletes a blob, unless a job or a download uses it.
+pub fn remove(blobs: &BlobAccess, blob: BlobHash) -> Result<bool, StorageError> {
+    let removed = blobs.unless_pinned(blob, || blobs.store.remove(&blob));
+    removed.transpose().map(|removed| removed.is_some())
+}
+
+impl Sweep {
+    pub fn new(
+        policy: FilePolicy,
+        standings: Vec<(BlobHash, Option<FileStanding>)>,
+        excess: u64,
+        asked: Instant,
+    ) -> Self {
+        Self {
+            policy,
+            standings,
+            excess,
+            now: wall_clock(),
+            asked,
+        }
+    }
+}

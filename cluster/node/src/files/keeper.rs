@@ -1,0 +1,401 @@
+//! A node's loop over its files: it offers room, copies, compares its disk with the table, and collects.
+//!
+//! One task makes all reports and deletions, so a copy is never deleted between the check that it exists and its
+//! report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{replace, take};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_base::BlobHash;
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
+use riftmesh_statemachine::roster::{NodeRecord, Role};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
+
+use super::BlobAccess;
+use super::collector::{self, Collector, Sweep};
+use super::copier::Copier;
+
+use super::inventory::Inventory;
+use super::table_client::TableClient;
+use crate::peers::client::deadlines;
+use crate::runtime::disk::DiskSpace;
+
+use crate::peers::protocol::files::{CopyWorth, FilePlan, FilePolicy, FileStanding};
+
+/// The interval at which a store asks for orders. A stopping worker waits for it.
+const STORE_INTERVAL: Duration = Duration::from_millis(300);
+/// The interval of any other node, which only needs the settings.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3);
+/// The shortest time between two looks at the disk, and between two sweeps under pressure.
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a look or a sweep is this many times its duration, which bounds its share of a core.
+const REST_FACTOR: u32 = 30;
+/// The bytes of found files that one round verifies, so that copying goes on meanwhile.
+const VERIFIED_BYTES_MAX: u64 = 256 << 20;
+/// A voter without `--store` uses a fifth of its disk, up to this.
+const DEFAULT_BUDGET_MAX: u64 = 50 << 30;
+
+pub struct KeeperConfig {
+    pub record: NodeRecord,
+    pub dir: PathBuf,
+    pub zone: Option<String>,
+    /// The value of `--store`, in bytes.
+    pub store: Option<u64>,
+    /// A voter's state, in which it notices uploads at once.
+    pub raft: Option<RaftNode>,
+}
+
+pub struct FileKeeper {
+    config: KeeperConfig,
+    blobs: Arc<BlobAccess>,
+    table: TableClient,
+    policy: watch::Sender<Option<FilePolicy>>,
+    copier: Copier,
+    collector: Collector,
+    inventory: Inventory,
+    /// The copies that have not been reported yet.
+    copied: Vec<BlobHash>,
+    /// True while it copies files of tasks, whose jobs wait for its report.
+    is_awaited: bool,
+    /// The blobs that have appeared or vanished, and that the table may not reflect yet.
+    changed: BTreeSet<BlobHash>,
+    /// The bytes that all files may take now.
+    budget: u64,
+    /// The unlisted files that the last sweep found in use.
+    bytes_in_use: u64,
+    next_look: Instant,
+    /// The end and the duration of the last sweep.
+    swept: Option<(Instant, Duration)>,
+}
+
+impl FileKeeper {
+    pub fn new(
+        config: KeeperConfig,
+        blobs: Arc<BlobAccess>,
+        table: TableClient,
+        policy: watch::Sender<Option<FilePolicy>>,
+    ) -> Self {
+        Self {
+            copier: Copier::new(Arc::clone(&blobs)),
+            config,
+            blobs,
+            table,
+            policy,
+            collector: Collector::default(),
+            inventory: Inventory::default(),
+            copied: Vec::new(),
+            is_awaited: false,
+            changed: BTreeSet::new(),
+            budget: 0,
+            bytes_in_use: 0,
+            next_look: Instant::now(),
+            swept: None,
+        }
+    }
+
+    pub async fn run(mut self) {
+        let mut has_failed = false;
+        loop {
+            let raft = self.config.raft.clone();
+            let seen = raft
+                .as_ref()
+                .map(|raft| raft.read(|_, state| state.uploads_revision()));
+            let outcome = self.round().await;
+            if let Err(error) = &outcome
+                && !has_failed
+            {
+                tracing::info!("cannot keep this node's files just now: {error:#}");
+            }
+            has_failed = outcome.is_err();
+            let next = Instant::now()
+                + if self.is_store() {
+                    STORE_INTERVAL
+                } else {
+                    IDLE_INTERVAL
+                };
+            let mut uploaded = std::pin::pin!(async {
+                let is_new = |state: &State| Some(state.uploads_revision()) != seen;
+                Some(raft?.wait_until(IDLE_INTERVAL, is_new).await)
+            });
+            let mut may_wake = !has_failed;
+            loop {
+                let used = self.inventory.bytes + self.copier.bytes_running();
+                self.copier.begin(self.budget.saturating_sub(used));
+                tokio::select! {
+                    biased;
+                    () = sleep_until(next) => break,
+                    file = self.copier.next() => if let Some(file) = file {
+                        // Otherwise a look could not notice that it has vanished again.
+                        self.inventory.add(&self.blobs.store, file);
+                        self.copied.push(file);
+                    },
+                    () = std::future::ready(()), if self.is_awaited && !self.copied.is_empty() => break,
+                    is_new = &mut uploaded, if may_wake => match is_new {
+                        Some(true) => break,
+                        _ => may_wake = false,
+                    },
+                }
+            }
+        }
+    }
+
+    fn is_store(&self) -> bool {
+        self.config.store.is_some() || self.config.record.role == Role::Voter
+    }
+
+    async fn round(&mut self) -> anyhow::Result<()> {
+        self.report_copies().await?;
+        let plan = self.table.plan().await?;
+        let policy = plan.policy;
+        self.policy
+            .send_if_modified(|known| known.replace(policy) != Some(policy));
+        if Instant::now() >= self.next_look {
+            self.look(&policy).await?;
+        }
+        if !plan.is_admitted {
+            // It may have been forgotten with all its copies.
+            self.swept = None;
+            // A worker with slots registers when it opens a session, and a voter when it starts.
+            if self.config.store.is_some() && self.config.record.role == Role::Worker {
+                self.table
+                    .client
+                    .propose(
+                        Body::AdmitNode(self.config.record.clone()),
+                        deadlines::COMMAND,
+                    )
+                    .await?;
+            }
+            return Ok(());
+        }
+        self.offer(&plan).await?;
+        self.is_awaited = plan
+            .copies
+            .iter()
+            .any(|order| order.class == FileClass::Task);
+        self.copier.plan(plan.copies);
+        if self.is_sweep_due(&policy) {
+            self.sweep(policy).await?;
+        } else if !self.changed.is_empty() {
+            let standings = self
+                .table
+                .standings(&Vec::from_iter(self.changed.iter().copied()))
+                .await?;
+            self.reconcile(&standings).await?;
+        }
+        Ok(())
+    }
+
+    async fn report_copies(&mut self) -> anyhow::Result<()> {
+        // The next plan orders them again if this fails.
+        let mut found = take(&mut self.copied);
+        found.retain(|file| self.blobs.local(file).is_some());
+        self.table.report(&found, &[]).await
+    }
+
+    /// Returns the bytes that are left of `bytes` for the files of the table. Offers and sweeps must use the same base,
+    /// or old games would be copied and deleted in turns.
+    fn for_table(&self, bytes: u64) -> u64 {
+        bytes.saturating_sub(self.inventory.archive_bytes + self.bytes_in_use)
+    }
+
+    fn excess(&self) -> u64 {
+        collector::excess(
+            self.for_table(self.inventory.bytes),
+            self.for_table(self.budget),
+        )
+    }
+
+    /// Lists the disk, and sets the budget to what it has room for.
+    async fn look(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
+        let begin = Instant::now();
+        let dir = self.config.dir.clone();
+        let (changed, space) = self
+            .on_disk(move |blobs, inventory, _| {
+                (inventory.refresh(&blobs.store), DiskSpace::of(&dir))
+            })
+            .await?;
+        let could_list = !replace(&mut self.blobs.remembered().cannot_list, changed.is_err());
+        if let (true, Err(error)) = (could_list, &changed) {
+            tracing::error!(%error, "cannot list this node's files");
+        }
+        self.changed.extend(changed?);
+        self.find_archive();
+        let usual = space.map_or(DEFAULT_BUDGET_MAX, |space| {
+            (space.total / 5).min(DEFAULT_BUDGET_MAX)
+        });
+        let chosen = self
+            .config
+            .store
+            .unwrap_or(if self.is_store() { usual } else { u64::MAX });
+        let room = space.map(|space| {
+            (self.inventory.bytes + space.free).saturating_sub(space.reserve(policy.reserve_mib))
+        });
+        self.budget = chosen.min(room.unwrap_or(u64::MAX));
+        self.next_look = Instant::now() + (begin.elapsed() * REST_FACTOR).max(LOOK_INTERVAL);
+        Ok(())
+    }
+
+    /// Tells the archive's batches from users' files that begin like them. Only a voter has an archive.
+    fn find_archive(&mut self) {
+        let newest = self.config.raft.as_ref().map(|raft| {
+            raft.read(|_, state| {
+                // A voter that has no state yet may have been given the blobs of another.
+                let head = state.archive_head().map_or(0, |head| head.number);
+                state.node(raft.node()).map_or(u64::MAX, |_| head)
+            })
+        });
+        let remembered = self.blobs.remembered();
+        self.inventory.find_archive(|blob, number| {
+            newest.is_some_and(|newest| number <= newest) && remembered.may_be_batch(blob, number)
+        });
+    }
+
+    /// Brings this node's offer up to date, unless its budget has moved by under 2 %.
+    async fn offer(&self, plan: &FilePlan) -> anyhow::Result<()> {
+        let offer = self.is_store().then(|| StoreOffer {
+            budget: self.for_table(self.budget),
+            zone: self.config.zone.clone(),
+        });
+        let is_current = match (&offer, &plan.offer) {
+            (Some(own), Some(listed)) => {
+                own.zone == listed.zone && own.budget.abs_diff(listed.budget) <= own.budget / 50
+            }
+            (own, listed) => own == listed,
+        };
+        if is_current {
+            return Ok(());
+        }
+        self.table.change(FileVerb::Offer(offer)).await
+    }
+
+    fn is_sweep_due(&self, policy: &FilePolicy) -> bool {
+        self.swept.is_none_or(|(at, took)| {
+            let rest = match self.excess() {
+                0 if self.bytes_in_use <= self.budget / 10 => collector::sweep_interval(policy),
+                _ => (took * REST_FACTOR)
+                    .max(LOOK_INTERVAL)
+                    .min(collector::sweep_interval(policy)),
+            };
+            // Uploads can fill a small store between two looks.
+            let has_grown = self.blobs.remembered().new_bytes > self.budget / 10;
+            (has_grown && at.elapsed() >= took) || at.elapsed() >= rest
+        })
+    }
+
+    /// Reports the listed files that this node lacks, and the wanted ones that it has.
+    async fn reconcile(
+        &mut self,
+        standings: &[(BlobHash, Option<FileStanding>)],
+    ) -> anyhow::Result<()> {
+        let (mut found, mut lost, mut postponed, mut verified) =
+            (Vec::new(), Vec::new(), BTreeSet::new(), 0);
+        for &(file, standing) in standings {
+            match (
+                standing.map(|standing| standing.worth),
+                self.inventory.blobs.get(&file),
+            ) {
+                (Some(worth), None) if worth.is_listed() && self.blobs.local(&file).is_none() => {
+                    lost.push(file)
+                }
+                (Some(CopyWorth::Wanted), Some(_)) if verified >= VERIFIED_BYTES_MAX => {
+                    postponed.extend([file])
+                }
+                (Some(CopyWorth::Wanted), Some(local))
+                    if standing.is_some_and(|standing| local.is_fit(standing.bytes)) =>
+                {
+                    verified += local.bytes;
+                    self.blobs.set_damaged_aside(vec![file]).await;
+                    found.extend(self.blobs.local(&file).map(|_| file));
+                }
+                _ => {}
+            }
+        }
+        if !lost.is_empty() {
+            tracing::error!(files = lost.len(), "files are missing from this disk");
+        }
+        self.table.report(&found, &lost).await?;
+        self.changed = postponed;
+        Ok(())
+    }
+
+    /// Compares the whole disk with the table, and collects.
+    async fn sweep(&mut self, policy: FilePolicy) -> anyhow::Result<()> {
+        let begin = Instant::now();
+        self.blobs.remembered().new_bytes = 0;
+        self.look(&policy).await?;
+        let is_stored = |blob: &BlobHash| self.inventory.blobs.contains_key(blob);
+        (self.blobs.remembered()).tidy(is_stored, begin, policy.archive_trimmed);
+        let held = self.table.holdings().await?;
+        let blobs: BTreeSet<_> = self.inventory.blobs.keys().copied().chain(held).collect();
+        let standings = self.table.standings(&Vec::from_iter(blobs)).await?;
+        // A voter that has just started may have caught up only now.
+        self.find_archive();
+        self.reconcile(&standings).await?;
+        let (bytes_in_use, standings) = self
+            .on_disk(|blobs, inventory, _| {
+                (
+                    collector::bytes_in_use(blobs, inventory, &standings),
+                    standings,
+                )
+            })
+            .await?;
+        self.bytes_in_use = bytes_in_use;
+        let sweep = Sweep::new(policy, standings, self.excess(), begin);
+        let listed = self
+            .on_disk(|blobs, inventory, collector| collector.sweep(blobs, inventory, sweep))
+            .await?;
+        self.swept = Some((Instant::now(), begin.elapsed()));
+        self.give_up(listed?).await
+    }
+
+    /// Asks the log to drop these copies, and deletes those for which it has agreed.
+    async fn give_up(&mut self, copies: BTreeMap<BlobHash, CopyWorth>) -> anyhow::Result<()> {
+        let spare = Vec::from_iter(copies.keys().copied());
+        self.table
+            .change_lists((&spare, &[]), |spare, old| FileVerb::Drop { spare, old })
+            .await?;
+        let mut removed = 0;
+        for (file, standing) in self.table.standings(&spare).await? {
+            match standing.map(|standing| standing.worth) {
+                // Its other holders have just vanished, so it is reported again.
+                Some(CopyWorth::Wanted) if copies[&file] == CopyWorth::Spare => {
+                    self.changed.extend([file])
+                }
+                Some(worth)
+                    if !worth.is_listed()
+                        && self
+                            .on_disk(move |blobs, _, _| collector::remove(blobs, file))
+                            .await?? =>
+                {
+                    self.inventory.forget(file);
+                    removed += 1;
+                }
+                _ => {}
+            }
+        }
+        if removed > 0 {
+            tracing::info!(removed, "gave up copies to make room");
+        }
+        Ok(())
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&BlobAccess, &mut Inventory, &mut Collector) -> T + Send + 'static,
+    ) -> anyhow::Result<T> {
+        let blobs = Arc::clone(&self.blobs);
+        let mut lent = (take(&mut self.inventory), take(&mut self.collector));
+        let outcome;
+        (outcome, (self.inventory, self.collector)) =
+            spawn_blocking(move || (work(&blobs, &mut lent.0, &mut lent.1), lent)).await?;
+        Ok(outcome)
+    }
+}

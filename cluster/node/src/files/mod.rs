@@ -1,0 +1,229 @@
+//! A node's files: local blobs, downloads, and the copies that keep them safe (`docs/operating/files.md`).
+//!
+//! Each voter surveys the table of files, and each node's keeper acts on the answers.
+
+mod collector;
+mod copier;
+mod download;
+mod gather;
+mod inventory;
+pub(crate) mod keeper;
+mod placement;
+mod recent;
+mod remembered;
+pub mod routes;
+pub(crate) mod scrub;
+pub mod survey;
+#[cfg(test)]
+mod survey_tests;
+pub mod surveyor;
+pub(crate) mod table_client;
+#[cfg(test)]
+mod tests;
+mod uploads;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use riftmesh_base::{BlobHash, NodeId, Role};
+use riftmesh_storage::{BlobStore, StorageError};
+use riftmesh_transport::BlobFetch;
+use riftmesh_transport::link::SharedLink;
+use tokio::sync::Semaphore;
+
+use crate::peers::protocol::Holder;
+
+pub use self::download::BorrowedBlob;
+pub use self::recent::RecentFiles;
+use self::remembered::Remembered;
+pub use self::uploads::NewFiles;
+use crate::peers::gossip::SharedMesh;
+
+/// The downloads for readers that may be on this disk at once.
+const BORROWED_MAX: usize = 16;
+
+/// Keeps the collector from deleting a blob while it lives. Its lock is held by the blob's one download.
+#[derive(Debug, Clone)]
+pub struct BlobPin(Arc<tokio::sync::Mutex<()>>);
+
+type Pins = BTreeMap<BlobHash, Weak<tokio::sync::Mutex<()>>>;
+
+/// The local blob store, plus downloads from other nodes.
+pub struct BlobAccess {
+    store: Arc<BlobStore>,
+    link: SharedLink,
+    node: NodeId,
+
+    mesh: Option<SharedMesh>,
+    pins: Mutex<Pins>,
+    remembered: Mutex<Remembered>,
+    borrowed: Arc<Semaphore>,
+}
+
+impl BlobAccess {
+    pub fn new(store: Arc<BlobStore>, link: SharedLink, node: NodeId) -> Self {
+        let borrowed = Arc::new(Semaphore::new(BORROWED_MAX));
+        Self {
+            store,
+            link,
+            node,
+            mesh: None,
+            pins: Mutex::default(),
+            remembered: Mutex::default(),
+            borrowed,
+        }
+    }
+
+    /// Lets it tell which nodes run.
+    #[must_use]
+    pub fn with_mesh(self, mesh: SharedMesh) -> Self {
+        Self {
+            mesh: Some(mesh),
+            ..self
+        }
+    }
+
+    fn pins(&self) -> MutexGuard<'_, Pins> {
+        self.pins.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn pin(&self, hash: BlobHash) -> BlobPin {
+        let mut pins = self.pins();
+        if let Some(known) = pins.get(&hash).and_then(Weak::upgrade) {
+            return BlobPin(known);
+        }
+        if pins.len().is_multiple_of(1_024) {
+            pins.retain(|_, pin| pin.strong_count() > 0);
+        }
+        let pin = Arc::default();
+        pins.insert(hash, Arc::downgrade(&pin));
+        BlobPin(pin)
+    }
+
+    fn is_pinned(&self, hash: BlobHash) -> bool {
+        self.unless_pinned(hash, || ()).is_none()
+    }
+
+    /// Runs `work` if the blob is not pinned, and lets nobody pin it meanwhile.
+    fn unless_pinned<T>(&self, hash: BlobHash, work: impl FnOnce() -> T) -> Option<T> {
+        let pins = self.pins();
+        pins.get(&hash)
+            .is_none_or(|pin| pin.strong_count() == 0)
+            .then(work)
+    }
+
+    /// True if a directory could not be synced. The store then rejects writes until the process restarts.
+    pub fn has_failed(&self) -> bool {
+        self.store.is_stopped()
+    }
+
+    /// True if this node has no blob at all. It lists the store.
+    pub fn is_empty(&self) -> bool {
+        self.store
+            .list()
+            .is_ok_and(|listing| listing.blobs.is_empty())
+    }
+
+    pub fn local(&self, hash: &BlobHash) -> Option<PathBuf> {
+        self.store.contains(hash).then(|| self.store.path(hash))
+    }
+
+    /// Reads a local blob. Returns `None` if it is missing, corrupt or larger than `bytes_max`.
+    pub fn read(&self, hash: &BlobHash, bytes_max: u64) -> Option<Vec<u8>> {
+        let file = std::fs::metadata(self.local(hash)?).ok()?;
+        if file.len() > bytes_max {
+            return None;
+        }
+        self.store
+            .read(hash)
+            .map_err(|error| tracing::warn!(%error, "a blob cannot be read"))
+            .ok()
+    }
+
+    /// Stores a file durably and returns its hash and size.
+    pub async fn keep(&self, file: PathBuf) -> anyhow::Result<(BlobHash, u64)> {
+        let store = Arc::clone(&self.store);
+        let (hash, bytes) = tokio::task::spawn_blocking(move || store.put_file(&file)).await??;
+        self.remembered().note_new(hash, bytes);
+        Ok((hash, bytes))
+    }
+
+    /// Stores bytes durably and returns their hash.
+    pub async fn put_bytes(&self, bytes: Vec<u8>) -> anyhow::Result<BlobHash> {
+        let (store, size) = (Arc::clone(&self.store), bytes.len() as u64);
+        let hash = tokio::task::spawn_blocking(move || store.put(&bytes)).await??;
+        self.remembered().note_new(hash, size);
+        Ok(hash)
+    }
+
+    /// Removes an unreferenced blob immediately. If that fails or it is in use, the collector removes it later.
+    pub async fn discard(self: &Arc<Self>, hash: BlobHash) {
+        let blobs = Arc::clone(self);
+        let removed = tokio::task::spawn_blocking(move || collector::remove(&blobs, hash)).await;
+        if !matches!(removed, Ok(Ok(_))) {
+            tracing::warn!(hash = hash.short(), ?removed, "a blob could not be removed");
+        }
+    }
+
+    /// Returns the nodes that gossip has not lost, and this one.
+    pub fn running_nodes(&self) -> BTreeSet<NodeId> {
+        let members = self.mesh.iter().flat_map(|mesh| mesh.members());
+        let running = members.filter(|it| !it.state.is_gone());
+        running.map(|it| it.node).chain([self.node]).collect()
+    }
+
+    /// Returns the size of the archive's batches on this disk. It blocks.
+    pub(crate) fn archive_bytes(&self) -> Result<u64, StorageError> {
+        let mut inventory = inventory::Inventory::default();
+        inventory.refresh(&self.store)?;
+        inventory.find_archive(|_, _| true);
+        Ok(inventory.archive_bytes)
+    }
+
+    /// Returns the voters that gossip has not lost.
+    pub fn running_voters(&self) -> Vec<Holder> {
+        let members = self.mesh.iter().flat_map(|mesh| mesh.members());
+        let voters = members.filter(|it| it.role == Some(Role::Voter) && !it.state.is_gone());
+        let holders = voters.map(|it| Holder {
+            node: it.node,
+            address: it.address,
+        });
+        holders.collect()
+    }
+
+    /// Returns the bytes of a blob that broken downloads have left.
+    fn partial_bytes(&self, blob: &BlobHash) -> u64 {
+        let partial = BlobFetch::partial_path(&self.store.path(blob));
+        partial.metadata().map_or(0, |file| file.len())
+    }
+
+    /// Verifies local blobs, and sets those aside that are damaged or unreadable, so that they are downloaded again.
+    /// Returns their number.
+    pub async fn set_damaged_aside(&self, blobs: Vec<BlobHash>) -> usize {
+        let store = Arc::clone(&self.store);
+        let looked = tokio::task::spawn_blocking(move || {
+            let damaged = blobs.iter().filter(|blob| match store.verify(blob) {
+                Ok(()) => false,
+                Err(error) => {
+                    let is_bad = matches!(error, StorageError::Damaged { .. })
+                        || (store.contains(blob) && store.verify(blob).is_err());
+                    let is_moved = is_bad && store.set_aside(blob).is_ok();
+                    if is_moved {
+                        tracing::error!(%error, "a file on this disk is damaged and was set aside");
+                    }
+                    is_moved
+                }
+            });
+            damaged.count()
+        });
+        looked.await.unwrap_or_default()
+    }
+
+    pub fn read_whole(&self, hash: &BlobHash) -> Result<Vec<u8>, String> {
+        if !self.store.contains(hash) {
+            return Err("it is not on this node".to_owned());
+        }
+        self.store.read(hash).map_err(|error| error.to_string())
+    }
+}

@@ -1,4 +1,0 @@
-//! The protocol between a worker and its runners, and the faults that they report.
-
-pub mod fault;
-pub mod wire;

@@ -1,0 +1,176 @@
+//! Records keep-alives and expires the sessions of failed workers while this voter leads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use riftmesh_base::{Clock, NodeId, SessionId, Term};
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::command::{Body, Command, Loss};
+use riftmesh_statemachine::expiry::{OpenSessionFact, SessionWatch};
+use riftmesh_statemachine::roster::SessionRecord;
+use riftmesh_transport::{Target, relayed};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::peers::gossip::{MeshMember, SharedMesh};
+use crate::runtime::background::leadership::Leadership;
+use crate::runtime::background::watchdog::Watchdog;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const PROBES_MAX: usize = 32;
+/// The timeout for committing an expiry. The next check retries if necessary.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time of each session's last keep-alive in this leader's term.
+pub struct KeepAlives {
+    raft: RaftNode,
+    clock: Arc<dyn Clock>,
+    watch: Mutex<Option<(Term, SessionWatch)>>,
+}
+
+impl KeepAlives {
+    pub fn new(raft: RaftNode, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            raft,
+            clock,
+            watch: Mutex::new(None),
+        }
+    }
+
+    pub fn heard(&self, session: SessionId) {
+        self.with_watch(|watch, clock| watch.heard(session, clock.now()));
+    }
+
+    fn expire(&self, open: &[OpenSessionFact]) -> Vec<(SessionId, Loss)> {
+        let expired = self.with_watch(|watch, clock| watch.expire(open, clock.now()));
+        expired.unwrap_or_default()
+    }
+
+    /// Runs `act` on the current term's watch, which starts empty. Returns `None` if this node does not lead.
+    fn with_watch<T>(&self, act: impl FnOnce(&mut SessionWatch, &dyn Clock) -> T) -> Option<T> {
+        let term = self.raft.leader_term();
+        let clock = &*self.clock;
+        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+        if watch.as_ref().map(|(known, _)| *known) != term {
+            *watch = term.map(|term| (term, SessionWatch::new(clock.now())));
+        }
+        watch.as_mut().map(|(_, watch)| act(watch, clock))
+    }
+}
+
+/// Ends sessions by [the rule](riftmesh_statemachine::expiry).
+pub struct SessionKeeper {
+    pub raft: RaftNode,
+    pub mesh: SharedMesh,
+    pub keep_alives: Arc<KeepAlives>,
+    pub watchdog: Watchdog,
+}
+
+impl SessionKeeper {
+    pub async fn run(self) {
+        let mut leadership = Leadership::new(self.raft.clone());
+        loop {
+            leadership.while_leading(self.checks()).await;
+        }
+    }
+
+    async fn checks(&self) {
+        let mut checks = interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let watched = self.watchdog.watch("the expiry of sessions");
+        loop {
+            checks.tick().await;
+            watched.step();
+            let open = self.open_sessions().await;
+            // Propose concurrently, so that a mass failure is batched into one entry.
+            let ends = self.keep_alives.expire(&open).into_iter();
+            join_all(ends.map(|(session, reason)| self.end(session, reason))).await;
+        }
+    }
+
+    async fn end(&self, session: SessionId, reason: Loss) {
+        tracing::warn!(%session, %reason, "a worker is gone: its jobs are ready again");
+        let body = Body::ExpireSession { session, reason };
+        let command = Command { origin: None, body };
+        if let Err(error) = self.raft.propose(command, PROPOSE_TIMEOUT).await {
+            tracing::info!(%session, %error, "cannot expire the session; retrying");
+        }
+    }
+
+    /// Returns the open sessions with their gossip state. Probes the ports of nodes that gossip reports as gone.
+    async fn open_sessions(&self) -> Vec<OpenSessionFact> {
+        let gone = self.mesh.gone();
+        let gone: BTreeMap<_, _> = gone.iter().map(|member| (member.node, member)).collect();
+        let sessions: Vec<_> = self.raft.read(|_, state| {
+            let sessions = state.sessions();
+            sessions.map(|s| (s.id, end_of(s, &gone))).collect()
+        });
+        // A host behind a relay cannot be probed.
+        let asked = sessions.iter().filter_map(|(_, node)| *node);
+        let asked = asked.filter(|node| relayed::route(node.address).is_none());
+        let checks = asked.take(PROBES_MAX).map(async |node| {
+            let is_refused = self.mesh.port_refused(node, CHECK_INTERVAL).await;
+            is_refused.then_some(node)
+        });
+        let refused: BTreeSet<_> = join_all(checks).await.into_iter().flatten().collect();
+        let facts = sessions.into_iter().map(|(session, gone)| OpenSessionFact {
+            session,
+            down: gone.is_some(),
+            refused: gone.is_some_and(|node| refused.contains(&node)),
+        });
+        facts.collect()
+    }
+}
+
+/// Returns the last address of the session's node, if it is gone in the session's generation or a later one. Later ones
+/// count because a node that was wrongly declared down keeps its session under a new generation.
+fn end_of(session: &SessionRecord, gone: &BTreeMap<NodeId, &MeshMember>) -> Option<Target> {
+    let last = gone.get(&session.node)?;
+    (last.generation >= session.generation).then_some(Target {
+        node: Some(session.node),
+        address: last.address,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::Millis;
+
+    use super::*;
+    use crate::peers::gossip::MeshState;
+
+    /// The failure of an earlier generation, or of another node, does not affect the session.
+    #[test]
+    fn a_session_ends_with_its_generation_or_a_later_one() {
+        let session = SessionRecord {
+            id: SessionId(1),
+            node: NodeId(7),
+            generation: 5,
+            slots: 1,
+            cuda: false,
+            opened: Millis(0),
+            gpu_memory_mib: 0,
+            labels: Vec::new(),
+            abilities: riftmesh_statemachine::roster::abilities::Abilities::default(),
+            withheld_tasks: [].into(),
+        };
+        for (node, generation, ended) in [(7, 5, true), (7, 6, true), (7, 4, false), (8, 6, false)]
+        {
+            let last = MeshMember {
+                node: NodeId(node),
+                generation,
+                name: String::new(),
+                role: None,
+                address: ([10, 0, 0, 7], 7_700).into(),
+                advertised: Vec::new(),
+                relay: None,
+                state: MeshState::Down,
+                since: Millis(0),
+                rtt: None,
+            };
+            let end = end_of(&session, &[(last.node, &last)].into());
+            assert_eq!(end.is_some(), ended, "{node} {generation}");
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Follows the log, the leader, the mesh and the problems, and writes their events in batches.
+//!
+//! The recorder is an ordinary watcher of the log: if its disk is slow or full, it records a gap and delays nothing.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_api::event_history::{EventKind, StoredEvent};
+use riftmesh_api::problem::ProblemEntry;
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{LogIndex, Millis, NodeId, Term};
+use riftmesh_raft::{Change, RaftNode, RaftStatus};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::allowance::EventAllowance;
+use super::describe;
+use super::key_uses::KeyUses;
+use super::store::{EventStore, RecordedUpTo};
+use crate::jobs::task_events::{TaskEventLine, TaskEventLog, task_events};
+use crate::monitoring::health::HealthMonitor;
+use crate::monitoring::metrics::cluster::VoterMetrics;
+use crate::monitoring::metrics::job_context::JobContext;
+use crate::peers::gossip::SharedMesh;
+use crate::peers::gossip::event_log::MeshReader;
+
+const BATCH_TIME: Duration = Duration::from_millis(100);
+const BATCH_ENTRIES_MAX: usize = 256;
+
+pub struct EventRecorder {
+    pub raft: RaftNode,
+    pub mesh: SharedMesh,
+    pub mesh_events: MeshReader,
+    pub metrics: Arc<VoterMetrics>,
+    pub health: Arc<HealthMonitor>,
+    pub key_uses: KeyUses,
+    pub store: EventStore,
+    pub task_log: TaskEventLog,
+}
+
+struct Recording {
+    sources: EventRecorder,
+    up_to: RecordedUpTo,
+    events: Vec<StoredEvent>,
+    allowance: EventAllowance,
+    task_events: Vec<TaskEventLine>,
+    /// True if events of tasks may be missing before the next entry.
+    has_task_gap: bool,
+    leader: Option<(NodeId, Term)>,
+    /// The last term that had a leader.
+    led_term: Option<Term>,
+    voters: Vec<NodeId>,
+    problems: Arc<Vec<ProblemEntry>>,
+    /// The time from which events are lost, while writes fail.
+    lost_from: Option<Millis>,
+}
+
+impl EventRecorder {
+    pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
+        let raft = self.raft.clone();
+        let mut recording = spawn_blocking(|| Recording::resume(self)).await?;
+        let mut watch = raft.subscribe(Some(recording.up_to.index));
+        while !stop.is_cancelled() {
+            let (mut changes, end) = (Vec::new(), Instant::now() + BATCH_TIME);
+            while changes.len() < BATCH_ENTRIES_MAX {
+                match timeout_at(end, watch.next()).await {
+                    Ok(Some(change)) => changes.push(change),
+                    Ok(None) => return Ok(()),
+                    Err(_) => break,
+                }
+            }
+            recording.observe();
+            let uses = recording.sources.key_uses.take();
+            if !changes.is_empty() || !recording.events.is_empty() || !uses.is_empty() {
+                recording = spawn_blocking(move || recording.record(&changes, uses)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Recording {
+    fn resume(sources: EventRecorder) -> Self {
+        let RaftStatus { epoch, node, .. } = sources.raft.status();
+        let stored = sources.store.recorded_up_to().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the stored events; some may be recorded twice");
+            None
+        });
+        let mut up_to = stored.unwrap_or_default();
+        if up_to.epoch != epoch {
+            // A forced recovery may reuse the indexes of entries that it dropped.
+            up_to.index = up_to.index.min(*sources.raft.applied().borrow());
+            if stored.is_some()
+                && let Err(error) = sources.task_log.cut_after(up_to.index)
+            {
+                tracing::warn!(%error, "cannot shorten the events of tasks; the next ones may be missing");
+            }
+        }
+        let text = format!("{node} started");
+        let started = StoredEvent {
+            node: Some(node),
+            ..describe::event(wall_clock(), EventKind::Cluster, "voter-started", text)
+        };
+        Self {
+            sources,
+            up_to,
+            events: vec![started],
+            allowance: EventAllowance::default(),
+            task_events: Vec::new(),
+            has_task_gap: false,
+            leader: None,
+            led_term: None,
+            voters: Vec::new(),
+            problems: Arc::default(),
+            lost_from: None,
+        }
+    }
+
+    /// Adds the events that are not in the log.
+    fn observe(&mut self) {
+        let lines = self.sources.mesh_events.unread().into_iter();
+        self.events
+            .extend(lines.map(|line| describe::mesh(line, wall_clock())));
+        self.events.extend(self.allowance.summary(wall_clock()));
+        let status = self.sources.raft.status();
+        self.up_to.epoch = status.epoch;
+        self.observe_voters(&status);
+        self.observe_leader(&status);
+        self.observe_problems();
+    }
+
+    fn observe_problems(&mut self) {
+        let before = std::mem::replace(&mut self.problems, self.sources.health.current());
+        if Arc::ptr_eq(&before, &self.problems) {
+            return;
+        }
+        let mut events = describe::problems(wall_clock(), &before, &self.problems);
+        let members = LazyCell::new(|| self.sources.mesh.members());
+        for event in &mut events {
+            let subject = members
+                .iter()
+                .find(|member| event.detail["subject"] == member.name);
+            event.node = subject.map(|member| member.node);
+        }
+        self.events.extend(events);
+    }
+
+    fn observe_leader(&mut self, status: &RaftStatus) {
+        let leader = status.leader.filter(|_| status.has_quorum);
+        let leader = leader.map(|node| (node, status.term));
+        let before = std::mem::replace(&mut self.leader, leader);
+        if leader == before {
+            return;
+        }
+        let lost = before.map(|old| describe::leader(wall_clock(), old, false));
+        let found = leader.map(|new| describe::leader(wall_clock(), new, true));
+        self.events.extend(lost.into_iter().chain(found));
+        if leader.is_some() && self.led_term.replace(status.term) != Some(status.term) {
+            self.sources.metrics.count_leader();
+        }
+    }
+
+    fn observe_voters(&mut self, status: &RaftStatus) {
+        let voters = status.members.iter().filter(|member| member.voter);
+        let voters: Vec<_> = voters.map(|member| member.node).collect();
+        let before = std::mem::replace(&mut self.voters, voters);
+        if before.is_empty() {
+            return;
+        }
+        let changes = [
+            (&self.voters, &before, "voter-added", "now votes"),
+            (&before, &self.voters, "voter-removed", "no longer votes"),
+        ];
+        for (these, others, what, words) in changes {
+            for node in these.iter().filter(|node| !others.contains(node)) {
+                let text = format!("{node} {words}");
+                self.events.push(StoredEvent {
+                    node: Some(*node),
+                    ..describe::event(wall_clock(), EventKind::Cluster, what, text)
+                });
+            }
+        }
+    }
+
+    /// Writes the current batch with the effects of `changes` and the `uses` of keys. Blocks on the disk.
+    fn record(mut self, changes: &[Change], uses: Vec<StoredEvent>) -> Self {
+        let before = self.up_to;
+        if let Some(from) = self.lost_from {
+            let gap = describe::gap(from, wall_clock(), "they could not be written");
+            self.events.insert(0, gap);
+        }
+        for change in changes {
+            self.add_change(change);
+        }
+        self.events.extend(uses);
+        self.add_names();
+        // First, because a restart goes on from the mark of the other events.
+        let task_events = std::mem::take(&mut self.task_events);
+        self.has_task_gap |= self.sources.task_log.append(&task_events).is_err();
+        let written = self.sources.store.append(before, &self.events);
+        if let (Err(error), None) = (&written, self.lost_from) {
+            tracing::warn!(%error, "cannot store events; dropping them until the disk works");
+        }
+        self.lost_from = written
+            .is_err()
+            .then(|| self.lost_from.unwrap_or(before.unix_ms));
+        self.events.clear();
+        self
+    }
+
+    fn add_change(&mut self, change: &Change) {
+        let Change::Applied {
+            index,
+            at,
+            date,
+            effects,
+            ..
+        } = change
+        else {
+            let gap = describe::gap(self.up_to.unix_ms, wall_clock(), "this voter was behind");
+            self.events.push(gap);
+            self.has_task_gap = true;
+            return;
+        };
+        let EventRecorder { raft, metrics, .. } = &self.sources;
+        let (time, leads) = (date.unwrap_or_else(wall_clock), raft.leads());
+        if std::mem::take(&mut self.has_task_gap) {
+            let before = LogIndex(index.0.saturating_sub(1));
+            self.task_events.push(TaskEventLine::Gap(before.into()));
+        }
+        raft.read(|_, state| {
+            self.task_events
+                .extend(task_events(state, *index, time, effects));
+            for effect in effects.iter() {
+                let job = LazyCell::new(|| JobContext::of(state, effect, *at));
+                if leads && let Some(job) = &*job {
+                    metrics.jobs().record(effect, job);
+                }
+                if self.allowance.admits(effect, time) {
+                    let text = describe::effect_text(effect, state);
+                    self.events.push(StoredEvent {
+                        index: Some(*index),
+                        ..describe::effect(time, effect, text, job.as_ref())
+                    });
+                }
+            }
+        });
+        (self.up_to.index, self.up_to.unix_ms) = (*index, time);
+    }
+
+    /// Stores names with the events, because a node may be long forgotten when they are read.
+    fn add_names(&mut self) {
+        let mut names = BTreeMap::new();
+        for event in &mut self.events {
+            let Some(node) = event.node else { continue };
+            if event.name.is_none() {
+                let name = names
+                    .entry(node)
+                    .or_insert_with(|| name_of(&self.sources, node));
+                event.name.clone_from(name);
+            }
+            // The text of a problem already has the name.
+            if let Some(name) = &event.name
+                && event.kind != EventKind::Problem
+            {
+                event.text = event.text.replace(&node.to_string(), name);
+            }
+        }
+    }
+}
+
+fn name_of(sources: &EventRecorder, node: NodeId) -> Option<String> {
+    let listed = sources
+        .raft
+        .read(|_, state| Some(state.node(node)?.record.name.clone()));
+    listed.or_else(|| {
+        let mut members = sources.mesh.members().into_iter();
+        let member = members.find(|member| member.node == node && !member.name.is_empty())?;
+        Some(member.name)
+    })
+}

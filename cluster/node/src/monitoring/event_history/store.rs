@@ -1,0 +1,382 @@
+//! Stores events as JSON lines in the folder `events` of the data directory, and searches them.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+
+use riftmesh_api::event_history::{
+    EventKind, PAGE_EVENTS_MAX, StoredEvent, StoredEventPage, StoredEventQuery,
+};
+use riftmesh_base::{LogIndex, Millis, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::runtime::logging::rotated_file::RotatedFile;
+
+const VERSION: u16 = 1;
+const FILE_BYTES: u64 = 4 << 20;
+const FILES_MAX: usize = 64;
+/// The bytes that one page searches.
+const PAGE_BYTES: u64 = 1 << 20;
+/// The bytes that one page searches backwards. It is more, because most events are about jobs and callers want others.
+const RECENT_BYTES: u64 = 4 << 20;
+/// The bytes that are read to find the first events or the last ones.
+const EDGE_BYTES: u64 = 256 << 10;
+
+/// The last entry whose effects are recorded. A restarted voter applies entries again, and skips them by this mark.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedUpTo {
+    /// The cluster's epoch, because a recovery reuses indexes.
+    pub epoch: u64,
+    pub index: LogIndex,
+    /// The entry's date.
+    pub unix_ms: Millis,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Line<E> {
+    version: u16,
+    up_to: RecordedUpTo,
+    event: E,
+}
+
+/// The fields that filters need, which decode much faster than a whole event.
+#[derive(Deserialize)]
+struct Head {
+    unix_ms: Millis,
+    kind: EventKind,
+    node: Option<NodeId>,
+    name: Option<String>,
+}
+
+pub struct EventSearch {
+    times: Range<u64>,
+    kinds: Vec<EventKind>,
+    node: Option<(String, Option<NodeId>)>,
+    cursor: Option<u64>,
+    limit: usize,
+}
+
+impl TryFrom<StoredEventQuery> for EventSearch {
+    type Error = String;
+
+    fn try_from(query: StoredEventQuery) -> Result<Self, String> {
+        let times = query.since.unwrap_or(0)..query.until.unwrap_or(u64::MAX);
+        if times.start > times.end {
+            return Err("`since` is later than `until`".to_owned());
+        }
+        let limit = query.limit.unwrap_or(PAGE_EVENTS_MAX);
+        if limit > PAGE_EVENTS_MAX {
+            return Err(format!("`limit` is at most {PAGE_EVENTS_MAX}"));
+        }
+        let kinds = query.kind.iter().flat_map(|kinds| kinds.split(','));
+        Ok(Self {
+            times,
+            kinds: kinds.map(str::parse).collect::<Result<_, _>>()?,
+            node: query.node.map(|node| (node.clone(), node.parse().ok())),
+            cursor: query.cursor,
+            limit,
+        })
+    }
+}
+
+impl EventSearch {
+    fn admits(&self, event: &Head) -> bool {
+        let is_node = |(name, id): &(String, Option<NodeId>)| {
+            event.name.as_ref() == Some(name) || (id.is_some() && event.node == *id)
+        };
+        self.times.contains(&event.unix_ms.0)
+            && (self.kinds.is_empty() || self.kinds.contains(&event.kind))
+            && self.node.as_ref().is_none_or(is_node)
+    }
+
+    /// Adds a line to the page if it matches. Returns `None` if it is damaged.
+    fn collect(&self, line: &[u8], page: &mut StoredEventPage) -> Option<()> {
+        let head: Head = decode(line)?.event;
+        if head.kind == EventKind::Gap {
+            // A gap is recorded at its end, which may be after the period that it hides.
+            let gap: StoredEvent = decode(line)?.event;
+            let from = gap.detail["from_unix_ms"].as_u64()?;
+            let overlaps = from < self.times.end && gap.unix_ms.0 >= self.times.start;
+            page.events.extend(overlaps.then_some(gap));
+        } else if self.admits(&head) {
+            page.events.push(decode(line)?.event);
+        }
+        Some(())
+    }
+}
+
+/// A voter's stored events. All methods block on the disk.
+#[derive(Debug, Clone)]
+pub struct EventStore(RotatedFile);
+
+impl EventStore {
+    pub fn new(data: &Path) -> Self {
+        Self(RotatedFile {
+            dir: data.join("events"),
+            extension: "ndjson",
+            file_bytes: FILE_BYTES,
+            files_max: FILES_MAX,
+        })
+    }
+
+    /// Appends events, which follow those that are recorded up to `up_to`.
+    pub fn append(&self, mut up_to: RecordedUpTo, events: &[StoredEvent]) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        for event in events {
+            if let Some(index) = event.index {
+                (up_to.index, up_to.unix_ms) = (index, event.unix_ms);
+            }
+            serde_json::to_writer(
+                &mut bytes,
+                &Line {
+                    version: VERSION,
+                    up_to,
+                    event,
+                },
+            )?;
+            bytes.push(b'\n');
+        }
+        self.0.append(&bytes)
+    }
+
+    /// Returns the mark of the last readable line.
+    pub fn recorded_up_to(&self) -> io::Result<Option<RecordedUpTo>> {
+        let mut lines = self.0.last_lines(EDGE_BYTES)?.into_iter().rev();
+        Ok(lines.find_map(|line| Some(decode::<Head>(line.as_bytes())?.up_to)))
+    }
+
+    /// Returns the last few hundred events.
+    pub fn last(&self) -> io::Result<Vec<StoredEvent>> {
+        let lines = self.0.last_lines(EDGE_BYTES)?.into_iter();
+        let events = lines.filter_map(|line| Some(decode(line.as_bytes())?.event));
+        Ok(events.collect())
+    }
+
+    /// Searches the next part of the store. Times are not sorted, because clocks differ and jump.
+    pub fn page(&self, search: &EventSearch) -> io::Result<StoredEventPage> {
+        let files = self.0.files()?;
+        let mut page = self.empty_page(&files)?;
+        let end = page.end;
+        page.cursor = search.cursor.unwrap_or(page.cursor).min(end);
+        let Some(file) = files.iter().find(|file| file.end > page.cursor) else {
+            return Ok(page);
+        };
+        page.lost_bytes = file.start.saturating_sub(page.cursor);
+        page.cursor += page.lost_bytes;
+        let bytes = self.0.read(file, page.cursor, PAGE_BYTES)?;
+        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let (length, is_cut) = (line.len() as u64, !line.ends_with(b"\n"));
+            if is_cut && page.cursor + length == end {
+                // The writer may be in the middle of this line.
+                return Ok(page);
+            }
+            if page.events.len() == search.limit || (is_cut && line.len() < bytes.len()) {
+                break;
+            }
+            page.cursor += length;
+            if search.collect(line, &mut page).is_none() {
+                page.lost_bytes += length;
+            }
+        }
+        page.more = page.cursor < end;
+        Ok(page)
+    }
+
+    /// Searches backwards from the cursor, or from the newest event.
+    pub fn recent(&self, search: &EventSearch) -> io::Result<StoredEventPage> {
+        let files = self.0.files()?;
+        let mut page = self.empty_page(&files)?;
+        let (start, from) = (page.cursor, search.cursor.unwrap_or(page.end).min(page.end));
+        page.cursor = from;
+        while page.events.len() < search.limit && from - page.cursor < RECENT_BYTES {
+            let Some(file) = files.iter().rfind(|file| file.start < page.cursor) else {
+                break;
+            };
+            let until = page.cursor.min(file.end);
+            let first = until.saturating_sub(EDGE_BYTES).max(file.start);
+            let bytes = self.0.read(file, first, until - first)?;
+            if bytes.len() as u64 != until - first {
+                // The file has just been deleted.
+                return Ok(page);
+            }
+            page.lost_bytes += page.cursor - until;
+            page.cursor = until;
+            for line in bytes.split_inclusive(|byte| *byte == b'\n').rev() {
+                let length = line.len() as u64;
+                let may_begin_earlier = page.cursor - length == first && first > file.start;
+                if page.events.len() == search.limit || (may_begin_earlier && page.cursor < until) {
+                    break;
+                }
+                // The writer may be in the middle of the last line.
+                let is_unfinished = page.cursor == page.end && !line.ends_with(b"\n");
+                if !is_unfinished && search.collect(line, &mut page).is_none() {
+                    page.lost_bytes += length;
+                }
+                page.cursor -= length;
+            }
+        }
+        page.more = page.cursor > start;
+        Ok(page)
+    }
+
+    /// Returns a page without events, whose cursor is at the oldest one.
+    fn empty_page(&self, files: &[Range<u64>]) -> io::Result<StoredEventPage> {
+        Ok(StoredEventPage {
+            events: Vec::new(),
+            cursor: files.first().map_or(0, |file| file.start),
+            more: false,
+            end: files.last().map_or(0, |file| file.end),
+            kept_since: files
+                .first()
+                .map_or(Ok(None), |file| self.first_time(file))?,
+            lost_bytes: 0,
+        })
+    }
+
+    fn first_time(&self, file: &Range<u64>) -> io::Result<Option<Millis>> {
+        let bytes = self.0.read(file, file.start, EDGE_BYTES)?;
+        let first = bytes.split(|byte| *byte == b'\n').find_map(decode::<Head>);
+        Ok(first.map(|line| line.event.unix_ms))
+    }
+}
+
+fn decode<'a, E: Deserialize<'a>>(line: &'a [u8]) -> Option<Line<E>> {
+    let line: Line<E> = serde_json::from_slice(line).ok()?;
+    (line.version == VERSION).then_some(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+    use crate::monitoring::event_history::describe;
+
+    /// Even numbers are about jobs, and multiples of three about the node `n0`.
+    fn event(number: u64) -> StoredEvent {
+        let kind = [EventKind::Job, EventKind::Lock][number as usize % 2];
+        StoredEvent {
+            index: Some(LogIndex(number)),
+            node: Some(NodeId(number % 3)),
+            name: Some(format!("n{}", number % 3)),
+            ..describe::event(Millis(number), kind, "test", "a\nb".to_owned())
+        }
+    }
+
+    fn filled(count: u64, files_max: usize) -> (tempfile::TempDir, EventStore) {
+        let folder = tempfile::tempdir().unwrap();
+        let mut store = EventStore::new(folder.path());
+        (store.0.file_bytes, store.0.files_max) = (1_000, files_max);
+        let events: Vec<_> = (0..count).map(event).collect();
+        store.append(RecordedUpTo::default(), &events).unwrap();
+        (folder, store)
+    }
+
+    /// Reads all pages, and returns the events' numbers and the lost bytes.
+    fn search(store: &EventStore, query: &str) -> (Vec<u64>, u64) {
+        let query: StoredEventQuery = serde_json::from_str(query).unwrap();
+        let mut search = EventSearch::try_from(query).unwrap();
+        let (mut found, mut lost) = (Vec::new(), 0);
+        loop {
+            let page = store.page(&search).unwrap();
+            found.extend(page.events.iter().map(|event| event.unix_ms.0));
+            lost += page.lost_bytes;
+            if !page.more {
+                return (found, lost);
+            }
+            assert!(search.cursor < Some(page.cursor));
+            search.cursor = Some(page.cursor);
+        }
+    }
+
+    /// Pages end at files, at the limit, and in the middle of files that are longer than one read.
+    #[test]
+    fn searching_backwards_finds_the_same_events() {
+        let (_small_folder, small) = filled(60, 4);
+        let large_folder = tempfile::tempdir().unwrap();
+        let large = EventStore::new(large_folder.path());
+        let events: Vec<_> = (0..3_000).map(event).collect();
+        large.append(RecordedUpTo::default(), &events).unwrap();
+        for (store, query) in [
+            (&small, r#"{"limit":3}"#),
+            (&small, r#"{"kind":"lock","node":"n0"}"#),
+            (&large, r#"{"kind":"job"}"#),
+        ] {
+            let parsed: StoredEventQuery = serde_json::from_str(query).unwrap();
+            let (mut wanted, mut found) = (EventSearch::try_from(parsed).unwrap(), Vec::new());
+            loop {
+                let page = store.recent(&wanted).unwrap();
+                assert!(page.lost_bytes == 0 && page.events.len() <= wanted.limit);
+                found.extend(page.events.iter().map(|event| event.unix_ms.0));
+                if !page.more {
+                    break;
+                }
+                wanted.cursor = Some(page.cursor);
+            }
+            found.reverse();
+            assert!(!found.is_empty());
+            assert_eq!(found, search(store, query).0, "{query}");
+        }
+    }
+
+    #[test]
+    fn golden_bytes() {
+        let (_folder, store) = filled(1, 1);
+        let expected = concat!(
+            r#"{"version":1,"up_to":{"epoch":0,"index":0,"unix_ms":0},"event":{"unix_ms":0,"#,
+            r#""date":"1970-01-01T00:00:00Z","kind":"job","type":"test","index":0,"#,
+            r#""node":"0000000000000000","name":"n0","text":"a\nb","detail":null}}"#
+        );
+        assert_eq!(store.0.last_lines(1_000).unwrap(), [expected]);
+    }
+
+    #[test]
+    fn filters_combine_across_pages_and_files() {
+        let (_folder, store) = filled(50, 64);
+        assert_eq!(search(&store, r#"{"limit":2}"#), ((0..50).collect(), 0));
+        for node in ["n0", "0000000000000000"] {
+            let query = format!(r#"{{"since":6,"until":24,"kind":"job,mesh","node":"{node}"}}"#);
+            assert_eq!(search(&store, &query), (vec![6, 12, 18], 0));
+        }
+        assert_eq!(store.recorded_up_to().unwrap().unwrap().index, LogIndex(49));
+    }
+
+    #[test]
+    fn reader_learns_that_rotation_overtook_it() {
+        let (_folder, store) = filled(50, 2);
+        let (found, lost) = search(&store, r#"{"cursor":0}"#);
+        assert!(found[0] > 0 && lost > 0);
+        assert_eq!(search(&store, "{}"), (found, 0));
+    }
+
+    #[test]
+    fn random_damage_hides_no_whole_event() {
+        let (_folder, store) = filled(0, 1_000);
+        let mut rng = StdRng::seed_from_u64(1);
+        for number in 0..100 {
+            store
+                .append(RecordedUpTo::default(), &[event(number)])
+                .unwrap();
+            let length = rng.random_range(0..400);
+            let junk: Vec<u8> = (0..length).map(|_| rng.random()).collect();
+            store.0.append(&junk).unwrap();
+        }
+        let (found, lost) = search(&store, "{}");
+        assert_eq!(found, (0..100).collect::<Vec<_>>());
+        assert!(lost > 0);
+    }
+
+    #[test]
+    fn gap_shows_in_every_period_that_it_hides() {
+        let (_folder, store) = filled(0, 2);
+        let gap = describe::gap(Millis(10), Millis(90), "test");
+        store.append(RecordedUpTo::default(), &[gap]).unwrap();
+        assert_eq!(
+            search(&store, r#"{"since":20,"until":30,"kind":"job"}"#).0,
+            [90]
+        );
+        assert!(search(&store, r#"{"until":10}"#).0.is_empty());
+        assert!(search(&store, r#"{"since":91}"#).0.is_empty());
+    }
+}

@@ -1,0 +1,303 @@
+//! Sends messages to the webhook: the leader for all problems but one, and a remaining voter for a lost quorum.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_api::client::CallFailure;
+use riftmesh_api::problem::ProblemKind;
+use riftmesh_base::Millis;
+use riftmesh_base::time::wall_clock;
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::reply::Refusal;
+use riftmesh_statemachine::setting::SettingRecord;
+use tokio::time::{Instant, sleep};
+
+use super::driver::CHECK_EVERY;
+use super::notified::{NewsPlanner, ProblemNews, is_due, is_over, should_report_outage};
+use super::rules::CLUSTER;
+use super::settings::{HealthSettings, leader_write};
+use super::vitals::{self, OUTAGE_FILE};
+use super::webhook::{DeliveryFailure, Webhook};
+use super::{HealthMonitor, seal};
+use crate::peers::client::{NodeClient, deadlines};
+use crate::runtime::background::leadership::Leadership;
+use crate::trust::AuthorityRing;
+
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The first and the longest pause after an unanswered delivery, because a slow receiver gets every repeat.
+const UNANSWERED_BACKOFF: [Duration; 2] = [Duration::from_secs(120), Duration::from_secs(1_800)];
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
+/// A new leader waits this long, so that its predecessor can finish and record a delivery. A slower one is repeated.
+const HANDOVER: Duration = Duration::from_secs(7);
+
+pub struct Notifier {
+    name: String,
+    monitor: Arc<HealthMonitor>,
+    client: NodeClient,
+    ring: Option<AuthorityRing>,
+    outage_file: PathBuf,
+    is_outage_reported: bool,
+    /// The sealed address and its meaning. A rotation may drop the old key before the leader has sealed it anew.
+    opened: Option<(String, Webhook)>,
+    planner: NewsPlanner,
+    /// The records of a delivered message that are not yet in the state.
+    unrecorded: Vec<Body>,
+    /// The time of the last failed delivery, and the pause after it.
+    backoff: Option<(Instant, Duration)>,
+    last_without_quorum: Instant,
+    last_not_leading: Instant,
+}
+
+impl Notifier {
+    pub fn new(
+        name: String,
+        monitor: Arc<HealthMonitor>,
+        client: NodeClient,
+        ring: Option<AuthorityRing>,
+        dir: &Path,
+    ) -> Self {
+        let outage_file = dir.join(OUTAGE_FILE);
+        Self {
+            name,
+            monitor,
+            client,
+            ring,
+            is_outage_reported: outage_file.exists(),
+            outage_file,
+            opened: None,
+            planner: NewsPlanner::default(),
+            unrecorded: Vec::new(),
+            backoff: None,
+            last_without_quorum: Instant::now(),
+            last_not_leading: Instant::now(),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut leadership = Leadership::new(self.monitor.raft.clone());
+        loop {
+            sleep(CHECK_EVERY).await;
+            let leads = leadership.term().await.is_some();
+            if !leads {
+                (self.planner, self.last_not_leading) = (NewsPlanner::default(), Instant::now());
+            }
+            self.record().await;
+            let settings = self.monitor.raft.read(|_, state| HealthSettings::of(state));
+            let Some(webhook) = self.open(settings.webhook.as_ref()) else {
+                continue;
+            };
+            if let Some(setting) = settings.webhook.as_ref().filter(|_| leads) {
+                self.reseal(setting, &webhook).await;
+            }
+            // A successful test message clears the error, and so ends the pause.
+            let has_failed = self.monitor.memory().webhook_error.is_some();
+            if !has_failed
+                || self
+                    .backoff
+                    .is_none_or(|(failed, pause)| failed.elapsed() >= pause)
+            {
+                let outcome = self.tell(&webhook, &settings).await;
+                self.note(outcome.err());
+            }
+        }
+    }
+
+    /// Returns the webhook, if one is set and this voter can decrypt its address.
+    fn open(&mut self, setting: Option<&SettingRecord>) -> Option<Webhook> {
+        let sealed = setting.map(|setting| &setting.value);
+        if sealed.is_none() || sealed != self.opened.as_ref().map(|(known, _)| known) {
+            let opened = sealed.map(|sealed| seal::open(self.ring.as_ref(), sealed));
+            self.monitor.memory().webhook_error = opened.clone().and_then(Result::err);
+            self.opened = sealed.cloned().zip(opened.and_then(Result::ok));
+            self.backoff = None;
+        }
+        self.opened.as_ref().map(|(_, webhook)| webhook.clone())
+    }
+
+    /// Seals the address with the present authority, if that has changed.
+    async fn reseal(&self, setting: &SettingRecord, webhook: &Webhook) {
+        let sealed = self
+            .ring
+            .as_ref()
+            .and_then(|ring| seal::seal(&ring.present(), webhook));
+        if sealed
+            .as_ref()
+            .is_some_and(|sealed| *sealed != setting.value)
+        {
+            let write = leader_write(setting.key.clone(), sealed, Some(setting.revision));
+            if let Err(error) = self.client.propose(write, deadlines::COMMAND).await {
+                tracing::warn!(%error, "cannot seal the webhook's address with the new authority");
+            }
+        }
+    }
+
+    fn note(&mut self, failure: Option<DeliveryFailure>) {
+        let last = self.backoff.take().map(|(_, pause)| pause);
+        self.monitor.memory().webhook_error = failure.map(|failure| {
+            let pause = pause_after(&failure, last);
+            self.backoff = Some((Instant::now(), pause));
+            tracing::warn!(
+                error = failure.reason,
+                "cannot notify the webhook; retrying in {}",
+                Millis::from(pause)
+            );
+            failure.reason
+        });
+    }
+
+    async fn tell(
+        &mut self,
+        webhook: &Webhook,
+        settings: &HealthSettings,
+    ) -> Result<(), DeliveryFailure> {
+        if let Some(news) = self.outage_news(settings).await {
+            self.send(webhook, settings, &news).await?;
+            self.set_outage_reported(news.resolved.is_empty()).await;
+            return Ok(());
+        }
+        if !self.monitor.raft.leads() || self.last_not_leading.elapsed() < HANDOVER {
+            return Ok(());
+        }
+        if !self.unrecorded.is_empty() {
+            return Err("the last message cannot be recorded in the settings"
+                .to_owned()
+                .into());
+        }
+        let uptime = self.monitor.started.elapsed().into();
+        if let Some((news, writes)) =
+            self.planner
+                .plan(&self.monitor.current(), settings, uptime, wall_clock())
+        {
+            // Sending comes first: if the leader dies in between, a repeated message is better than none.
+            self.send(webhook, settings, &news).await?;
+            self.unrecorded = writes;
+            self.record().await;
+        }
+        Ok(())
+    }
+
+    async fn record(&mut self) {
+        while let Some(write) = self.unrecorded.last() {
+            match self.client.propose(write.clone(), deadlines::COMMAND).await {
+                Err(CallFailure::Refused(Refusal::Full { .. })) => return,
+                // Any other refusal means that a newer write, or an earlier try of this one, came first.
+                Ok(_) | Err(CallFailure::Refused(_)) => drop(self.unrecorded.pop()),
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Returns the news of a lost or regained quorum, if this voter is the one to tell it.
+    async fn outage_news(&mut self, settings: &HealthSettings) -> Option<ProblemNews> {
+        let problems = self.monitor.current();
+        let Some(outage) = problems
+            .iter()
+            .find(|problem| problem.code == ProblemKind::NoQuorum)
+        else {
+            let is_back = self.is_outage_reported
+                && is_over(self.last_without_quorum.elapsed().into(), settings);
+            let resolved = vec![(ProblemKind::NoQuorum, CLUSTER.to_owned())];
+            return is_back.then_some(ProblemNews {
+                firing: Vec::new(),
+                resolved,
+            });
+        };
+        self.last_without_quorum = Instant::now();
+        if self.is_outage_reported || !is_due(outage, settings) {
+            return None;
+        }
+        let (own, voters, client) = (
+            self.monitor.raft.node(),
+            self.monitor.voters(),
+            &self.client,
+        );
+        let mut others = self.monitor.mesh.members();
+        others.retain(|member| member.node != own && voters.contains(&member.node));
+        let calls = others.into_iter().map(|member| async move {
+            Some((member.node, vitals::ask(client, &member).await?.vitals))
+        });
+        let answers: Vec<_> = futures::future::join_all(calls)
+            .await
+            .into_iter()
+            .flatten()
+            .collect();
+        let overdue = Millis(outage.age_ms).since(settings.notify_after);
+        should_report_outage(own, &answers, overdue).then(|| ProblemNews {
+            firing: vec![outage.clone()],
+            resolved: Vec::new(),
+        })
+    }
+
+    /// Remembers it on disk too, because operators restart voters to end an outage.
+    async fn set_outage_reported(&mut self, is_reported: bool) {
+        self.is_outage_reported = is_reported;
+        let stored = match is_reported {
+            true => tokio::fs::write(&self.outage_file, "").await,
+            false => tokio::fs::remove_file(&self.outage_file).await,
+        };
+        if let Err(error) = stored {
+            tracing::warn!(%error, "cannot update {OUTAGE_FILE}; the message about the quorum may be repeated");
+        }
+    }
+
+    async fn send(
+        &self,
+        webhook: &Webhook,
+        settings: &HealthSettings,
+        news: &ProblemNews,
+    ) -> Result<(), DeliveryFailure> {
+        let cluster = self
+            .monitor
+            .raft
+            .read(|_, state| state.cluster())
+            .map(|cluster| cluster.to_string());
+        let format = settings.format.unwrap_or_else(|| webhook.format());
+        let message = format.render(&cluster.unwrap_or_default(), &self.name, news);
+        webhook.deliver(message).await?;
+        tracing::info!(
+            firing = news.firing.len(),
+            resolved = news.resolved.len(),
+            "notified the webhook"
+        );
+        Ok(())
+    }
+}
+
+/// Returns the pause before the next attempt. `last` is the pause before the failed one.
+fn pause_after(failure: &DeliveryFailure, last: Option<Duration>) -> Duration {
+    let [first, longest] = match failure.is_unanswered {
+        true => UNANSWERED_BACKOFF,
+        false => [CHECK_EVERY, BACKOFF_MAX],
+    };
+    let own = (last.unwrap_or_default() * 2).clamp(first, longest);
+    own.max(failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds between attempts that all fail alike.
+    fn pauses(retry_after: Option<u64>, is_unanswered: bool) -> Vec<u64> {
+        let failure = DeliveryFailure {
+            reason: String::new(),
+            retry_after: retry_after.map(Duration::from_secs),
+            is_unanswered,
+        };
+        let next = |last: &Duration| Some(pause_after(&failure, Some(*last)));
+        let all = std::iter::successors(Some(pause_after(&failure, None)), next);
+        all.take(7).map(|pause| pause.as_secs()).collect()
+    }
+
+    #[test]
+    fn the_pause_depends_on_the_failure() {
+        assert_eq!(pauses(None, false), [1, 2, 4, 8, 16, 32, 60]);
+        assert_eq!(
+            pauses(None, true),
+            [120, 240, 480, 960, 1_800, 1_800, 1_800]
+        );
+        assert_eq!(pauses(Some(120), false), [120; 7]);
+        assert_eq!(pauses(Some(u64::MAX), false), [3_600; 7]);
+    }
+}

@@ -1,0 +1,101 @@
+//! Rules about consensus, trust and settings.
+
+use riftmesh_api::problem::{ProblemEntry, ProblemKind as Code};
+use riftmesh_base::limits::SESSION_TTL;
+
+use super::CLUSTER;
+use crate::monitoring::health::facts::{HealthFacts, NodeFacts};
+use crate::monitoring::health::memory::{HealthMemory, RECENT};
+use crate::monitoring::health::tracker::RuleFinding;
+
+/// More than a rolling restart of five voters can cause.
+const ELECTIONS_MAX: usize = 5;
+const QUORUM_ADVICE: &str = "start or reconnect the voters that `riftmesh quorum` shows as down; if most of them are \
+    lost for good, see `riftmesh recover --help`";
+const BOOTSTRAP_ADVICE: &str = "start all voters with the same `--seeds` and `--bootstrap-expect`, and open their UDP \
+    ports to each other; an existing cluster adds this node with `riftmesh raft add-voter`";
+
+pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
+    let (observed, mut found) = (&facts.observed, invalid_settings(facts));
+    found.extend(blocked_autopilot(facts));
+    let mut add = |code, summary: String, advice| {
+        found.push(RuleFinding::new(code, CLUSTER, summary, advice))
+    };
+    if let Some(progress) = &observed.bootstrap {
+        let summary = format!("this voter belongs to no cluster yet ({progress})");
+        add(Code::NoQuorum, summary, BOOTSTRAP_ADVICE);
+    } else if !observed.has_quorum {
+        let summary = format!(
+            "no quorum could be confirmed: nothing is granted or promoted, and running jobs are given up after \
+             {SESSION_TTL} of it"
+        );
+        add(Code::NoQuorum, summary, QUORUM_ADVICE);
+    }
+    if let Some(reason) = &observed.raft_error {
+        let advice = "remove the cause and restart the node; `riftmesh raft status` has details";
+        add(
+            Code::ConsensusFailed,
+            format!("consensus has died on this node: {reason}"),
+            advice,
+        );
+    }
+    let elections = memory.elections.len();
+    if elections > ELECTIONS_MAX {
+        let advice = "look for slow disks and links with `riftmesh raft status`";
+        add(
+            Code::LeaderUnstable,
+            format!("a leader was elected {elections} times in {RECENT}"),
+            advice,
+        );
+    }
+    if let Some(warning) = &observed.authority {
+        add(
+            Code::AuthorityExpiring,
+            warning.clone(),
+            "`riftmesh cert rotate-ca`",
+        );
+    }
+    if let Some(error) = &memory.webhook_error {
+        let advice = "check the receiver, or `riftmesh config set notify.webhook @FILE`";
+        add(
+            Code::WebhookFailing,
+            format!("the webhook cannot be notified: {error}"),
+            advice,
+        );
+    }
+    found
+}
+
+fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
+    let summary = format!("voters: {}", facts.observed.autopilot.as_ref()?);
+    let mut invalid = facts.observed.invalid_settings.iter();
+    let advice = match invalid.any(|(key, _)| key.starts_with("autopilot.")) {
+        true => {
+            "first correct or unset its invalid setting; `riftmesh raft status` shows what autopilot does"
+        }
+        false => "start another voter; `riftmesh raft status` shows what autopilot does",
+    };
+    let nodes = facts.nodes.iter();
+    let lost = nodes.filter(|node| facts.observed.voters.contains(&node.id) && !node.is_present());
+    let finding = RuleFinding::new(Code::AutopilotBlocked, CLUSTER, summary, advice);
+    Some(finding.caused_by(lost.map(NodeFacts::absence)))
+}
+
+fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
+    let invalid = facts.observed.invalid_settings.iter().map(|(key, error)| {
+        let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
+        RuleFinding::new(
+            Code::SettingInvalid,
+            key,
+            format!("{key} cannot be used: {error}"),
+            advice,
+        )
+    });
+    invalid.collect()
+}
+
+/// Returns the only problem that a worker knows when it reaches no voter.
+pub fn no_voter_answers(why: &str) -> ProblemEntry {
+    let summary = format!("no voter answers this node: {why}");
+    RuleFinding::new(Code::NoQuorum, CLUSTER, summary, QUORUM_ADVICE).into_problem()
+}

@@ -1,0 +1,183 @@
+//! The measurements that voters ask every node for. Gossip cannot carry them: a clock must be read when it is asked.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{Millis, Role};
+use riftmesh_raft::RaftNode;
+use riftmesh_transport::link::{BoxFuture, Target};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+use crate::files::BlobAccess;
+use crate::peers::client::{Caller, LocalService, NodeClient};
+use crate::peers::gossip::MeshMember;
+use crate::peers::protocol::{Request, Response, Vitals};
+use crate::runtime::disk::DiskSpace;
+use crate::trust::CertificateKeeper;
+use riftmesh_httpd::certificate_files::ChainValidity;
+
+/// The empty file in a voter's data directory that exists from telling of a lost quorum until telling of its return.
+pub const OUTAGE_FILE: &str = "outage-told";
+/// The deadline of a request, and so the largest error of a measured clock offset.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Default)]
+pub struct VitalsReading {
+    /// The lead of the node's clock over this voter's.
+    pub clock_ahead_ms: i64,
+    pub vitals: Vitals,
+    /// The validity of its `--api-cert`, if it has one.
+    pub api_certificate: Option<ChainValidity>,
+}
+
+/// Asks a member. Returns `None` if it does not answer.
+pub async fn ask(client: &NodeClient, member: &MeshMember) -> Option<VitalsReading> {
+    let Response::Vitals(vitals) = client
+        .ask_one(target(member), &Request::Vitals, TIMEOUT)
+        .await?
+    else {
+        return None;
+    };
+    let clock_ahead_ms = vitals.date.0.wrapping_sub(wall_clock().0).cast_signed();
+    Some(VitalsReading {
+        clock_ahead_ms,
+        vitals,
+        api_certificate: None,
+    })
+}
+
+/// Asks a member for the validity of its `--api-cert`. Returns `known` if it does not answer.
+pub async fn ask_for_api_certificate(
+    client: &NodeClient,
+    member: &MeshMember,
+    known: Option<ChainValidity>,
+) -> Option<ChainValidity> {
+    match client
+        .ask_one(target(member), &Request::ApiCertificate, TIMEOUT)
+        .await
+    {
+        Some(Response::ApiCertificate(validity)) => validity,
+        Some(_) | None => known,
+    }
+}
+
+fn target(member: &MeshMember) -> Target {
+    Target {
+        node: Some(member.node),
+        address: member.address,
+    }
+}
+
+/// Answers a voter's [`Request::Vitals`] and [`Request::ApiCertificate`] on any node, and passes other requests on.
+pub struct VitalsService {
+    inner: Arc<dyn LocalService>,
+    dir: PathBuf,
+    blobs: Arc<BlobAccess>,
+    raft: Option<RaftNode>,
+    keeper: Arc<CertificateKeeper>,
+    /// One permit, so that a hung disk blocks one thread and not one per request.
+    disk: Arc<Semaphore>,
+}
+
+impl VitalsService {
+    pub fn wrap(
+        inner: Arc<dyn LocalService>,
+        dir: PathBuf,
+        blobs: Arc<BlobAccess>,
+        raft: Option<RaftNode>,
+        keeper: Arc<CertificateKeeper>,
+    ) -> Arc<dyn LocalService> {
+        Arc::new(Self {
+            inner,
+            dir,
+            blobs,
+            raft,
+            keeper,
+            disk: Arc::new(Semaphore::new(1)),
+        })
+    }
+
+    async fn measure(&self) -> anyhow::Result<Vitals> {
+        let permit =
+            tokio::time::timeout(TIMEOUT, Arc::clone(&self.disk).acquire_owned()).await??;
+        let dir = self.dir.clone();
+        let (disk, is_outage_reported) = spawn_blocking(move || {
+            let _permit = permit;
+            (DiskSpace::of(&dir), dir.join(OUTAGE_FILE).exists())
+        })
+        .await?;
+        let status = self.raft.as_ref().map(RaftNode::status);
+        Ok(Vitals {
+            date: wall_clock(),
+            certificate: self.keeper.expires().borrow().certificate,
+            disk_free_mib: disk.map(|disk| disk.free >> 20),
+            disk_mib: disk.map(|disk| disk.total >> 20),
+            sync_median: status
+                .as_ref()
+                .map(|status| Millis(status.sync_p50_micros / 1_000)),
+            has_quorum: self.raft.as_ref().is_some_and(has_quorum),
+            reported_outage: is_outage_reported,
+            cannot_list_blobs: self.blobs.cannot_list(),
+        })
+    }
+}
+
+/// True if a quorum has lately confirmed this voter's state. Hearing from a leader is not enough, because a leader
+/// without a quorum still sends heartbeats.
+pub fn has_quorum(raft: &RaftNode) -> bool {
+    /// Long enough to span an election.
+    const STALENESS_MAX: Millis = Millis::from_secs(5);
+    raft.staleness().is_some_and(|age| age <= STALENESS_MAX)
+}
+
+impl LocalService for VitalsService {
+    fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response> {
+        let is_worker = matches!(&caller, Caller::Peer(peer) if peer.role != Role::Voter);
+        if !is_worker && request == Request::ApiCertificate {
+            return Box::pin(async { Response::ApiCertificate(self.keeper.api_certificate()) });
+        }
+        if is_worker || request != Request::Vitals {
+            return self.inner.handle(caller, request);
+        }
+        Box::pin(async {
+            match self.measure().await {
+                Ok(vitals) => Response::Vitals(vitals),
+                Err(_) => Response::Overloaded {
+                    retry_after: TIMEOUT.into(),
+                },
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::{decode, encode};
+
+    use super::*;
+
+    #[test]
+    fn golden_bytes() {
+        let vitals = Vitals {
+            date: Millis(2),
+            certificate: Millis(3),
+            disk_free_mib: Some(4),
+            sync_median: Some(Millis(5)),
+            has_quorum: true,
+            reported_outage: false,
+            disk_mib: None,
+            cannot_list_blobs: false,
+        };
+        let bytes = [2, 3, 1, 4, 1, 5, 1, 0];
+        assert_eq!(encode(&vitals), bytes);
+        for at in 0..bytes.len() {
+            assert!(decode::<Vitals>(&bytes[..at]).is_err());
+            let mut flipped = bytes;
+            flipped[at] ^= 0xff;
+            assert_ne!(decode::<Vitals>(&flipped).ok().as_ref(), Some(&vitals));
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The routes that encrypt the webhook's address, and that send a test message, so that a wrong address, proxy or
+//! certificate shows before the first real problem.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_api::problem::{SealAnswer, SealRequest};
+use riftmesh_base::Scope;
+use tokio::sync::Semaphore;
+
+use super::seal;
+use super::settings::HealthSettings;
+use super::webhook::Webhook;
+use crate::monitoring::inspector::Inspector;
+use crate::trust::AuthorityRing;
+use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
+use riftmesh_httpd::route::Route;
+
+struct Sender {
+    responder: Responder,
+    ring: Option<AuthorityRing>,
+    inspector: Arc<Inspector>,
+    turn: Arc<Semaphore>,
+}
+
+/// Returns the route that tests the webhook from this node, with this node's proxy and authorities.
+pub fn webhook_trial_route(
+    responder: Responder,
+    ring: Option<AuthorityRing>,
+    inspector: Arc<Inspector>,
+) -> Route {
+    let sender = Sender {
+        responder,
+        ring,
+        inspector,
+        turn: Arc::new(Semaphore::new(1)),
+    };
+    let summary = "Sends a test message from this voter to the webhook.";
+    Route::post(
+        "/v1/webhook/test",
+        Scope::Admin,
+        summary,
+        send,
+        Arc::new(sender),
+    )
+    .body::<()>()
+    .answers::<Envelope<String>>()
+}
+
+/// It asks for a JSON body, because a web page cannot send one to another origin without asking first.
+async fn send(State(sender): State<Arc<Sender>>, Json(()): Json<()>) -> Answer<String> {
+    let name = &sender.responder.name;
+    let voter = sender.inspector.require_voter("notify the webhook")?;
+    let (settings, cluster) = voter
+        .raft
+        .read(|_, state| (HealthSettings::of(state), state.cluster()));
+    let setting = settings.webhook.as_ref().ok_or_else(|| {
+        AnswerError::NotFound(
+            "no webhook is set; `riftmesh config set notify.webhook @FILE` sets one".to_owned(),
+        )
+    })?;
+    let failed =
+        |why: String| AnswerError::Refused(format!("{name} cannot notify the webhook: {why}"));
+    let webhook = seal::open(sender.ring.as_ref(), &setting.value).map_err(failed)?;
+    let turn = Arc::clone(&sender.turn).try_acquire_owned();
+    let turn = turn.map_err(|_| failed("another test is still running".to_owned()))?;
+    let cluster = cluster
+        .map(|cluster| cluster.to_string())
+        .unwrap_or_default();
+    let message = settings
+        .format
+        .unwrap_or_else(|| webhook.format())
+        .render_test(&cluster, name);
+    // A task of its own keeps the turn if the caller hangs up.
+    let delivery = tokio::spawn(async move {
+        let _turn = turn;
+        webhook.deliver(message).await
+    });
+    let delivered = delivery.await.map_err(|error| failed(error.to_string()))?;
+    delivered.map_err(|failure| failed(failure.reason))?;
+    voter.health.memory().webhook_error = None;
+    let confirmation = format!("the webhook accepted a test message from {name}");
+    Ok(sender.responder.answer(ReadMode::Gossip, confirmation))
+}
+
+/// Returns the route that seals an address. It is apart from the order that stores the result, so that a node of an
+/// older build fails instead of storing the address in clear.
+pub fn seal_routes(responder: Responder, ring: Option<AuthorityRing>) -> Vec<Route> {
+    let summary = "Encrypts a webhook's address for the setting notify.webhook.";
+    let route = Route::post(
+        "/v1/webhook/seal",
+        Scope::Admin,
+        summary,
+        answer,
+        (responder, ring),
+    );
+    vec![
+        route
+            .body::<SealRequest>()
+            .answers::<Envelope<SealAnswer>>(),
+    ]
+}
+
+async fn answer(
+    State((responder, ring)): State<(Responder, Option<AuthorityRing>)>,
+    request: Result<Json<SealRequest>, JsonRejection>,
+) -> Answer<SealAnswer> {
+    // The parser's own error would quote the body.
+    let webhook = request
+        .ok()
+        .and_then(|request| Webhook::parse(&request.address))
+        .ok_or_else(|| {
+            AnswerError::Invalid(
+                "expected one address that begins with https:// or http://, of at most 2048 bytes"
+                    .to_owned(),
+            )
+        })?;
+    let sealed = ring
+        .and_then(|ring| seal::seal(&ring.present(), &webhook))
+        .ok_or_else(|| {
+            AnswerError::Invalid(
+                "this node has no credential to encrypt the address with; ask a voter".to_owned(),
+            )
+        })?;
+    Ok(responder.answer(ReadMode::Gossip, SealAnswer { sealed }))
+}

@@ -1,0 +1,175 @@
+//! Determines a node's listen address and advertised addresses.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use riftmesh_base::{HostAddress, NODE_PORT};
+use riftmesh_membership::{ADVERTISED_MAX, can_advertise};
+use tokio::time::{Instant, sleep};
+
+use super::NodeConfig;
+use super::address_watch::is_local;
+use super::hosts::{HostList, SHORT_TTL};
+
+/// The timeout for resolving names at startup. The node then exits, and its supervisor restarts it.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeAddresses {
+    /// The listen address, which may be a wildcard.
+    pub listen: SocketAddr,
+    /// The primary address for peers.
+    pub address: SocketAddr,
+    pub advertised: Vec<SocketAddr>,
+}
+
+impl NodeAddresses {
+    /// Returns the addresses to watch: the listen address, or the advertised addresses if it is a wildcard.
+    pub(crate) fn to_watch(&self) -> Vec<SocketAddr> {
+        match self.listen.ip().is_unspecified() {
+            true => [&[self.address], &self.advertised[..]].concat(),
+            false => vec![self.listen],
+        }
+    }
+
+    /// Derives the addresses from `config`. Retries name lookups, because the resolver may start after the node.
+    pub async fn find(config: &NodeConfig) -> anyhow::Result<Self> {
+        let listen = match &config.listen {
+            Some(HostAddress::Ip(address)) => *address,
+            Some(name) => {
+                let found = resolve_all(&[name.clone()].into_iter().collect()).await;
+                own(name, &found.context("--listen")?).context("--listen")?
+            }
+            None => SocketAddr::new(source_address_for_seeds(&config.seeds).await?, NODE_PORT),
+        };
+        if config.dial_out {
+            return Ok(Self {
+                listen,
+                address: listen,
+                advertised: Vec::new(),
+            });
+        }
+        let advertise = config.advertise.iter().cloned().collect();
+        let mut addresses = resolve_all(&advertise).await.context("--advertise")?;
+        // A wildcard cannot be advertised. Without `--advertise`, use the local address that routes to a seed.
+        if !listen.ip().is_unspecified() {
+            addresses.retain(|address| *address != listen);
+            addresses.insert(0, listen);
+        } else if addresses.is_empty() {
+            let ip = source_address_for_seeds(&config.seeds).await?;
+            addresses.push(SocketAddr::new(ip, listen.port()));
+        }
+        let mut seeds = config.seeds.addresses().into_iter();
+        let has_others = seeds.any(|seed| !seed.ip().is_loopback());
+        for address in &addresses {
+            can_advertise(*address).context("--listen or --advertise")?;
+            if has_others && address.ip().is_loopback() {
+                tracing::warn!(
+                    "only this machine reaches the node at {address}: name an address of its network in --listen"
+                );
+            }
+        }
+        let advertised = addresses.split_off(1);
+        ensure!(
+            advertised.len() <= ADVERTISED_MAX,
+            "--advertise takes {ADVERTISED_MAX} addresses at most besides the first one"
+        );
+        Ok(Self {
+            listen,
+            address: addresses[0],
+            advertised,
+        })
+    }
+}
+
+/// Resolves a host, which must be this machine. Blocks on the system's resolver.
+pub fn own_address(host: &HostAddress) -> anyhow::Result<SocketAddr> {
+    let hosts: HostList = [host.clone()].into_iter().collect();
+    match (host, &hosts.look_up_now()[..]) {
+        (HostAddress::Ip(address), _) => Ok(*address),
+        (_, []) => bail!("{}", hosts.missing().join("; ")),
+        (_, found) => own(host, found),
+    }
+}
+
+fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
+    let here = found.iter().copied().find(|address| is_local(*address));
+    here.with_context(|| {
+        let found: Vec<_> = found
+            .iter()
+            .map(|address| address.ip().to_string())
+            .collect();
+        format!(
+            "{host} is {}, which is not this machine",
+            found.join(" and ")
+        )
+    })
+}
+
+async fn resolve_all(hosts: &HostList) -> anyhow::Result<Vec<SocketAddr>> {
+    let end = Instant::now() + RESOLVE_TIMEOUT;
+    loop {
+        let addresses = hosts.fresh(SHORT_TTL).await;
+        let missing = hosts.missing();
+        if missing.is_empty() {
+            return Ok(addresses);
+        }
+        ensure!(Instant::now() < end, "{}", missing.join("; "));
+        sleep(SHORT_TTL).await;
+    }
+}
+
+/// Returns the local address that routes to the seeds. Sends no packets to them.
+async fn source_address_for_seeds(seeds: &HostList) -> anyhow::Result<IpAddr> {
+    if seeds.hosts().is_empty() {
+        return main_address();
+    }
+    let end = Instant::now() + RESOLVE_TIMEOUT;
+    loop {
+        let mut addresses = seeds.fresh(SHORT_TTL).await;
+        // The machine's own name is often among the seeds, and often a loopback address.
+        addresses.sort_by_key(|seed| seed.ip().is_loopback());
+        let missing = seeds.missing();
+        let is_elsewhere = |seed: &SocketAddr| !seed.ip().is_loopback();
+        if missing.is_empty() || addresses.first().is_some_and(is_elsewhere) {
+            let mut found = addresses.iter().map(|seed| {
+                source_address(*seed).with_context(|| format!("no route to {seed}: give --listen"))
+            });
+            let first = found.next().context("there are no seeds")?;
+            return first.or_else(|error| found.find_map(Result::ok).ok_or(error));
+        }
+        ensure!(
+            Instant::now() < end,
+            "{}; give --listen to start anyway",
+            missing.join("; ")
+        );
+        sleep(SHORT_TTL).await;
+    }
+}
+
+/// Returns the address of the default route, or else the machine's only IPv4 address. Sends no packets.
+fn main_address() -> anyhow::Result<IpAddr> {
+    // RFC 5737 keeps this address out of real networks, so only the default route leads to it.
+    if let Ok(address) = source_address((Ipv4Addr::new(198, 51, 100, 1), NODE_PORT).into()) {
+        return Ok(address);
+    }
+    let all = nix::ifaddrs::getifaddrs()?.filter_map(|it| Some(it.address?.as_sockaddr_in()?.ip()));
+    match all.filter(|ip| !ip.is_loopback()).collect::<Vec<_>>()[..] {
+        [only] => Ok(only.into()),
+        _ => bail!(
+            "this machine has no default route; give --listen with the address at which others reach it"
+        ),
+    }
+}
+
+fn source_address(seed: SocketAddr) -> io::Result<IpAddr> {
+    let any: SocketAddr = match seed {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    };
+    let socket = UdpSocket::bind(any)?;
+    socket.connect(seed)?;
+    Ok(socket.local_addr()?.ip())
+}
