@@ -12,7 +12,7 @@ use crate::promotion::baseline::BaselineRequirement;
 use riftmesh_api::payload::{InitialPlayer, Payload, TrainParameters};
 
 /// The decisions for which a game on a large board explores.
-const LARGE_BOARD_OPENING: u32 = 40;
+const LARGE_BOARD_OPENING: u32 = 32;
 /// Games on a large board take so much longer that a job has only one in this many.
 const LARGE_BOARD_GAME_COST: u32 = 16;
 
