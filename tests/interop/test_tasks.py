@@ -95,7 +95,7 @@ def test_lists_and_changes_take_tasks_arrays_and_members(nodes, cluster):
 
     failed = shell(cluster, "exit 3", tenant="mixed")
     assert failed.exception(TIMEOUT_SECONDS)
-    waiting = cluster.submit("quiet", labels=["nobody"], tenant="mixed")
+    waiting = cluster.submit("nowhere", labels=["nobody"], tenant="mixed")
     array = cluster.map("shell", [0], files={"run.sh": b"sleep 600"}, tenant="mixed")
     member = f"{array.id}.0"
     wait_for("its member", lambda: member in listed("list", "--node", "w"))
@@ -133,7 +133,7 @@ def test_lists_and_changes_take_tasks_arrays_and_members(nodes, cluster):
 
 def test_a_worker_never_omits_tasks_silently(nodes, cluster):
     voter, other = nodes
-    job = cluster.submit("quiet", labels=["nobody"], tenant="far")
+    job = cluster.submit("nowhere", labels=["nobody"], tenant="far")
     key = ("--key", voter.run("key", "create", "--scope", "submit", "--tenant", "far").strip())
     status = [BINARY, "queue", "status", *key, "--addr", other.address]
     wait_for("the key", lambda: subprocess.run(status, capture_output=True).returncode == 0)
@@ -146,19 +146,19 @@ def test_a_worker_never_omits_tasks_silently(nodes, cluster):
 
 
 def test_a_watch_outlives_a_task_that_is_deleted(nodes, cluster):
-    first, second = (cluster.submit("quiet", labels=["nobody"]).id for _ in range(2))
+    first, second = (cluster.submit("nowhere", labels=["nobody"]).id for _ in range(2))
     nodes[0].run("job", "cancel", first)
     command = [BINARY, "job", "watch", first, second, "--addr", nodes[0].address]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watch:
         assert "cancelled" in watch.stdout.readline()
         nodes[0].run("job", "delete", first)
         nodes[0].run("job", "cancel", second)
-        assert f"{second} quiet cancelled" in watch.communicate(timeout=TIMEOUT_SECONDS)[0]
+        assert f"{second} nowhere cancelled" in watch.communicate(timeout=TIMEOUT_SECONDS)[0]
     assert watch.returncode == 1
 
 
 def test_a_task_waits_for_its_delay_and_recurs(nodes, cluster):
-    late = cluster.submit("quiet", delay="1h")
+    late = cluster.submit("nowhere", delay="1h")
     assert late.info()["state"] == "delayed"
     late.cancel()
     shell(cluster, "true", every="1h", name="hourly", tenant="series").result(TIMEOUT_SECONDS)
