@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_transport::relayed;
-use riftmesh_userio::output::replace_file;
+use riftmesh_userio::path::replace_file;
 use serde::{Deserialize, Serialize};
 
 /// One generation of a node and its address. A higher generation replaces a lower one, regardless of the address.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use riftmesh_base::NodeId;
 use riftmesh_transport::{Target, relayed};
-use riftmesh_userio::output::replace_file;
+use riftmesh_userio::path::replace_file;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

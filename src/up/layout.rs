@@ -13,7 +13,7 @@ use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
 use riftmesh_selfplay::planner::tuning::Tuning;
 use riftmesh_storage::format::{is_user_file, make_private};
-use riftmesh_userio::output::replace_file;
+use riftmesh_userio::path::replace_file;
 use serde::{Deserialize, Serialize};
 
 use super::first_networks::FirstNetworks;

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use pem::{EncodeConfig, LineEnding, Pem};
-use riftmesh_userio::output::replace_file;
+use riftmesh_userio::path::replace_file;
 use riftmesh_userio::text::decode_text;
 use rustix::fs::{StatVfsMountFlags, fstatvfs};
 use rustix::process::geteuid;

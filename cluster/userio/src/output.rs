@@ -1,17 +1,18 @@
 //! Writes files so that they appear whole or not at all.
 //!
 //! [`OutputFile`] is for a file that a user has named: links are followed, an earlier file keeps its owner and mode,
-//! and only a regular file of the expected kind is replaced. [`replace_file`] is for riftmesh's own files.
+//! and only a regular file of the expected kind is replaced. riftmesh's own files use
+//! [`replace_file`](crate::path::replace_file).
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 use tempfile::NamedTempFile;
 
-use crate::path::{folder_of, if_present};
+use crate::path::folder_of;
 
 /// The longest chain of links that Linux follows.
 const LINKS_MAX: usize = 40;
@@ -50,22 +51,6 @@ pub fn write_file(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()>
     let mut file = OutputFile::create(path, replace)?;
     file.write_all(bytes)?;
     file.finish().map(drop)
-}
-
-/// Durably replaces a file that only this process writes. The new file has `mode`, less the umask. A crash may leave
-/// `PATH.part` behind, which the next call removes.
-pub fn replace_file(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let temporary = path.with_added_extension("part");
-    if_present(fs::remove_file(&temporary))?;
-    let mut file = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    File::open(folder_of(path))?.sync_all()
 }
 
 /// Checks before long work that a file could be written. Unlike an open [`OutputFile`], this leaves nothing behind if

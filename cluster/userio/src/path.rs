@@ -1,9 +1,10 @@
-//! Parses and prints paths.
+//! Parses and prints paths, and replaces files of our own.
 //!
 //! A shell expands `~` only at the start of a word, so `--out=~/games`, `@~/key` and option files arrive unexpanded.
 
 use std::ffi::OsStr;
-use std::io::{self, ErrorKind};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Component, Path, PathBuf};
 
 use serde::Serializer;
@@ -80,6 +81,22 @@ pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
     }
+}
+
+/// Durably replaces a file that only this process writes. The new file has `mode`, less the umask. A crash may leave
+/// `PATH.part` behind, which the next call removes.
+#[cfg_attr(not(unix), expect(unused_variables, reason = "the site has no files"))]
+pub fn replace_file(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let temporary = path.with_added_extension("part");
+    if_present(fs::remove_file(&temporary))?;
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+    let mut file = options.write(true).create_new(true).open(&temporary)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(&temporary, path)?;
+    File::open(folder_of(path))?.sync_all()
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, Recipe, Seed};
 use riftmesh_userio::json::{self, JsonTextError};
-use riftmesh_userio::output::replace_file;
+use riftmesh_userio::path::replace_file;
 use riftmesh_userio::text::decode_file;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
 use serde::{Deserialize, Serialize};
