@@ -201,7 +201,7 @@ mod tests {
             ("budget", "150", ValueSource::All),
             ("batch", "256", ValueSource::StartOption),
             ("weight", "2", ValueSource::StartOption),
-            ("opening", "32", ValueSource::Board),
+            ("material-percent", "auto", ValueSource::Board),
             ("engines", "gumbel", ValueSource::Preset),
         ] {
             let found = entry.values.iter().find(|known| known.key == key).unwrap();

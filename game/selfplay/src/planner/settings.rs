@@ -11,8 +11,6 @@ use super::effort::EffortRules;
 use crate::promotion::baseline::BaselineRequirement;
 use riftmesh_api::payload::{InitialPlayer, Payload, TrainParameters};
 
-/// The decisions for which a game on a large board explores.
-const LARGE_BOARD_OPENING: u32 = 32;
 /// Games on a large board take so much longer that a job has only one in this many.
 const LARGE_BOARD_GAME_COST: u32 = 16;
 
@@ -121,7 +119,6 @@ impl LoopSettings {
         let board = known.map(Configuration::board);
         if matches!(board, Some(Board::Square19 | Board::Hexagonal)) && preset != Preset::Smoke {
             settings.outgrows_material = settings.beginner == InitialPlayer::Heuristic;
-            settings.recipe.opening = LARGE_BOARD_OPENING;
             for games in [&mut settings.first_games, &mut settings.first_games_gpu] {
                 *games = games.div_ceil(LARGE_BOARD_GAME_COST);
             }
