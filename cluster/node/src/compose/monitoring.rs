@@ -5,7 +5,7 @@ use std::sync::Arc;
 use riftmesh_raft::RaftNode;
 
 use super::Parts;
-use crate::jobs::task_events::TaskEventLog;
+use crate::monitoring::event_history::tasks::TaskEventLog;
 use crate::monitoring::event_history::key_uses::KeyUses;
 use crate::monitoring::event_history::recorder::EventRecorder;
 use crate::monitoring::event_history::store::EventStore;

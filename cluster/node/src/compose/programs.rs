@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 
 use super::Parts;
 use crate::http::tasks::{self, TaskHandler};
-use crate::jobs::task_events::TaskEventLog;
+use crate::monitoring::event_history::tasks::TaskEventLog;
 use crate::peers::client::factory::ClientFactory;
 use crate::worker::programs::{ProgramConfig, Programs};
 use crate::workload::NodeServices;

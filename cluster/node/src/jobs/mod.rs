@@ -1,4 +1,4 @@
-//! A voter's part in jobs and tasks: workers' sessions, lookups and lists, events, results and the archive.
+//! A voter's part in jobs and tasks: workers' sessions, lookups and lists, results and the archive.
 //!
 //! `worker` runs the jobs. Their routes are in `http`, and the leader's answers to workers in `voter`.
 
@@ -9,6 +9,5 @@ pub(crate) mod lookup;
 pub(crate) mod pager;
 pub mod records;
 pub(crate) mod sessions;
-pub(crate) mod task_events;
 pub(crate) mod task_view;
 pub(crate) mod waiting_room;

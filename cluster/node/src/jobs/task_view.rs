@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use riftmesh_api::tasks::{
-    JsonText, MemberResult, OfferedTask, TaskJob, TaskRef, WhyAnswer, WorkerVerdict,
+    ArrayCounts, JsonText, MemberResult, OfferedTask, TaskJob, TaskRef, WhyAnswer, WorkerVerdict,
 };
 use riftmesh_base::{JobId, Millis};
 use riftmesh_httpd::answer::AnswerError;
@@ -14,7 +14,6 @@ use riftmesh_statemachine::task::{MemberEnding, Obstacle, TaskEnding, TaskResult
 use super::filter::shown_phase;
 use super::records::{self, node_name};
 use super::sessions::LiveProgress;
-use super::task_events::array_counts;
 
 /// A task, an array or a member, wherever the cluster keeps it.
 pub enum Found<'a> {
@@ -54,6 +53,19 @@ pub fn has_ended(state: &State, job: TaskRef) -> bool {
     member.is_some_and(|(index, run)| {
         !run.is_pending(index) && member_record(state, record, index).is_none()
     })
+}
+
+pub fn array_counts(state: &State, array: &StoredJob) -> Option<ArrayCounts> {
+    let (spec, run) = (array.spec.array()?, state.array(array.id)?);
+    let running = state
+        .live_members(array)
+        .filter(|member| member.state.lease().is_some());
+    let mut counts = ArrayCounts::default();
+    (counts.count, counts.max_fails) = (spec.count.into(), spec.max_fails.map(u64::from));
+    (counts.completed, counts.failed) = (run.done.into(), run.failed.len() as u64);
+    counts.processing = running.count() as u64;
+    counts.queued = counts.count - counts.completed - counts.failed - counts.processing;
+    Some(counts)
 }
 
 pub fn check_index(job: &StoredJob, index: Option<u64>) -> Result<Option<u32>, AnswerError> {

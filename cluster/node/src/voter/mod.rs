@@ -31,7 +31,7 @@ use self::admission::error_bytes_max;
 use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, blob_right, keys_response};
 use crate::jobs::sessions::KeepAlives;
-use crate::jobs::task_events::TaskEventLog;
+use crate::monitoring::event_history::tasks::TaskEventLog;
 use crate::jobs::waiting_room::WaitingRoom;
 use crate::monitoring::event_history::key_uses::KeyUses;
 use crate::peers::answer::to_response;

@@ -43,7 +43,7 @@ use super::admission::Admission;
 use crate::cluster::bootstrap::{self, Introductions};
 use crate::files::BlobAccess;
 use crate::instant_disk::{self, FirstEntries};
-use crate::jobs::task_events::TaskEventLog;
+use crate::monitoring::event_history::tasks::TaskEventLog;
 use crate::monitoring::workload_view::VoterServices;
 use crate::peers::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadlines};
 use crate::peers::gossip::{MemberMetadata, MeshMember, MeshView};

@@ -29,8 +29,7 @@ use tokio::task::spawn_blocking;
 use super::results::INLINE_BYTES_MAX;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::jobs::filter::{ResolvedFilter, shown_phase};
-use crate::jobs::task_events::array_counts;
-use crate::jobs::task_view::{self, check_index, describe, has_ended};
+use crate::jobs::task_view::{self, array_counts, check_index, describe, has_ended};
 
 /// The time for which a waiting request watches a job before it asks a quorum.
 const WATCH_FIRST: Duration = Duration::from_millis(20);

@@ -36,7 +36,7 @@ use super::consistency::take_parameter;
 use crate::files::BlobAccess;
 use crate::jobs::filter::Viewer;
 use crate::jobs::sessions::LiveProgress;
-use crate::jobs::task_events::TaskEventLog;
+use crate::monitoring::event_history::tasks::TaskEventLog;
 use crate::monitoring::inspector::Inspector;
 use crate::peers::answer::{invalid, unavailable};
 use crate::peers::client::{NodeClient, deadlines};

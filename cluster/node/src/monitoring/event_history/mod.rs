@@ -5,3 +5,4 @@ pub(crate) mod describe;
 pub mod key_uses;
 pub mod recorder;
 pub mod store;
+pub(crate) mod tasks;

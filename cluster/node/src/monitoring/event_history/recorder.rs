@@ -20,7 +20,7 @@ use super::allowance::EventAllowance;
 use super::describe;
 use super::key_uses::KeyUses;
 use super::store::{EventStore, RecordedUpTo};
-use crate::jobs::task_events::{TaskEventLine, TaskEventLog, task_events};
+use crate::monitoring::event_history::tasks::{TaskEventLine, TaskEventLog, task_events};
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::metrics::cluster::VoterMetrics;
 use crate::monitoring::metrics::job_context::JobContext;

@@ -5,12 +5,12 @@ use std::io;
 use std::path::Path;
 
 use riftmesh_api::events::EventId;
-use riftmesh_api::tasks::{ArrayCounts, TaskEvent, TaskEventKind, TaskEventPage, TaskRef};
+use riftmesh_api::tasks::{TaskEvent, TaskEventKind, TaskEventPage, TaskRef};
 use riftmesh_base::{JobId, LogIndex, Millis};
-use riftmesh_statemachine::job::StoredJob;
 use riftmesh_statemachine::{Effect, State};
 use serde::{Deserialize, Serialize};
 
+use crate::jobs::task_view::array_counts;
 use crate::runtime::logging::rotated_file::RotatedFile;
 
 const FILE_BYTES: u64 = 4 << 20;
@@ -41,19 +41,6 @@ impl TaskEventLine {
 
 fn order(id: EventId) -> (LogIndex, usize) {
     (id.index, id.effects.unwrap_or(usize::MAX))
-}
-
-pub fn array_counts(state: &State, array: &StoredJob) -> Option<ArrayCounts> {
-    let (spec, run) = (array.spec.array()?, state.array(array.id)?);
-    let running = state
-        .live_members(array)
-        .filter(|member| member.state.lease().is_some());
-    let mut counts = ArrayCounts::default();
-    (counts.count, counts.max_fails) = (spec.count.into(), spec.max_fails.map(u64::from));
-    (counts.completed, counts.failed) = (run.done.into(), run.failed.len() as u64);
-    counts.processing = running.count() as u64;
-    counts.queued = counts.count - counts.completed - counts.failed - counts.processing;
-    Some(counts)
 }
 
 /// Returns the events of tasks among an entry's effects. `state` may be a little ahead of the entry.
