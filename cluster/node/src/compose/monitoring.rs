@@ -5,7 +5,6 @@ use std::sync::Arc;
 use riftmesh_raft::RaftNode;
 
 use super::Parts;
-use crate::monitoring::event_history::tasks::TaskEventLog;
 use crate::monitoring::event_history::key_uses::KeyUses;
 use crate::monitoring::event_history::recorder::EventRecorder;
 use crate::monitoring::event_history::store::EventStore;
@@ -35,7 +34,6 @@ impl Parts {
             health: queries.health(),
             key_uses,
             store: sources.events.clone(),
-            task_log: TaskEventLog::new(self.data.path()),
         };
         self.background
             .spawn(Arc::clone(&sources.metrics).run(queries.workload()));

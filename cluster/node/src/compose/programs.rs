@@ -9,7 +9,6 @@ use tokio::sync::Semaphore;
 
 use super::Parts;
 use crate::http::tasks::{self, TaskHandler};
-use crate::monitoring::event_history::tasks::TaskEventLog;
 use crate::peers::client::factory::ClientFactory;
 use crate::worker::programs::{ProgramConfig, Programs};
 use crate::workload::NodeServices;
@@ -61,7 +60,6 @@ impl Parts {
             blobs: Arc::clone(&self.blobs),
             commands: Arc::clone(&services.handlers.commands),
             inspector: Arc::clone(&self.inspector),
-            events: TaskEventLog::new(self.data.path()),
             uploads: Semaphore::new(tasks::UPLOADS_AT_ONCE),
             recent: tasks::RecentReads::default(),
         };

@@ -18,7 +18,7 @@ use crate::files::surveyor::Surveyor;
 use crate::jobs::archive::ArchiveKeeper;
 use crate::jobs::pager::ResultPager;
 use crate::jobs::sessions::SessionKeeper;
-use crate::monitoring::event_history::tasks::TaskEventLog;
+use crate::monitoring::event_history::store::EventStore;
 use crate::monitoring::health::{HealthDriver, HealthMonitor, Notifier};
 use crate::monitoring::workload_view::VoterServices;
 use crate::peers::client::factory::ClientFactory;
@@ -79,7 +79,7 @@ impl Parts {
                     settings: self.settings.clone(),
                     configurations: self.workload.configurations(),
                 },
-                TaskEventLog::new(self.data.path()),
+                EventStore::new(self.data.path()),
                 introduction,
             ))
         };

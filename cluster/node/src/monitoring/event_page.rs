@@ -13,12 +13,11 @@ use riftmesh_statemachine::order::Ordered;
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::{Effect, State};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::json;
 
-use super::event_history::describe::effect_text;
+use super::event_history::describe::{effect_text, split_variant};
 use crate::jobs::filter::{ResolvedFilter, last_node};
 use crate::jobs::sessions::LiveProgress;
-use crate::peers::answer::unavailable;
 use riftmesh_httpd::answer::AnswerError;
 
 /// The number of effects examined for one page, which bounds its size and the time to build it.
@@ -81,7 +80,7 @@ pub fn read(
         jobs,
     };
     for logged in effects {
-        let (mut change, subjects) = describe(&logged).map_err(unavailable)?;
+        let (mut change, subjects) = describe(&logged);
         let is_wanted = raft.read(|_, state| {
             let job = subjects.job.and_then(|job| state.job_record(job));
             change.text = effect_text(&logged.effect, state);
@@ -124,11 +123,8 @@ fn effects_after(start: EventId, changes: impl Iterator<Item = Change>) -> (bool
     (gap, found)
 }
 
-fn describe(logged: &Logged) -> serde_json::Result<(ChangeEvent, Subjects)> {
-    let (name, detail) = match serde_json::to_value(&logged.effect)? {
-        Value::Object(tagged) => tagged.into_iter().next().unwrap_or_default(),
-        name => (serde_json::from_value(name)?, Value::Null),
-    };
+fn describe(logged: &Logged) -> (ChangeEvent, Subjects) {
+    let (name, detail) = split_variant(json!(logged.effect));
     let subjects = Subjects::deserialize(&detail).unwrap_or_default();
     let change = ChangeEvent {
         id: logged.id,
@@ -140,7 +136,7 @@ fn describe(logged: &Logged) -> serde_json::Result<(ChangeEvent, Subjects)> {
         detail,
         job: None,
     };
-    Ok((change, subjects))
+    (change, subjects)
 }
 
 fn admits(

@@ -31,7 +31,7 @@ use self::admission::error_bytes_max;
 use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, blob_right, keys_response};
 use crate::jobs::sessions::KeepAlives;
-use crate::monitoring::event_history::tasks::TaskEventLog;
+use crate::monitoring::event_history::store::EventStore;
 use crate::jobs::waiting_room::WaitingRoom;
 use crate::monitoring::event_history::key_uses::KeyUses;
 use crate::peers::answer::to_response;
@@ -51,7 +51,7 @@ pub struct VoterService {
     mesh: SharedMesh,
     answers: Arc<QueryHandler>,
     admission: Admission,
-    task_events: TaskEventLog,
+    events: EventStore,
     keep_alives: Arc<KeepAlives>,
     waiting: Arc<WaitingRoom>,
     key_uses: KeyUses,
@@ -71,7 +71,7 @@ impl VoterService {
         clock: Arc<dyn Clock>,
         answers: Arc<QueryHandler>,
         admission: Admission,
-        task_events: TaskEventLog,
+        events: EventStore,
         introduction: Box<dyn Fn() -> SeedFact + Send + Sync>,
     ) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl VoterService {
             mesh,
             answers,
             admission,
-            task_events,
+            events,
             introduction,
             issuer: OnceLock::new(),
         }
@@ -174,7 +174,7 @@ impl VoterService {
             return Ok(());
         }
         self.catch_up().await?;
-        let (events, name) = (self.task_events.clone(), new.name.clone());
+        let (events, name) = (self.events.clone(), new.name.clone());
         let has_events = spawn_blocking(move || events.has_tenant(&name)).await;
         let has_events = has_events.map_err(|_| self.not_leader())?;
         let has_events = has_events.map_err(|error| Response::Invalid {

@@ -43,7 +43,7 @@ use super::admission::Admission;
 use crate::cluster::bootstrap::{self, Introductions};
 use crate::files::BlobAccess;
 use crate::instant_disk::{self, FirstEntries};
-use crate::monitoring::event_history::tasks::TaskEventLog;
+use crate::monitoring::event_history::store::EventStore;
 use crate::monitoring::workload_view::VoterServices;
 use crate::peers::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadlines};
 use crate::peers::gossip::{MemberMetadata, MeshMember, MeshView};
@@ -265,7 +265,7 @@ impl Machines {
                 settings,
                 configurations: vec!["hex8_2p".parse().unwrap()],
             },
-            TaskEventLog::new("/nonexistent".as_ref()),
+            EventStore::new("/nonexistent".as_ref()),
             introduction,
         ));
         let raising = Arc::clone(&service).raise_old_level();

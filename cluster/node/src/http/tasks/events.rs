@@ -54,12 +54,13 @@ async fn events(
         let why = format!("the position {after} is from another cluster, or from before a restore");
         return Err(AnswerError::Refused(why));
     }
-    loop {
-        let (log, viewer, task) = (node.events.clone(), viewer.clone(), filter.task.clone());
+    let voter = node.inspector.require_voter("list events")?;
+loop {
+let (store, viewer, task) = (voter.events.clone(), viewer.clone(), filter.task.clone());
         let wanted = move |event: &TaskEvent| {
             viewer.sees(&event.tenant) && task.as_ref().is_none_or(|task| *task == event.task)
         };
-        let page = spawn_blocking(move || log.page(after, limit, wanted)).await;
+        let page = spawn_blocking(move || store.task_page(after, limit, wanted)).await;
         let page = page.map_err(unavailable)?.map_err(unavailable)?;
         if !page.events.is_empty() || page.more || page.gap || began.elapsed() >= wait {
             return Ok(node.responder.linearizable(page));

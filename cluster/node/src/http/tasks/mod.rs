@@ -36,7 +36,6 @@ use super::consistency::take_parameter;
 use crate::files::BlobAccess;
 use crate::jobs::filter::Viewer;
 use crate::jobs::sessions::LiveProgress;
-use crate::monitoring::event_history::tasks::TaskEventLog;
 use crate::monitoring::inspector::Inspector;
 use crate::peers::answer::{invalid, unavailable};
 use crate::peers::client::{NodeClient, deadlines};
@@ -60,7 +59,6 @@ pub struct TaskHandler {
     pub blobs: Arc<BlobAccess>,
     pub commands: Arc<CommandHandler>,
     pub inspector: Arc<Inspector>,
-    pub events: TaskEventLog,
     pub uploads: Semaphore,
     pub recent: RecentReads,
 }

@@ -154,7 +154,7 @@ fn only_in<'a>(
 }
 
 /// Splits the JSON of an enum into the variant's name and its fields.
-fn split_variant(value: Value) -> (String, Value) {
+pub fn split_variant(value: Value) -> (String, Value) {
     match value {
         Value::Object(variant) => variant.into_iter().next().unwrap_or_default(),
         name => (name.as_str().unwrap_or_default().to_owned(), Value::Null),

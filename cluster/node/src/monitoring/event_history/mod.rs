@@ -2,6 +2,7 @@
 
 mod allowance;
 pub(crate) mod describe;
+mod folder;
 pub mod key_uses;
 pub mod recorder;
 pub mod store;

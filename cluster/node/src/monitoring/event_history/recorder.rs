@@ -20,7 +20,7 @@ use super::allowance::EventAllowance;
 use super::describe;
 use super::key_uses::KeyUses;
 use super::store::{EventStore, RecordedUpTo};
-use crate::monitoring::event_history::tasks::{TaskEventLine, TaskEventLog, task_events};
+use super::tasks::{TaskEventLine, task_events};
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::metrics::cluster::VoterMetrics;
 use crate::monitoring::metrics::job_context::JobContext;
@@ -38,7 +38,6 @@ pub struct EventRecorder {
     pub health: Arc<HealthMonitor>,
     pub key_uses: KeyUses,
     pub store: EventStore,
-    pub task_log: TaskEventLog,
 }
 
 struct Recording {
@@ -94,7 +93,7 @@ impl Recording {
             // A forced recovery may reuse the indexes of entries that it dropped.
             up_to.index = up_to.index.min(*sources.raft.applied().borrow());
             if stored.is_some()
-                && let Err(error) = sources.task_log.cut_after(up_to.index)
+                && let Err(error) = sources.store.cut_tasks_after(up_to.index)
             {
                 tracing::warn!(%error, "cannot shorten the events of tasks; the next ones may be missing");
             }
@@ -199,7 +198,7 @@ impl Recording {
         self.add_names();
         // First, because a restart goes on from the mark of the other events.
         let task_events = std::mem::take(&mut self.task_events);
-        self.has_task_gap |= self.sources.task_log.append(&task_events).is_err();
+        self.has_task_gap |= self.sources.store.append_tasks(&task_events).is_err();
         let written = self.sources.store.append(before, &self.events);
         if let (Err(error), None) = (&written, self.lost_from) {
             tracing::warn!(%error, "cannot store events; dropping them until the disk works");

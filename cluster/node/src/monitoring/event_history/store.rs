@@ -1,4 +1,4 @@
-//! Stores events as JSON lines in the folder `events` of the data directory, and searches them.
+//! A voter's stored events, and the search of those that every reader may see.
 
 use std::io;
 use std::ops::Range;
@@ -10,17 +10,9 @@ use riftmesh_api::event_history::{
 use riftmesh_base::{LogIndex, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::runtime::logging::rotated_file::RotatedFile;
+use super::folder::{EDGE_BYTES, EventFolder, Listing, Pick, Scan};
 
 const VERSION: u16 = 1;
-const FILE_BYTES: u64 = 4 << 20;
-const FILES_MAX: usize = 64;
-/// The bytes that one page searches.
-const PAGE_BYTES: u64 = 1 << 20;
-/// The bytes that one page searches backwards. It is more, because most events are about jobs and callers want others.
-const RECENT_BYTES: u64 = 4 << 20;
-/// The bytes that are read to find the first events or the last ones.
-const EDGE_BYTES: u64 = 256 << 10;
 
 /// The last entry whose effects are recorded. A restarted voter applies entries again, and skips them by this mark.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,155 +81,96 @@ impl EventSearch {
             && self.node.as_ref().is_none_or(is_node)
     }
 
-    /// Adds a line to the page if it matches. Returns `None` if it is damaged.
-    fn collect(&self, line: &[u8], page: &mut StoredEventPage) -> Option<()> {
-        let head: Head = decode(line)?.event;
-        if head.kind == EventKind::Gap {
+    fn pick(&self, line: &[u8]) -> Pick<StoredEvent> {
+        let read = || {
+            let head: Head = decode(line)?.event;
+            if head.kind != EventKind::Gap && !self.admits(&head) {
+                return Some(Pick::Skip);
+            }
+            let event: StoredEvent = decode(line)?.event;
             // A gap is recorded at its end, which may be after the period that it hides.
-            let gap: StoredEvent = decode(line)?.event;
-            let from = gap.detail["from_unix_ms"].as_u64()?;
-            let overlaps = from < self.times.end && gap.unix_ms.0 >= self.times.start;
-            page.events.extend(overlaps.then_some(gap));
-        } else if self.admits(&head) {
-            page.events.push(decode(line)?.event);
-        }
-        Some(())
+            if head.kind == EventKind::Gap
+                && (event.detail["from_unix_ms"].as_u64()? >= self.times.end
+                    || event.unix_ms.0 < self.times.start)
+            {
+                return Some(Pick::Skip);
+            }
+            Some(Pick::Take(event))
+        };
+        read().unwrap_or(Pick::Damaged)
     }
 }
 
-/// A voter's stored events. All methods block on the disk.
+/// The two folders of events in a voter's data directory. Those of users' tasks lie apart, because only their tenant
+/// may read them. All methods block on the disk.
 #[derive(Debug, Clone)]
-pub struct EventStore(RotatedFile);
+pub struct EventStore {
+    cluster: EventFolder,
+    pub(super) tasks: EventFolder,
+}
 
 impl EventStore {
     pub fn new(data: &Path) -> Self {
-        Self(RotatedFile {
-            dir: data.join("events"),
-            extension: "ndjson",
-            file_bytes: FILE_BYTES,
-            files_max: FILES_MAX,
-        })
+        Self {
+            cluster: EventFolder::new(data.join("events")),
+            tasks: EventFolder::new(data.join("task-events")),
+        }
     }
 
     /// Appends events, which follow those that are recorded up to `up_to`.
     pub fn append(&self, mut up_to: RecordedUpTo, events: &[StoredEvent]) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        for event in events {
+        self.cluster.append(events.iter().map(|event| {
             if let Some(index) = event.index {
                 (up_to.index, up_to.unix_ms) = (index, event.unix_ms);
             }
-            serde_json::to_writer(
-                &mut bytes,
-                &Line {
-                    version: VERSION,
-                    up_to,
-                    event,
-                },
-            )?;
-            bytes.push(b'\n');
-        }
-        self.0.append(&bytes)
+            Line {
+                version: VERSION,
+                up_to,
+                event,
+            }
+        }))
     }
 
     /// Returns the mark of the last readable line.
     pub fn recorded_up_to(&self) -> io::Result<Option<RecordedUpTo>> {
-        let mut lines = self.0.last_lines(EDGE_BYTES)?.into_iter().rev();
-        Ok(lines.find_map(|line| Some(decode::<Head>(line.as_bytes())?.up_to)))
+        let mark = |line: &[u8]| Some(decode::<Head>(line)?.up_to);
+        self.cluster.last(EDGE_BYTES, mark)
     }
 
     /// Returns the last few hundred events.
     pub fn last(&self) -> io::Result<Vec<StoredEvent>> {
-        let lines = self.0.last_lines(EDGE_BYTES)?.into_iter();
+        let lines = self.cluster.0.last_lines(EDGE_BYTES)?.into_iter();
         let events = lines.filter_map(|line| Some(decode(line.as_bytes())?.event));
         Ok(events.collect())
     }
 
     /// Searches the next part of the store. Times are not sorted, because clocks differ and jump.
     pub fn page(&self, search: &EventSearch) -> io::Result<StoredEventPage> {
-        let files = self.0.files()?;
-        let mut page = self.empty_page(&files)?;
-        let end = page.end;
-        page.cursor = search.cursor.unwrap_or(page.cursor).min(end);
-        let Some(file) = files.iter().find(|file| file.end > page.cursor) else {
-            return Ok(page);
-        };
-        page.lost_bytes = file.start.saturating_sub(page.cursor);
-        page.cursor += page.lost_bytes;
-        let bytes = self.0.read(file, page.cursor, PAGE_BYTES)?;
-        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let (length, is_cut) = (line.len() as u64, !line.ends_with(b"\n"));
-            if is_cut && page.cursor + length == end {
-                // The writer may be in the middle of this line.
-                return Ok(page);
-            }
-            if page.events.len() == search.limit || (is_cut && line.len() < bytes.len()) {
-                break;
-            }
-            page.cursor += length;
-            if search.collect(line, &mut page).is_none() {
-                page.lost_bytes += length;
-            }
-        }
-        page.more = page.cursor < end;
-        Ok(page)
+        let files = self.cluster.list()?;
+        let from = search.cursor.unwrap_or(files.start);
+        let scan = files.forwards(from, search.limit, |line| search.pick(line))?;
+        page_of(&files, scan)
     }
 
     /// Searches backwards from the cursor, or from the newest event.
     pub fn recent(&self, search: &EventSearch) -> io::Result<StoredEventPage> {
-        let files = self.0.files()?;
-        let mut page = self.empty_page(&files)?;
-        let (start, from) = (page.cursor, search.cursor.unwrap_or(page.end).min(page.end));
-        page.cursor = from;
-        while page.events.len() < search.limit && from - page.cursor < RECENT_BYTES {
-            let Some(file) = files.iter().rfind(|file| file.start < page.cursor) else {
-                break;
-            };
-            let until = page.cursor.min(file.end);
-            let first = until.saturating_sub(EDGE_BYTES).max(file.start);
-            let bytes = self.0.read(file, first, until - first)?;
-            if bytes.len() as u64 != until - first {
-                // The file has just been deleted.
-                return Ok(page);
-            }
-            page.lost_bytes += page.cursor - until;
-            page.cursor = until;
-            for line in bytes.split_inclusive(|byte| *byte == b'\n').rev() {
-                let length = line.len() as u64;
-                let may_begin_earlier = page.cursor - length == first && first > file.start;
-                if page.events.len() == search.limit || (may_begin_earlier && page.cursor < until) {
-                    break;
-                }
-                // The writer may be in the middle of the last line.
-                let is_unfinished = page.cursor == page.end && !line.ends_with(b"\n");
-                if !is_unfinished && search.collect(line, &mut page).is_none() {
-                    page.lost_bytes += length;
-                }
-                page.cursor -= length;
-            }
-        }
-        page.more = page.cursor > start;
-        Ok(page)
+        let files = self.cluster.list()?;
+        let from = search.cursor.unwrap_or(files.end);
+        let scan = files.backwards(from, search.limit, |line| search.pick(line))?;
+        page_of(&files, scan)
     }
+}
 
-    /// Returns a page without events, whose cursor is at the oldest one.
-    fn empty_page(&self, files: &[Range<u64>]) -> io::Result<StoredEventPage> {
-        Ok(StoredEventPage {
-            events: Vec::new(),
-            cursor: files.first().map_or(0, |file| file.start),
-            more: false,
-            end: files.last().map_or(0, |file| file.end),
-            kept_since: files
-                .first()
-                .map_or(Ok(None), |file| self.first_time(file))?,
-            lost_bytes: 0,
-        })
-    }
-
-    fn first_time(&self, file: &Range<u64>) -> io::Result<Option<Millis>> {
-        let bytes = self.0.read(file, file.start, EDGE_BYTES)?;
-        let first = bytes.split(|byte| *byte == b'\n').find_map(decode::<Head>);
-        Ok(first.map(|line| line.event.unix_ms))
-    }
+fn page_of(files: &Listing<'_>, scan: Scan<StoredEvent>) -> io::Result<StoredEventPage> {
+    let time = |line: &[u8]| Some(decode::<Head>(line)?.event.unix_ms);
+    Ok(StoredEventPage {
+        events: scan.events,
+        cursor: scan.cursor,
+        more: scan.more,
+        end: files.end,
+        kept_since: files.first(files.start, EDGE_BYTES, time)?,
+        lost_bytes: scan.lost_bytes,
+    })
 }
 
 fn decode<'a, E: Deserialize<'a>>(line: &'a [u8]) -> Option<Line<E>> {
@@ -267,7 +200,7 @@ mod tests {
     fn filled(count: u64, files_max: usize) -> (tempfile::TempDir, EventStore) {
         let folder = tempfile::tempdir().unwrap();
         let mut store = EventStore::new(folder.path());
-        (store.0.file_bytes, store.0.files_max) = (1_000, files_max);
+        (store.cluster.0.file_bytes, store.cluster.0.files_max) = (1_000, files_max);
         let events: Vec<_> = (0..count).map(event).collect();
         store.append(RecordedUpTo::default(), &events).unwrap();
         (folder, store)
@@ -328,7 +261,7 @@ mod tests {
             r#""date":"1970-01-01T00:00:00Z","kind":"job","type":"test","index":0,"#,
             r#""node":"0000000000000000","name":"n0","text":"a\nb","detail":null}}"#
         );
-        assert_eq!(store.0.last_lines(1_000).unwrap(), [expected]);
+        assert_eq!(store.cluster.0.last_lines(1_000).unwrap(), [expected]);
     }
 
     #[test]
@@ -360,7 +293,7 @@ mod tests {
                 .unwrap();
             let length = rng.random_range(0..400);
             let junk: Vec<u8> = (0..length).map(|_| rng.random()).collect();
-            store.0.append(&junk).unwrap();
+            store.cluster.0.append(&junk).unwrap();
         }
         let (found, lost) = search(&store, "{}");
         assert_eq!(found, (0..100).collect::<Vec<_>>());

@@ -1,8 +1,6 @@
-//! The events of users' tasks, in the folder `task-events`. They are stored apart from the others because only their
-//! tenant may read them, and in the order of the log, so that a position is valid at every voter.
+//! The events of users' tasks. They are stored in the order of the log, so that a position is valid at every voter.
 
 use std::io;
-use std::path::Path;
 
 use riftmesh_api::events::EventId;
 use riftmesh_api::tasks::{TaskEvent, TaskEventKind, TaskEventPage, TaskRef};
@@ -10,12 +8,10 @@ use riftmesh_base::{JobId, LogIndex, Millis};
 use riftmesh_statemachine::{Effect, State};
 use serde::{Deserialize, Serialize};
 
+use super::folder::Pick;
+use super::store::EventStore;
 use crate::jobs::task_view::array_counts;
-use crate::runtime::logging::rotated_file::RotatedFile;
 
-const FILE_BYTES: u64 = 4 << 20;
-const FILES_MAX: usize = 64;
-const PAGE_BYTES: u64 = 1 << 20;
 /// More than two lines.
 const PROBE_BYTES: u64 = 16 << 10;
 /// The end of an error that an event carries.
@@ -100,44 +96,28 @@ fn last_error(state: &State, job: JobId) -> Option<String> {
     Some(error[error.ceil_char_boundary(error.len().saturating_sub(ERROR_BYTES_MAX))..].to_owned())
 }
 
-/// A voter's stored events of tasks. All methods block on the disk.
-#[derive(Debug, Clone)]
-pub struct TaskEventLog(RotatedFile);
-
-impl TaskEventLog {
-    pub fn new(data: &Path) -> Self {
-        Self(RotatedFile {
-            dir: data.join("task-events"),
-            extension: "ndjson",
-            file_bytes: FILE_BYTES,
-            files_max: FILES_MAX,
-        })
-    }
-
+impl EventStore {
     /// Appends the lines that come after the last stored one. A restarted voter applies some entries again.
-    pub fn append(&self, lines: &[TaskEventLine]) -> io::Result<()> {
+    pub(super) fn append_tasks(&self, lines: &[TaskEventLine]) -> io::Result<()> {
         if lines.is_empty() {
             return Ok(());
         }
-        let stored = self.0.last_lines(PROBE_BYTES)?;
-        let last = stored.iter().rev().find_map(|line| decode(line.as_bytes()));
-        let (last, mut bytes) = (last.map(|line| order(line.id())), Vec::new());
-        for line in lines.iter().filter(|line| Some(order(line.id())) > last) {
-            serde_json::to_writer(&mut bytes, line)?;
-            bytes.push(b'\n');
-        }
-        self.0.append(&bytes)
+        let last = self.tasks.last(PROBE_BYTES, decode)?;
+        let last = last.map(|line| order(line.id()));
+        let new = lines.iter().filter(|line| Some(order(line.id())) > last);
+        self.tasks.append(new)
     }
 
     /// Removes the events of the entries after `index`, which a forced recovery may have dropped.
-    pub fn cut_after(&self, index: LogIndex) -> io::Result<()> {
-        for file in self.0.files()?.iter().rev() {
-            let bytes = self.0.read(file, file.start, file.end - file.start)?;
+    pub(super) fn cut_tasks_after(&self, index: LogIndex) -> io::Result<()> {
+let folder = &self.tasks.0;
+        for file in folder.files()?.iter().rev() {
+            let bytes = folder.read(file, file.start, file.end - file.start)?;
             let lines = bytes.split_inclusive(|byte| *byte == b'\n');
             let kept =
                 lines.take_while(|line| decode(line).is_none_or(|line| line.id().index <= index));
             let kept: usize = kept.map(<[u8]>::len).sum();
-            self.0.truncate(file, kept as u64)?;
+            folder.truncate(file, kept as u64)?;
             if kept > 0 {
                 break;
             }
@@ -146,10 +126,10 @@ impl TaskEventLog {
     }
 
     /// True if any stored event is of this tenant.
-    pub fn has_tenant(&self, tenant: &str) -> io::Result<bool> {
+    pub(crate) fn has_tenant(&self, tenant: &str) -> io::Result<bool> {
         let mut after = LogIndex(0).into();
         loop {
-            let page = self.page(after, 1, |event| event.tenant == tenant)?;
+            let page = self.task_page(after, 1, |event| event.tenant == tenant)?;
             if !page.events.is_empty() || !page.more {
                 return Ok(!page.events.is_empty());
             }
@@ -158,62 +138,44 @@ impl TaskEventLog {
     }
 
     /// Returns the next events after a position, of those that are `wanted`.
-    pub fn page(
+    pub(crate) fn task_page(
         &self,
         after: EventId,
         limit: usize,
         wanted: impl Fn(&TaskEvent) -> bool,
     ) -> io::Result<TaskEventPage> {
-        let (files, mut page) = (self.0.files()?, TaskEventPage::at(after));
-        let (Some(first), Some(last)) = (files.first(), files.last()) else {
-            return Ok(page);
-        };
+        let (files, mut page) = (self.tasks.list()?, TaskEventPage::at(after));
         let is_later = |line: &TaskEventLine| order(line.id()) > order(after);
-        // Returns the first whole line after a position.
-        let probe = |at: u64| {
-            let Some(file) = files.iter().find(|file| file.end > at) else {
-                return io::Result::Ok(None);
-            };
-            let bytes = self.0.read(file, at, PROBE_BYTES)?;
-            Ok(bytes.split(|byte| *byte == b'\n').find_map(decode))
-        };
-        let (mut low, mut high) = (first.start, last.end);
-        page.gap =
-            first.start > 0 && after.index.0 > 0 && probe(low)?.is_some_and(|line| is_later(&line));
+        let probe = |at| files.first(at, PROBE_BYTES, decode);
+        let (mut low, mut high) = (files.start, files.end);
+        page.gap = low > 0 && after.index.0 > 0 && probe(low)?.is_some_and(|line| is_later(&line));
         while high - low > PROBE_BYTES {
-            let middle = low + (high - low) / 2;
-            match probe(middle)?.is_none_or(|line| is_later(&line)) {
-                true => high = middle,
-                false => low = middle,
+            let middle = u64::midpoint(low, high);
+            if probe(middle)?.is_none_or(|line| is_later(&line)) {
+                high = middle;
+            } else {
+                low = middle;
             }
         }
-        let mut left = PAGE_BYTES;
-        for file in files.iter().filter(|file| file.end > low) {
-            let bytes = self.0.read(file, low, left)?;
-            for line in bytes
-                .split(|byte| *byte == b'\n')
-                .filter_map(decode)
-                .filter(is_later)
-            {
-                if page.events.len() == limit {
-                    page.more = true;
-                    return Ok(page);
-                }
+        loop {
+            let scan = files.forwards(low, limit, |line| {
+                let Some(line) = decode(line).filter(is_later) else {
+                    return Pick::Skip;
+                };
                 page.cursor = line.id();
+                page.gap |= matches!(line, TaskEventLine::Gap(_));
                 match line {
-                    TaskEventLine::Event(event) => {
-                        page.events.extend(wanted(&event).then_some(event))
-                    }
-                    TaskEventLine::Gap(_) => page.gap = true,
+                    TaskEventLine::Event(event) if wanted(&event) => Pick::Take(event),
+                    _ => Pick::Skip,
                 }
+            })?;
+            (page.events, page.more) = (scan.events, scan.more);
+            // The rest of a file may have only earlier lines, and the caller could not get past them.
+            if page.cursor != after || !scan.more || scan.cursor == low {
+                return Ok(page);
             }
-            left -= bytes.len() as u64;
-            if left == 0 {
-                page.more = true;
-                break;
-            }
+            low = scan.cursor;
         }
-        Ok(page)
     }
 }
 
@@ -253,24 +215,24 @@ mod tests {
     #[test]
     fn indexes_can_be_used_again_after_a_cut() {
         let dir = tempfile::tempdir().unwrap();
-        let mut log = TaskEventLog::new(dir.path());
-        log.0.file_bytes = 1_000;
-        log.append(&Vec::from_iter((1..=30).map(event))).unwrap();
-        log.cut_after(LogIndex(2)).unwrap();
-        log.append(&[event(4)]).unwrap();
-        let events = log.page(id(0), 100, |_| true).unwrap().events;
+        let mut log = EventStore::new(dir.path());
+        log.tasks.0.file_bytes = 1_000;
+        log.append_tasks(&Vec::from_iter((1..=30).map(event))).unwrap();
+        log.cut_tasks_after(LogIndex(2)).unwrap();
+        log.append_tasks(&[event(4)]).unwrap();
+        let events = log.task_page(id(0), 100, |_| true).unwrap().events;
         assert!(events.iter().map(|event| event.job.0).eq([1, 2, 4]));
     }
 
     #[test]
     fn pages_have_each_event_once_and_name_what_is_gone() {
         let dir = tempfile::tempdir().unwrap();
-        let mut log = TaskEventLog::new(dir.path());
-        (log.0.file_bytes, log.0.files_max) = (50_000, 8);
-        log.append(&Vec::from_iter((1..=2_000).map(event))).unwrap();
-        log.append(&Vec::from_iter((1_900..=4_000).map(event)))
+        let mut log = EventStore::new(dir.path());
+        (log.tasks.0.file_bytes, log.tasks.0.files_max) = (50_000, 8);
+        log.append_tasks(&Vec::from_iter((1..=2_000).map(event))).unwrap();
+        log.append_tasks(&Vec::from_iter((1_900..=4_000).map(event)))
             .unwrap();
-        assert!(log.page(id(5), 1, |_| true).unwrap().gap);
+        assert!(log.task_page(id(5), 1, |_| true).unwrap().gap);
         assert_eq!(
             ["", "pay"].map(|tenant| log.has_tenant(tenant).unwrap()),
             [true, false]
@@ -278,7 +240,7 @@ mod tests {
         for start in (2_000..4_000).step_by(97) {
             let (mut after, mut jobs) = (id(start), Vec::new());
             loop {
-                let page = log.page(after, 700, |_| true).unwrap();
+                let page = log.task_page(after, 700, |_| true).unwrap();
                 assert!(!page.gap);
                 jobs.extend(page.events.iter().map(|event| event.job.0));
                 after = page.cursor;
