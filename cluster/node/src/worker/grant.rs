@@ -1,4 +1,4 @@
-//! Runs one grant. The workload's handler downloads the inputs and stores the output, `supervise` monitors the job
+//! Runs one grant. The workload's handler downloads the inputs and stores the output, `attempt` watches the job
 //! process, and `report` turns the result into a command.
 
 use std::path::{Path, PathBuf};
@@ -21,7 +21,6 @@ use super::executor::ProgressCell;
 use super::handler::{InvalidJob, JobHandler, LocalJob, PreparedJob};
 use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
 use super::report::{GrantEnd, final_command};
-use super::supervise::SupervisionEnd;
 use crate::files::{BlobAccess, BlobPin};
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::files::{FileRequest, FileResponse};
@@ -139,20 +138,14 @@ impl GrantRunner {
         let supervised = tokio::select! {
             // When the session ends, another job may kill a shared runner before this one has seen the signal.
             biased;
-            () = signal.wait_for(is_over).map(drop) => SupervisionEnd::GrantOver,
+            () = signal.wait_for(is_over).map(drop) => Err(signal.borrow().end()),
             supervised = self.supervise(granted, stopping, &mut child) => supervised,
         };
-        let is_hung = matches!(supervised, SupervisionEnd::Stalled(_));
         let end = match supervised {
-            SupervisionEnd::Ended(end) => return self.conclude(job, prepared, end).await,
-            SupervisionEnd::GrantOver => signal.borrow().end(),
-            SupervisionEnd::Overdue => GrantEnd::Release(
-                Loss::Process,
-                "its process did not stop in time to save its work".to_owned(),
-            ),
-            SupervisionEnd::OverTime(limit) => GrantEnd::TimedOut(limit),
-            SupervisionEnd::Stalled(why) => self.cannot_run(MachineFault::Stalled, why),
+            Ok(end) => return self.conclude(job, prepared, end).await,
+            Err(end) => end,
         };
+        let is_hung = matches!(end, GrantEnd::Release(Loss::Stalled, _));
         // SIGKILL also ends a process that was suspended with SIGSTOP.
         if is_hung || matches!(*signal.borrow(), GrantSignal::Leaving(_)) {
             child.runner().kill().await;
@@ -262,7 +255,7 @@ impl GrantRunner {
     }
 
     /// Starts a cooldown and releases the job, so that another machine can take it.
-    fn cannot_run(&self, fault: MachineFault, why: String) -> GrantEnd {
+    pub(super) fn cannot_run(&self, fault: MachineFault, why: String) -> GrantEnd {
         let cooldown = self.device.fail(fault, &why, Instant::now().into_std());
         let device = self.device.name();
         tracing::error!(

@@ -5,6 +5,7 @@
 //! their processes.
 
 mod ahead;
+mod attempt;
 mod devices;
 mod endings;
 pub mod executor;
@@ -17,7 +18,7 @@ mod report;
 mod runner_output;
 mod session;
 mod stall;
-mod supervise;
+mod supervisor;
 #[cfg(test)]
 mod tests;
 mod warm;

@@ -11,8 +11,8 @@ const GAP_MAX: Millis = Millis(5 * CHECK_INTERVAL.0);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobLimits {
-    /// The minimum time without output before the job counts as hung.
-    pub silence: Millis,
+    /// The minimum time without output before the job counts as hung. `None` lets it be silent.
+    pub silence: Option<Millis>,
     /// The limit on running time, if any.
     pub time: Option<Millis>,
 }
@@ -58,7 +58,7 @@ impl ProgressWatch {
         self.heartbeats += 1;
     }
 
-    /// Checks the limits. Call this every [`CHECK_INTERVAL`].
+    /// Checks the limits. Call this at least every [`CHECK_INTERVAL`].
     pub fn check(&mut self, now: Millis) -> JobPace {
         self.pass(now);
         if self.limits.time.is_some_and(|limit| self.worked >= limit) {
@@ -71,9 +71,9 @@ impl ProgressWatch {
             .map(Millis);
         let steps = usual.map_or(Millis(0), |usual| Millis(usual.0.saturating_mul(STEPS_MAX)));
         let silent = self.worked.since(self.last_heartbeat);
-        match silent >= self.limits.silence.max(steps) {
-            true => JobPace::Stalled { silent, usual },
-            false => JobPace::Working,
+        match self.limits.silence {
+            Some(silence) if silent >= silence.max(steps) => JobPace::Stalled { silent, usual },
+            _ => JobPace::Working,
         }
     }
 
@@ -97,7 +97,7 @@ mod tests {
     impl Watched {
         fn new(limit: Option<u64>) -> Self {
             let limits = JobLimits {
-                silence: Millis::from_secs(15 * MINUTE),
+                silence: Some(Millis::from_secs(15 * MINUTE)),
                 time: limit.map(Millis::from_secs),
             };
             let watch = ProgressWatch::new(limits, Millis(0));

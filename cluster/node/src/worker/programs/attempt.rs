@@ -1,4 +1,4 @@
-//! Watches a program during one job: reports its progress, enforces its limits, and stops it on request.
+//! Runs a program under its supervisor: reports its progress, limits its files, and stops it with signals.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,13 +9,14 @@ use riftmesh_tasks::log::OpenLog;
 use riftmesh_tasks::process::{ProgramEnd, ProgramEvent, ProgramSlot, Workspace};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::ProgramConfig;
 use crate::runtime::disk::DiskSpace;
 use crate::worker::executor::ProgressCell;
 use crate::worker::grant::GrantSignal;
-use crate::worker::supervise::SAVE_MAX;
+use crate::worker::stall::{JobLimits, JobPace};
+use crate::worker::supervisor::{SAVE_MAX, Supervisor, Turn};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The time from SIGTERM to SIGKILL for a job that has nothing to save.
@@ -60,18 +61,15 @@ struct Stop {
 }
 
 impl Stop {
-    fn on_request(grace: Duration) -> Self {
-        let result = TaskResult::Cancelled;
-        Self { result, grace }
-    }
-
     fn for_signal(signal: GrantSignal) -> Option<Self> {
-        Some(Self::on_request(match signal {
+        let grace = match signal {
             GrantSignal::Continue => return None,
             GrantSignal::Save | GrantSignal::Preempt => SAVE_MAX,
             GrantSignal::Over => STOP_GRACE,
             GrantSignal::Leaving(_) => Duration::ZERO,
-        }))
+        };
+        let result = TaskResult::Cancelled;
+        Some(Self { result, grace })
     }
 }
 
@@ -82,70 +80,50 @@ impl ProgramAttempt<'_> {
         program: &mut ProgramSlot,
         signal: &mut watch::Receiver<GrantSignal>,
     ) -> (TaskResult, bool) {
-        let began = Instant::now();
-        let (mut check, mut measure) = (began + CHECK_INTERVAL, began);
-        let stop = loop {
-            tokio::select! {
-                biased;
-                Ok(()) = signal.changed() => if let Some(stop) = Stop::for_signal(*signal.borrow()) {
-                    break stop;
-                },
-                () = sleep_until(check) => {
-                    if let Some(stop) = self.check_limits(began, &mut measure, program.workspace()).await {
-                        break stop;
-                    }
-                    check = Instant::now() + CHECK_INTERVAL;
+        let (silence, time) = (None, self.granted.time_limit);
+        let mut supervisor = Supervisor::new(signal, JobLimits { silence, time }, CHECK_INTERVAL);
+        let (mut first_stop, mut measure) = (None, Instant::now());
+        let end = loop {
+            let stop = match supervisor.next(program.next(self.log)).await {
+                Turn::News(ProgramEvent::Ended(end)) => break end,
+                Turn::News(ProgramEvent::Progress(done, total)) => {
+                    self.progress.set(done, total);
+                    None
                 }
-                event = program.next(self.log) => match event {
-                    ProgramEvent::Progress(done, total) => self.progress.set(done, total),
-                    ProgramEvent::Ended(end) => return (self.result(end), false),
-                },
-            }
-        };
-        self.stop(program, stop, signal).await
-    }
-
-    async fn stop(
-        &self,
-        program: &mut ProgramSlot,
-        stop: Stop,
-        signal: &mut watch::Receiver<GrantSignal>,
-    ) -> (TaskResult, bool) {
-        program.terminate().await;
-        let (mut end, mut is_killed) = (Instant::now() + stop.grace, false);
-        let may_save = stop.grace == SAVE_MAX;
-        loop {
-            tokio::select! {
-                biased;
-                () = sleep_until(end), if !is_killed => {
-                    is_killed = true;
+                Turn::Signal(signal) => Stop::for_signal(signal),
+                Turn::Checked(JobPace::OverTime) => Some(Stop {
+                    result: TaskResult::TimedOut,
+                    grace: STOP_GRACE,
+                }),
+                Turn::Checked(_) if supervisor.is_stopping() => None,
+                Turn::Checked(_) => self.check_disk(&mut measure, program.workspace()).await,
+                Turn::Overdue => {
                     program.kill().await;
+                    None
                 }
-                Ok(()) = signal.changed() => if let Some(sooner) = Stop::for_signal(*signal.borrow()) {
-                    end = end.min(Instant::now() + sooner.grace);
-                },
-                event = program.next(self.log) => match event {
-                    ProgramEvent::Progress(..) => {}
-                    ProgramEvent::Ended(ProgramEnd::Done(json)) if may_save => return (TaskResult::Done(json), false),
-                    // A program that failed, crashed or had to be killed may have left its state half written.
-                    ProgramEvent::Ended(ProgramEnd::Failed { .. }) => return (stop.result, false),
-                    ProgramEvent::Ended(_) => return (stop.result, may_save && !is_killed && !program.has_crashed()),
-                },
+            };
+            let Some(stop) = stop else { continue };
+            if !supervisor.is_stopping() {
+                program.terminate().await;
             }
+            supervisor.stop_within(Some(stop.grace));
+            first_stop.get_or_insert(stop);
+        };
+        let Some(stop) = first_stop else {
+            return (self.result(end), false);
+        };
+        let may_save = stop.grace == SAVE_MAX;
+        match end {
+            ProgramEnd::Done(json) if may_save => (TaskResult::Done(json), false),
+            // A program that failed, crashed or had to be killed may have left its state half written.
+            ProgramEnd::Failed { .. } => (stop.result, false),
+            _ if supervisor.is_overdue() || program.has_crashed() => (stop.result, false),
+            _ => (stop.result, may_save),
         }
     }
 
-    async fn check_limits(
-        &self,
-        began: Instant,
-        measure: &mut Instant,
-        workspace: &Workspace,
-    ) -> Option<Stop> {
-        let limit = self.granted.time_limit;
-        if limit.is_some_and(|limit| began.elapsed() >= limit.duration()) {
-            let (result, grace) = (TaskResult::TimedOut, STOP_GRACE);
-            return Some(Stop { result, grace });
-        }
+    /// Measures the job's files, unless it is before the time `measure`.
+    async fn check_disk(&self, measure: &mut Instant, workspace: &Workspace) -> Option<Stop> {
         let now = Instant::now();
         if now < *measure {
             return None;
