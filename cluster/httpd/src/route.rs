@@ -114,6 +114,11 @@ impl Route {
         Self { spec, handler }
     }
 
+    pub fn summary(mut self, summary: &'static str) -> Self {
+        self.spec.summary = summary;
+        self
+    }
+
     pub fn query<Q: JsonSchema>(mut self) -> Self {
         self.spec.query.push(Q::json_schema);
         self
@@ -164,6 +169,19 @@ impl Route {
             schema: None,
         });
         self
+    }
+}
+
+/// Makes routes whose handlers share a state. Each still needs its [summary](Route::summary).
+pub struct RouteMaker<S>(pub S);
+
+impl<S: Clone + Send + Sync + 'static> RouteMaker<S> {
+    pub fn get<T: 'static>(&self, path: &'static str, access: impl Into<Access>, handler: impl Handler<T, S>) -> Route {
+        Route::get(path, access, "", handler, self.0.clone())
+    }
+
+    pub fn post<T: 'static>(&self, path: &'static str, access: impl Into<Access>, handler: impl Handler<T, S>) -> Route {
+        Route::post(path, access, "", handler, self.0.clone())
     }
 }
 

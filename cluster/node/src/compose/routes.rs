@@ -33,11 +33,7 @@ impl Parts {
         } = services;
         let mut routes = http::routes::routes(handlers);
         routes.extend(self.workload.start(services));
-        routes.extend(webhook_routes::seal_routes(
-            self.responder.clone(),
-            self.authority.clone(),
-        ));
-        routes.push(webhook_routes::webhook_trial_route(
+        routes.extend(webhook_routes::routes(
             self.responder.clone(),
             self.authority.clone(),
             Arc::clone(&self.inspector),

@@ -12,7 +12,7 @@ use riftmesh_api::files::{RiskAnswer, ScrubAnswer};
 use riftmesh_base::BlobHash;
 use riftmesh_base::Scope::{Admin, Read};
 use riftmesh_httpd::answer::{AnswerError, FILE, Responder};
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::io::AsyncReadExt;
@@ -47,41 +47,17 @@ struct Without {
 }
 
 pub(crate) fn routes(handler: &Arc<FileHandler>) -> Vec<Route> {
-    let state = || Arc::clone(handler);
+    let api = RouteMaker(Arc::clone(handler));
     vec![
-        Route::get(
-            "/v1/files/risk",
-            Read,
-            "Lists the stores, and what would be lost without some nodes.",
-            risk,
-            state(),
-        )
+        api.get("/v1/files/risk", Read, risk).summary("Lists the stores, and what would be lost without some nodes.")
         .query::<Without>()
         .answers::<Envelope<RiskAnswer>>(),
-        Route::get(
-            "/v1/files/scrub",
-            Read,
-            "Returns the progress of this node's latest scrub.",
-            scrubbed,
-            state(),
-        )
+        api.get("/v1/files/scrub", Read, scrubbed).summary("Returns the progress of this node's latest scrub.")
         .answers::<Envelope<ScrubAnswer>>(),
-        Route::post(
-            "/v1/files/scrub",
-            Admin,
-            "Begins to compare this node's files with their hashes.",
-            scrub,
-            state(),
-        )
+        api.post("/v1/files/scrub", Admin, scrub).summary("Begins to compare this node's files with their hashes.")
         .body::<()>()
         .answers::<Envelope<ScrubAnswer>>(),
-        Route::get(
-            "/v1/files/{hash}",
-            Admin,
-            "Downloads any file of the cluster.",
-            download,
-            state(),
-        )
+        api.get("/v1/files/{hash}", Admin, download).summary("Downloads any file of the cluster.")
         .answers_with(FILE),
     ]
 }

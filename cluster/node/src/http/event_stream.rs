@@ -28,7 +28,7 @@ use crate::peers::answer::{invalid, unavailable, unconfirmed};
 use crate::queries::QueryService;
 use riftmesh_httpd::answer::{AnswerError, LINES, from_json, live_stream};
 use riftmesh_httpd::error::accepts;
-use riftmesh_httpd::route::{EVENT_STREAM, Route};
+use riftmesh_httpd::route::{EVENT_STREAM, Route, RouteMaker};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// The interval between reads of all running jobs. Workers report progress every two seconds.
@@ -42,25 +42,13 @@ const STALENESS_MAX: Millis = Millis::from_secs(3);
 type Streams = State<(HttpHandlers, Watchers, Watchers)>;
 
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
-    let state = (node.clone(), Watchers::default(), Watchers::default());
+    let api = RouteMaker((node.clone(), Watchers::default(), Watchers::default()));
     vec![
-        Route::get(
-            "/v1/events",
-            Scope::Read,
-            "Streams changes and progress.",
-            cluster_events,
-            state.clone(),
-        )
+        api.get("/v1/events", Scope::Read, cluster_events).summary("Streams changes and progress.")
         .query::<StreamParameters>()
         .streams::<StreamEvent>(EVENT_STREAM)
         .streams::<DatedLine>(LINES),
-        Route::get(
-            "/v1/jobs/{id}/events",
-            Scope::Read,
-            "Follows a job until it ends.",
-            job_events,
-            state,
-        )
+        api.get("/v1/jobs/{id}/events", Scope::Read, job_events).summary("Follows a job until it ends.")
         .query::<JobStreamParameters>()
         .streams::<StreamEvent>(EVENT_STREAM),
     ]

@@ -16,29 +16,17 @@ use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
 use crate::jobs::lookup::JOBS_LISTED_MAX;
 use riftmesh_httpd::answer::{AnswerError, json};
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 
 /// The length of a job list without `limit`.
 const JOBS_LISTED: u32 = 100;
 
-pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());
     let routes = [
-        Route::get(
-            "/v1/jobs",
-            Read,
-            "Lists jobs, newest first.",
-            jobs,
-            node.clone(),
-        )
+        api.get("/v1/jobs", Read, jobs).summary("Lists jobs, newest first.")
         .query::<JobParameters>()
         .answers::<Envelope<Vec<JobAnswer>>>(),
-        Route::get(
-            "/v1/history",
-            Read,
-            "Searches the jobs that have ended.",
-            history,
-            node.clone(),
-        )
+        api.get("/v1/history", Read, history).summary("Searches the jobs that have ended.")
         .query::<HistoryParameters>()
         .answers::<Envelope<HistoryAnswer<JobAnswer>>>(),
     ];

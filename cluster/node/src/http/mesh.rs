@@ -16,7 +16,7 @@ use riftmesh_base::limits::{SESSION_GRACE, SESSION_TTL};
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_httpd::answer::{Answer, AnswerError, LINES, Responder, live_stream};
 use riftmesh_httpd::error::accepts;
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_membership::MembershipSettings;
 use riftmesh_statemachine::expiry::SILENCE_WITH_EVIDENCE;
 use riftmesh_transport::link::SharedLink;
@@ -76,42 +76,18 @@ impl MeshHandler {
 
 type Handler = State<Arc<MeshHandler>>;
 
-pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(Arc::clone(&node.mesh));
     vec![
-        Route::post(
-            "/v1/mesh/ping",
-            Admin,
-            "Measures round trips to a node.",
-            ping,
-            Arc::clone(&node.mesh),
-        )
+        api.post("/v1/mesh/ping", Admin, ping).summary("Measures round trips to a node.")
         .body::<PingRequest>()
         .answers::<Envelope<PingAnswer>>(),
-        Route::get(
-            "/v1/mesh/events",
-            Read,
-            "Streams changes of the mesh.",
-            events,
-            Arc::clone(&node.mesh),
-        )
+        api.get("/v1/mesh/events", Read, events).summary("Streams changes of the mesh.")
         .query::<Following>()
         .streams::<MeshLine>(LINES)
         .streams::<MeshLine>(TEXT),
-        Route::get(
-            "/v1/mesh/timing",
-            Read,
-            "Returns the mesh's timeouts.",
-            timeouts,
-            Arc::clone(&node.mesh),
-        )
+        api.get("/v1/mesh/timing", Read, timeouts).summary("Returns the mesh's timeouts.")
         .answers::<Envelope<TimingAnswer>>(),
-        Route::post(
-            "/v1/mesh/leave",
-            Admin,
-            "Makes this node leave and stop.",
-            leave,
-            Arc::clone(&node.mesh),
-        )
+        api.post("/v1/mesh/leave", Admin, leave).summary("Makes this node leave and stop.")
         .body::<()>()
         .answers::<Envelope<NodeId>>(),
     ]

@@ -21,7 +21,7 @@ use crate::queries::QueryService;
 use crate::runtime::background::Background;
 use riftmesh_httpd::connections;
 use riftmesh_httpd::error::{ApiError, with_json_errors};
-use riftmesh_httpd::route::{Access, Route};
+use riftmesh_httpd::route::{Access, Route, RouteMaker};
 
 const LOOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter stays ready for this long after its last contact with a quorum, which covers an election.
@@ -115,21 +115,10 @@ pub(crate) async fn start(
         );
         work.spawn(connections::serve(listener, router, CONNECTIONS_MAX));
     }
-    let routes = [
-        Route::get(
-            "/healthz",
-            Access::Public,
-            "Checks that the node's loops run.",
-            healthz,
-            Arc::clone(&probes),
-        ),
-        Route::get(
-            "/readyz",
-            Access::Public,
-            "Checks that the node reaches a quorum.",
-            readyz,
-            probes,
-        ),
+    let api = RouteMaker(probes);
+let routes = [
+        api.get("/healthz", Access::Public, healthz).summary("Checks that the node's loops run."),
+        api.get("/readyz", Access::Public, readyz).summary("Checks that the node reaches a quorum."),
     ];
     Ok(routes.map(|route| route.answers_with("text/plain")).into())
 }

@@ -10,13 +10,12 @@ use riftmesh_api::answers::{
 };
 use riftmesh_base::Scope::{Admin, Read};
 use riftmesh_httpd::answer::{Answer, AnswerError, FILE, file};
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_raft::MemberProgress;
 
 use super::HttpHandlers;
 use super::commands::{DEADLINE, unexpected};
 use super::consistency::{ReadParameter, Reader};
-use super::routes::query_route;
 use crate::peers::answer::unavailable;
 use crate::peers::protocol::{self, Request};
 
@@ -24,40 +23,16 @@ const SAVE_MAX: Duration = Duration::from_secs(30);
 
 type Node = State<HttpHandlers>;
 
-pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());
     vec![
-        query_route::<RaftAnswer>(
-            node,
-            "/v1/raft",
-            Read,
-            "Returns this node's Raft status.",
-            Query::Raft,
-        ),
-        Route::post(
-            "/v1/raft/members",
-            Admin,
-            "Changes the voters.",
-            change_members,
-            node.clone(),
-        )
+        node.route::<RaftAnswer>("/v1/raft", Read, Query::Raft).summary("Returns this node's Raft status."),
+        api.post("/v1/raft/members", Admin, change_members).summary("Changes the voters.")
         .body::<MemberRequest>()
         .answers::<Envelope<MemberChangeAnswer>>(),
-        Route::post(
-            "/v1/raft/snapshot",
-            Admin,
-            "Takes a snapshot.",
-            snapshot,
-            node.clone(),
-        )
+        api.post("/v1/raft/snapshot", Admin, snapshot).summary("Takes a snapshot.")
         .body::<()>()
         .answers::<Envelope<SnapshotAnswer>>(),
-        Route::get(
-            "/v1/raft/snapshot",
-            Admin,
-            "Downloads a new snapshot.",
-            saved_snapshot,
-            node.clone(),
-        )
+        api.get("/v1/raft/snapshot", Admin, saved_snapshot).summary("Downloads a new snapshot.")
         .query::<ReadParameter>()
         .answers_with(FILE),
     ]

@@ -10,42 +10,24 @@ use riftmesh_api::answers::Envelope;
 use riftmesh_api::restart::{BUILD_BYTES_MAX, RestartAnswer, RestartOrder, SignedBuild};
 use riftmesh_base::BlobHash;
 use riftmesh_base::Scope::Admin;
-use riftmesh_httpd::answer::{AnswerError, FILE};
-use riftmesh_httpd::route::{JSON, Route};
+use riftmesh_httpd::answer::{AnswerError, FILE, json};
+use riftmesh_httpd::route::{Route, RouteMaker};
 use tempfile::NamedTempFile;
 use tokio::io::AsyncWriteExt;
 
 use crate::monitoring::inspector::Inspector;
-use crate::monitoring::routes::{Answer, Node, typed};
+use crate::monitoring::routes::{Answer, Node};
 use crate::peers::protocol::Inspection;
 
 pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
-    let node = || Arc::clone(inspector);
+    let api = RouteMaker(Arc::clone(inspector));
     vec![
-        Route::get(
-            "/v1/nodes/{node}/restart",
-            Admin,
-            "Returns a node's build and its latest restart.",
-            latest,
-            node(),
-        )
+        api.get("/v1/nodes/{node}/restart", Admin, latest).summary("Returns a node's build and its latest restart.")
         .answers::<Envelope<RestartAnswer>>(),
-        Route::post(
-            "/v1/nodes/{node}/restart",
-            Admin,
-            "Begins to restart a node, whatever the state of the others.",
-            begin,
-            node(),
-        )
+        api.post("/v1/nodes/{node}/restart", Admin, begin).summary("Begins to restart a node, whatever the state of the others.")
         .body::<RestartOrder>()
         .answers::<Envelope<RestartAnswer>>(),
-        Route::post(
-            "/v1/builds",
-            Admin,
-            "Stores a signed binary on this voter, for restarts.",
-            upload,
-            node(),
-        )
+        api.post("/v1/builds", Admin, upload).summary("Stores a signed binary on this voter, for restarts.")
         .query::<SignedBuild>()
         .body_with(FILE)
         .answers::<Envelope<BlobHash>>(),
@@ -53,7 +35,7 @@ pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
 }
 
 async fn latest(State(node): Node, Path(name): Path<String>) -> Answer {
-    typed(JSON, node.member(&name, Inspection::Restart(None)).await)
+    Ok(json(node.member(&name, Inspection::Restart(None)).await?))
 }
 
 async fn begin(
@@ -61,10 +43,7 @@ async fn begin(
     Path(name): Path<String>,
     Json(order): Json<RestartOrder>,
 ) -> Answer {
-    typed(
-        JSON,
-        node.member(&name, Inspection::Restart(Some(order))).await,
-    )
+    Ok(json(node.member(&name, Inspection::Restart(Some(order))).await?))
 }
 
 fn not_stored(error: impl std::fmt::Display) -> AnswerError {
@@ -101,5 +80,5 @@ async fn upload(State(node): Node, Query(build): Query<SignedBuild>, body: Body)
         .keep(path.to_path_buf())
         .await
         .map_err(not_stored)?;
-    typed(JSON, node.wrap(build.hash))
+    Ok(json(node.wrap(build.hash)?))
 }

@@ -12,7 +12,7 @@ use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::Scope::{self, Admin, Read, Submit};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 use riftmesh_httpd::answer::{Answer, AnswerError, json};
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::trust::JoinTokenView;
 use schemars::JsonSchema;
@@ -40,86 +40,24 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     groups.iter().flat_map(|group| group(node)).collect()
 }
 
-fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {
-    vec![
-        query_route::<ClusterStatus>(
-            node,
-            "/v1/status",
-            Read,
-            "Returns health, problems and progress.",
-            Query::Status,
-        ),
-        query_route::<LeaderAnswer>(
-            node,
-            "/v1/leader",
-            Read,
-            "Returns the leader.",
-            Query::Leader,
-        ),
-        query_route::<QuorumAnswer>(
-            node,
-            "/v1/quorum",
-            Read,
-            "Returns the state of each voter.",
-            Query::Quorum,
-        ),
-        query_route::<Vec<MemberAnswer>>(
-            node,
-            "/v1/members",
-            Read,
-            "Lists the nodes.",
-            Query::Members,
-        ),
-        query_route::<Vec<LockAnswer>>(
-            node,
-            "/v1/locks",
-            Read,
-            "Lists the held locks.",
-            Query::Locks,
-        ),
-        query_route::<Vec<SettingAnswer>>(
-            node,
-            "/v1/settings",
-            Read,
-            "Lists the settings.",
-            Query::Settings,
-        ),
-        Route::get(
-            "/v1/settings/changes",
-            Read,
-            "Lists changes of settings.",
-            setting_changes,
-            node.clone(),
-        )
+fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());vec![
+        node.route::<ClusterStatus>("/v1/status", Read, Query::Status).summary("Returns health, problems and progress."),
+        node.route::<LeaderAnswer>("/v1/leader", Read, Query::Leader).summary("Returns the leader."),
+        node.route::<QuorumAnswer>("/v1/quorum", Read, Query::Quorum).summary("Returns the state of each voter."),
+        node.route::<Vec<MemberAnswer>>("/v1/members", Read, Query::Members).summary("Lists the nodes."),
+        node.route::<Vec<LockAnswer>>("/v1/locks", Read, Query::Locks).summary("Lists the held locks."),
+        node.route::<Vec<SettingAnswer>>("/v1/settings", Read, Query::Settings).summary("Lists the settings."),
+        api.get("/v1/settings/changes", Read, setting_changes).summary("Lists changes of settings.")
         .query::<ReadParameter>()
         .query::<ChangesOf>()
         .answers::<Envelope<Vec<SettingChangeAnswer>>>(),
     ]
 }
 
-fn job_routes(node: &HttpHandlers) -> Vec<Route> {
-    vec![
-        query_route::<QueueView>(
-            node,
-            "/v1/queue",
-            Read,
-            "Summarizes the queue.",
-            Query::Queue,
-        ),
-        query_route::<OrderMark>(
-            node,
-            "/v1/orders",
-            Read,
-            "Returns the mark that makes an order safe to retry.",
-            Query::OrderMark,
-        ),
-        Route::post(
-            "/v1/orders",
-            Submit,
-            "Changes the cluster.",
-            order,
-            node.clone(),
-        )
+fn job_routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());vec![
+        node.route::<QueueView>("/v1/queue", Read, Query::Queue).summary("Summarizes the queue."),
+        node.route::<OrderMark>("/v1/orders", Read, Query::OrderMark).summary("Returns the mark that makes an order safe to retry."),
+        api.post("/v1/orders", Submit, order).summary("Changes the cluster.")
         .body::<OrderRequest>()
         .query::<OrderMark>()
         .body_limit(ORDER_BYTES_MAX)
@@ -127,69 +65,33 @@ fn job_routes(node: &HttpHandlers) -> Vec<Route> {
     ]
 }
 
-fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
-    vec![
-        query_route::<Vec<JoinTokenView>>(
-            node,
-            "/v1/tokens",
-            Admin,
-            "Lists join tokens.",
-            Query::Tokens,
-        ),
-        query_route::<CertificatesAnswer>(
-            node,
-            "/v1/certificates",
-            Read,
-            "Lists issued and revoked certificates.",
-            Query::Certificates,
-        ),
-        Route::get(
-            "/v1/certificate",
-            Read,
-            "Returns this node's certificate.",
-            own_certificate,
-            node.clone(),
-        )
+fn trust_routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());vec![
+        node.route::<Vec<JoinTokenView>>("/v1/tokens", Admin, Query::Tokens).summary("Lists join tokens."),
+        node.route::<CertificatesAnswer>("/v1/certificates", Read, Query::Certificates).summary("Lists issued and revoked certificates."),
+        api.get("/v1/certificate", Read, own_certificate).summary("Returns this node's certificate.")
         .answers::<Envelope<NodeCertificates>>(),
-        Route::post(
-            "/v1/certificate/renew",
-            Admin,
-            "Renews this node's certificate.",
-            renew_certificate,
-            node.clone(),
-        )
+        api.post("/v1/certificate/renew", Admin, renew_certificate).summary("Renews this node's certificate.")
         .body::<()>()
         .answers::<Envelope<NodeCertificates>>(),
-        query_route::<AuthorityAnswer>(
-            node,
-            "/v1/authority",
-            Read,
-            "Returns the certificate authority.",
-            Query::Authority,
-        ),
-        Route::post(
-            "/v1/authority/rotate",
-            Admin,
-            "Rotates the certificate authority.",
-            rotate_authority,
-            node.clone(),
-        )
+        node.route::<AuthorityAnswer>("/v1/authority", Read, Query::Authority).summary("Returns the certificate authority."),
+        api.post("/v1/authority/rotate", Admin, rotate_authority).summary("Rotates the certificate authority.")
         .body::<()>()
         .answers::<Envelope<NodeCertificates>>(),
     ]
 }
 
-pub fn query_route<A: JsonSchema>(
-    node: &HttpHandlers,
-    path: &'static str,
-    scope: Scope,
-    summary: &'static str,
-    query: Query,
-) -> Route {
-    let handler = move |reader: Reader| async move { reader.answer(query).await.map(json) };
-    Route::get(path, scope, summary, handler, node.clone())
-        .query::<ReadParameter>()
-        .answers::<Envelope<A>>()
+impl HttpHandlers {
+    /// Makes a route that answers a fixed query with an `A`.
+    pub fn route<A: JsonSchema>(&self, path: &'static str, scope: Scope, query: Query) -> Route {
+        let handler = move |reader: Reader| async move { reader.answer(query).await.map(json) };
+        RouteMaker(self.clone()).get(path, scope, handler)
+            .query::<ReadParameter>()
+            .answers::<Envelope<A>>()
+    }
+}
+
+pub fn query_route<A: JsonSchema>(node: &HttpHandlers, path: &'static str, scope: Scope, summary: &'static str, query: Query) -> Route {
+    node.route::<A>(path, scope, query).summary(summary)
 }
 
 /// Query string of `/v1/settings/changes`.

@@ -18,11 +18,10 @@ use serde::Deserialize;
 use super::HttpHandlers;
 use riftmesh_httpd::answer::{AnswerError, LINES};
 use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::{JSON, Route};
+use riftmesh_httpd::route::{JSON, Route, RouteMaker};
 
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
-    let summary = "Submits jobs atomically and returns their ids.";
-    let route = Route::post("/v1/jobs", Scope::Submit, summary, submit, node.clone())
+    let route = RouteMaker(node.clone()).post("/v1/jobs", Scope::Submit, submit).summary("Submits jobs atomically and returns their ids.")
         .body::<JobTexts>()
         .query::<SubmitParameters>()
         .body_limit(JOB_FILE_BYTES_MAX)

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::http::{HeaderMap, HeaderName, header};
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::diagnosis::{LOG_LINES_MAX, NodeDiagnosis, NodeLogs};
 use riftmesh_api::event_history::{StoredEventPage, StoredEventQuery};
@@ -17,14 +18,14 @@ use serde::{Deserialize, Serialize};
 use super::inspector::Inspector;
 use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::Inspection;
-use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::{AnswerError, json};
 use riftmesh_httpd::metrics::exposition::CONTENT_TYPE;
-use riftmesh_httpd::route::{JSON, Route};
+use riftmesh_httpd::route::{Route, RouteMaker};
 
 const DEFAULT_LINES: u16 = 100;
 
 pub(crate) type Node = State<Arc<Inspector>>;
-pub(crate) type Answer = Result<([(HeaderName, &'static str); 1], String), AnswerError>;
+pub(crate) type Answer = Result<Response, AnswerError>;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -51,81 +52,39 @@ struct TargetGroup {
 }
 
 pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
-    let node = || Arc::clone(inspector);
+    let api = RouteMaker(Arc::clone(inspector));
     vec![
-        Route::get(
-            "/metrics",
-            Read,
-            "Returns Prometheus metrics.",
-            own_metrics,
-            node(),
-        )
+        api.get("/metrics", Read, own_metrics).summary("Returns Prometheus metrics.")
         .answers_with("text/plain"),
-        Route::get(
-            "/v1/metrics/targets",
-            Read,
-            "Lists the live nodes for Prometheus' HTTP service discovery.",
-            targets,
-            node(),
-        )
+        api.get("/v1/metrics/targets", Read, targets).summary("Lists the live nodes for Prometheus' HTTP service discovery.")
         .query::<TargetFilter>()
         .answers::<Vec<TargetGroup>>(),
-        Route::get(
-            "/v1/nodes/{node}/metrics",
-            Read,
-            "Returns the Prometheus metrics of any node.",
-            metrics,
-            node(),
-        )
+        api.get("/v1/nodes/{node}/metrics", Read, metrics).summary("Returns the Prometheus metrics of any node.")
         .answers_with("text/plain"),
-        Route::get(
-            "/v1/nodes/{node}/logs",
-            Admin,
-            "Returns the end of a node's log.",
-            logs,
-            node(),
-        )
+        api.get("/v1/nodes/{node}/logs", Admin, logs).summary("Returns the end of a node's log.")
         .query::<LogLength>()
         .answers::<Envelope<NodeLogs>>(),
-        Route::get(
-            "/v1/nodes/{node}/diagnosis",
-            Admin,
-            "Returns a node's state, options and last lines.",
-            diagnosis,
-            node(),
-        )
+        api.get("/v1/nodes/{node}/diagnosis", Admin, diagnosis).summary("Returns a node's state, options and last lines.")
         .answers::<Envelope<NodeDiagnosis>>(),
-        Route::get(
-            "/v1/events/history",
-            Read,
-            "Searches the events on this voter's disk.",
-            events,
-            node(),
-        )
+        api.get("/v1/events/history", Read, events).summary("Searches the events on this voter's disk.")
         .query::<StoredEventQuery>()
         .answers::<Envelope<StoredEventPage>>(),
-        Route::get(
-            "/v1/events/recent",
-            Read,
-            "Searches the same events backwards, newest first.",
-            recent_events,
-            node(),
-        )
+        api.get("/v1/events/recent", Read, recent_events).summary("Searches the same events backwards, newest first.")
         .query::<StoredEventQuery>()
         .answers::<Envelope<StoredEventPage>>(),
     ]
 }
 
-pub(crate) fn typed(content_type: &'static str, body: Result<String, AnswerError>) -> Answer {
-    Ok(([(header::CONTENT_TYPE, content_type)], body?))
+fn exposition(text: String) -> Response {
+([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response()
 }
 
 async fn own_metrics(State(node): Node) -> Answer {
-    typed(CONTENT_TYPE, node.local(Inspection::Metrics).await)
+    node.local(Inspection::Metrics).await.map(exposition)
 }
 
 async fn metrics(State(node): Node, Path(name): Path<String>) -> Answer {
-    typed(CONTENT_TYPE, node.member(&name, Inspection::Metrics).await)
+    node.member(&name, Inspection::Metrics).await.map(exposition)
 }
 
 async fn logs(
@@ -138,21 +97,21 @@ async fn logs(
         let reason = format!("`lines` is at most {LOG_LINES_MAX}");
         return Err(AnswerError::Invalid(reason));
     }
-    typed(JSON, node.member(&name, Inspection::Logs { lines }).await)
+    Ok(json(node.member(&name, Inspection::Logs { lines }).await?))
 }
 
 async fn diagnosis(State(node): Node, Path(name): Path<String>) -> Answer {
-    typed(JSON, node.member(&name, Inspection::Diagnosis).await)
+    Ok(json(node.member(&name, Inspection::Diagnosis).await?))
 }
 
 async fn events(State(node): Node, Query(query): Query<StoredEventQuery>) -> Answer {
     let search = query.try_into().map_err(AnswerError::Invalid)?;
-    typed(JSON, node.events(move |store| store.page(&search)).await)
+    Ok(json(node.events(move |store| store.page(&search)).await?))
 }
 
 async fn recent_events(State(node): Node, Query(query): Query<StoredEventQuery>) -> Answer {
     let search = query.try_into().map_err(AnswerError::Invalid)?;
-    typed(JSON, node.events(move |store| store.recent(&search)).await)
+    Ok(json(node.events(move |store| store.recent(&search)).await?))
 }
 
 /// Every target is this voter, at the one address that Prometheus is known to reach.

@@ -12,7 +12,7 @@ use riftmesh_statemachine::trust::keys::KeyRecord;
 use crate::trust::{CertificateKeeper, KeySource};
 use riftmesh_httpd::answer::{Answer, Responder};
 use riftmesh_httpd::guard::whoami_route;
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 
 pub struct KeyHandler {
     pub responder: Responder,
@@ -23,32 +23,14 @@ pub struct KeyHandler {
 type Handler = State<Arc<KeyHandler>>;
 
 pub fn routes(handler: &Arc<KeyHandler>) -> Vec<Route> {
-    let state = || Arc::clone(handler);
+    let api = RouteMaker(Arc::clone(handler));
     vec![
         whoami_route(),
-        Route::get(
-            "/v1/keys",
-            Scope::Admin,
-            "Lists the API keys.",
-            list,
-            state(),
-        )
+        api.get("/v1/keys", Scope::Admin, list).summary("Lists the API keys.")
         .answers::<Envelope<Vec<KeyRecord>>>(),
-        Route::get(
-            "/v1/keys/hashes",
-            Scope::Read,
-            "Lists the API keys without names, for servers that check them.",
-            hashes,
-            state(),
-        )
+        api.get("/v1/keys/hashes", Scope::Read, hashes).summary("Lists the API keys without names, for servers that check them.")
         .answers::<Envelope<KeyList>>(),
-        Route::get(
-            "/v1/authority/certificates",
-            Scope::Read,
-            "Returns the PEM certificates that HTTPS clients must trust.",
-            authorities,
-            state(),
-        )
+        api.get("/v1/authority/certificates", Scope::Read, authorities).summary("Returns the PEM certificates that HTTPS clients must trust.")
         .answers::<Envelope<String>>(),
     ]
 }

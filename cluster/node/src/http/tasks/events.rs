@@ -9,7 +9,7 @@ use riftmesh_api::event_history::PAGE_EVENTS_MAX;
 use riftmesh_api::tasks::{TaskEvent, TaskEventFilter, TaskEventPage};
 use riftmesh_base::Scope::Read;
 use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -21,21 +21,12 @@ use super::{
 /// The interval at which a waiting request reads the events. They are written as often.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
-    let summary = "Returns the next events of tasks.";
-    let route = Route::get(
-        "/v1/tasks/events",
-        Read,
-        summary,
-        events,
-        Arc::clone(handler),
-    );
-    vec![
-        route
-            .query::<TaskEventFilter>()
-            .query::<WaitParameter>()
-            .answers::<Envelope<TaskEventPage>>(),
-    ]
+pub fn route(handler: &Arc<TaskHandler>) -> Route {
+    RouteMaker(Arc::clone(handler)).get("/v1/tasks/events", Read, events)
+        .summary("Returns the next events of tasks.")
+        .query::<TaskEventFilter>()
+        .query::<WaitParameter>()
+        .answers::<Envelope<TaskEventPage>>()
 }
 
 async fn events(

@@ -14,7 +14,7 @@ use riftmesh_base::JobId;
 use riftmesh_base::Scope::Read;
 use riftmesh_httpd::answer::{AnswerError, FILE, from_json};
 use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::job::Lease;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding};
@@ -69,33 +69,15 @@ struct LogPlace {
 }
 
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
-    let node = || Arc::clone(handler);
+    let api = RouteMaker(Arc::clone(handler));
     vec![
-        Route::get(
-            "/v1/tasks/{id}/files",
-            Read,
-            "Lists the files of a task.",
-            list,
-            node(),
-        )
+        api.get("/v1/tasks/{id}/files", Read, list).summary("Lists the files of a task.")
         .query::<InFolder>()
         .answers::<Envelope<Vec<FileInfo>>>(),
-        Route::get(
-            "/v1/tasks/{id}/file",
-            Read,
-            "Downloads one of them, or a `Range` of it.",
-            download,
-            node(),
-        )
+        api.get("/v1/tasks/{id}/file", Read, download).summary("Downloads one of them, or a `Range` of it.")
         .query::<OneFile>()
         .answers_with(FILE),
-        Route::get(
-            "/v1/tasks/{id}/log",
-            Read,
-            "Returns what a task has printed.",
-            log,
-            node(),
-        )
+        api.get("/v1/tasks/{id}/log", Read, log).summary("Returns what a task has printed.")
         .query::<LogPlace>()
         .query::<WaitParameter>()
         .answers::<Envelope<LogPage>>(),

@@ -15,7 +15,7 @@ use riftmesh_api::tasks::{
 use riftmesh_base::Scope::{Read, Submit};
 use riftmesh_base::{JobId, Seed};
 use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
@@ -58,84 +58,29 @@ struct TaskChange {
 }
 
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
-    let node = || Arc::clone(handler);
-    let change = |route: Route| route.body::<TaskChange>().answers::<Envelope<TaskJob>>();
+    let api = RouteMaker(Arc::clone(handler));
     vec![
-        Route::get(
-            "/v1/tasks",
-            Read,
-            "Lists tasks and arrays, newest first.",
-            list,
-            node(),
-        )
+        api.get("/v1/tasks", Read, list).summary("Lists tasks and arrays, newest first.")
         .query::<TaskFilter>()
         .answers::<Envelope<TaskList>>(),
-        Route::get(
-            "/v1/tasks/offers",
-            Read,
-            "Lists the tasks that workers offer.",
-            offers,
-            node(),
-        )
+        api.get("/v1/tasks/offers", Read, offers).summary("Lists the tasks that workers offer.")
         .answers::<Envelope<Vec<OfferedTask>>>(),
-        Route::post(
-            "/v1/tasks/wait",
-            Read,
-            "Waits until one of these tasks has ended.",
-            wait_any,
-            node(),
-        )
+        api.post("/v1/tasks/wait", Read, wait_any).summary("Waits until one of these tasks has ended.")
         .body::<WaitRequest>()
         .answers::<Envelope<EndedTasks>>(),
-        Route::get(
-            "/v1/tasks/{id}",
-            Read,
-            "Returns a task, an array or a member.",
-            show,
-            node(),
-        )
+        api.get("/v1/tasks/{id}", Read, show).summary("Returns a task, an array or a member.")
         .query::<Member>()
         .query::<WaitParameter>()
         .answers::<Envelope<TaskJob>>(),
-        Route::get(
-            "/v1/tasks/{id}/results",
-            Read,
-            "Returns the next results of an array.",
-            results,
-            node(),
-        )
+        api.get("/v1/tasks/{id}/results", Read, results).summary("Returns the next results of an array.")
         .query::<Cursor>()
         .query::<WaitParameter>()
         .answers::<Envelope<ResultPage>>(),
-        Route::get(
-            "/v1/tasks/{id}/why",
-            Read,
-            "Says for each worker what keeps a job waiting.",
-            why,
-            node(),
-        )
+        api.get("/v1/tasks/{id}/why", Read, why).summary("Says for each worker what keeps a job waiting.")
         .answers::<Envelope<WhyAnswer>>(),
-        change(Route::post(
-            "/v1/tasks/{id}/cancel",
-            Submit,
-            "Cancels a task or an array.",
-            cancel,
-            node(),
-        )),
-        change(Route::post(
-            "/v1/tasks/{id}/retry",
-            Submit,
-            "Runs a failed task again, or an array's failed members.",
-            retry,
-            node(),
-        )),
-        Route::post(
-            "/v1/tasks/{id}/delete",
-            Submit,
-            "Deletes a finished task with its results and files.",
-            delete,
-            node(),
-        )
+        api.post("/v1/tasks/{id}/cancel", Submit, cancel).summary("Cancels a task or an array.").body::<TaskChange>().answers::<Envelope<TaskJob>>(),
+        api.post("/v1/tasks/{id}/retry", Submit, retry).summary("Runs a failed task again, or an array's failed members.").body::<TaskChange>().answers::<Envelope<TaskJob>>(),
+        api.post("/v1/tasks/{id}/delete", Submit, delete).summary("Deletes a finished task with its results and files.")
         .body::<TaskChange>()
         .answers::<Envelope<JobId>>(),
     ]

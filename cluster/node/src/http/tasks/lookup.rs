@@ -8,7 +8,7 @@ use riftmesh_api::answers::{Envelope, JobAnswer, Query};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_base::Scope::Read;
 use riftmesh_httpd::answer::{AnswerError, json};
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 
 use super::{TaskHandler, Viewer, invalid};
 use crate::http::HttpHandlers;
@@ -20,13 +20,7 @@ const RESULT_BYTES_MAX: u64 = 64 << 10;
 pub fn route(tasks: &Arc<TaskHandler>, node: &HttpHandlers) -> Route {
     let tasks = Arc::clone(tasks);
     let handler = move |reader, viewer, id| find(tasks, reader, viewer, id);
-    Route::get(
-        "/v1/jobs/{id}",
-        Read,
-        "Returns a job.",
-        handler,
-        node.clone(),
-    )
+let api = RouteMaker(node.clone());api.get("/v1/jobs/{id}", Read, handler).summary("Returns a job.")
     .query::<ReadParameter>()
     .answers::<Envelope<JobAnswer>>()
 }

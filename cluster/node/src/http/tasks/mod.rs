@@ -64,9 +64,10 @@ pub struct TaskHandler {
 }
 
 pub fn routes(handler: &Arc<TaskHandler>, node: &HttpHandlers) -> Vec<Route> {
-    let groups = [submit::routes, jobs::routes, files::routes, events::routes];
+    let groups = [submit::routes, jobs::routes, files::routes];
     let routes = groups.iter().flat_map(|group| group(handler));
-    routes.chain([lookup::route(handler, node)]).collect()
+    let single = [events::route(handler), lookup::route(handler, node)];
+routes.chain(single).collect()
 }
 
 impl TaskHandler {

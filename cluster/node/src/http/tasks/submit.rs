@@ -20,7 +20,7 @@ use riftmesh_base::Scope::Submit;
 use riftmesh_base::{BlobHash, Millis};
 use riftmesh_httpd::answer::{AnswerError, FILE};
 use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{JobOwner, StoredJob, Task, TaskSpec};
@@ -61,38 +61,15 @@ struct ForTenant {
 }
 
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
-    let node = || Arc::clone(handler);
-    let piece = |route: Route| {
-        route
-            .query::<ForTenant>()
-            .answers::<Envelope<UploadStatus>>()
-    };
+    let api = RouteMaker(Arc::clone(handler));
     vec![
-        Route::post(
-            "/v1/tasks",
-            Submit,
-            "Submits a task or an array.",
-            submit,
-            node(),
-        )
+        api.post("/v1/tasks", Submit, submit).summary("Submits a task or an array.")
         .body::<TaskText>()
         .query::<WaitParameter>()
         .body_limit(TEXT_BYTES_MAX)
         .answers::<Envelope<TaskJob>>(),
-        piece(Route::get(
-            "/v1/uploads/{sha256}",
-            Submit,
-            "Says whether a piece has been uploaded, and then keeps it for one submission.",
-            status,
-            node(),
-        )),
-        piece(Route::post(
-            "/v1/uploads/{sha256}",
-            Submit,
-            "Uploads a piece of at most 16 MiB.",
-            upload,
-            node(),
-        ))
+        api.get("/v1/uploads/{sha256}", Submit, status).summary("Says whether a piece has been uploaded, and then keeps it for one submission.").query::<ForTenant>().answers::<Envelope<UploadStatus>>(),
+        api.post("/v1/uploads/{sha256}", Submit, upload).summary("Uploads a piece of at most 16 MiB.").query::<ForTenant>().answers::<Envelope<UploadStatus>>()
         .body_with(FILE),
     ]
 }

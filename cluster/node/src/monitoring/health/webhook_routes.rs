@@ -17,7 +17,7 @@ use super::webhook::Webhook;
 use crate::monitoring::inspector::Inspector;
 use crate::trust::AuthorityRing;
 use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 
 struct Sender {
     responder: Responder,
@@ -26,30 +26,27 @@ struct Sender {
     turn: Arc<Semaphore>,
 }
 
-/// Returns the route that tests the webhook from this node, with this node's proxy and authorities.
-pub fn webhook_trial_route(
-    responder: Responder,
-    ring: Option<AuthorityRing>,
-    inspector: Arc<Inspector>,
-) -> Route {
-    let sender = Sender {
+pub fn routes(responder: Responder, ring: Option<AuthorityRing>, inspector: Arc<Inspector>) -> Vec<Route> {
+    let api = RouteMaker(Arc::new(Sender {
         responder,
         ring,
         inspector,
         turn: Arc::new(Semaphore::new(1)),
-    };
-    let summary = "Sends a test message from this voter to the webhook.";
-    Route::post(
-        "/v1/webhook/test",
-        Scope::Admin,
-        summary,
-        send,
-        Arc::new(sender),
-    )
-    .body::<()>()
-    .answers::<Envelope<String>>()
+    }));
+    vec![
+        api.post("/v1/webhook/seal", Scope::Admin, seal_address)
+            .summary("Encrypts a webhook's address for the setting notify.webhook.")
+            .body::<SealRequest>()
+            .answers::<Envelope<SealAnswer>>(),
+        api.post("/v1/webhook/test", Scope::Admin, send)
+            .summary("Sends a test message from this voter to the webhook.")
+            .body::<()>()
+            .answers::<Envelope<String>>(),
+    ]
 }
 
+/// Tests the webhook with this node's proxy and authorities.
+///
 /// It asks for a JSON body, because a web page cannot send one to another origin without asking first.
 async fn send(State(sender): State<Arc<Sender>>, Json(()): Json<()>) -> Answer<String> {
     let name = &sender.responder.name;
@@ -86,26 +83,10 @@ async fn send(State(sender): State<Arc<Sender>>, Json(()): Json<()>) -> Answer<S
     Ok(sender.responder.answer(ReadMode::Gossip, confirmation))
 }
 
-/// Returns the route that seals an address. It is apart from the order that stores the result, so that a node of an
-/// older build fails instead of storing the address in clear.
-pub fn seal_routes(responder: Responder, ring: Option<AuthorityRing>) -> Vec<Route> {
-    let summary = "Encrypts a webhook's address for the setting notify.webhook.";
-    let route = Route::post(
-        "/v1/webhook/seal",
-        Scope::Admin,
-        summary,
-        answer,
-        (responder, ring),
-    );
-    vec![
-        route
-            .body::<SealRequest>()
-            .answers::<Envelope<SealAnswer>>(),
-    ]
-}
-
-async fn answer(
-    State((responder, ring)): State<(Responder, Option<AuthorityRing>)>,
+/// Sealing is apart from the order that stores the result, so that a node of an older build fails instead of storing
+/// the address in clear.
+async fn seal_address(
+    State(sender): State<Arc<Sender>>,
     request: Result<Json<SealRequest>, JsonRejection>,
 ) -> Answer<SealAnswer> {
     // The parser's own error would quote the body.
@@ -118,12 +99,12 @@ async fn answer(
                     .to_owned(),
             )
         })?;
-    let sealed = ring
+    let sealed = sender.ring.as_ref()
         .and_then(|ring| seal::seal(&ring.present(), &webhook))
         .ok_or_else(|| {
             AnswerError::Invalid(
                 "this node has no credential to encrypt the address with; ask a voter".to_owned(),
             )
         })?;
-    Ok(responder.answer(ReadMode::Gossip, SealAnswer { sealed }))
+    Ok(sender.responder.answer(ReadMode::Gossip, SealAnswer { sealed }))
 }
