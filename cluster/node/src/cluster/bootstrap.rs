@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use riftmesh_base::{ClusterId, NodeId};
@@ -15,6 +15,7 @@ use crate::peers::protocol::{Request, Response};
 use crate::runtime::config::NodeConfig;
 use crate::runtime::config::hosts::{HostList, SHORT_TTL};
 use crate::runtime::config::reach::NodeAddresses;
+use crate::runtime::mutex::Mutex;
 
 const ROUND: Duration = Duration::from_millis(300);
 /// The timeout for a request to one seed.
@@ -86,19 +87,13 @@ impl Introductions {
     }
 
     fn fresh(&self) -> Vec<SeedFact> {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.heard.lock();
         heard.retain(|_, (at, _)| at.elapsed() < FRESH);
         heard.values().map(|(_, fact)| fact.clone()).collect()
     }
 
-    fn own_addresses(&self) -> MutexGuard<'_, Vec<SocketAddr>> {
-        self.own_addresses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn note(&self, fact: SeedFact) {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.heard.lock();
         heard.insert(fact.node, (Instant::now(), fact));
     }
 }
@@ -138,7 +133,7 @@ pub async fn join(
 
 async fn ask_all(raft: &RaftNode, link: &SharedLink, known: &Introductions) {
     let request = call::encode(&Request::Introduce);
-    let own = known.own_addresses().clone();
+    let own = known.own_addresses.lock().clone();
     let seeds = known.hosts.fresh(SHORT_TTL).await.into_iter();
     let others: Vec<_> = seeds.filter(|seed| !own.contains(seed)).collect();
     let calls = others.iter().map(|seed| {
@@ -153,7 +148,7 @@ async fn ask_all(raft: &RaftNode, link: &SharedLink, known: &Introductions) {
             Ok(Response::Introduction(fact))
                 if fact.node == known.node && raft.answers_at(seed).await =>
             {
-                known.own_addresses().push(seed);
+                known.own_addresses.lock().push(seed);
             }
             Ok(Response::Introduction(fact)) => known.note(fact),
             Ok(other) => tracing::debug!(?other, "unexpected answer to an introduction"),

@@ -24,7 +24,7 @@ mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use riftmesh_base::{BlobHash, NodeId, Role};
 use riftmesh_storage::{BlobStore, StorageError};
@@ -39,6 +39,7 @@ pub use self::recent::RecentFiles;
 use self::remembered::Remembered;
 pub use self::uploads::NewFiles;
 use crate::peers::gossip::SharedMesh;
+use crate::runtime::mutex::Mutex;
 
 /// The downloads for readers that may be on this disk at once.
 const BORROWED_MAX: usize = 16;
@@ -84,12 +85,8 @@ impl BlobAccess {
         }
     }
 
-    fn pins(&self) -> MutexGuard<'_, Pins> {
-        self.pins.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn pin(&self, hash: BlobHash) -> BlobPin {
-        let mut pins = self.pins();
+        let mut pins = self.pins.lock();
         if let Some(known) = pins.get(&hash).and_then(Weak::upgrade) {
             return BlobPin(known);
         }
@@ -107,7 +104,7 @@ impl BlobAccess {
 
     /// Runs `work` if the blob is not pinned, and lets nobody pin it meanwhile.
     fn unless_pinned<T>(&self, hash: BlobHash, work: impl FnOnce() -> T) -> Option<T> {
-        let pins = self.pins();
+        let pins = self.pins.lock();
         pins.get(&hash)
             .is_none_or(|pin| pin.strong_count() == 0)
             .then(work)

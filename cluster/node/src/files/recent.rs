@@ -1,12 +1,14 @@
 //! A small cache of what was read from files. Without it, each part of a file would cost as much as the whole.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use riftmesh_base::BlobHash;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
+
+use crate::runtime::mutex::Mutex;
 
 type Cell<T> = Arc<OnceCell<Arc<T>>>;
 
@@ -45,7 +47,7 @@ impl<T: Send + Sync + 'static> RecentFiles<T> {
     }
 
     fn cell(&self, file: BlobHash) -> Cell<T> {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         let known = entries.iter().position(|entry| entry.file == file);
         let known = known.and_then(|place| entries.remove(place));
         let entry = known.unwrap_or_else(|| self.entry(file));
@@ -60,7 +62,7 @@ impl<T: Send + Sync + 'static> RecentFiles<T> {
         timer.spawn(async move {
             tokio::time::sleep(life).await;
             if let Some(entries) = entries.upgrade() {
-                let mut entries = entries.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut entries = entries.lock();
                 entries.retain(|entry| entry.file != file);
             }
         });

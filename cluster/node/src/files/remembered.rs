@@ -1,7 +1,7 @@
 //! What a node knows about its blobs beyond what its disk shows. It is forgotten at a restart, to the safe side.
 
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::{MutexGuard};
 
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::archive::ArchiveLink;
@@ -52,8 +52,7 @@ impl Remembered {
 
 impl BlobAccess {
     pub(super) fn remembered(&self) -> MutexGuard<'_, Remembered> {
-        let remembered = self.remembered.lock();
-        remembered.unwrap_or_else(PoisonError::into_inner)
+        self.remembered.lock()
     }
 
     /// Notes a batch of the archive, which tells it from a user's file that begins like it.

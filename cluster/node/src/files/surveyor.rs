@@ -1,7 +1,7 @@
 //! Keeps a voter's survey of the files up to date, and answers the nodes' questions from it.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use riftmesh_api::files::{ConfigurationLoss, RiskAnswer, StoreAnswer};
@@ -19,6 +19,7 @@ use crate::peers::protocol::files::{
 };
 use crate::runtime::disk::chosen_reserve;
 use crate::runtime::settings::{Setting, declare};
+use crate::runtime::mutex::Mutex;
 
 declare! {
     /// The time for which nodes keep a file that the state no longer names, unless they need its room. A snapshot that
@@ -62,7 +63,7 @@ impl Surveyor {
     }
 
     pub fn current(&self) -> Arc<FileSurvey> {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         let (begin, (survey, until)) = (Instant::now(), &mut *latest);
         if begin >= *until {
             self.raft.read(|_, state| {

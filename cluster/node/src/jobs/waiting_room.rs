@@ -5,7 +5,7 @@
 //! that its job starts after one commit.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use riftmesh_base::{Millis, NodeId};
@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::peers::protocol::WORK_WAIT;
 use crate::peers::protocol::exchange::EXTRA_WAIT_MAX;
+use crate::runtime::mutex::Mutex;
 
 /// Waits end at multiples of this time, because waking the threads for one answer costs more than the answer.
 const WAIT_STEP: Duration = Duration::from_millis(100);
@@ -114,7 +115,7 @@ impl WaitingRoom {
     /// Returns the time that workers should wait beyond [`WORK_WAIT`]. It is zero unless the room is crowded, because a
     /// waiting worker does not notice that the leader has died.
     pub fn extra_wait(&self) -> Millis {
-        let round = CALL_INTERVAL * self.workers().waiting.len() as u32;
+        let round = CALL_INTERVAL * self.workers.lock().waiting.len() as u32;
         Millis::from(round.saturating_sub(WORK_WAIT.duration())).min(EXTRA_WAIT_MAX)
     }
 
@@ -134,7 +135,7 @@ impl WaitingRoom {
     pub async fn wait(&self, worker: IdleWorker, claim: Command, end: Instant) -> bool {
         let (wake, woken) = oneshot::channel();
         let place = {
-            let mut workers = self.workers();
+            let mut workers = self.workers.lock();
             workers.forget(worker.node);
             workers.arrivals += 1;
             let place = workers.arrivals;
@@ -155,7 +156,7 @@ impl WaitingRoom {
 
     /// Takes the claim of the first worker that suits a submission. The worker waits until the guard is dropped.
     pub fn claim_for(&self, submission: &Body) -> Option<(Command, ClaimInFlight<'_>)> {
-        let mut workers = self.workers();
+        let mut workers = self.workers.lock();
         workers.waiting.first_key_value()?;
         let place = self.raft.read(|_, state| {
             let takes = state.takers_of(submission)?;
@@ -175,14 +176,14 @@ impl WaitingRoom {
 
     /// Records that a worker has claimed or waits no longer, and offers the remaining jobs to others.
     pub fn leave(&self, node: NodeId) {
-        if self.workers().forget(node) {
+        if self.workers.lock().forget(node) {
             self.left.notify_one();
         }
     }
 
     /// Wakes those workers from the place `first` on that the ready jobs need.
     fn wake(&self, first: u64) {
-        let mut workers = self.workers();
+        let mut workers = self.workers.lock();
         let late = |at: &Instant| at.elapsed() > CLAIMS_WITHIN;
         workers.woken.retain(|_, (_, at)| !late(at));
         if workers.waiting.range(first..).next().is_none() {
@@ -205,10 +206,6 @@ impl WaitingRoom {
             }
         }
     }
-
-    fn workers(&self) -> MutexGuard<'_, Workers> {
-        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// A guard that removes a waiting worker when its request is dropped.
@@ -219,7 +216,7 @@ struct Place<'a> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        self.room.workers().remove(self.place);
+        self.room.workers.lock().remove(self.place);
     }
 }
 

@@ -4,7 +4,7 @@
 //! concurrent queries about the whole cluster share one answer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use riftmesh_api::answers::{
@@ -42,6 +42,7 @@ use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::{Request, Response};
 use crate::runtime::settings::SettingRegistry;
 use crate::trust::Expiries;
+use crate::runtime::mutex::Mutex;
 
 /// The timeout for the linearizable read barrier.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
@@ -211,8 +212,7 @@ impl QueryHandler {
         is_shared.then(|| {
             let mut all = self
                 .coalescers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+                .lock();
             Arc::clone(all.entry(format!("{query:?} {mode}")).or_default())
         })
     }

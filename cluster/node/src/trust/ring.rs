@@ -1,12 +1,14 @@
 //! The certificate authority keys that this node holds: the signing key and, during a rotation, a second one.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 
 use anyhow::Context;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ClusterId};
 use riftmesh_transport::{ClusterAuthority, CredentialError};
+
+use crate::runtime::mutex::Mutex;
 
 /// The file in the data directory that holds the current authority after a rotation. Before that, `--credential` does.
 pub const PRESENT_FILE: &str = "authority.credential";
@@ -70,16 +72,12 @@ impl AuthorityRing {
         })))
     }
 
-    fn keys(&self) -> MutexGuard<'_, Keys> {
-        self.0.keys.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn present(&self) -> Arc<ClusterAuthority> {
-        Arc::clone(&self.keys().present)
+        Arc::clone(&self.0.keys.lock().present)
     }
 
     pub fn get(&self, fingerprint: BlobHash) -> Option<Arc<ClusterAuthority>> {
-        let keys = self.keys();
+        let keys = self.0.keys.lock();
         let mut all = std::iter::once(&keys.present).chain(&keys.others);
         all.find(|authority| authority.fingerprint() == fingerprint)
             .cloned()
@@ -117,13 +115,13 @@ impl AuthorityRing {
 
     fn add(&self, next: ClusterAuthority) -> Arc<ClusterAuthority> {
         let next = Arc::new(next);
-        self.keys().others.push(Arc::clone(&next));
+        self.0.keys.lock().others.push(Arc::clone(&next));
         next
     }
 
     /// Makes this authority the signing one. Returns false if the node does not hold its key.
     pub fn switch(&self, fingerprint: BlobHash) -> bool {
-        let keys = &mut *self.keys();
+        let keys = &mut *self.0.keys.lock();
         if keys.present.fingerprint() == fingerprint {
             return true;
         }
@@ -138,7 +136,7 @@ impl AuthorityRing {
     /// Drops all but the signing authority, after a completed or aborted rotation. Returns false if there was nothing
     /// to drop.
     pub fn settle(&self) -> Result<bool, CredentialError> {
-        let keys = &mut *self.keys();
+        let keys = &mut *self.0.keys.lock();
         let (present, next) = (
             self.0.folder.join(PRESENT_FILE),
             self.0.folder.join(NEXT_FILE),

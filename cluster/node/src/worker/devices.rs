@@ -1,7 +1,7 @@
 //! Assigns jobs to a worker's devices, and tracks device cooldowns.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::FencingToken;
@@ -11,6 +11,7 @@ use super::warm::WarmRunner;
 use super::wire::DeviceTotals;
 use crate::peers::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
 use crate::runtime::fault::MachineFault;
+use crate::runtime::mutex::Mutex;
 
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
 
@@ -146,7 +147,7 @@ impl WorkerDevices {
         now: Instant,
     ) -> BoundDevice {
         let (kind, needs) = (spec.kind(), spec.needs);
-        let mut states = self.states();
+        let mut states = self.states.lock();
         let takes_jobs = takes_jobs(&states, now);
         let load = |state: &DeviceState| {
             let jobs = || state.jobs.values().map(|job| job.needs);
@@ -188,13 +189,13 @@ impl WorkerDevices {
     }
 
     pub fn any_available(&self, now: Instant) -> bool {
-        let states = self.states();
+        let states = self.states.lock();
         states.iter().any(takes_jobs(&states, now))
     }
 
     /// Returns those of `kinds` for which a device that takes jobs has room.
     pub fn kinds_with_room(&self, kinds: &[JobKind], now: Instant) -> Vec<JobKind> {
-        let states = self.states();
+        let states = self.states.lock();
         let takes_jobs = takes_jobs(&states, now);
         let working = || states.iter().filter(|state| takes_jobs(state));
         let kinds = kinds.iter().copied();
@@ -205,7 +206,7 @@ impl WorkerDevices {
 
     /// Returns each GPU's name and its work since the node started.
     pub fn totals(&self) -> Vec<(String, DeviceTotals)> {
-        let states = self.states();
+        let states = self.states.lock();
         let runners = states.iter().filter_map(|state| state.runner.as_ref());
         runners
             .map(|runner| (runner.name().to_owned(), runner.totals()))
@@ -214,7 +215,7 @@ impl WorkerDevices {
 
     /// Describes the current cooldowns for operators, or returns `None` if there are none.
     pub fn cooldown_reason(&self, now: Instant) -> Option<String> {
-        let states = self.states();
+        let states = self.states.lock();
         let cooldown_reason = states
             .iter()
             .filter_map(|state| Some((&state.name, state.cooldown_reason(now)?)));
@@ -234,7 +235,7 @@ impl WorkerDevices {
     }
 
     pub fn jobs(&self) -> Vec<(String, usize)> {
-        let states = self.states();
+        let states = self.states.lock();
         let jobs = states
             .iter()
             .map(|state| (state.name.clone(), state.jobs.len()));
@@ -243,7 +244,7 @@ impl WorkerDevices {
 
     /// Takes no jobs while the disk is short of room. Once it is not, a cooldown for a failed write ends.
     pub fn set_disk_short(&self, is_short: bool) {
-        for state in self.states().iter_mut() {
+        for state in self.states.lock().iter_mut() {
             if std::mem::replace(&mut state.is_disk_short, is_short) && !is_short {
                 state
                     .cooldown
@@ -254,7 +255,7 @@ impl WorkerDevices {
 
     /// Returns the time since which no job has run, and at the earliest `start`. `None` while one runs.
     pub fn idle_since(&self, start: Instant) -> Option<Instant> {
-        let states = self.states();
+        let states = self.states.lock();
         let last = states.iter().filter_map(|state| state.last_used).max();
         states
             .iter()
@@ -267,11 +268,6 @@ impl WorkerDevices {
         device.runner.is_none()
             || device.has_preempted
             || (self.sharing.has_room)(kind, &Vec::from_iter(device.jobs.values().copied()))
-    }
-
-    fn states(&self) -> MutexGuard<'_, Vec<DeviceState>> {
-        // Ignore poisoning, because no update can be interrupted halfway.
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -319,29 +315,29 @@ impl BoundDevice {
 
     /// Returns the runner of the job's GPU, or `None` for the CPU.
     pub fn runner(&self) -> Option<Arc<WarmRunner>> {
-        self.devices.states()[self.index].runner.clone()
+        self.devices.states.lock()[self.index].runner.clone()
     }
 
     /// Returns the node's cores divided by its devices.
     pub fn cores(&self) -> usize {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        (cores / self.devices.states().len()).max(1)
+        (cores / self.devices.states.lock().len()).max(1)
     }
 
     pub fn advance(&self, done: u64, total: u64) {
-        if let Some(job) = self.devices.states()[self.index].jobs.get_mut(&self.token) {
+        if let Some(job) = self.devices.states.lock()[self.index].jobs.get_mut(&self.token) {
             job.left = (done > 0).then(|| total.saturating_sub(done));
         }
     }
 
     pub fn record_preemption(&self) {
-        self.devices.states()[self.index].has_preempted = true;
+        self.devices.states.lock()[self.index].has_preempted = true;
     }
 
     /// Starts a cooldown and returns its length. A missing or hung device affects only itself; other faults affect all
     /// devices.
     pub fn fail(&self, fault: MachineFault, why: &str, now: Instant) -> Duration {
-        let mut states = self.devices.states();
+        let mut states = self.devices.states.lock();
         match fault {
             MachineFault::NoDevice | MachineFault::Stalled => {
                 states[self.index].fail(fault, why, now)
@@ -355,7 +351,7 @@ impl BoundDevice {
 
     /// Records a success. It ends the cooldown only if the job started after the last fault.
     pub fn worked(&self) {
-        let state = &mut self.devices.states()[self.index];
+        let state = &mut self.devices.states.lock()[self.index];
         if let Some(cooldown) = &state.cooldown
             && cooldown.failed <= self.since
         {
@@ -366,7 +362,7 @@ impl BoundDevice {
 
 impl Drop for BoundDevice {
     fn drop(&mut self) {
-        let state = &mut self.devices.states()[self.index];
+        let state = &mut self.devices.states.lock()[self.index];
         state.jobs.remove(&self.token);
         state.last_used = Some(tokio::time::Instant::now().into_std());
     }

@@ -1,7 +1,7 @@
 //! The seam between the agent, which holds the session, and whatever runs its jobs.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::command::Body;
@@ -18,6 +18,7 @@ use super::handler::JobHandler;
 use super::programs::Programs;
 use crate::files::BlobAccess;
 use crate::peers::client::NodeClient;
+use crate::runtime::mutex::Mutex;
 
 pub trait JobExecutor: Send + Sync + 'static {
     /// Prepares for the first job. An error ends the agent.
@@ -49,12 +50,12 @@ pub struct ProgressCell(Arc<Mutex<(u64, u64)>>);
 impl ProgressCell {
     /// Records progress. The total is raised if necessary, because the state refuses more than the total.
     pub fn set(&self, done: u64, total: u64) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (done, total.max(done));
+        *self.0.lock() = (done, total.max(done));
     }
 
     /// Returns `None` until the job has reported something.
     pub(super) fn get(&self) -> Option<(u64, u64)> {
-        let progress = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let progress = *self.0.lock();
         (progress != (0, 0)).then_some(progress)
     }
 }

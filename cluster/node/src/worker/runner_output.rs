@@ -1,7 +1,7 @@
 //! Reads a runner's stdout, and passes each line to the job that it is about.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use riftmesh_base::FencingToken;
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::process::ChildEnd;
 use super::wire::{Addressed, ChildLine, DeviceTotals};
+use crate::runtime::mutex::Mutex;
 
 const LINE_BYTES_MAX: u64 = 64 << 10;
 /// The lines that may wait for one job's supervisor.
@@ -44,9 +45,9 @@ impl RunnerOutput {
         let shared = Arc::clone(&output);
         tokio::spawn(async move {
             if let Err(end) = shared.pass_lines(BufReader::new(stdout), is_warm).await {
-                shared.heard().fault = Some(end);
+                shared.0.lock().fault = Some(end);
             }
-            let mut heard = shared.heard();
+            let mut heard = shared.0.lock();
             heard.suspect = heard.jobs.keys().next_back().copied();
             heard.close();
         });
@@ -67,7 +68,7 @@ impl RunnerOutput {
                 retry: true,
             })?;
             match serde_json::from_slice(&line) {
-                Ok(line) => self.heard().pass(line),
+                Ok(line) => self.0.lock().pass(line),
                 // A line truncated by the child's death counts as end of output.
                 Err(_) if !line.ends_with(b"\n") && (line.len() as u64) < LINE_BYTES_MAX => {
                     return Ok(());
@@ -92,7 +93,7 @@ impl RunnerOutput {
     /// Returns the lines about a job. They end with its last line, or when the output does.
     pub fn listen(&self, token: FencingToken) -> mpsc::Receiver<ChildLine> {
         let (sender, lines) = mpsc::channel(LINES_MAX);
-        let mut heard = self.heard();
+        let mut heard = self.0.lock();
         if !heard.is_closed {
             heard.jobs.insert(token.0, sender);
         }
@@ -100,43 +101,39 @@ impl RunnerOutput {
     }
 
     pub fn close(&self) {
-        self.heard().close();
+        self.0.lock().close();
     }
 
     /// True if the runner can take no more jobs.
     pub fn is_closed(&self) -> bool {
-        self.heard().is_closed
+        self.0.lock().is_closed
     }
 
     pub fn has_spoken(&self) -> bool {
-        self.heard().has_spoken
+        self.0.lock().has_spoken
     }
 
     pub fn fault(&self) -> Option<ChildEnd> {
-        self.heard().fault.clone()
+        self.0.lock().fault.clone()
     }
 
     /// True if the runner ended by itself, and this job was its newest and so the likeliest cause.
     pub fn suspects(&self, token: FencingToken) -> bool {
-        self.heard().suspect == Some(token.0)
+        self.0.lock().suspect == Some(token.0)
     }
 
     /// Returns `Some` once the GPU has passed the self-test, with its PCI address if that is known.
     pub fn ready(&self) -> Option<Option<String>> {
-        self.heard().ready.clone()
+        self.0.lock().ready.clone()
     }
 
     /// True if the runner has recently finished a kernel, and so may be working on the next.
     pub fn is_compiling(&self) -> bool {
-        self.heard().is_compiling()
+        self.0.lock().is_compiling()
     }
 
     pub fn totals(&self) -> DeviceTotals {
-        self.heard().totals
-    }
-
-    fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().totals
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps one runner alive for a GPU, so that the device, its kernels and its networks outlast the jobs.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::process::{ChildEnd, JobProgram, RunnerProcess, RunnerUse};
 use super::wire::DeviceTotals;
+use crate::runtime::mutex::Mutex;
 
 /// The interval between looks at a runner that tests its GPU.
 const TEST_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -57,7 +58,7 @@ impl WarmRunner {
     /// them after its self-test.
     pub(super) async fn process(&self) -> anyhow::Result<Arc<RunnerProcess>> {
         let _starting = self.starting.lock().await;
-        let known = self.state().process.clone();
+        let known = self.state.lock().process.clone();
         match known {
             Some(process) if !process.output().is_closed() => return Ok(process),
             // Its memory on the GPU is free only once it has exited.
@@ -70,7 +71,7 @@ impl WarmRunner {
             pid = process.pid(),
             "runner started; its first self-test compiles kernels, which can take minutes"
         );
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.earlier = state.totals();
         state.process = Some(Arc::clone(&process));
         Ok(process)
@@ -109,11 +110,7 @@ impl WarmRunner {
 
     /// Returns the GPU's work since the node started.
     pub fn totals(&self) -> DeviceTotals {
-        self.state().totals()
-    }
-
-    fn state(&self) -> MutexGuard<'_, WarmState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().totals()
     }
 }
 

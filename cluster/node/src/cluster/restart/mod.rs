@@ -7,7 +7,7 @@ mod handover;
 mod sent;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -26,6 +26,7 @@ use self::sent::SentBuilds;
 use crate::files::{BlobAccess, BlobPin};
 use crate::runtime::config::NodeConfig;
 use crate::trust::CertificateKeeper;
+use crate::runtime::mutex::Mutex;
 
 /// Long enough for a worker to open its session and begin a job.
 const PROBATION: Duration = Duration::from_secs(3);
@@ -78,12 +79,12 @@ impl Restarts {
 
     /// Keeps this binary for the other nodes, in place of the last one.
     pub(crate) fn offer(&self, hash: BlobHash) {
-        *self.offered.lock().unwrap_or_else(PoisonError::into_inner) =
+        *self.offered.lock() =
             Some((hash, self.blobs.pin(hash)));
     }
 
     pub(crate) fn offers(&self, blob: BlobHash) -> bool {
-        let offered = self.offered.lock().unwrap_or_else(PoisonError::into_inner);
+        let offered = self.offered.lock();
         offered.as_ref().is_some_and(|(hash, _)| *hash == blob)
     }
 

@@ -1,7 +1,7 @@
 //! Records keep-alives and expires the sessions of failed workers while this voter leads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -16,6 +16,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::peers::gossip::{MeshMember, SharedMesh};
 use crate::runtime::background::leadership::Leadership;
 use crate::runtime::background::watchdog::Watchdog;
+use crate::runtime::mutex::Mutex;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const PROBES_MAX: usize = 32;
@@ -51,7 +52,7 @@ impl KeepAlives {
     fn with_watch<T>(&self, act: impl FnOnce(&mut SessionWatch, &dyn Clock) -> T) -> Option<T> {
         let term = self.raft.leader_term();
         let clock = &*self.clock;
-        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watch = self.watch.lock();
         if watch.as_ref().map(|(known, _)| *known) != term {
             *watch = term.map(|term| (term, SessionWatch::new(clock.now())));
         }

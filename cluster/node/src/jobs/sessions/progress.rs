@@ -2,7 +2,7 @@
 //! the other voters copy it from there.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use riftmesh_base::SessionId;
@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::{GrantProgress, Request, Response};
+use crate::runtime::mutex::Mutex;
 
 const COPY_INTERVAL: Duration = Duration::from_secs(1);
 /// A page ends with the session that reaches this number of jobs, so that it fits a message.
@@ -26,7 +27,7 @@ impl LiveProgress {
     pub fn of(&self, job: &StoredJob) -> (u64, u64) {
         let lease = job.state.lease();
         let reported = lease.and_then(|lease| {
-            let sessions = self.sessions();
+            let sessions = self.0.lock();
             sessions.get(&lease.session)?.get(&lease.token).copied()
         });
         reported.unwrap_or(job.progress)
@@ -34,14 +35,14 @@ impl LiveProgress {
 
     pub(crate) fn report(&self, session: SessionId, progress: GrantProgress) {
         match progress.is_empty() {
-            true => self.sessions().remove(&session),
-            false => self.sessions().insert(session, progress),
+            true => self.0.lock().remove(&session),
+            false => self.0.lock().insert(session, progress),
         };
     }
 
     pub(crate) fn page(&self, from: SessionId) -> Response {
         let (mut sessions, mut jobs, mut next) = (BTreeMap::new(), 0, None);
-        for (session, progress) in self.sessions().range(from..) {
+        for (session, progress) in self.0.lock().range(from..) {
             if jobs >= PAGE_JOBS {
                 next = Some(*session);
                 break;
@@ -57,7 +58,7 @@ impl LiveProgress {
         loop {
             sleep(COPY_INTERVAL).await;
             let has_reports = raft.read(|_, state| {
-                let mut sessions = self.sessions();
+                let mut sessions = self.0.lock();
                 sessions.retain(|session, _| {
                     state
                         .session(*session)
@@ -70,16 +71,12 @@ impl LiveProgress {
                 let request = Request::Progress { from };
                 match client.ask_leader(request, deadlines::QUERY).await {
                     Ok(Response::Progress { sessions, next }) => {
-                        self.sessions().extend(sessions);
+                        self.0.lock().extend(sessions);
                         page = next;
                     }
                     other => tracing::debug!(?other, "cannot copy the progress of jobs"),
                 }
             }
         }
-    }
-
-    fn sessions(&self) -> MutexGuard<'_, BTreeMap<SessionId, GrantProgress>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,13 +1,14 @@
 //! Hands the orders that came with an API key from the leader to its recorder. The log has no field for the key, so no
 //! other voter can record it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 
 use riftmesh_api::event_history::StoredEvent;
 use riftmesh_base::Millis;
 use riftmesh_base::time::wall_clock;
 
 use super::describe;
+use crate::runtime::mutex::Mutex;
 
 /// The most events that wait for a recorder whose disk is slow.
 const WAITING_MAX: usize = 4_096;
@@ -26,7 +27,7 @@ struct Waiting {
 impl KeyUses {
     /// Adds an event without waiting for the disk.
     pub fn add(&self, event: StoredEvent) {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.lock();
         if waiting.events.len() < WAITING_MAX {
             waiting.events.push(event);
         } else {
@@ -39,7 +40,7 @@ impl KeyUses {
         let Waiting {
             mut events,
             lost_from,
-        } = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        } = std::mem::take(&mut *self.0.lock());
         let gap = |from| {
             describe::gap(
                 from,

@@ -1,7 +1,7 @@
 //! A voter's view of the cluster's problems, shared by `status`, the metrics and the background tasks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock};
 
 use riftmesh_api::problem::{ProblemEntry, SilenceEntry};
 use riftmesh_base::NodeId;
@@ -21,6 +21,7 @@ use crate::jobs::sessions::LiveProgress;
 use crate::peers::gossip::SharedMesh;
 use crate::runtime::settings::SettingRegistry;
 use crate::trust::Expiries;
+use crate::runtime::mutex::Mutex;
 
 pub struct HealthReport {
     /// All problems, worst first.
@@ -130,7 +131,7 @@ impl HealthMonitor {
     }
 
     pub(crate) fn memory(&self) -> MutexGuard<'_, HealthMemory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 
     fn facts(&self, has_quorum: bool) -> HealthFacts {

@@ -1,7 +1,7 @@
 //! The metrics of the whole cluster. Only the leader exports them, so that sums over all targets are right.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use riftmesh_base::time::wall_clock;
@@ -18,6 +18,7 @@ use super::{consensus, files, problems};
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::workload_view::WorkloadView;
 use crate::runtime::background::leadership::Leadership;
+use crate::runtime::mutex::Mutex;
 use riftmesh_httpd::metrics::exposition::Exposition;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,7 +48,7 @@ impl VoterMetrics {
     }
 
     pub fn jobs(&self) -> MutexGuard<'_, JobMetrics> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.jobs.lock()
     }
 
     /// Completes a scrape with this voter's metrics and, on the leader, the latest sample of the cluster.
@@ -56,7 +57,7 @@ impl VoterMetrics {
         let leader_changes = self.leader_changes.load(Ordering::Relaxed);
         consensus::write(&mut out, &self.raft, &status, leader_changes);
         problems::write(&mut out, &self.health.current(), status.leads());
-        let sample = self.latest().clone();
+        let sample = self.sample.lock().clone();
         let sample = sample.filter(|(term, _)| status.leads() && *term == status.term);
         Ok(out.text()? + sample.as_ref().map_or("", |(_, text)| text))
     }
@@ -68,7 +69,7 @@ impl VoterMetrics {
             let sampling = async {
                 loop {
                     let sample = Arc::clone(&self).take_sample(Arc::clone(&workload)).await;
-                    *self.latest() = sample
+                    *self.sample.lock() = sample
                         .inspect_err(
                             |error| tracing::warn!(%error, "cannot sample the cluster's metrics"),
                         )
@@ -78,10 +79,6 @@ impl VoterMetrics {
             };
             leadership.while_leading(sampling).await;
         }
-    }
-
-    fn latest(&self) -> MutexGuard<'_, Option<(Term, Arc<str>)>> {
-        self.sample.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn take_sample(

@@ -1,7 +1,7 @@
 //! A ring buffer of the membership events that this node has observed, which readers can follow.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId};
@@ -9,6 +9,8 @@ use riftmesh_membership::{Membership, NodeState, NodeView};
 use tokio::sync::watch;
 
 use riftmesh_api::answers::{MeshHappening, MeshLine};
+
+use crate::runtime::mutex::Mutex;
 
 const LINES_MAX: usize = 1_024;
 
@@ -68,16 +70,7 @@ impl MeshLog {
 
     /// Counts the suspicions of all members since this node started.
     pub fn total_suspicions(&self) -> Suspicions {
-        *self.totals()
-    }
-
-    fn totals(&self) -> MutexGuard<'_, Suspicions> {
-        let totals = self.0.suspicions.lock();
-        totals.unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lines(&self) -> MutexGuard<'_, VecDeque<MeshLine>> {
-        self.0.lines.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.suspicions.lock()
     }
 
     fn write(&self, new: Vec<MeshLine>) {
@@ -86,10 +79,10 @@ impl MeshLog {
         }
         for line in &new {
             if let MeshLine::Seen { what, .. } = line {
-                self.totals().count(what);
+                self.0.suspicions.lock().count(what);
             }
         }
-        let mut lines = self.lines();
+        let mut lines = self.0.lines.lock();
         let count = new.len() as u64;
         lines.extend(new);
         let surplus = lines.len().saturating_sub(LINES_MAX);
@@ -117,7 +110,7 @@ pub struct MeshReader {
 impl MeshReader {
     /// Returns the unread lines, preceded by a gap marker if some were evicted.
     pub fn unread(&mut self) -> Vec<MeshLine> {
-        let lines = self.log.lines();
+        let lines = self.log.0.lines.lock();
         let written = *self.written.borrow_and_update();
         let first = written - lines.len() as u64;
         let begin = self.next.max(first);

@@ -3,7 +3,7 @@
 pub mod leadership;
 pub mod watchdog;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use self::watchdog::Watchdog;
+use crate::runtime::mutex::Mutex;
 
 /// Starts the background work of one node. Clones share it.
 #[derive(Clone)]
@@ -54,7 +55,6 @@ impl Background {
         let handle = self.runtime.spawn(work(self.stop.clone()));
         self.running
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .push(handle);
     }
 
@@ -89,7 +89,7 @@ impl Background {
     pub async fn stop(&self) {
         self.stop.cancel();
         let running =
-            std::mem::take(&mut *self.running.lock().unwrap_or_else(PoisonError::into_inner));
+            std::mem::take(&mut *self.running.lock());
         for handle in running {
             if let Err(error) = handle.await {
                 tracing::warn!(%error, "background work failed during shutdown");

@@ -1,10 +1,12 @@
 //! Records when a voter's periodic loops last made progress, so that `/healthz` can name one that hangs.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use crate::runtime::mutex::Mutex;
 
 /// Far above the deadline of any step, so that a lost quorum does not make a supervisor restart the remaining voters.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -25,8 +27,7 @@ impl Watchdog {
     }
 
     pub fn check(&self) -> Result<(), String> {
-        match self
-            .steps()
+        match self.0.lock()
             .iter()
             .find(|(_, at)| at.elapsed() > SILENCE_MAX)
         {
@@ -36,10 +37,6 @@ impl Watchdog {
             )),
             None => Ok(()),
         }
-    }
-
-    fn steps(&self) -> MutexGuard<'_, BTreeMap<&'static str, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -51,13 +48,13 @@ pub struct WatchedLoop {
 
 impl WatchedLoop {
     pub fn step(&self) {
-        self.watchdog.steps().insert(self.name, Instant::now());
+        self.watchdog.0.lock().insert(self.name, Instant::now());
     }
 }
 
 impl Drop for WatchedLoop {
     fn drop(&mut self) {
-        self.watchdog.steps().remove(self.name);
+        self.watchdog.0.lock().remove(self.name);
     }
 }
 

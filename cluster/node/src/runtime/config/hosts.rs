@@ -2,7 +2,7 @@
 //! container is replaced, so names are resolved on demand and again while no peer responds.
 
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -11,6 +11,8 @@ use riftmesh_base::HostAddress;
 use riftmesh_membership::Membership;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::runtime::mutex::Mutex;
 
 /// The time to wait for the resolver. A later answer still updates the cache.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -101,7 +103,7 @@ impl HostList {
     /// Returns the cached addresses of all hosts, without duplicates.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let mut all: Vec<SocketAddr> = Vec::new();
-        for address in self.found().hosts.iter().flat_map(|host| &host.addresses) {
+        for address in self.0.found.lock().hosts.iter().flat_map(|host| &host.addresses) {
             if !all.contains(address) {
                 all.push(*address);
             }
@@ -110,7 +112,7 @@ impl HostList {
     }
 
     pub fn missing(&self) -> Vec<String> {
-        let found = self.found();
+        let found = self.0.found.lock();
         let missing = found.hosts.iter().zip(&self.0.hosts);
         let missing = missing.filter(|(found, _)| found.addresses.is_empty());
         missing
@@ -162,17 +164,13 @@ impl HostList {
         }
     }
 
-    fn found(&self) -> MutexGuard<'_, Found> {
-        self.0.found.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn has_names(&self) -> bool {
         let mut hosts = self.0.hosts.iter();
         hosts.any(|host| matches!(host, HostAddress::Name(..)))
     }
 
     fn is_older(&self, age: Duration) -> bool {
-        let last_lookup = self.found().last_lookup;
+        let last_lookup = self.0.found.lock().last_lookup;
         self.has_names() && last_lookup.is_none_or(|last_lookup| last_lookup.elapsed() >= age)
     }
 
@@ -187,7 +185,7 @@ impl HostList {
                 self.note(index, answer);
             }
         }
-        self.found().last_lookup = Some(Instant::now());
+        self.0.found.lock().last_lookup = Some(Instant::now());
     }
 
     /// Resolves the host at `index`. Returns `None` if it is an IP address.
@@ -207,7 +205,7 @@ impl HostList {
 
     fn note(&self, index: usize, answer: Option<Result<Vec<SocketAddr>, String>>) {
         let host = &self.0.hosts[index];
-        let mut found = self.found();
+        let mut found = self.0.found.lock();
         let found = &mut found.hosts[index];
         match answer {
             Some(Ok(addresses)) => {

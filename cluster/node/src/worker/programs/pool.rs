@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::ProgramConfig;
 use crate::worker::grant::WORK_DIR;
+use crate::runtime::mutex::Mutex;
 
 /// The time for which a warm program is not replaced again for new files beside it, unless they are code or a job
 /// fails. Otherwise a script that saves each result there would make every job start a process.
@@ -73,7 +74,7 @@ impl SlotPool {
         let settings = settings.context("this node does not offer the task")?;
         let tenant = spec.tenant();
         let device = settings.gpu.then_some(device);
-        let idle = self.idle().get_mut(task).and_then(|idle| {
+        let idle = self.idle.lock().get_mut(task).and_then(|idle| {
             let suits =
                 |slot: &PooledSlot| slot.tenant == tenant && slot.device.as_deref() == device;
             match idle.iter().rposition(suits) {
@@ -152,7 +153,7 @@ impl SlotPool {
         slot.jobs_left -= 1;
         slot.expires = Instant::now() + IDLE_MAX;
         if slot.jobs_left > 0 {
-            self.idle().entry(slot.task.clone()).or_default().push(slot);
+            self.idle.lock().entry(slot.task.clone()).or_default().push(slot);
         }
     }
 
@@ -169,7 +170,7 @@ impl SlotPool {
     }
 
     fn end_idle(&self, ends: impl Fn(&PooledSlot) -> bool) {
-        for slots in self.idle().values_mut() {
+        for slots in self.idle.lock().values_mut() {
             slots.retain(|slot| !ends(slot));
         }
     }
@@ -203,10 +204,6 @@ impl SlotPool {
             folder: config.dir.join(WORK_DIR).join(format!("program-{number}")),
             allowed: settings.is_confined().then(|| survey.allowed().clone()),
         }
-    }
-
-    fn idle(&self) -> MutexGuard<'_, BTreeMap<String, Vec<PooledSlot>>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
