@@ -71,12 +71,7 @@ impl Introductions {
             expect: self.expect,
             seeds: self.seeds.clone(),
             cluster: Some(self.cluster),
-            voters: status
-                .members
-                .iter()
-                .filter(|member| member.voter)
-                .map(|member| member.node)
-                .collect(),
+            voters: super::voters(&status).into_iter().collect(),
             has_data: status.initialised,
             heard,
         }

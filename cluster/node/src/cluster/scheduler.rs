@@ -93,27 +93,12 @@ impl Proposer {
 
 /// Founds and maintains the cluster, and runs the workload's [`Planner`].
 pub(crate) struct Scheduler {
-    raft: RaftNode,
-    cluster: ClusterId,
-    client: NodeClient,
+pub raft: RaftNode, pub cluster: ClusterId, pub client: NodeClient,
     /// The settings with which a new cluster begins.
-    first_settings: Vec<Body>,
+    pub first_settings: Vec<Body>,
 }
 
 impl Scheduler {
-    pub fn new(
-        raft: RaftNode,
-        cluster: ClusterId,
-        client: NodeClient,
-        first_settings: Vec<Body>,
-    ) -> Self {
-        Self {
-            raft,
-            cluster,
-            client,
-            first_settings,
-        }
-    }
 
     /// Schedules whenever this voter leads. `workload` makes a planner for each term.
     ///
@@ -182,9 +167,7 @@ impl Scheduler {
 
     /// Raises the level by one if it can. Returns true if the voters know no higher one.
     async fn raise_level(&self, proposer: &Proposer) -> bool {
-        let members = self.raft.status().members;
-        let voters = members.iter().filter(|member| member.voter);
-        let voters: Vec<NodeId> = voters.map(|member| member.node).collect();
+        let voters = super::voters(&self.raft.status());
         let (level, is_listed) = self.raft.read(|_, state| {
             let listed = |voter: &NodeId| state.node(*voter).is_some();
             (state.level(), voters.iter().all(listed))

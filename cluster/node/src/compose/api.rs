@@ -55,13 +55,10 @@ impl Parts {
     /// Returns the guard that the node's listeners share, and the routes about keys.
     pub(super) fn guard(&self, clients: &ClientFactory) -> (Guard, Vec<Route>) {
         let _on_work = self.work.enter();
-        let source = KeySource {
-            client: Arc::new(clients.make()),
-            raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
-        };
-        let ring = source.clone().ring(self.config.api.is_some());
+        let source = KeySource(Arc::new(clients.make()));
+let ring = source.clone().ring(self.config.api.is_some());
         let mut guard = Guard::counting_in(ring, self.keeper.refusals());
-        if source.raft.is_none() {
+        if clients.own.is_none() {
             let source = source.clone();
             guard = guard.with_worker_rights(move || {
                 let source = source.clone();

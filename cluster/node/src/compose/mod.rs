@@ -11,6 +11,7 @@ mod router;
 mod routes;
 mod voter;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use riftmesh_storage::{BlobStore, DataDir};
 use riftmesh_transport::link::SharedLink;
 use riftmesh_transport::{QuicLink, QuicSettings, relayed};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -70,6 +71,7 @@ use crate::runtime::logging::recent as recent_log;
 use crate::runtime::settings::SettingRegistry;
 use crate::worker::executor::ProcessExecutor;
 use crate::workload::{NodeServices, Workload};
+use crate::http::events::Watchers;
 use riftmesh_httpd::answer::Responder;
 use riftmesh_httpd::listener::OwnedListener;
 use riftmesh_httpd::metrics::http::HttpMetrics;
@@ -88,7 +90,7 @@ pub struct Node {
     raft: Option<RaftNode>,
     background: Background,
     departure: CancellationToken,
-    leaving: watch::Receiver<bool>,
+    leaving: CancellationToken,
     pub(crate) restarts: Arc<Restarts>,
     queries: Arc<QueryService>,
     files: Arc<FileHandler>,
@@ -115,6 +117,8 @@ pub(super) struct Parts {
     pub cluster: ClusterId,
     pub link: SharedLink,
     pub quic: Arc<QuicLink>,
+/// Makes clients that always use the network, also to ask this node.
+pub remote_clients: ClientFactory,
     /// The certificate authority, if this node has the credential.
     pub authority: Option<AuthorityRing>,
     pub keeper: Arc<CertificateKeeper>,
@@ -188,30 +192,27 @@ pub async fn start(
     let mesh_log = MeshLog::default();
     let name = config.name.clone();
     let responder = Responder { node, name };
-    let mesh_handler = {
-        let (log, link) = (mesh_log.clone(), Arc::clone(&link));
-        // Not part of `background`, because gossip goes on while the node stops.
-        tokio::spawn(log.clone().follow(membership.clone()));
-        let (responder, mesh) = (responder.clone(), Arc::clone(&mesh));
-        let mesh_handler = MeshHandler::new(responder, link, mesh, log, mesh_settings(&config));
-        Arc::new(mesh_handler)
+    // Not part of `background`, because gossip goes on while the node stops.
+    tokio::spawn(mesh_log.clone().follow(membership.clone()));
+    let mesh_handler = Arc::new(MeshHandler {
+        responder: responder.clone(),
+        link: Arc::clone(&link),
+        mesh: Arc::clone(&mesh),
+        log: mesh_log.clone(),
+        settings: mesh_settings(&config),
+        followers: Watchers::default(),
+        leaving: CancellationToken::new(),
+    });
+    let clients = ClientFactory {
+        node,
+        mesh: Arc::clone(&mesh),
+        link: Arc::clone(&link),
+        seeds: config.seeds.clone(),
+        own: None,
     };
-    let keeper = {
-        let asking = ClientFactory {
-            node,
-            mesh: Arc::clone(&mesh),
-            link: Arc::clone(&link),
-            seeds: config.seeds.clone(),
-            own: None,
-        };
-        let (name, client) = (config.name.clone(), Arc::new(asking.make()));
-        Arc::new(CertificateKeeper::new(
-            name,
-            identity,
-            Arc::clone(&quic),
-            client,
-        ))
-    };
+    let (name, client) = (config.name.clone(), Arc::new(clients.make()));
+    let keeper = CertificateKeeper::new(name, identity, Arc::clone(&quic), client);
+    let keeper = Arc::new(keeper);
     background.spawn(Arc::clone(&keeper).run());
     let cluster = data.cluster().context("the directory has no cluster")?;
     tracing::info!(%node, name = config.name, %cluster, listen = %reach.listen, http = %config.http, "starting the node");
@@ -240,8 +241,7 @@ pub async fn start(
         node,
         cluster,
         link: Arc::clone(&link),
-        quic,
-        authority,
+        quic, remote_clients: clients, authority,
         keeper,
         membership: membership.clone(),
         mesh,
@@ -257,26 +257,12 @@ pub async fn start(
         workload,
         data,
     };
-    let started = match parts.config.role {
-        Role::Voter => parts.voter().await?,
-        Role::Worker => parts.worker(),
+    let services = match parts.config.role {
+        Role::Voter => parts.voter(listener.address).await?,
+        Role::Worker => parts.worker(listener.address),
     };
-    let Started {
-        voter,
-        clients,
-        http_handlers,
-    } = started;
-    let raft = voter.as_ref().map(|voter| voter.raft.clone());
-    let services = NodeServices {
-        responder: parts.responder.clone(),
-        http: listener.address,
-        handlers: http_handlers,
-        blobs: Arc::clone(&parts.blobs),
-        clients: clients.clone(),
-        background: background.clone(),
-        voter,
-    };
-    let files = parts.start_files(&clients);
+    let raft = services.voter.as_ref().map(|voter| voter.raft.clone());
+    let files = parts.start_files(&services.clients);
     let routes = parts.routes(&services, &files).await?;
 
     let devices = Arc::clone(&parts.devices);
@@ -292,7 +278,7 @@ pub async fn start(
             tracing::error!("stopped publishing this node's load: {error:#}");
         }
     });
-    parts.start_agent(clients)?;
+    parts.start_agent(&services.clients)?;
     background.spawn(Arc::clone(&restarts).confirm());
     let addresses = parts.reach.to_watch();
     background.fail_on(async move {
@@ -312,7 +298,7 @@ pub async fn start(
         membership,
         raft,
         background,
-        leaving: parts.mesh_handler.leaving(),
+        leaving: parts.mesh_handler.leaving.clone(),
         restarts,
         queries: services.handlers.queries,
         files,
@@ -372,20 +358,15 @@ fn start_membership(
     Ok(membership)
 }
 
-pub(super) struct Started {
-    pub voter: Option<VoterServices>,
-    pub clients: ClientFactory,
-    pub http_handlers: HttpHandlers,
-}
 
 impl Parts {
-    fn worker(&self) -> Started {
+    fn worker(&self, http: SocketAddr) -> NodeServices {
         self.serve(
             None,
             self.with_vitals(Arc::new(NonVoterService), None),
             None,
         );
-        let clients = self.clients(None);
+        let clients = self.remote_clients.clone();
         self.background
             .spawn(poll_revocations(clients.make(), Arc::clone(&self.quic)));
         self.background
@@ -399,12 +380,7 @@ impl Parts {
             self.background
                 .spawn(rights.report_withheld(self.node, offers));
         }
-        let http_handlers = self.http_handlers(None, &clients);
-        Started {
-            voter: None,
-            clients,
-            http_handlers,
-        }
+        self.services(http, None, clients)
     }
 
     fn with_vitals(
@@ -412,13 +388,14 @@ impl Parts {
         service: Arc<dyn LocalService>,
         raft: Option<RaftNode>,
     ) -> Arc<dyn LocalService> {
-        VitalsService::wrap(
-            service,
-            self.data.path().to_owned(),
-            Arc::clone(&self.blobs),
+        Arc::new(VitalsService {
+            inner: service,
+            dir: self.data.path().to_owned(),
+            blobs: Arc::clone(&self.blobs),
             raft,
-            Arc::clone(&self.keeper),
-        )
+            keeper: Arc::clone(&self.keeper),
+            disk: Arc::new(Semaphore::new(1)),
+        })
     }
 
     pub(super) fn serve(
@@ -428,7 +405,7 @@ impl Parts {
         issuer: Option<Arc<Issuer>>,
     ) {
         let handler = NodeHandler {
-            rights: RightsSource::new(self.clients(None).make(), raft.clone()),
+            rights: RightsSource::new(self.remote_clients.make(), raft.clone()),
             workload: Arc::clone(&self.workload),
             raft,
             service,
@@ -441,11 +418,13 @@ impl Parts {
         self.link.serve(Arc::new(handler));
     }
 
-    pub(super) fn http_handlers(
+    pub(super) fn services(
         &self,
-        own: Option<Arc<QueryHandler>>,
-        clients: &ClientFactory,
-    ) -> HttpHandlers {
+        http: SocketAddr,
+        voter: Option<(VoterServices, Arc<QueryHandler>)>,
+        clients: ClientFactory,
+    ) -> NodeServices {
+        let (voter, own) = voter.unzip();
         let commands = CommandHandler {
             responder: self.responder.clone(),
             client: Arc::new(clients.make()),
@@ -459,23 +438,23 @@ impl Parts {
             mesh: Arc::clone(&self.mesh),
             own,
         };
-        HttpHandlers {
+        let handlers = HttpHandlers {
             queries: Arc::new(queries),
             commands: Arc::new(commands),
             certificates: Arc::clone(&self.keeper),
             mesh: Arc::clone(&self.mesh_handler),
+        };
+        NodeServices {
+            responder: self.responder.clone(),
+            http,
+            handlers,
+            blobs: Arc::clone(&self.blobs),
+            clients,
+            background: self.background.clone(),
+            voter,
         }
     }
 
-    pub(super) fn clients(&self, own: Option<(Arc<dyn LocalService>, RaftNode)>) -> ClientFactory {
-        ClientFactory {
-            node: self.node,
-            mesh: Arc::clone(&self.mesh),
-            link: Arc::clone(&self.link),
-            seeds: self.config.seeds.clone(),
-            own,
-        }
-    }
 
     pub(super) fn record(&self) -> NodeRecord {
         NodeRecord {
@@ -504,7 +483,7 @@ impl Parts {
         }
     }
 
-    fn start_agent(&self, clients: ClientFactory) -> anyhow::Result<()> {
+    fn start_agent(&self, clients: &ClientFactory) -> anyhow::Result<()> {
         if self.config.slots == 0 || self.config.is_trial {
             return Ok(());
         }
@@ -528,7 +507,7 @@ impl Parts {
             node: self.node,
             dir: self.config.dir.clone(),
             handler: self.workload.jobs(),
-            programs: self.programs(&clients)?,
+            programs: self.programs(clients)?,
             silence: self.config.job_silence,
             client: Arc::new(clients.make()),
             blobs: Arc::clone(&self.blobs),
@@ -575,10 +554,7 @@ impl Node {
     }
 
     pub async fn leave_requested(&self) {
-        let mut leaving = self.leaving.clone();
-        if leaving.wait_for(|leaving| *leaving).await.is_err() {
-            std::future::pending().await
-        }
+        self.leaving.cancelled().await;
     }
 
     /// Waits until the node has had no job for the time after which it should leave, and returns that time. It also

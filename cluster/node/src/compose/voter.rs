@@ -1,5 +1,6 @@
 //! Starts the components that only voters run: Raft, the client service, the scheduler and the health checks.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::roster::NodeRecord;
 use tokio::sync::watch;
 
-use super::{Parts, Started};
+use super::Parts;
 use crate::cluster::autopilot::{Autopilot, grow_to_three};
 use crate::cluster::bootstrap::{self, Introductions};
 use crate::cluster::scheduler::Scheduler;
@@ -29,6 +30,7 @@ use crate::runtime::settings::first_value;
 use crate::trust::{Issuer, watch_authorities, watch_revocations};
 use crate::voter::old_levels::after_raise;
 use crate::voter::{Admission, VoterService};
+use crate::workload::NodeServices;
 
 /// The interval of a background read barrier. It lets bounded-staleness reads be served locally, even during an
 /// election.
@@ -36,7 +38,7 @@ const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 const ADMIT_PAUSE: Duration = Duration::from_secs(1);
 
 impl Parts {
-    pub(crate) async fn voter(&self) -> anyhow::Result<Started> {
+    pub(crate) async fn voter(&self, http: SocketAddr) -> anyhow::Result<NodeServices> {
         let settings = RaftSettings {
             node: self.node,
             store: RaftStore::on_disk(&self.data.raft(), self.config.log_engine)?,
@@ -84,7 +86,8 @@ impl Parts {
             ))
         };
         let local = self.with_vitals(service.clone(), Some(raft.clone()));
-        let clients = self.clients(Some((Arc::clone(&local), raft.clone())));
+        let mut clients = self.remote_clients.clone();
+clients.own = Some((Arc::clone(&local), raft.clone()));
         self.keeper.set_rotation_client(clients.make());
         answers.client.get_or_init(|| Arc::new(clients.make()));
         let issuer = self.issuer(&raft, &clients);
@@ -102,12 +105,7 @@ impl Parts {
         };
         self.background.spawn(autopilot.run());
         self.start_monitoring(&raft, Arc::clone(&answers), service.key_uses());
-        let http_handlers = self.http_handlers(Some(answers), &clients);
-        Ok(Started {
-            voter: Some(voter),
-            clients,
-            http_handlers,
-        })
+        Ok(self.services(http, Some((voter, answers)), clients))
     }
 
     fn issuer(&self, raft: &RaftNode, clients: &ClientFactory) -> Option<Arc<Issuer>> {
@@ -151,7 +149,7 @@ impl Parts {
         if let Some(name) = &self.config.found {
             settings.extend([first_value(NAME_SETTING, name), grow_to_three()]);
         }
-        let scheduler = Scheduler::new(raft.clone(), self.cluster, clients.make(), settings);
+        let scheduler = Scheduler { raft: raft.clone(), cluster: self.cluster, client: clients.make(), first_settings: settings };
         let scheduling = scheduler.run(background.watchdog.clone(), move || {
             workload.planner(&planned)
         });

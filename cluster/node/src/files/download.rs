@@ -139,10 +139,7 @@ impl BlobAccess {
                 missing.reason = format!("{} does not answer", holder.node);
                 continue;
             }
-            let target = Target {
-                node: Some(holder.node),
-                address: holder.address,
-            };
+            let target = Target::from(*holder);
             let fetch = BlobFetch {
                 bytes_max: source.bytes_max,
                 ..BlobFetch::new(hash, path, SILENCE_MAX)

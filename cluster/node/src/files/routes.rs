@@ -1,5 +1,6 @@
 //! The routes for files and their copies.
 
+use std::io::{self, SeekFrom};
 use std::sync::Arc;
 
 use axum::Json;
@@ -7,6 +8,7 @@ use axum::body::Body as HttpBody;
 use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use futures::{Stream, stream};
 use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::files::{RiskAnswer, ScrubAnswer};
 use riftmesh_base::BlobHash;
@@ -15,7 +17,7 @@ use riftmesh_httpd::answer::{AnswerError, FILE, Responder};
 use riftmesh_httpd::route::{Route, RouteMaker};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 use super::scrub::Scrubber;
 use super::table_client::TableClient;
@@ -101,17 +103,9 @@ async fn download(State(node): Handler, Path(hash): Path<String>) -> Result<Resp
     let mut holders = Vec::new();
     // A backup must not fail on a copy that another node can replace.
     if node.blobs.local(&hash).is_none() || node.blobs.set_damaged_aside(vec![hash]).await > 0 {
-        let places = node
-            .table
-            .client
-            .locate(None, vec![hash], deadlines::COMMAND)
-            .await;
-        holders.extend(
-            places
-                .map_err(unavailable)?
-                .into_iter()
-                .flat_map(|place| place.holders),
-        );
+        let places = node.table.client.locate(None, vec![hash], deadlines::COMMAND);
+        let places = places.await.map_err(unavailable)?;
+        holders.extend(places.into_iter().flat_map(|place| place.holders));
     }
     // This node may be listed for a file that has just vanished from its disk.
     let is_listed = holders.iter().any(|holder| holder.node != node.table.node);
@@ -128,19 +122,24 @@ async fn download(State(node): Handler, Path(hash): Path<String>) -> Result<Resp
     }
 }
 
-/// Streams a blob, and keeps it borrowed until the client has it.
 pub async fn file_response(blob: BorrowedBlob) -> Result<Response, AnswerError> {
-    let file = tokio::fs::File::open(blob.path())
-        .await
-        .map_err(unavailable)?;
-    let chunks = futures::stream::try_unfold((file, blob), |(mut file, blob)| async move {
+    let chunks = blob_chunks(Arc::new(blob), 0, u64::MAX).await;
+    let body = HttpBody::from_stream(chunks.map_err(unavailable)?);
+    Ok(([(header::CONTENT_TYPE, FILE)], body).into_response())
+}
+
+/// Streams up to `bytes` of a blob from `start` on, and keeps it borrowed until the client has them.
+pub(crate) async fn blob_chunks(
+    blob: Arc<BorrowedBlob>,
+    start: u64,
+    bytes: u64,
+) -> io::Result<impl Stream<Item = io::Result<Vec<u8>>>> {
+    let mut file = tokio::fs::File::open(blob.path()).await?;
+    file.seek(SeekFrom::Start(start)).await?;
+    let reading = (file.take(bytes), blob);
+    Ok(stream::try_unfold(reading, |(mut file, blob)| async move {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let read = file.read_buf(&mut chunk).await;
         read.map(|bytes| (bytes > 0).then_some((chunk, (file, blob))))
-    });
-    Ok((
-        [(header::CONTENT_TYPE, FILE)],
-        HttpBody::from_stream(chunks),
-    )
-        .into_response())
+    }))
 }

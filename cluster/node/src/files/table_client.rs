@@ -11,7 +11,7 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::files::FileVerb;
 use tokio::time::{Instant, sleep};
 
-use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::client::{NodeClient, deadlines, misread};
 use crate::peers::protocol::files::{FilePlan, FileRequest, FileResponse, FileStanding};
 use crate::peers::protocol::{LOCATE_BLOBS_MAX, Request, Response};
 
@@ -36,9 +36,7 @@ impl TableClient {
             .await?
         {
             Response::Files(response) => Ok(response),
-            other => Err(CallFailure::Unavailable(format!(
-                "unexpected answer {other:?}"
-            ))),
+            other => Err(misread(&other)),
         }
     }
 
@@ -101,9 +99,7 @@ impl TableClient {
     ) -> Result<RiskAnswer, CallFailure> {
         match self.ask(request, deadline).await? {
             FileResponse::Risk(answer) => Ok(answer),
-            other => Err(CallFailure::Unavailable(format!(
-                "unexpected answer {other:?}"
-            ))),
+            other => Err(misread(&other)),
         }
     }
 

@@ -20,11 +20,11 @@ use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_membership::MembershipSettings;
 use riftmesh_statemachine::expiry::SILENCE_WITH_EVIDENCE;
 use riftmesh_transport::link::SharedLink;
-use riftmesh_transport::{CallError, Target};
+use riftmesh_transport::CallError;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::HttpHandlers;
 use super::events::{Watchers, as_line};
@@ -41,37 +41,14 @@ const TAKEN_BACK_WITHIN: Millis = Millis::from_secs(4);
 const TEXT: &str = "text/plain";
 
 pub struct MeshHandler {
-    responder: Responder,
-    link: SharedLink,
-    mesh: SharedMesh,
-    log: MeshLog,
-    settings: MembershipSettings,
-    followers: Watchers,
-    leaving: watch::Sender<bool>,
-}
-
-impl MeshHandler {
-    pub fn new(
-        responder: Responder,
-        link: SharedLink,
-        mesh: SharedMesh,
-        log: MeshLog,
-        settings: MembershipSettings,
-    ) -> Self {
-        Self {
-            responder,
-            link,
-            mesh,
-            log,
-            settings,
-            followers: Watchers::default(),
-            leaving: watch::Sender::new(false),
-        }
-    }
-
-    pub fn leaving(&self) -> watch::Receiver<bool> {
-        self.leaving.subscribe()
-    }
+    pub responder: Responder,
+    pub link: SharedLink,
+    pub mesh: SharedMesh,
+    pub log: MeshLog,
+    pub settings: MembershipSettings,
+    pub followers: Watchers,
+    /// Cancelled when a client asks this node to leave.
+    pub leaving: CancellationToken,
 }
 
 type Handler = State<Arc<MeshHandler>>;
@@ -106,11 +83,7 @@ async fn ping(State(node): Handler, Json(request): Json<PingRequest>) -> Answer<
     })?;
     let wait = Duration::from_millis(request.timeout_ms).min(PING_MAX);
     let sent = Instant::now();
-    let target = Target {
-        node: Some(request.node),
-        address: member.address,
-    };
-    let answered = node.link.identify(target, wait).await;
+    let answered = node.link.identify(member.target(), wait).await;
     let took = sent.elapsed();
     let lost = answered.err().map(|error| in_short(&error));
     let rtt_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
@@ -160,7 +133,7 @@ async fn events(
 /// It requires a JSON body, which a web page cannot send to another origin without asking first.
 async fn leave(State(node): Handler, Json(()): Json<()>) -> Json<Envelope<NodeId>> {
     tracing::info!("asked to leave");
-    node.leaving.send_replace(true);
+    node.leaving.cancel();
     node.responder.answer(ReadMode::Gossip, node.responder.node)
 }
 

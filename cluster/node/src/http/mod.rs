@@ -7,7 +7,7 @@ pub(crate) mod commands;
 pub mod consistency;
 pub(crate) mod departure;
 mod event_stream;
-mod events;
+pub(crate) mod events;
 pub mod lists;
 pub(crate) mod mesh;
 pub mod probes;

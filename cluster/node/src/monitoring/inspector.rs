@@ -16,7 +16,7 @@ use riftmesh_base::{NodeId, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_tasks::log::RunningLogs;
 use riftmesh_transport::link::{Lane, SharedLink};
-use riftmesh_transport::{CallError, Target};
+use riftmesh_transport::CallError;
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::Semaphore;
@@ -172,14 +172,10 @@ impl Inspector {
             let (state, since) = (member.state.name(), member.since);
             return Err(format!("is gone ({state} for {since})"));
         }
-        let target = Target {
-            node: Some(member.node),
-            address: member.address,
-        };
         let request = call::encode(&Request::Inspect(what));
         let reply = self
             .link
-            .call_repeatable(target, Lane::Inspect, request, DEADLINE);
+            .call_repeatable(member.target(), Lane::Inspect, request, DEADLINE);
         let reply = reply.await.map_err(|error| match error {
             CallError::Unknown(_) => format!("did not answer within {DEADLINE:?}"),
             CallError::Unreachable { reason, .. } => format!("is unreachable: {reason}"),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -20,7 +20,7 @@ use super::protocol::call;
 use super::protocol::{Request, Response};
 use crate::runtime::config::NodeConfig;
 use crate::runtime::config::hosts::SHORT_TTL;
-use crate::runtime::config::reach::NodeAddresses;
+use crate::runtime::config::reach::{NodeAddresses, any_port_like};
 
 /// The file in the data directory that exists while the last finding was that the node needs a relay.
 const FINDING_FILE: &str = "dial-out";
@@ -31,12 +31,6 @@ const TRAIL_MAX: Duration = Duration::from_millis(500);
 const COPIES: usize = 6;
 const BETWEEN_COPIES: Duration = Duration::from_millis(20);
 
-fn any_port_like(address: SocketAddr) -> SocketAddr {
-    match address {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    }
-}
 
 /// A hash, so that a worker cannot choose what a voter sends to the machines around it.
 fn packet(nonce: u64) -> [u8; 32] {

@@ -120,7 +120,7 @@ impl QueryService {
     /// A worker asks the voters in turn. A voter has used most of its time on its own read, so it asks all at once.
     async fn ask(&self, request: Request) -> Forwarded {
         if self.own.is_some() {
-            return best(self.client.ask_each(&request, FORWARD_TIMEOUT).await).await;
+            return best(self.client.ask_each(&request, FORWARD_TIMEOUT)).await;
         }
         match self.client.ask_any(request, deadlines::QUERY).await {
             Ok(response) => response.into(),

@@ -35,11 +35,6 @@ pub struct Issuer {
     pub refusals: Arc<RejectedPeers>,
 }
 
-/// A certificate and that of its authority, as DER.
-struct Certified {
-    certificate: Vec<u8>,
-    authority: Vec<u8>,
-}
 
 #[derive(Debug, PartialEq, Eq)]
 enum NotIssued {
@@ -85,10 +80,7 @@ impl Issuer {
                 credential: present.to_pem().into(),
             });
         }
-        let Certified {
-            certificate,
-            authority,
-        } = self.certify(&key, request.node, Role::Worker, at)?;
+        let (certificate, authority) = self.certify(&key, request.node, Role::Worker, at)?;
         Ok(JoinReply::Certified {
             certificate,
             authority,
@@ -112,9 +104,7 @@ impl Issuer {
             self.certify(&key, node, from.role, at)
         };
         match renewed.await {
-            Ok(certified) => Response::Renewed {
-                certificate: certified.certificate,
-            },
+            Ok((certificate, _)) => Response::Renewed { certificate },
             Err(NotIssued::Rejected(word, reason)) => {
                 self.refusals.note(word);
                 tracing::warn!(%node, reason, "a certificate was not renewed");
@@ -153,21 +143,19 @@ impl Issuer {
         }
     }
 
-    fn certify(
+    /// Returns a certificate and that of its authority, as DER.
+fn certify(
         &self,
         key: &KeyRequest,
         node: NodeId,
         role: Role,
         at: Millis,
-    ) -> Result<Certified, NotIssued> {
+    ) -> Result<(Vec<u8>, Vec<u8>), NotIssued> {
         let authority = self.ring.present();
         let certificate = authority
             .certify(key, node, role, CERTIFICATE_LIFETIME, at)
             .map_err(|error| NotIssued::RetryLater(error.to_string()))?;
-        Ok(Certified {
-            certificate,
-            authority: authority.certificate().to_vec(),
-        })
+        Ok((certificate, authority.certificate().to_vec()))
     }
 
     /// Returns an authority's private key. The caller must already be authorized as a voter.

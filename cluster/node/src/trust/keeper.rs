@@ -98,16 +98,6 @@ impl CertificateKeeper {
         link: Arc<QuicLink>,
         client: Arc<NodeClient>,
     ) -> Self {
-        Self::with_clock(name, identity, link, client, Box::new(wall_clock))
-    }
-
-    fn with_clock(
-        name: String,
-        identity: Identity,
-        link: Arc<QuicLink>,
-        client: Arc<NodeClient>,
-        wall: WallClock,
-    ) -> Self {
         let renewal = match identity.authority {
             Some(ring) => Renewal::Own(ring),
             None => Renewal::Voters(client),
@@ -123,8 +113,7 @@ impl CertificateKeeper {
             expires: watch::Sender::new(Expiries::of(&identity.credential)),
             credential: Mutex::new(identity.credential),
             refusals: Arc::default(),
-            api: OnceLock::new(),
-            wall,
+            api: OnceLock::new(), wall: Box::new(wall_clock),
         }
     }
 
@@ -284,7 +273,7 @@ async fn ask_voters(
             .renewed(&certificate, now)
             .map_err(|error| error.to_string()),
         Ok(other) => Err(format!("unexpected answer {other:?}")),
-        Err(CallFailure::Refused(refusal)) => Err(refusal.to_string()),
+Err(CallFailure::Refused(refusal)) => Err(refusal.to_string()),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -346,13 +335,9 @@ mod tests {
             let shared: SharedLink = Arc::clone(&link) as SharedLink;
             let client = NodeClient::new(shared, Arc::new(asked.clone()), None, 1);
             let clock = Box::new(move || wall + Millis::from(began.elapsed()));
-            let keeper = CertificateKeeper::with_clock(
-                "n".to_owned(),
-                identity,
-                Arc::clone(&link),
-                Arc::new(client),
-                clock,
-            );
+            let (name, client) = ("n".to_owned(), Arc::new(client));
+let mut keeper = CertificateKeeper::new(name, identity, Arc::clone(&link), client);
+keeper.wall = clock;
             Self {
                 folder,
                 link,

@@ -9,7 +9,7 @@ use riftmesh_base::NodeId;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 
-use crate::peers::client::NodeClient;
+use crate::peers::client::{NodeClient, misread};
 use crate::peers::protocol::{Request, Response};
 use riftmesh_httpd::keys::ring::{Fetched, KeyRing};
 
@@ -32,19 +32,14 @@ pub async fn keys_response(raft: &RaftNode, node: NodeId) -> Option<Response> {
 }
 
 #[derive(Clone)]
-pub struct KeySource {
-    pub client: Arc<NodeClient>,
-    pub raft: Option<RaftNode>,
-}
+pub struct KeySource(pub Arc<NodeClient>);
 
 impl KeySource {
     /// Returns the current keys, and whether this node needs one to give orders. Needs a quorum.
     pub async fn current(&self) -> Result<(KeyList, bool), CallFailure> {
-        match self.client.ask_any(Request::Keys, READ_TIMEOUT).await? {
+        match self.0.ask_any(Request::Keys, READ_TIMEOUT).await? {
             Response::Keys { list, needs_key } => Ok((list, needs_key)),
-            other => Err(CallFailure::Unavailable(format!(
-                "unexpected answer {other:?}"
-            ))),
+            other => Err(misread(&other)),
         }
     }
 

@@ -61,7 +61,7 @@ impl RightsSource {
 
     /// Returns `None` below level 10, where nodes have no rights and a voter may not know the request.
     async fn ask(&self, request: Request) -> anyhow::Result<Option<Response>> {
-        match self.client.level(10).await? {
+        match self.client.level(10, deadlines::COMMAND).await? {
             10.. => Ok(Some(
                 self.client.ask_any(request, deadlines::COMMAND).await?,
             )),

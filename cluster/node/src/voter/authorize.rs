@@ -10,7 +10,7 @@ use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 use riftmesh_transport::Peer;
 
-use super::{READ_TIMEOUT, VoterService};
+use super::VoterService;
 use crate::monitoring::event_history::describe;
 use crate::monitoring::event_history::key_uses::KeyUses;
 use crate::peers::client::Caller;
@@ -133,11 +133,8 @@ impl VoterService {
 
     /// Waits until this node, as the leader, has applied every committed change of rights.
     pub(super) async fn catch_up(&self) -> Result<(), Response> {
-        if self.raft.leader_term().is_none() || self.raft.linearizable(READ_TIMEOUT).await.is_err()
-        {
-            return Err(self.not_leader());
-        }
-        Ok(())
+        self.raft.leader_term().ok_or_else(|| self.not_leader())?;
+self.confirm().await
     }
 
     fn note_denial(&self, reason: &str) {

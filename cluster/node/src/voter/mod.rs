@@ -138,9 +138,7 @@ impl VoterService {
         // The command must not halt voters that run an older build either.
         if self.level_refusal(&command.body).is_some() {
             // Reject only after a read barrier, because a standby node's state is empty.
-            if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
-                return Err(self.not_leader());
-            }
+            self.confirm().await?;
             self.wait_for_founding(&command.body).await;
             let level = self.raft.read(|_, state| state.level());
             command.body = command.body.at_level(level);
@@ -198,9 +196,7 @@ impl VoterService {
             return Ok(());
         }
         // An older state may lack a deletion, or an earlier transmission of this very command.
-        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
-            return Err(self.not_leader());
-        }
+        self.confirm().await?;
         check().map_err(|(index, cause)| Response::Applied {
             index,
             reply: Reply::Refused(cause.into()),
@@ -300,9 +296,13 @@ impl VoterService {
     /// without a leader still has the last known state.
     fn is_detached(&self) -> bool {
         let status = self.raft.status();
-        let mut members = status.members.iter();
-        let votes = members.any(|member| member.node == status.node && member.voter);
-        !votes && !status.has_quorum
+        !crate::cluster::voters(&status).contains(&status.node) && !status.has_quorum
+    }
+
+    /// Waits until this voter has applied every committed entry. Without a quorum, it sends the caller on.
+    async fn confirm(&self) -> Result<(), Response> {
+        let barrier = self.raft.linearizable(READ_TIMEOUT).await;
+        barrier.map(drop).map_err(|_| self.not_leader())
     }
 
     fn not_leader(&self) -> Response {

@@ -100,11 +100,7 @@ pub fn final_command(grant: &TaskGrant, end: GrantEnd) -> Body {
 }
 
 pub fn truncate(mut error: String) -> String {
-    let mut end = error.len().min(riftmesh_base::limits::NOTE_BYTES_MAX);
-    while !error.is_char_boundary(end) {
-        end -= 1;
-    }
-    error.truncate(end);
+    error.truncate(error.floor_char_boundary(riftmesh_base::limits::NOTE_BYTES_MAX));
     error
 }
 

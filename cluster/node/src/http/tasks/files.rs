@@ -1,6 +1,6 @@
 //! The routes for the files and logs of tasks. None serves a file by its hash, so each has a tenant.
 
-use std::io::{self, SeekFrom};
+use std::io;
 use std::sync::Arc;
 
 use axum::body::Body as HttpBody;
@@ -22,15 +22,14 @@ use riftmesh_tasks::folder::{FolderFile, FolderManifest, PieceRange};
 use riftmesh_tasks::log::TaskLog;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::time::{Duration, Instant};
 
 use super::results::INLINE_BYTES_MAX;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::jobs::task_view::{Found, has_ended};
 use crate::peers::protocol::Inspection;
+use crate::files::routes::blob_chunks;
 
-const CHUNK_BYTES: usize = 256 << 10;
 /// The interval at which a reader looks whether a job has begun to print.
 const LOG_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -274,25 +273,12 @@ async fn download(
     Ok(response)
 }
 
-/// Streams a part of a piece, which stays borrowed until the client has it.
 async fn chunks_of(
     node: Arc<TaskHandler>,
     part: PieceRange,
 ) -> io::Result<impl futures::Stream<Item = io::Result<Vec<u8>>>> {
-    let blob = node
-        .piece(part.piece.hash)
-        .await
-        .map_err(io::Error::other)?;
-    let mut file = tokio::fs::File::open(blob.path()).await?;
-    file.seek(SeekFrom::Start(part.start)).await?;
-    Ok(stream::try_unfold(
-        (file.take(part.bytes), blob),
-        |(mut file, blob)| async move {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-            let read = file.read_buf(&mut chunk).await;
-            read.map(|bytes| (bytes > 0).then_some((chunk, (file, blob))))
-        },
-    ))
+    let blob = node.piece(part.piece.hash).await;
+    blob_chunks(blob.map_err(io::Error::other)?, part.start, part.bytes).await
 }
 
 async fn log(

@@ -128,10 +128,7 @@ impl SessionKeeper {
 /// count because a node that was wrongly declared down keeps its session under a new generation.
 fn end_of(session: &SessionRecord, gone: &BTreeMap<NodeId, &MeshMember>) -> Option<Target> {
     let last = gone.get(&session.node)?;
-    (last.generation >= session.generation).then_some(Target {
-        node: Some(session.node),
-        address: last.address,
-    })
+    (last.generation >= session.generation).then(|| last.target())
 }
 
 #[cfg(test)]

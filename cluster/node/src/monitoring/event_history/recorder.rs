@@ -163,9 +163,7 @@ impl Recording {
     }
 
     fn observe_voters(&mut self, status: &RaftStatus) {
-        let voters = status.members.iter().filter(|member| member.voter);
-        let voters: Vec<_> = voters.map(|member| member.node).collect();
-        let before = std::mem::replace(&mut self.voters, voters);
+        let before = std::mem::replace(&mut self.voters, crate::cluster::voters(status));
         if before.is_empty() {
             return;
         }

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::{HealthMonitor, Notifier, vitals};
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::gossip::MeshMember;
+use crate::peers::protocol::{Request, Response};
 use crate::runtime::background::Background;
 use crate::runtime::background::leadership::Leadership;
 use crate::runtime::disk::chosen_reserve;
@@ -76,15 +77,14 @@ impl HealthDriver {
         let Some(mut reading) = vitals::ask(&self.client, member).await else {
             return;
         };
-        let known = self
-            .monitor
-            .memory()
-            .vitals
-            .get(&member.node)
-            .and_then(|known| known.api_certificate);
-        reading.api_certificate =
-            vitals::ask_for_api_certificate(&self.client, member, known).await;
-        self.monitor.memory().vitals.insert(member.node, reading);
+        let (request, target) = (Request::ApiCertificate, member.target());
+        let response = self.client.ask_one(target, &request, vitals::TIMEOUT).await;
+        let known = &mut self.monitor.memory().vitals;
+        reading.api_certificate = match response {
+            Some(Response::ApiCertificate(validity)) => validity,
+            _ => known.get(&member.node).and_then(|it| it.api_certificate),
+        };
+        known.insert(member.node, reading);
     }
 
     async fn ask_for_vitals(&self) {
@@ -117,25 +117,14 @@ impl HealthDriver {
         let raft = &self.monitor.raft;
         let reserve = raft.read(|_, state| chosen_reserve(state));
         let is_short = |node: &NodeId| {
-            Some(
-                self.monitor
-                    .memory()
-                    .vitals
-                    .get(node)?
-                    .vitals
-                    .disk()?
-                    .is_short(reserve),
-            )
+            let disk = self.monitor.memory().vitals.get(node)?.vitals.disk()?;
+Some(disk.is_short(reserve))
         };
         if !raft.leads() || is_short(&raft.node()) != Some(true) {
             return;
         }
-        for voter in self
-            .monitor
-            .voters()
-            .into_iter()
-            .filter(|voter| is_short(voter) == Some(false))
-        {
+        let voters = self.monitor.voters().into_iter();
+for voter in voters.filter(|voter| is_short(voter) == Some(false)) {
             match raft.transfer_leader(Some(voter), deadlines::QUERY).await {
                 Ok(_) => {
                     return tracing::warn!(to = %voter, "handed over the leadership, because this disk is almost full");

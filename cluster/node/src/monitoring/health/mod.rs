@@ -31,4 +31,4 @@ pub(crate) use self::driver::HealthDriver;
 pub use self::monitor::{HealthMonitor, HealthReport};
 pub use self::notifier::Notifier;
 pub use self::rules::no_voter_answers;
-pub use self::vitals::VitalsService;
+pub(crate) use self::vitals::VitalsService;

@@ -123,11 +123,7 @@ impl HealthMonitor {
     }
 
     pub(super) fn voters(&self) -> Vec<NodeId> {
-        let members = self.raft.status().members.into_iter();
-        members
-            .filter(|member| member.voter)
-            .map(|member| member.node)
-            .collect()
+        crate::cluster::voters(&self.raft.status())
     }
 
     pub(crate) fn memory(&self) -> MutexGuard<'_, HealthMemory> {

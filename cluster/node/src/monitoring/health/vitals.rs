@@ -7,7 +7,7 @@ use std::time::Duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, Role};
 use riftmesh_raft::RaftNode;
-use riftmesh_transport::link::{BoxFuture, Target};
+use riftmesh_transport::link::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
@@ -22,7 +22,7 @@ use riftmesh_httpd::certificate_files::ChainValidity;
 /// The empty file in a voter's data directory that exists from telling of a lost quorum until telling of its return.
 pub const OUTAGE_FILE: &str = "outage-told";
 /// The deadline of a request, and so the largest error of a measured clock offset.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Default)]
 pub struct VitalsReading {
@@ -35,70 +35,25 @@ pub struct VitalsReading {
 
 /// Asks a member. Returns `None` if it does not answer.
 pub async fn ask(client: &NodeClient, member: &MeshMember) -> Option<VitalsReading> {
-    let Response::Vitals(vitals) = client
-        .ask_one(target(member), &Request::Vitals, TIMEOUT)
-        .await?
-    else {
+    let response = client.ask_one(member.target(), &Request::Vitals, TIMEOUT);
+    let Response::Vitals(vitals) = response.await? else {
         return None;
     };
-    let clock_ahead_ms = vitals.date.0.wrapping_sub(wall_clock().0).cast_signed();
     Some(VitalsReading {
-        clock_ahead_ms,
+        clock_ahead_ms: vitals.date.0.wrapping_sub(wall_clock().0).cast_signed(),
         vitals,
         api_certificate: None,
     })
 }
 
-/// Asks a member for the validity of its `--api-cert`. Returns `known` if it does not answer.
-pub async fn ask_for_api_certificate(
-    client: &NodeClient,
-    member: &MeshMember,
-    known: Option<ChainValidity>,
-) -> Option<ChainValidity> {
-    match client
-        .ask_one(target(member), &Request::ApiCertificate, TIMEOUT)
-        .await
-    {
-        Some(Response::ApiCertificate(validity)) => validity,
-        Some(_) | None => known,
-    }
-}
-
-fn target(member: &MeshMember) -> Target {
-    Target {
-        node: Some(member.node),
-        address: member.address,
-    }
-}
-
 /// Answers a voter's [`Request::Vitals`] and [`Request::ApiCertificate`] on any node, and passes other requests on.
-pub struct VitalsService {
-    inner: Arc<dyn LocalService>,
-    dir: PathBuf,
-    blobs: Arc<BlobAccess>,
-    raft: Option<RaftNode>,
-    keeper: Arc<CertificateKeeper>,
+pub(crate) struct VitalsService {
+    pub inner: Arc<dyn LocalService>, pub dir: PathBuf, pub blobs: Arc<BlobAccess>, pub raft: Option<RaftNode>, pub keeper: Arc<CertificateKeeper>,
     /// One permit, so that a hung disk blocks one thread and not one per request.
-    disk: Arc<Semaphore>,
+    pub disk: Arc<Semaphore>,
 }
 
 impl VitalsService {
-    pub fn wrap(
-        inner: Arc<dyn LocalService>,
-        dir: PathBuf,
-        blobs: Arc<BlobAccess>,
-        raft: Option<RaftNode>,
-        keeper: Arc<CertificateKeeper>,
-    ) -> Arc<dyn LocalService> {
-        Arc::new(Self {
-            inner,
-            dir,
-            blobs,
-            raft,
-            keeper,
-            disk: Arc::new(Semaphore::new(1)),
-        })
-    }
 
     async fn measure(&self) -> anyhow::Result<Vitals> {
         let permit =

@@ -12,6 +12,7 @@ use crate::peers::gossip::{MeshState, SharedMesh};
 use crate::trust::CertificateKeeper;
 use crate::worker::WorkerDevices;
 use crate::worker::wire::DeviceTotals;
+use crate::runtime::disk::DiskSpace;
 use riftmesh_httpd::metrics::exposition::Exposition;
 use riftmesh_httpd::metrics::http::HttpMetrics;
 use riftmesh_httpd::metrics::process::write_process;
@@ -215,24 +216,19 @@ fn write_gpus(out: &mut Exposition, gpus: &[DeviceReport]) {
 }
 
 fn write_disk(out: &mut Exposition, dir: &Path) {
-    let disk = match rustix::fs::statvfs(dir) {
-        Ok(disk) => disk,
-        Err(error) => {
-            tracing::warn!(%error, "cannot read the free space of the data directory");
-            return;
-        }
+    let Some(disk) = DiskSpace::of(dir) else {
+        return tracing::warn!("cannot read the free space of the data directory");
     };
-    let block = disk.f_frsize as f64;
     out.gauge(
         "riftmesh_disk_size_bytes",
         "Size of the data directory's file system.",
     )
-    .value(disk.f_blocks as f64 * block);
+    .value(disk.total as f64);
     out.gauge(
         "riftmesh_disk_available_bytes",
         "Free space of the data directory's file system.",
     )
-    .value(disk.f_bavail as f64 * block);
+    .value(disk.free as f64);
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The worker's side of an [`Exchange`] and of a keep-alive.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::{FencingToken, JobId, SessionId};
@@ -43,7 +44,8 @@ impl NodeClient {
         let (session, may_wait) = (exchange.session, exchange.may_wait());
         // During a rollout, the leader may be of a build that cannot decode what a later level has added.
         if let Some(needed @ 10..) = exchange.endings.iter().map(Body::first_level).max() {
-            let (level, endings) = (self.level(needed).await?, exchange.endings.into_iter());
+            let level = self.level(needed, deadlines::COMMAND).await?;
+let endings = exchange.endings.into_iter();
             exchange.endings = endings.map(|body| body.at_level(level)).collect();
         }
         let answer = tokio::select! {
@@ -61,12 +63,12 @@ impl NodeClient {
     }
 
     /// Returns the cluster's level. It asks a voter unless the level is known to have reached `wanted`.
-    pub(crate) async fn level(&self, wanted: u32) -> Result<u32, CallFailure> {
+    pub(crate) async fn level(&self, wanted: u32, deadline: Duration) -> Result<u32, CallFailure> {
         let known = self.level.load(Ordering::Relaxed);
         if known >= wanted {
             return Ok(known);
         }
-        match self.ask_any(Request::Level, deadlines::COMMAND).await? {
+        match self.ask_any(Request::Level, deadline).await? {
             Response::Level { at, .. } => {
                 self.level.fetch_max(at, Ordering::Relaxed);
                 Ok(at)

@@ -17,13 +17,14 @@ use riftmesh_statemachine::command::{Body, Command, Sequence};
 
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
-use tokio::sync::{Mutex, RwLock};
+
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 pub use self::exchange::ExchangeError;
 use self::rounds::{Attempt, Next, Rounds, attempt_timeout};
 use super::protocol::call;
 use super::protocol::{Holder, Located, Request, Response};
+use crate::runtime::mutex::Mutex;
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::orders::Levels;
 
@@ -52,9 +53,9 @@ pub struct NodeClient {
     link: SharedLink,
     directory: Arc<dyn VoterDirectory>,
     local: Option<(NodeId, Arc<dyn LocalService>)>,
-    leader: RwLock<Option<Holder>>,
+    leader: Mutex<Option<Holder>>,
     turn: AtomicUsize,
-    sequence: Mutex<Sequence>,
+    sequence: tokio::sync::Mutex<Sequence>,
     /// The highest level that a voter has said the cluster is at. A level never falls.
     level: AtomicU32,
 }
@@ -71,9 +72,9 @@ impl NodeClient {
             link,
             directory,
             local,
-            leader: RwLock::new(None),
+            leader: Mutex::new(None),
             turn: AtomicUsize::new(0),
-            sequence: Mutex::new(Sequence::new(id, LogIndex(0))),
+            sequence: Sequence::new(id, LogIndex(0)).into(),
             level: AtomicU32::new(0),
         }
     }
@@ -148,16 +149,14 @@ impl NodeClient {
         };
         match self.ask_any(request, deadline).await? {
             Response::Located { blobs } => Ok(blobs),
-            other => Err(CallFailure::Unavailable(format!(
-                "unexpected answer {other:?}"
-            ))),
+            other => Err(misread(&other)),
         }
     }
 
     /// Returns the feature levels supported by the voters that respond in time.
     pub async fn levels(&self) -> Levels {
         let mut levels = Levels::default();
-        let mut answers = self.ask_each(&Request::Level, LEVELS_WAIT).await;
+        let mut answers = self.ask_each(&Request::Level, LEVELS_WAIT);
         while let Some(answer) = answers.next().await {
             if let Response::Level { node, known, at } = answer {
                 levels.at = levels.at.max(at);
@@ -168,12 +167,12 @@ impl NodeClient {
     }
 
     /// Sends a request to all voters concurrently, and yields each response that arrives in time at once.
-    pub async fn ask_each(
+    pub fn ask_each(
         &self,
         request: &Request,
         deadline: Duration,
     ) -> impl Stream<Item = Response> + Unpin {
-        let targets = self.targets().await.into_iter();
+        let targets = self.targets().into_iter();
         let calls = targets.map(|target| self.ask_one(target, request, deadline));
         calls
             .collect::<FuturesUnordered<_>>()
@@ -209,7 +208,7 @@ impl NodeClient {
                 Next::Finish(outcome) => return outcome,
                 Next::Wait(until) => until,
                 Next::StartRound => {
-                    rounds.begin(self.targets().await);
+                    rounds.begin(self.targets());
                     continue;
                 }
                 Next::Ask(target) => {
@@ -225,31 +224,28 @@ impl NodeClient {
             let Ok(Some((target, attempt))) = timeout_at(until, attempts.next()).await else {
                 // Do not start the next call with an unresponsive voter.
                 for in_flight in rounds.in_flight() {
-                    self.forget(*in_flight).await;
+                    self.forget(*in_flight);
                 }
                 continue;
             };
-            self.learn(target, &attempt).await;
+            self.learn(target, &attempt);
             if let Some(answer) = rounds.take(target, attempt, Instant::now()) {
                 if let (true, Some(node)) = (leader_only, target.node) {
                     let address = target.address;
-                    self.remember(Holder { node, address }).await;
+                    *self.leader.lock() = Some(Holder { node, address });
                 }
                 return Ok(answer);
             }
         }
     }
 
-    async fn learn(&self, target: Target, attempt: &Attempt) {
+    fn learn(&self, target: Target, attempt: &Attempt) {
         match attempt {
-            Attempt::Answer(Response::NotLeader { hint, .. }) => {
-                self.forget(target).await;
-                if let Some(hint) = hint {
-                    self.remember(*hint).await;
-                }
+            Attempt::Answer(Response::NotLeader { hint, .. }) if hint.is_some() => {
+                *self.leader.lock() = *hint;
             }
+            Attempt::Answer(Response::NotLeader { .. }) | Attempt::NotDone(_) | Attempt::Lost(_) => self.forget(target),
             Attempt::Answer(_) => {}
-            Attempt::NotDone(_) | Attempt::Lost(_) => self.forget(target).await,
         }
     }
 
@@ -283,17 +279,13 @@ impl NodeClient {
     }
 
     /// Returns the voters as a stack: this node on top, then the cached leader, then the others in rotation.
-    async fn targets(&self) -> Vec<Target> {
+    fn targets(&self) -> Vec<Target> {
         let mut targets = self.directory.voters();
         if !targets.is_empty() {
             let turn = self.turn.fetch_add(1, Ordering::Relaxed) % targets.len();
             targets.rotate_left(turn);
         }
-        if let Some(leader) = *self.leader.read().await {
-            let leader = Target {
-                node: Some(leader.node),
-                address: leader.address,
-            };
+        if let Some(leader) = self.leader.lock().map(Target::from) {
             targets.retain(|t| t.address != leader.address);
             targets.push(leader);
         }
@@ -306,16 +298,15 @@ impl NodeClient {
         targets
     }
 
-    async fn remember(&self, leader: Holder) {
-        *self.leader.write().await = Some(leader);
+    fn forget(&self, target: Target) {
+        let is_it = |leader: &mut Holder| leader.address == target.address;
+        self.leader.lock().take_if(is_it);
     }
+}
 
-    async fn forget(&self, target: Target) {
-        let mut leader = self.leader.write().await;
-        if leader.is_some_and(|l| l.address == target.address) {
-            *leader = None;
-        }
-    }
+/// The failure of a request without side effects whose answer is of the wrong type.
+pub(crate) fn misread(answer: &dyn std::fmt::Debug) -> CallFailure {
+    CallFailure::Unavailable(format!("unexpected answer {answer:?}"))
 }
 
 fn unexpected(answer: &Response) -> CallFailure {

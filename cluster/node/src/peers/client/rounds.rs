@@ -196,10 +196,7 @@ impl Rounds {
         match attempt {
             Attempt::Answer(Response::NotLeader { hint, .. }) => {
                 self.why = format!("{} is not the leader", target.address);
-                let hint = hint.map(|hint| Target {
-                    node: Some(hint.node),
-                    address: hint.address,
-                });
+                let hint = hint.map(Target::from);
                 if let Some(hint) = hint.filter(|hint| self.hints > 0 && self.may_ask(hint, now)) {
                     self.hints -= 1;
                     self.queue.push(hint);

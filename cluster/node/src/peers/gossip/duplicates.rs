@@ -5,7 +5,6 @@
 //! process stays, because it must honour its Raft promises; if there are other voters, they enforce this.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +13,7 @@ use riftmesh_base::NodeId;
 use riftmesh_membership::{Membership, Twin, twin_at};
 use riftmesh_raft::RaftNode;
 use riftmesh_transport::link::SharedLink;
+use riftmesh_userio::path::if_present;
 
 /// The file in the data directory that records the duplicate process's address.
 const FILE: &str = "copied";
@@ -26,10 +26,9 @@ pub async fn ensure_duplicate_gone(
     here: SocketAddr,
 ) -> anyhow::Result<()> {
     let file = dir.join(FILE);
-    let text = match fs::read_to_string(&file) {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error).context(format!("cannot read {}", file.display())),
+    let text = if_present(fs::read_to_string(&file));
+    let Some(text) = text.with_context(|| format!("cannot read {}", file.display()))? else {
+        return Ok(());
     };
     if let Ok(address) = text.trim().parse()
         && twin_at(link, address).await.is_some()

@@ -40,6 +40,15 @@ pub struct MeshMember {
     pub rtt: Option<Duration>,
 }
 
+impl MeshMember {
+    pub fn target(&self) -> Target {
+        Target {
+            node: Some(self.node),
+            address: self.address,
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberMetadata {
     /// The time since this node received the body.
@@ -82,11 +91,7 @@ pub trait MeshView: Send + Sync + 'static {
     fn voters(&self) -> Vec<Target> {
         let members = self.members().into_iter();
         let voters = members.filter(|member| member.role == Some(Role::Voter));
-        let targets = voters.map(|member| Target {
-            node: Some(member.node),
-            address: member.address,
-        });
-        targets.collect()
+        voters.map(|member| member.target()).collect()
     }
     fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
         let members = self.members();

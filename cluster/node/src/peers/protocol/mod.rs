@@ -23,7 +23,7 @@ use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_transport::TokenSecret;
-use riftmesh_transport::link::Lane;
+use riftmesh_transport::link::{Lane, Target};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
@@ -393,6 +393,13 @@ pub struct Located {
 pub struct Holder {
     pub node: NodeId,
     pub address: SocketAddr,
+}
+
+impl From<Holder> for Target {
+    fn from(Holder { node, address }: Holder) -> Self {
+        let node = Some(node);
+        Self { node, address }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -164,12 +164,16 @@ fn main_address() -> anyhow::Result<IpAddr> {
     }
 }
 
-fn source_address(seed: SocketAddr) -> io::Result<IpAddr> {
-    let any: SocketAddr = match seed {
+/// Returns the address to bind for sending to `address` from any port.
+pub(crate) fn any_port_like(address: SocketAddr) -> SocketAddr {
+    match address {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(any)?;
+    }
+}
+
+fn source_address(seed: SocketAddr) -> io::Result<IpAddr> {
+    let socket = UdpSocket::bind(any_port_like(seed))?;
     socket.connect(seed)?;
     Ok(socket.local_addr()?.ip())
 }

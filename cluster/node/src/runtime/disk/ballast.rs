@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustix::fs::{FallocateFlags, fallocate};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
+use riftmesh_userio::path::if_present;
 
 use super::DiskSpace;
 
@@ -53,12 +54,8 @@ fn adjust(dir: &Path) -> io::Result<()> {
 }
 
 fn release(dir: &Path) -> io::Result<()> {
-    match fs::remove_file(dir.join(FILE)) {
-        Ok(()) => {
-            tracing::error!("the disk is almost full; released the ballast to keep the log going")
-        }
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
+    if if_present(fs::remove_file(dir.join(FILE)))?.is_some() {
+        tracing::error!("the disk is almost full; released the ballast to keep the log going");
     }
     Ok(())
 }

@@ -7,7 +7,6 @@ mod pool;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::command::{Body, Loss};
@@ -49,7 +48,6 @@ pub struct Programs {
     blobs: Arc<BlobAccess>,
     logs: RunningLogs,
     client: NodeClient,
-    has_level_10: AtomicBool,
 }
 
 impl Programs {
@@ -76,7 +74,6 @@ impl Programs {
             blobs,
             logs,
             client,
-            has_level_10: AtomicBool::new(false),
         }
     }
 

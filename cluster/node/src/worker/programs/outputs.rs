@@ -1,7 +1,6 @@
 //! Stores the folders and the log that an attempt leaves.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use riftmesh_api::client::CallFailure;
@@ -18,7 +17,6 @@ use tokio::time::sleep;
 
 use super::Programs;
 use crate::files::NewFiles;
-use crate::peers::protocol::{Request, Response};
 use crate::worker::grant::GrantSignal;
 
 /// The time after which one try gives up waiting for the next of a job's files to be copied.
@@ -169,11 +167,9 @@ impl Programs {
         folders: [Option<PathBuf>; 2],
     ) -> anyhow::Result<([Option<StoredFolder>; 2], Option<EndingLog>)> {
         let (job, token) = (grant.job, grant.token);
-        let keeps_layout = persist(job, is_done, || self.has_level_10()).await?;
+        let level = persist(job, is_done, || self.client.level(10, COPY_PATIENCE)).await?;
         let mut packer = OutputPacker {
-            workspace,
-            keeps_layout,
-            log,
+            workspace, keeps_layout: level >= 10, log,
         };
         let stored = self.blobs.new_files(move |files| {
             let [output, state] =
@@ -192,15 +188,6 @@ impl Programs {
         Ok(stored)
     }
 
-    async fn has_level_10(&self) -> Result<bool, CallFailure> {
-        if !self.has_level_10.load(Ordering::Relaxed)
-            && let Response::Level { at: 10.., .. } =
-                self.client.ask_any(Request::Level, COPY_PATIENCE).await?
-        {
-            self.has_level_10.store(true, Ordering::Relaxed);
-        }
-        Ok(self.has_level_10.load(Ordering::Relaxed))
-    }
 }
 
 #[cfg(test)]
