@@ -277,9 +277,13 @@ mod tests {
 
     use axum::routing::get;
     use futures::{StreamExt as _, stream};
+    use riftmesh_base::time::wall_clock;
+    use riftmesh_base::{BlobHash, ClusterId};
+    use riftmesh_transport::ClusterAuthority;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
+    use crate::tls::{ServerCertifier, certify_server};
 
     const MOMENT: Duration = Duration::from_secs(5);
 
@@ -365,16 +369,20 @@ mod tests {
         assert_eq!(left, [from(1), from(2)]);
     }
 
+    impl ServerCertifier for ClusterAuthority {
+        async fn version(&self) -> BlobHash {
+            self.fingerprint()
+        }
+
+        async fn certify(&self, request: Vec<u8>, names: &[String]) -> anyhow::Result<Vec<u8>> {
+            Ok(certify_server(self, &request, names)?)
+        }
+    }
+
     #[tokio::test]
     async fn an_unfinished_handshake_is_closed_while_others_are_answered() {
-        let folder = tempfile::tempdir().unwrap();
-        let credential = folder.path().join("credential");
-        let authority = riftmesh_transport::ClusterAuthority::create(
-            riftmesh_base::ClusterId([1; 16]),
-            riftmesh_base::time::wall_clock(),
-        );
-        authority.unwrap().write(&credential).unwrap();
-        let tls = ServerTls::from_credential(&credential, vec!["localhost".to_owned()]).unwrap();
+        let authority = ClusterAuthority::create(ClusterId([1; 16]), wall_clock()).unwrap();
+        let tls = ServerTls::from_certifier(std::sync::Arc::new(authority), vec!["localhost".to_owned()]);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(serve_tls(listener, Router::new(), 4, tls));

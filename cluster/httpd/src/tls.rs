@@ -1,7 +1,7 @@
 //! The certificate of an HTTPS listener. It is replaced while the listener runs; open connections are not affected.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +19,6 @@ use tokio_rustls::TlsAcceptor;
 use super::certificate_files::{ChainValidity, ServerChain, read_pem};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A certificate from the credential is issued anew in each period of this many milliseconds.
-const REISSUE_MS: u64 = 24 * 3_600 * 1_000;
 const WARN_EVERY: Millis = Millis::from_secs(3_600);
 
 pub trait ServerCertifier: Send + Sync + 'static {
@@ -60,25 +58,11 @@ impl ServerTls {
     /// Serves a PEM certificate chain and its key. When the files change, the last matching pair stays in use.
     pub fn from_files(certificate: &Path, key: &Path) -> anyhow::Result<Self> {
         let (certificate, key) = (certificate.to_owned(), key.to_owned());
-        Self::follow_blocking(move |current| load_files(&certificate, &key, current))
-    }
-
-    /// Serves certificates for `names`, issued daily with the cluster's credential file.
-    pub fn from_credential(credential: &Path, names: Vec<String>) -> anyhow::Result<Self> {
-        let credential = PathBuf::from(credential);
-        Self::follow_blocking(move |current| {
-            let authority = ClusterAuthority::read(&credential)?;
-            let version = BlobHash::of(&encode(&(
-                authority.fingerprint(),
-                wall_clock().0 / REISSUE_MS,
-            )));
-            if current == Some(version) {
-                return Ok(None);
-            }
-            let key = NodeKey::generate()?;
-            let certificate = certify_server(&authority, &key.request()?, &names)?;
-            load(version, vec![certificate.into()], key.to_der())
-        })
+        let reload = move |current| load_files(&certificate, &key, current);
+        Ok(Self::follow(reload(None)?, move |current| {
+            let reload = reload.clone();
+            async move { spawn_blocking(move || reload(current)).await? }
+        }))
     }
 
     pub fn from_certifier(certifier: Arc<impl ServerCertifier>, names: Vec<String>) -> Self {
@@ -107,14 +91,6 @@ impl ServerTls {
         loaded.as_ref().map(|loaded| loaded.acceptor.clone())
     }
 
-    fn follow_blocking(
-        reload: impl Fn(Option<BlobHash>) -> Reload + Clone + Send + 'static,
-    ) -> anyhow::Result<Self> {
-        Ok(Self::follow(reload(None)?, move |current| {
-            let reload = reload.clone();
-            async move { spawn_blocking(move || reload(current)).await? }
-        }))
-    }
 
     fn follow<F: Future<Output = Reload> + Send>(
         first: Option<Loaded>,

@@ -12,7 +12,6 @@ const HEAD_BYTES_MAX: usize = 256 << 10;
 const TAIL_BYTES_MAX: usize = 768 << 10;
 /// The start of a stored log, with its version. The number of bytes printed follows, as eight little-endian bytes.
 const MAGIC: &[u8; 8] = b"RMTLOG\x00\x01";
-pub const STORED_BYTES_MAX: u64 = (MAGIC.len() + 8 + HEAD_BYTES_MAX + TAIL_BYTES_MAX) as u64;
 
 /// A job's log. Offsets count all bytes that the job printed, including those that were left out.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -65,7 +65,8 @@ pub fn described(
     names: Vec<ConfigurationName>,
     mut routes: Vec<Route>,
 ) -> Vec<Route> {
-    let specs = routes.iter().map(|route| route.spec.clone());
+    debug_assert!(routes.iter().all(|route| !route.spec.summary.is_empty()));
+let specs = routes.iter().map(|route| route.spec.clone());
     let specs = specs
         .chain([description_route(title, Vec::new(), Vec::new()).spec])
         .collect();

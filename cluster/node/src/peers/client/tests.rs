@@ -180,7 +180,7 @@ async fn any_answer_to_a_lookup_beats_a_voter_that_cannot_tell() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_voter_does_not_delay_the_responses_of_the_others() {
     let world = World::new([|_| None, |_| done(10), |_| done(20)]);
-    let mut responses = world.client.ask_each(&Request::Level, ORDER).await;
+    let mut responses = world.client.ask_each(&Request::Level, ORDER);
     assert!(responses.next().await.is_some());
     assert!(world.begin.elapsed() < ORDER / 2);
     assert_eq!(responses.count().await, 1);
