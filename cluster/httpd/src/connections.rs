@@ -382,7 +382,8 @@ mod tests {
     #[tokio::test]
     async fn an_unfinished_handshake_is_closed_while_others_are_answered() {
         let authority = ClusterAuthority::create(ClusterId([1; 16]), wall_clock()).unwrap();
-        let tls = ServerTls::from_certifier(std::sync::Arc::new(authority), vec!["localhost".to_owned()]);
+        let tls =
+            ServerTls::from_certifier(std::sync::Arc::new(authority), vec!["localhost".to_owned()]);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(serve_tls(listener, Router::new(), 4, tls));

@@ -176,11 +176,21 @@ impl Route {
 pub struct RouteMaker<S>(pub S);
 
 impl<S: Clone + Send + Sync + 'static> RouteMaker<S> {
-    pub fn get<T: 'static>(&self, path: &'static str, access: impl Into<Access>, handler: impl Handler<T, S>) -> Route {
+    pub fn get<T: 'static>(
+        &self,
+        path: &'static str,
+        access: impl Into<Access>,
+        handler: impl Handler<T, S>,
+    ) -> Route {
         Route::get(path, access, "", handler, self.0.clone())
     }
 
-    pub fn post<T: 'static>(&self, path: &'static str, access: impl Into<Access>, handler: impl Handler<T, S>) -> Route {
+    pub fn post<T: 'static>(
+        &self,
+        path: &'static str,
+        access: impl Into<Access>,
+        handler: impl Handler<T, S>,
+    ) -> Route {
         Route::post(path, access, "", handler, self.0.clone())
     }
 }

@@ -91,7 +91,6 @@ impl ServerTls {
         loaded.as_ref().map(|loaded| loaded.acceptor.clone())
     }
 
-
     fn follow<F: Future<Output = Reload> + Send>(
         first: Option<Loaded>,
         reload: impl Fn(Option<BlobHash>) -> F + Send + 'static,

@@ -66,7 +66,7 @@ pub fn described(
     mut routes: Vec<Route>,
 ) -> Vec<Route> {
     debug_assert!(routes.iter().all(|route| !route.spec.summary.is_empty()));
-let specs = routes.iter().map(|route| route.spec.clone());
+    let specs = routes.iter().map(|route| route.spec.clone());
     let specs = specs
         .chain([description_route(title, Vec::new(), Vec::new()).spec])
         .collect();

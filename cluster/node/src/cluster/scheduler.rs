@@ -93,13 +93,14 @@ impl Proposer {
 
 /// Founds and maintains the cluster, and runs the workload's [`Planner`].
 pub(crate) struct Scheduler {
-pub raft: RaftNode, pub cluster: ClusterId, pub client: NodeClient,
+    pub raft: RaftNode,
+    pub cluster: ClusterId,
+    pub client: NodeClient,
     /// The settings with which a new cluster begins.
     pub first_settings: Vec<Body>,
 }
 
 impl Scheduler {
-
     /// Schedules whenever this voter leads. `workload` makes a planner for each term.
     ///
     /// A round is never cut short, because a planner remembers what it has proposed.

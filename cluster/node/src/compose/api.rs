@@ -56,7 +56,7 @@ impl Parts {
     pub(super) fn guard(&self, clients: &ClientFactory) -> (Guard, Vec<Route>) {
         let _on_work = self.work.enter();
         let source = KeySource(Arc::new(clients.make()));
-let ring = source.clone().ring(self.config.api.is_some());
+        let ring = source.clone().ring(self.config.api.is_some());
         let mut guard = Guard::counting_in(ring, self.keeper.refusals());
         if clients.own.is_none() {
             let source = source.clone();

@@ -46,6 +46,7 @@ use crate::cluster::restart::Restarts;
 use crate::files::BlobAccess;
 use crate::files::routes::FileHandler;
 use crate::http::commands::CommandHandler;
+use crate::http::events::Watchers;
 use crate::http::mesh::MeshHandler;
 use crate::jobs::sessions::LiveProgress;
 use crate::monitoring::hardware;
@@ -71,7 +72,6 @@ use crate::runtime::logging::recent as recent_log;
 use crate::runtime::settings::SettingRegistry;
 use crate::worker::executor::ProcessExecutor;
 use crate::workload::{NodeServices, Workload};
-use crate::http::events::Watchers;
 use riftmesh_httpd::answer::Responder;
 use riftmesh_httpd::listener::OwnedListener;
 use riftmesh_httpd::metrics::http::HttpMetrics;
@@ -117,8 +117,8 @@ pub(super) struct Parts {
     pub cluster: ClusterId,
     pub link: SharedLink,
     pub quic: Arc<QuicLink>,
-/// Makes clients that always use the network, also to ask this node.
-pub remote_clients: ClientFactory,
+    /// Makes clients that always use the network, also to ask this node.
+    pub remote_clients: ClientFactory,
     /// The certificate authority, if this node has the credential.
     pub authority: Option<AuthorityRing>,
     pub keeper: Arc<CertificateKeeper>,
@@ -241,7 +241,9 @@ pub async fn start(
         node,
         cluster,
         link: Arc::clone(&link),
-        quic, remote_clients: clients, authority,
+        quic,
+        remote_clients: clients,
+        authority,
         keeper,
         membership: membership.clone(),
         mesh,
@@ -358,7 +360,6 @@ fn start_membership(
     Ok(membership)
 }
 
-
 impl Parts {
     fn worker(&self, http: SocketAddr) -> NodeServices {
         self.serve(
@@ -454,7 +455,6 @@ impl Parts {
             voter,
         }
     }
-
 
     pub(super) fn record(&self) -> NodeRecord {
         NodeRecord {

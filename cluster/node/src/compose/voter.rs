@@ -87,7 +87,7 @@ impl Parts {
         };
         let local = self.with_vitals(service.clone(), Some(raft.clone()));
         let mut clients = self.remote_clients.clone();
-clients.own = Some((Arc::clone(&local), raft.clone()));
+        clients.own = Some((Arc::clone(&local), raft.clone()));
         self.keeper.set_rotation_client(clients.make());
         answers.client.get_or_init(|| Arc::new(clients.make()));
         let issuer = self.issuer(&raft, &clients);
@@ -149,7 +149,12 @@ clients.own = Some((Arc::clone(&local), raft.clone()));
         if let Some(name) = &self.config.found {
             settings.extend([first_value(NAME_SETTING, name), grow_to_three()]);
         }
-        let scheduler = Scheduler { raft: raft.clone(), cluster: self.cluster, client: clients.make(), first_settings: settings };
+        let scheduler = Scheduler {
+            raft: raft.clone(),
+            cluster: self.cluster,
+            client: clients.make(),
+            first_settings: settings,
+        };
         let scheduling = scheduler.run(background.watchdog.clone(), move || {
             workload.planner(&planned)
         });

@@ -1,7 +1,7 @@
 //! A small cache of what was read from files. Without it, each part of a file would cost as much as the whole.
 
 use std::collections::VecDeque;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::BlobHash;

@@ -1,7 +1,7 @@
 //! What a node knows about its blobs beyond what its disk shows. It is forgotten at a restart, to the safe side.
 
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard};
+use std::sync::MutexGuard;
 
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::archive::ArchiveLink;

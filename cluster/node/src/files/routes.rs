@@ -51,16 +51,20 @@ struct Without {
 pub(crate) fn routes(handler: &Arc<FileHandler>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(handler));
     vec![
-        api.get("/v1/files/risk", Read, risk).summary("Lists the stores, and what would be lost without some nodes.")
-        .query::<Without>()
-        .answers::<Envelope<RiskAnswer>>(),
-        api.get("/v1/files/scrub", Read, scrubbed).summary("Returns the progress of this node's latest scrub.")
-        .answers::<Envelope<ScrubAnswer>>(),
-        api.post("/v1/files/scrub", Admin, scrub).summary("Begins to compare this node's files with their hashes.")
-        .body::<()>()
-        .answers::<Envelope<ScrubAnswer>>(),
-        api.get("/v1/files/{hash}", Admin, download).summary("Downloads any file of the cluster.")
-        .answers_with(FILE),
+        api.get("/v1/files/risk", Read, risk)
+            .summary("Lists the stores, and what would be lost without some nodes.")
+            .query::<Without>()
+            .answers::<Envelope<RiskAnswer>>(),
+        api.get("/v1/files/scrub", Read, scrubbed)
+            .summary("Returns the progress of this node's latest scrub.")
+            .answers::<Envelope<ScrubAnswer>>(),
+        api.post("/v1/files/scrub", Admin, scrub)
+            .summary("Begins to compare this node's files with their hashes.")
+            .body::<()>()
+            .answers::<Envelope<ScrubAnswer>>(),
+        api.get("/v1/files/{hash}", Admin, download)
+            .summary("Downloads any file of the cluster.")
+            .answers_with(FILE),
     ]
 }
 
@@ -103,7 +107,10 @@ async fn download(State(node): Handler, Path(hash): Path<String>) -> Result<Resp
     let mut holders = Vec::new();
     // A backup must not fail on a copy that another node can replace.
     if node.blobs.local(&hash).is_none() || node.blobs.set_damaged_aside(vec![hash]).await > 0 {
-        let places = node.table.client.locate(None, vec![hash], deadlines::COMMAND);
+        let places = node
+            .table
+            .client
+            .locate(None, vec![hash], deadlines::COMMAND);
         let places = places.await.map_err(unavailable)?;
         holders.extend(places.into_iter().flat_map(|place| place.holders));
     }

@@ -1,7 +1,7 @@
 //! Keeps a voter's survey of the files up to date, and answers the nodes' questions from it.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_api::files::{ConfigurationLoss, RiskAnswer, StoreAnswer};
@@ -18,8 +18,8 @@ use crate::peers::protocol::files::{
     CopyOrder, FilePlan, FilePolicy, FileRequest, FileResponse, FileStanding,
 };
 use crate::runtime::disk::chosen_reserve;
-use crate::runtime::settings::{Setting, declare};
 use crate::runtime::mutex::Mutex;
+use crate::runtime::settings::{Setting, declare};
 
 declare! {
     /// The time for which nodes keep a file that the state no longer names, unless they need its room. A snapshot that

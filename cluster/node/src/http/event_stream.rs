@@ -44,13 +44,15 @@ type Streams = State<(HttpHandlers, Watchers, Watchers)>;
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let api = RouteMaker((node.clone(), Watchers::default(), Watchers::default()));
     vec![
-        api.get("/v1/events", Scope::Read, cluster_events).summary("Streams changes and progress.")
-        .query::<StreamParameters>()
-        .streams::<StreamEvent>(EVENT_STREAM)
-        .streams::<DatedLine>(LINES),
-        api.get("/v1/jobs/{id}/events", Scope::Read, job_events).summary("Follows a job until it ends.")
-        .query::<JobStreamParameters>()
-        .streams::<StreamEvent>(EVENT_STREAM),
+        api.get("/v1/events", Scope::Read, cluster_events)
+            .summary("Streams changes and progress.")
+            .query::<StreamParameters>()
+            .streams::<StreamEvent>(EVENT_STREAM)
+            .streams::<DatedLine>(LINES),
+        api.get("/v1/jobs/{id}/events", Scope::Read, job_events)
+            .summary("Follows a job until it ends.")
+            .query::<JobStreamParameters>()
+            .streams::<StreamEvent>(EVENT_STREAM),
     ]
 }
 

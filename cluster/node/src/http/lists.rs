@@ -21,14 +21,17 @@ use riftmesh_httpd::route::{Route, RouteMaker};
 /// The length of a job list without `limit`.
 const JOBS_LISTED: u32 = 100;
 
-pub fn routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+    let api = RouteMaker(node.clone());
     let routes = [
-        api.get("/v1/jobs", Read, jobs).summary("Lists jobs, newest first.")
-        .query::<JobParameters>()
-        .answers::<Envelope<Vec<JobAnswer>>>(),
-        api.get("/v1/history", Read, history).summary("Searches the jobs that have ended.")
-        .query::<HistoryParameters>()
-        .answers::<Envelope<HistoryAnswer<JobAnswer>>>(),
+        api.get("/v1/jobs", Read, jobs)
+            .summary("Lists jobs, newest first.")
+            .query::<JobParameters>()
+            .answers::<Envelope<Vec<JobAnswer>>>(),
+        api.get("/v1/history", Read, history)
+            .summary("Searches the jobs that have ended.")
+            .query::<HistoryParameters>()
+            .answers::<Envelope<HistoryAnswer<JobAnswer>>>(),
     ];
     routes.map(Route::query::<ReadParameter>).into()
 }

@@ -19,8 +19,8 @@ use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_membership::MembershipSettings;
 use riftmesh_statemachine::expiry::SILENCE_WITH_EVIDENCE;
-use riftmesh_transport::link::SharedLink;
 use riftmesh_transport::CallError;
+use riftmesh_transport::link::SharedLink;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -53,20 +53,25 @@ pub struct MeshHandler {
 
 type Handler = State<Arc<MeshHandler>>;
 
-pub fn routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(Arc::clone(&node.mesh));
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+    let api = RouteMaker(Arc::clone(&node.mesh));
     vec![
-        api.post("/v1/mesh/ping", Admin, ping).summary("Measures round trips to a node.")
-        .body::<PingRequest>()
-        .answers::<Envelope<PingAnswer>>(),
-        api.get("/v1/mesh/events", Read, events).summary("Streams changes of the mesh.")
-        .query::<Following>()
-        .streams::<MeshLine>(LINES)
-        .streams::<MeshLine>(TEXT),
-        api.get("/v1/mesh/timing", Read, timeouts).summary("Returns the mesh's timeouts.")
-        .answers::<Envelope<TimingAnswer>>(),
-        api.post("/v1/mesh/leave", Admin, leave).summary("Makes this node leave and stop.")
-        .body::<()>()
-        .answers::<Envelope<NodeId>>(),
+        api.post("/v1/mesh/ping", Admin, ping)
+            .summary("Measures round trips to a node.")
+            .body::<PingRequest>()
+            .answers::<Envelope<PingAnswer>>(),
+        api.get("/v1/mesh/events", Read, events)
+            .summary("Streams changes of the mesh.")
+            .query::<Following>()
+            .streams::<MeshLine>(LINES)
+            .streams::<MeshLine>(TEXT),
+        api.get("/v1/mesh/timing", Read, timeouts)
+            .summary("Returns the mesh's timeouts.")
+            .answers::<Envelope<TimingAnswer>>(),
+        api.post("/v1/mesh/leave", Admin, leave)
+            .summary("Makes this node leave and stop.")
+            .body::<()>()
+            .answers::<Envelope<NodeId>>(),
     ]
 }
 

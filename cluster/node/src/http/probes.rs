@@ -116,9 +116,11 @@ pub(crate) async fn start(
         work.spawn(connections::serve(listener, router, CONNECTIONS_MAX));
     }
     let api = RouteMaker(probes);
-let routes = [
-        api.get("/healthz", Access::Public, healthz).summary("Checks that the node's loops run."),
-        api.get("/readyz", Access::Public, readyz).summary("Checks that the node reaches a quorum."),
+    let routes = [
+        api.get("/healthz", Access::Public, healthz)
+            .summary("Checks that the node's loops run."),
+        api.get("/readyz", Access::Public, readyz)
+            .summary("Checks that the node reaches a quorum."),
     ];
     Ok(routes.map(|route| route.answers_with("text/plain")).into())
 }

@@ -23,18 +23,23 @@ const SAVE_MAX: Duration = Duration::from_secs(30);
 
 type Node = State<HttpHandlers>;
 
-pub fn routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+    let api = RouteMaker(node.clone());
     vec![
-        node.route::<RaftAnswer>("/v1/raft", Read, Query::Raft).summary("Returns this node's Raft status."),
-        api.post("/v1/raft/members", Admin, change_members).summary("Changes the voters.")
-        .body::<MemberRequest>()
-        .answers::<Envelope<MemberChangeAnswer>>(),
-        api.post("/v1/raft/snapshot", Admin, snapshot).summary("Takes a snapshot.")
-        .body::<()>()
-        .answers::<Envelope<SnapshotAnswer>>(),
-        api.get("/v1/raft/snapshot", Admin, saved_snapshot).summary("Downloads a new snapshot.")
-        .query::<ReadParameter>()
-        .answers_with(FILE),
+        node.route::<RaftAnswer>("/v1/raft", Read, Query::Raft)
+            .summary("Returns this node's Raft status."),
+        api.post("/v1/raft/members", Admin, change_members)
+            .summary("Changes the voters.")
+            .body::<MemberRequest>()
+            .answers::<Envelope<MemberChangeAnswer>>(),
+        api.post("/v1/raft/snapshot", Admin, snapshot)
+            .summary("Takes a snapshot.")
+            .body::<()>()
+            .answers::<Envelope<SnapshotAnswer>>(),
+        api.get("/v1/raft/snapshot", Admin, saved_snapshot)
+            .summary("Downloads a new snapshot.")
+            .query::<ReadParameter>()
+            .answers_with(FILE),
     ]
 }
 

@@ -22,15 +22,18 @@ use crate::peers::protocol::Inspection;
 pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(inspector));
     vec![
-        api.get("/v1/nodes/{node}/restart", Admin, latest).summary("Returns a node's build and its latest restart.")
-        .answers::<Envelope<RestartAnswer>>(),
-        api.post("/v1/nodes/{node}/restart", Admin, begin).summary("Begins to restart a node, whatever the state of the others.")
-        .body::<RestartOrder>()
-        .answers::<Envelope<RestartAnswer>>(),
-        api.post("/v1/builds", Admin, upload).summary("Stores a signed binary on this voter, for restarts.")
-        .query::<SignedBuild>()
-        .body_with(FILE)
-        .answers::<Envelope<BlobHash>>(),
+        api.get("/v1/nodes/{node}/restart", Admin, latest)
+            .summary("Returns a node's build and its latest restart.")
+            .answers::<Envelope<RestartAnswer>>(),
+        api.post("/v1/nodes/{node}/restart", Admin, begin)
+            .summary("Begins to restart a node, whatever the state of the others.")
+            .body::<RestartOrder>()
+            .answers::<Envelope<RestartAnswer>>(),
+        api.post("/v1/builds", Admin, upload)
+            .summary("Stores a signed binary on this voter, for restarts.")
+            .query::<SignedBuild>()
+            .body_with(FILE)
+            .answers::<Envelope<BlobHash>>(),
     ]
 }
 
@@ -43,7 +46,9 @@ async fn begin(
     Path(name): Path<String>,
     Json(order): Json<RestartOrder>,
 ) -> Answer {
-    Ok(json(node.member(&name, Inspection::Restart(Some(order))).await?))
+    Ok(json(
+        node.member(&name, Inspection::Restart(Some(order))).await?,
+    ))
 }
 
 fn not_stored(error: impl std::fmt::Display) -> AnswerError {

@@ -40,43 +40,65 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     groups.iter().flat_map(|group| group(node)).collect()
 }
 
-fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());vec![
-        node.route::<ClusterStatus>("/v1/status", Read, Query::Status).summary("Returns health, problems and progress."),
-        node.route::<LeaderAnswer>("/v1/leader", Read, Query::Leader).summary("Returns the leader."),
-        node.route::<QuorumAnswer>("/v1/quorum", Read, Query::Quorum).summary("Returns the state of each voter."),
-        node.route::<Vec<MemberAnswer>>("/v1/members", Read, Query::Members).summary("Lists the nodes."),
-        node.route::<Vec<LockAnswer>>("/v1/locks", Read, Query::Locks).summary("Lists the held locks."),
-        node.route::<Vec<SettingAnswer>>("/v1/settings", Read, Query::Settings).summary("Lists the settings."),
-        api.get("/v1/settings/changes", Read, setting_changes).summary("Lists changes of settings.")
-        .query::<ReadParameter>()
-        .query::<ChangesOf>()
-        .answers::<Envelope<Vec<SettingChangeAnswer>>>(),
+fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {
+    let api = RouteMaker(node.clone());
+    vec![
+        node.route::<ClusterStatus>("/v1/status", Read, Query::Status)
+            .summary("Returns health, problems and progress."),
+        node.route::<LeaderAnswer>("/v1/leader", Read, Query::Leader)
+            .summary("Returns the leader."),
+        node.route::<QuorumAnswer>("/v1/quorum", Read, Query::Quorum)
+            .summary("Returns the state of each voter."),
+        node.route::<Vec<MemberAnswer>>("/v1/members", Read, Query::Members)
+            .summary("Lists the nodes."),
+        node.route::<Vec<LockAnswer>>("/v1/locks", Read, Query::Locks)
+            .summary("Lists the held locks."),
+        node.route::<Vec<SettingAnswer>>("/v1/settings", Read, Query::Settings)
+            .summary("Lists the settings."),
+        api.get("/v1/settings/changes", Read, setting_changes)
+            .summary("Lists changes of settings.")
+            .query::<ReadParameter>()
+            .query::<ChangesOf>()
+            .answers::<Envelope<Vec<SettingChangeAnswer>>>(),
     ]
 }
 
-fn job_routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());vec![
-        node.route::<QueueView>("/v1/queue", Read, Query::Queue).summary("Summarizes the queue."),
-        node.route::<OrderMark>("/v1/orders", Read, Query::OrderMark).summary("Returns the mark that makes an order safe to retry."),
-        api.post("/v1/orders", Submit, order).summary("Changes the cluster.")
-        .body::<OrderRequest>()
-        .query::<OrderMark>()
-        .body_limit(ORDER_BYTES_MAX)
-        .answers::<Envelope<OrderAnswer>>(),
+fn job_routes(node: &HttpHandlers) -> Vec<Route> {
+    let api = RouteMaker(node.clone());
+    vec![
+        node.route::<QueueView>("/v1/queue", Read, Query::Queue)
+            .summary("Summarizes the queue."),
+        node.route::<OrderMark>("/v1/orders", Read, Query::OrderMark)
+            .summary("Returns the mark that makes an order safe to retry."),
+        api.post("/v1/orders", Submit, order)
+            .summary("Changes the cluster.")
+            .body::<OrderRequest>()
+            .query::<OrderMark>()
+            .body_limit(ORDER_BYTES_MAX)
+            .answers::<Envelope<OrderAnswer>>(),
     ]
 }
 
-fn trust_routes(node: &HttpHandlers) -> Vec<Route> {let api = RouteMaker(node.clone());vec![
-        node.route::<Vec<JoinTokenView>>("/v1/tokens", Admin, Query::Tokens).summary("Lists join tokens."),
-        node.route::<CertificatesAnswer>("/v1/certificates", Read, Query::Certificates).summary("Lists issued and revoked certificates."),
-        api.get("/v1/certificate", Read, own_certificate).summary("Returns this node's certificate.")
-        .answers::<Envelope<NodeCertificates>>(),
-        api.post("/v1/certificate/renew", Admin, renew_certificate).summary("Renews this node's certificate.")
-        .body::<()>()
-        .answers::<Envelope<NodeCertificates>>(),
-        node.route::<AuthorityAnswer>("/v1/authority", Read, Query::Authority).summary("Returns the certificate authority."),
-        api.post("/v1/authority/rotate", Admin, rotate_authority).summary("Rotates the certificate authority.")
-        .body::<()>()
-        .answers::<Envelope<NodeCertificates>>(),
+fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
+    let api = RouteMaker(node.clone());
+    vec![
+        node.route::<Vec<JoinTokenView>>("/v1/tokens", Admin, Query::Tokens)
+            .summary("Lists join tokens."),
+        node.route::<CertificatesAnswer>("/v1/certificates", Read, Query::Certificates)
+            .summary("Lists issued and revoked certificates."),
+        api.get("/v1/certificate", Read, own_certificate)
+            .summary("Returns this node's certificate.")
+            .answers::<Envelope<NodeCertificates>>(),
+        api.post("/v1/certificate/renew", Admin, renew_certificate)
+            .summary("Renews this node's certificate.")
+            .body::<()>()
+            .answers::<Envelope<NodeCertificates>>(),
+        node.route::<AuthorityAnswer>("/v1/authority", Read, Query::Authority)
+            .summary("Returns the certificate authority."),
+        api.post("/v1/authority/rotate", Admin, rotate_authority)
+            .summary("Rotates the certificate authority.")
+            .body::<()>()
+            .answers::<Envelope<NodeCertificates>>(),
     ]
 }
 
@@ -84,13 +106,20 @@ impl HttpHandlers {
     /// Makes a route that answers a fixed query with an `A`.
     pub fn route<A: JsonSchema>(&self, path: &'static str, scope: Scope, query: Query) -> Route {
         let handler = move |reader: Reader| async move { reader.answer(query).await.map(json) };
-        RouteMaker(self.clone()).get(path, scope, handler)
+        RouteMaker(self.clone())
+            .get(path, scope, handler)
             .query::<ReadParameter>()
             .answers::<Envelope<A>>()
     }
 }
 
-pub fn query_route<A: JsonSchema>(node: &HttpHandlers, path: &'static str, scope: Scope, summary: &'static str, query: Query) -> Route {
+pub fn query_route<A: JsonSchema>(
+    node: &HttpHandlers,
+    path: &'static str,
+    scope: Scope,
+    summary: &'static str,
+    query: Query,
+) -> Route {
     node.route::<A>(path, scope, query).summary(summary)
 }
 

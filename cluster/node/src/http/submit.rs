@@ -21,7 +21,9 @@ use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{JSON, Route, RouteMaker};
 
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
-    let route = RouteMaker(node.clone()).post("/v1/jobs", Scope::Submit, submit).summary("Submits jobs atomically and returns their ids.")
+    let route = RouteMaker(node.clone())
+        .post("/v1/jobs", Scope::Submit, submit)
+        .summary("Submits jobs atomically and returns their ids.")
         .body::<JobTexts>()
         .query::<SubmitParameters>()
         .body_limit(JOB_FILE_BYTES_MAX)

@@ -5,7 +5,7 @@
 //! that its job starts after one commit.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::{Millis, NodeId};

@@ -54,29 +54,36 @@ struct TargetGroup {
 pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(inspector));
     vec![
-        api.get("/metrics", Read, own_metrics).summary("Returns Prometheus metrics.")
-        .answers_with("text/plain"),
-        api.get("/v1/metrics/targets", Read, targets).summary("Lists the live nodes for Prometheus' HTTP service discovery.")
-        .query::<TargetFilter>()
-        .answers::<Vec<TargetGroup>>(),
-        api.get("/v1/nodes/{node}/metrics", Read, metrics).summary("Returns the Prometheus metrics of any node.")
-        .answers_with("text/plain"),
-        api.get("/v1/nodes/{node}/logs", Admin, logs).summary("Returns the end of a node's log.")
-        .query::<LogLength>()
-        .answers::<Envelope<NodeLogs>>(),
-        api.get("/v1/nodes/{node}/diagnosis", Admin, diagnosis).summary("Returns a node's state, options and last lines.")
-        .answers::<Envelope<NodeDiagnosis>>(),
-        api.get("/v1/events/history", Read, events).summary("Searches the events on this voter's disk.")
-        .query::<StoredEventQuery>()
-        .answers::<Envelope<StoredEventPage>>(),
-        api.get("/v1/events/recent", Read, recent_events).summary("Searches the same events backwards, newest first.")
-        .query::<StoredEventQuery>()
-        .answers::<Envelope<StoredEventPage>>(),
+        api.get("/metrics", Read, own_metrics)
+            .summary("Returns Prometheus metrics.")
+            .answers_with("text/plain"),
+        api.get("/v1/metrics/targets", Read, targets)
+            .summary("Lists the live nodes for Prometheus' HTTP service discovery.")
+            .query::<TargetFilter>()
+            .answers::<Vec<TargetGroup>>(),
+        api.get("/v1/nodes/{node}/metrics", Read, metrics)
+            .summary("Returns the Prometheus metrics of any node.")
+            .answers_with("text/plain"),
+        api.get("/v1/nodes/{node}/logs", Admin, logs)
+            .summary("Returns the end of a node's log.")
+            .query::<LogLength>()
+            .answers::<Envelope<NodeLogs>>(),
+        api.get("/v1/nodes/{node}/diagnosis", Admin, diagnosis)
+            .summary("Returns a node's state, options and last lines.")
+            .answers::<Envelope<NodeDiagnosis>>(),
+        api.get("/v1/events/history", Read, events)
+            .summary("Searches the events on this voter's disk.")
+            .query::<StoredEventQuery>()
+            .answers::<Envelope<StoredEventPage>>(),
+        api.get("/v1/events/recent", Read, recent_events)
+            .summary("Searches the same events backwards, newest first.")
+            .query::<StoredEventQuery>()
+            .answers::<Envelope<StoredEventPage>>(),
     ]
 }
 
 fn exposition(text: String) -> Response {
-([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response()
+    ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response()
 }
 
 async fn own_metrics(State(node): Node) -> Answer {
@@ -84,7 +91,9 @@ async fn own_metrics(State(node): Node) -> Answer {
 }
 
 async fn metrics(State(node): Node, Path(name): Path<String>) -> Answer {
-    node.member(&name, Inspection::Metrics).await.map(exposition)
+    node.member(&name, Inspection::Metrics)
+        .await
+        .map(exposition)
 }
 
 async fn logs(

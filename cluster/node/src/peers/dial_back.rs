@@ -31,7 +31,6 @@ const TRAIL_MAX: Duration = Duration::from_millis(500);
 const COPIES: usize = 6;
 const BETWEEN_COPIES: Duration = Duration::from_millis(20);
 
-
 /// A hash, so that a worker cannot choose what a voter sends to the machines around it.
 fn packet(nonce: u64) -> [u8; 32] {
     riftmesh_base::BlobHash::of(&nonce.to_be_bytes()).0

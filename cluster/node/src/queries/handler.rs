@@ -40,9 +40,9 @@ use crate::peers::answer::{Answer, may_be_behind, unavailable};
 use crate::peers::client::NodeClient;
 use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::{Request, Response};
+use crate::runtime::mutex::Mutex;
 use crate::runtime::settings::SettingRegistry;
 use crate::trust::Expiries;
-use crate::runtime::mutex::Mutex;
 
 /// The timeout for the linearizable read barrier.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
@@ -210,9 +210,7 @@ impl QueryHandler {
             Query::Status | Query::Members | Query::Models | Query::Progress | Query::Queue
         );
         is_shared.then(|| {
-            let mut all = self
-                .coalescers
-                .lock();
+            let mut all = self.coalescers.lock();
             Arc::clone(all.entry(format!("{query:?} {mode}")).or_default())
         })
     }

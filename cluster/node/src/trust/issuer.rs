@@ -35,7 +35,6 @@ pub struct Issuer {
     pub refusals: Arc<RejectedPeers>,
 }
 
-
 #[derive(Debug, PartialEq, Eq)]
 enum NotIssued {
     /// A permanent rejection, with its metric label and message.
@@ -144,7 +143,7 @@ impl Issuer {
     }
 
     /// Returns a certificate and that of its authority, as DER.
-fn certify(
+    fn certify(
         &self,
         key: &KeyRequest,
         node: NodeId,

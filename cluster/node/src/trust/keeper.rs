@@ -113,7 +113,8 @@ impl CertificateKeeper {
             expires: watch::Sender::new(Expiries::of(&identity.credential)),
             credential: Mutex::new(identity.credential),
             refusals: Arc::default(),
-            api: OnceLock::new(), wall: Box::new(wall_clock),
+            api: OnceLock::new(),
+            wall: Box::new(wall_clock),
         }
     }
 
@@ -273,7 +274,7 @@ async fn ask_voters(
             .renewed(&certificate, now)
             .map_err(|error| error.to_string()),
         Ok(other) => Err(format!("unexpected answer {other:?}")),
-Err(CallFailure::Refused(refusal)) => Err(refusal.to_string()),
+        Err(CallFailure::Refused(refusal)) => Err(refusal.to_string()),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -336,8 +337,8 @@ mod tests {
             let client = NodeClient::new(shared, Arc::new(asked.clone()), None, 1);
             let clock = Box::new(move || wall + Millis::from(began.elapsed()));
             let (name, client) = ("n".to_owned(), Arc::new(client));
-let mut keeper = CertificateKeeper::new(name, identity, Arc::clone(&link), client);
-keeper.wall = clock;
+            let mut keeper = CertificateKeeper::new(name, identity, Arc::clone(&link), client);
+            keeper.wall = clock;
             Self {
                 folder,
                 link,

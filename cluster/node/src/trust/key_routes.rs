@@ -26,12 +26,15 @@ pub fn routes(handler: &Arc<KeyHandler>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(handler));
     vec![
         whoami_route(),
-        api.get("/v1/keys", Scope::Admin, list).summary("Lists the API keys.")
-        .answers::<Envelope<Vec<KeyRecord>>>(),
-        api.get("/v1/keys/hashes", Scope::Read, hashes).summary("Lists the API keys without names, for servers that check them.")
-        .answers::<Envelope<KeyList>>(),
-        api.get("/v1/authority/certificates", Scope::Read, authorities).summary("Returns the PEM certificates that HTTPS clients must trust.")
-        .answers::<Envelope<String>>(),
+        api.get("/v1/keys", Scope::Admin, list)
+            .summary("Lists the API keys.")
+            .answers::<Envelope<Vec<KeyRecord>>>(),
+        api.get("/v1/keys/hashes", Scope::Read, hashes)
+            .summary("Lists the API keys without names, for servers that check them.")
+            .answers::<Envelope<KeyList>>(),
+        api.get("/v1/authority/certificates", Scope::Read, authorities)
+            .summary("Returns the PEM certificates that HTTPS clients must trust.")
+            .answers::<Envelope<String>>(),
     ]
 }
 

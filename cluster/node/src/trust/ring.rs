@@ -1,7 +1,7 @@
 //! The certificate authority keys that this node holds: the signing key and, during a rotation, a second one.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc};
+use std::sync::Arc;
 
 use anyhow::Context;
 use riftmesh_base::time::wall_clock;

@@ -134,7 +134,7 @@ impl VoterService {
     /// Waits until this node, as the leader, has applied every committed change of rights.
     pub(super) async fn catch_up(&self) -> Result<(), Response> {
         self.raft.leader_term().ok_or_else(|| self.not_leader())?;
-self.confirm().await
+        self.confirm().await
     }
 
     fn note_denial(&self, reason: &str) {

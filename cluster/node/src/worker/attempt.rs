@@ -12,7 +12,7 @@ use super::grant::{GrantRunner, GrantSignal};
 use super::process::{ChildEnd, RunningJob};
 use super::report::GrantEnd;
 use super::stall::{CHECK_INTERVAL, JobLimits, JobPace};
-use super::supervisor::{SAVE_MAX, Supervisor, Turn};
+use super::supervisor::{JobTurn, SAVE_MAX, Supervisor};
 use super::wire::{ChildLine, Saved};
 use crate::runtime::fault::MachineFault;
 
@@ -30,16 +30,16 @@ impl GrantRunner {
         let mut supervisor = Supervisor::new(&mut signal, limits, CHECK_INTERVAL.duration());
         loop {
             match supervisor.next(child.next_line()).await {
-                Turn::News(Some(ChildLine::Progress { done, total })) => {
+                JobTurn::News(Some(ChildLine::Progress { done, total })) => {
                     self.progress.set(done, total);
                     self.device.advance(done, total);
                 }
-                Turn::News(Some(ChildLine::Working)) => {}
-                Turn::News(Some(ChildLine::Saved { saved })) => {
+                JobTurn::News(Some(ChildLine::Working)) => {}
+                JobTurn::News(Some(ChildLine::Saved { saved })) => {
                     self.record_checkpoint(grant, saved, &mut checkpoints).await;
                 }
-                Turn::News(last) => return Ok(child.end(last).await),
-                Turn::Signal(signal @ (GrantSignal::Save | GrantSignal::Preempt))
+                JobTurn::News(last) => return Ok(child.end(last).await),
+                JobTurn::Signal(signal @ (GrantSignal::Save | GrantSignal::Preempt))
                     if !supervisor.is_stopping() =>
                 {
                     child.ask_to_save().await;
@@ -47,17 +47,17 @@ impl GrantRunner {
                     supervisor.stop_within((signal == GrantSignal::Preempt).then_some(SAVE_MAX));
                 }
                 // The caller handles the other signals, because they also end the wait for a checkpoint's commit.
-                Turn::Signal(_) | Turn::Checked(JobPace::Working) => {}
-                Turn::Checked(JobPace::OverTime) => {
+                JobTurn::Signal(_) | JobTurn::Checked(JobPace::Working) => {}
+                JobTurn::Checked(JobPace::OverTime) => {
                     return Err(GrantEnd::TimedOut(time.unwrap_or_default()));
                 }
-                Turn::Checked(JobPace::Stalled { silent, usual }) => {
+                JobTurn::Checked(JobPace::Stalled { silent, usual }) => {
                     let usual = usual.map(|usual| format!(", where it usually takes {usual}"));
                     let (job, usual) = (grant.job, usual.unwrap_or_default());
                     let why = format!("{job} has shown no progress for {silent}{usual}");
                     return Err(self.cannot_run(MachineFault::Stalled, why));
                 }
-                Turn::Overdue => {
+                JobTurn::Overdue => {
                     let why = "its process did not stop in time to save its work";
                     return Err(GrantEnd::Release(Loss::Process, why.to_owned()));
                 }

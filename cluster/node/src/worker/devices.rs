@@ -1,7 +1,7 @@
 //! Assigns jobs to a worker's devices, and tracks device cooldowns.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use riftmesh_base::FencingToken;
@@ -325,7 +325,10 @@ impl BoundDevice {
     }
 
     pub fn advance(&self, done: u64, total: u64) {
-        if let Some(job) = self.devices.states.lock()[self.index].jobs.get_mut(&self.token) {
+        if let Some(job) = self.devices.states.lock()[self.index]
+            .jobs
+            .get_mut(&self.token)
+        {
             job.left = (done > 0).then(|| total.saturating_sub(done));
         }
     }

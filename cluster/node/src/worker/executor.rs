@@ -1,7 +1,7 @@
 //! The seam between the agent, which holds the session, and whatever runs its jobs.
 
 use std::path::PathBuf;
-use std::sync::{Arc};
+use std::sync::Arc;
 
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::command::Body;

@@ -1,7 +1,7 @@
 //! Reads a runner's stdout, and passes each line to the job that it is about.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::FencingToken;

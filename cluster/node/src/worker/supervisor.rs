@@ -14,7 +14,7 @@ use super::stall::{JobLimits, JobPace, ProgressWatch};
 /// The time that a preempted job has to save its work. The rest of the grace period is for committing it.
 pub const SAVE_MAX: Duration = Duration::from_secs(PREEMPTION_GRACE.0 / 1_000 * 3 / 4);
 
-pub enum Turn<N> {
+pub enum JobTurn<N> {
     News(N),
     Signal(GrantSignal),
     /// The result of a periodic check. A job that is stopping has its own deadline, and so is never over time.
@@ -57,7 +57,7 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Waits for the next thing to act on. `news` must be cancel safe, and counts as a sign of life.
-    pub async fn next<N>(&mut self, news: impl Future<Output = N>) -> Turn<N> {
+    pub async fn next<N>(&mut self, news: impl Future<Output = N>) -> JobTurn<N> {
         // These two take turns at random, so that a job that floods its node is still checked.
         let news_or_check = async {
             tokio::select! {
@@ -70,17 +70,17 @@ impl<'a> Supervisor<'a> {
             biased;
             () = sleep_until(deadline.unwrap_or(self.began)), if deadline.is_some() => {
                 self.is_overdue = true;
-                return Turn::Overdue;
+                return JobTurn::Overdue;
             }
-            Ok(()) = self.signal.changed() => return Turn::Signal(*self.signal.borrow()),
+            Ok(()) = self.signal.changed() => return JobTurn::Signal(*self.signal.borrow()),
             news = news_or_check => news,
         };
         let now = self.began.elapsed().into();
         if let Some(news) = news {
             self.pace.heartbeat(now);
-            return Turn::News(news);
+            return JobTurn::News(news);
         }
-        Turn::Checked(match self.pace.check(now) {
+        JobTurn::Checked(match self.pace.check(now) {
             JobPace::OverTime if self.is_stopping => JobPace::Working,
             pace => pace,
         })

@@ -1,7 +1,7 @@
 //! Keeps one runner alive for a GPU, so that the device, its kernels and its networks outlast the jobs.
 
 use std::path::Path;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;

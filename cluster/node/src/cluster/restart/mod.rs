@@ -7,7 +7,7 @@ mod handover;
 mod sent;
 
 use std::path::PathBuf;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -25,8 +25,8 @@ pub use self::handover::{Handover, PROVEN_EXIT_CODE};
 use self::sent::SentBuilds;
 use crate::files::{BlobAccess, BlobPin};
 use crate::runtime::config::NodeConfig;
-use crate::trust::CertificateKeeper;
 use crate::runtime::mutex::Mutex;
+use crate::trust::CertificateKeeper;
 
 /// Long enough for a worker to open its session and begin a job.
 const PROBATION: Duration = Duration::from_secs(3);
@@ -79,8 +79,7 @@ impl Restarts {
 
     /// Keeps this binary for the other nodes, in place of the last one.
     pub(crate) fn offer(&self, hash: BlobHash) {
-        *self.offered.lock() =
-            Some((hash, self.blobs.pin(hash)));
+        *self.offered.lock() = Some((hash, self.blobs.pin(hash)));
     }
 
     pub(crate) fn offers(&self, blob: BlobHash) -> bool {

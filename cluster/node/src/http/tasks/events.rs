@@ -22,7 +22,8 @@ use super::{
 const INTERVAL: Duration = Duration::from_millis(100);
 
 pub fn route(handler: &Arc<TaskHandler>) -> Route {
-    RouteMaker(Arc::clone(handler)).get("/v1/tasks/events", Read, events)
+    RouteMaker(Arc::clone(handler))
+        .get("/v1/tasks/events", Read, events)
         .summary("Returns the next events of tasks.")
         .query::<TaskEventFilter>()
         .query::<WaitParameter>()
@@ -46,8 +47,8 @@ async fn events(
         return Err(AnswerError::Refused(why));
     }
     let voter = node.inspector.require_voter("list events")?;
-loop {
-let (store, viewer, task) = (voter.events.clone(), viewer.clone(), filter.task.clone());
+    loop {
+        let (store, viewer, task) = (voter.events.clone(), viewer.clone(), filter.task.clone());
         let wanted = move |event: &TaskEvent| {
             viewer.sees(&event.tenant) && task.as_ref().is_none_or(|task| *task == event.task)
         };

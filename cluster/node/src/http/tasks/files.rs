@@ -26,9 +26,9 @@ use tokio::time::{Duration, Instant};
 
 use super::results::INLINE_BYTES_MAX;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
+use crate::files::routes::blob_chunks;
 use crate::jobs::task_view::{Found, has_ended};
 use crate::peers::protocol::Inspection;
-use crate::files::routes::blob_chunks;
 
 /// The interval at which a reader looks whether a job has begun to print.
 const LOG_INTERVAL: Duration = Duration::from_millis(200);
@@ -70,16 +70,19 @@ struct LogPlace {
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(handler));
     vec![
-        api.get("/v1/tasks/{id}/files", Read, list).summary("Lists the files of a task.")
-        .query::<InFolder>()
-        .answers::<Envelope<Vec<FileInfo>>>(),
-        api.get("/v1/tasks/{id}/file", Read, download).summary("Downloads one of them, or a `Range` of it.")
-        .query::<OneFile>()
-        .answers_with(FILE),
-        api.get("/v1/tasks/{id}/log", Read, log).summary("Returns what a task has printed.")
-        .query::<LogPlace>()
-        .query::<WaitParameter>()
-        .answers::<Envelope<LogPage>>(),
+        api.get("/v1/tasks/{id}/files", Read, list)
+            .summary("Lists the files of a task.")
+            .query::<InFolder>()
+            .answers::<Envelope<Vec<FileInfo>>>(),
+        api.get("/v1/tasks/{id}/file", Read, download)
+            .summary("Downloads one of them, or a `Range` of it.")
+            .query::<OneFile>()
+            .answers_with(FILE),
+        api.get("/v1/tasks/{id}/log", Read, log)
+            .summary("Returns what a task has printed.")
+            .query::<LogPlace>()
+            .query::<WaitParameter>()
+            .answers::<Envelope<LogPage>>(),
     ]
 }
 

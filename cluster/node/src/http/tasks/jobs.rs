@@ -60,29 +60,42 @@ struct TaskChange {
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(handler));
     vec![
-        api.get("/v1/tasks", Read, list).summary("Lists tasks and arrays, newest first.")
-        .query::<TaskFilter>()
-        .answers::<Envelope<TaskList>>(),
-        api.get("/v1/tasks/offers", Read, offers).summary("Lists the tasks that workers offer.")
-        .answers::<Envelope<Vec<OfferedTask>>>(),
-        api.post("/v1/tasks/wait", Read, wait_any).summary("Waits until one of these tasks has ended.")
-        .body::<WaitRequest>()
-        .answers::<Envelope<EndedTasks>>(),
-        api.get("/v1/tasks/{id}", Read, show).summary("Returns a task, an array or a member.")
-        .query::<Member>()
-        .query::<WaitParameter>()
-        .answers::<Envelope<TaskJob>>(),
-        api.get("/v1/tasks/{id}/results", Read, results).summary("Returns the next results of an array.")
-        .query::<Cursor>()
-        .query::<WaitParameter>()
-        .answers::<Envelope<ResultPage>>(),
-        api.get("/v1/tasks/{id}/why", Read, why).summary("Says for each worker what keeps a job waiting.")
-        .answers::<Envelope<WhyAnswer>>(),
-        api.post("/v1/tasks/{id}/cancel", Submit, cancel).summary("Cancels a task or an array.").body::<TaskChange>().answers::<Envelope<TaskJob>>(),
-        api.post("/v1/tasks/{id}/retry", Submit, retry).summary("Runs a failed task again, or an array's failed members.").body::<TaskChange>().answers::<Envelope<TaskJob>>(),
-        api.post("/v1/tasks/{id}/delete", Submit, delete).summary("Deletes a finished task with its results and files.")
-        .body::<TaskChange>()
-        .answers::<Envelope<JobId>>(),
+        api.get("/v1/tasks", Read, list)
+            .summary("Lists tasks and arrays, newest first.")
+            .query::<TaskFilter>()
+            .answers::<Envelope<TaskList>>(),
+        api.get("/v1/tasks/offers", Read, offers)
+            .summary("Lists the tasks that workers offer.")
+            .answers::<Envelope<Vec<OfferedTask>>>(),
+        api.post("/v1/tasks/wait", Read, wait_any)
+            .summary("Waits until one of these tasks has ended.")
+            .body::<WaitRequest>()
+            .answers::<Envelope<EndedTasks>>(),
+        api.get("/v1/tasks/{id}", Read, show)
+            .summary("Returns a task, an array or a member.")
+            .query::<Member>()
+            .query::<WaitParameter>()
+            .answers::<Envelope<TaskJob>>(),
+        api.get("/v1/tasks/{id}/results", Read, results)
+            .summary("Returns the next results of an array.")
+            .query::<Cursor>()
+            .query::<WaitParameter>()
+            .answers::<Envelope<ResultPage>>(),
+        api.get("/v1/tasks/{id}/why", Read, why)
+            .summary("Says for each worker what keeps a job waiting.")
+            .answers::<Envelope<WhyAnswer>>(),
+        api.post("/v1/tasks/{id}/cancel", Submit, cancel)
+            .summary("Cancels a task or an array.")
+            .body::<TaskChange>()
+            .answers::<Envelope<TaskJob>>(),
+        api.post("/v1/tasks/{id}/retry", Submit, retry)
+            .summary("Runs a failed task again, or an array's failed members.")
+            .body::<TaskChange>()
+            .answers::<Envelope<TaskJob>>(),
+        api.post("/v1/tasks/{id}/delete", Submit, delete)
+            .summary("Deletes a finished task with its results and files.")
+            .body::<TaskChange>()
+            .answers::<Envelope<JobId>>(),
     ]
 }
 

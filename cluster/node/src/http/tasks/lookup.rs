@@ -20,9 +20,11 @@ const RESULT_BYTES_MAX: u64 = 64 << 10;
 pub fn route(tasks: &Arc<TaskHandler>, node: &HttpHandlers) -> Route {
     let tasks = Arc::clone(tasks);
     let handler = move |reader, viewer, id| find(tasks, reader, viewer, id);
-let api = RouteMaker(node.clone());api.get("/v1/jobs/{id}", Read, handler).summary("Returns a job.")
-    .query::<ReadParameter>()
-    .answers::<Envelope<JobAnswer>>()
+    let api = RouteMaker(node.clone());
+    api.get("/v1/jobs/{id}", Read, handler)
+        .summary("Returns a job.")
+        .query::<ReadParameter>()
+        .answers::<Envelope<JobAnswer>>()
 }
 
 async fn find(

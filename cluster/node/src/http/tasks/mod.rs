@@ -67,7 +67,7 @@ pub fn routes(handler: &Arc<TaskHandler>, node: &HttpHandlers) -> Vec<Route> {
     let groups = [submit::routes, jobs::routes, files::routes];
     let routes = groups.iter().flat_map(|group| group(handler));
     let single = [events::route(handler), lookup::route(handler, node)];
-routes.chain(single).collect()
+    routes.chain(single).collect()
 }
 
 impl TaskHandler {

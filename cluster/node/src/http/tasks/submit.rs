@@ -63,14 +63,23 @@ struct ForTenant {
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(handler));
     vec![
-        api.post("/v1/tasks", Submit, submit).summary("Submits a task or an array.")
-        .body::<TaskText>()
-        .query::<WaitParameter>()
-        .body_limit(TEXT_BYTES_MAX)
-        .answers::<Envelope<TaskJob>>(),
-        api.get("/v1/uploads/{sha256}", Submit, status).summary("Says whether a piece has been uploaded, and then keeps it for one submission.").query::<ForTenant>().answers::<Envelope<UploadStatus>>(),
-        api.post("/v1/uploads/{sha256}", Submit, upload).summary("Uploads a piece of at most 16 MiB.").query::<ForTenant>().answers::<Envelope<UploadStatus>>()
-        .body_with(FILE),
+        api.post("/v1/tasks", Submit, submit)
+            .summary("Submits a task or an array.")
+            .body::<TaskText>()
+            .query::<WaitParameter>()
+            .body_limit(TEXT_BYTES_MAX)
+            .answers::<Envelope<TaskJob>>(),
+        api.get("/v1/uploads/{sha256}", Submit, status)
+            .summary(
+                "Says whether a piece has been uploaded, and then keeps it for one submission.",
+            )
+            .query::<ForTenant>()
+            .answers::<Envelope<UploadStatus>>(),
+        api.post("/v1/uploads/{sha256}", Submit, upload)
+            .summary("Uploads a piece of at most 16 MiB.")
+            .query::<ForTenant>()
+            .answers::<Envelope<UploadStatus>>()
+            .body_with(FILE),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! Records keep-alives and expires the sessions of failed workers while this voter leads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;

@@ -2,7 +2,7 @@
 //! the other voters copy it from there.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::SessionId;

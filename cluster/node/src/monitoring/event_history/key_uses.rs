@@ -1,7 +1,7 @@
 //! Hands the orders that came with an API key from the leader to its recorder. The log has no field for the key, so no
 //! other voter can record it.
 
-use std::sync::{Arc};
+use std::sync::Arc;
 
 use riftmesh_api::event_history::StoredEvent;
 use riftmesh_base::Millis;

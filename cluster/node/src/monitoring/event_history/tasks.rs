@@ -110,7 +110,7 @@ impl EventStore {
 
     /// Removes the events of the entries after `index`, which a forced recovery may have dropped.
     pub(super) fn cut_tasks_after(&self, index: LogIndex) -> io::Result<()> {
-let folder = &self.tasks.0;
+        let folder = &self.tasks.0;
         for file in folder.files()?.iter().rev() {
             let bytes = folder.read(file, file.start, file.end - file.start)?;
             let lines = bytes.split_inclusive(|byte| *byte == b'\n');
@@ -217,7 +217,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut log = EventStore::new(dir.path());
         log.tasks.0.file_bytes = 1_000;
-        log.append_tasks(&Vec::from_iter((1..=30).map(event))).unwrap();
+        log.append_tasks(&Vec::from_iter((1..=30).map(event)))
+            .unwrap();
         log.cut_tasks_after(LogIndex(2)).unwrap();
         log.append_tasks(&[event(4)]).unwrap();
         let events = log.task_page(id(0), 100, |_| true).unwrap().events;
@@ -229,7 +230,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut log = EventStore::new(dir.path());
         (log.tasks.0.file_bytes, log.tasks.0.files_max) = (50_000, 8);
-        log.append_tasks(&Vec::from_iter((1..=2_000).map(event))).unwrap();
+        log.append_tasks(&Vec::from_iter((1..=2_000).map(event)))
+            .unwrap();
         log.append_tasks(&Vec::from_iter((1_900..=4_000).map(event)))
             .unwrap();
         assert!(log.task_page(id(5), 1, |_| true).unwrap().gap);

@@ -118,13 +118,13 @@ impl HealthDriver {
         let reserve = raft.read(|_, state| chosen_reserve(state));
         let is_short = |node: &NodeId| {
             let disk = self.monitor.memory().vitals.get(node)?.vitals.disk()?;
-Some(disk.is_short(reserve))
+            Some(disk.is_short(reserve))
         };
         if !raft.leads() || is_short(&raft.node()) != Some(true) {
             return;
         }
         let voters = self.monitor.voters().into_iter();
-for voter in voters.filter(|voter| is_short(voter) == Some(false)) {
+        for voter in voters.filter(|voter| is_short(voter) == Some(false)) {
             match raft.transfer_leader(Some(voter), deadlines::QUERY).await {
                 Ok(_) => {
                     return tracing::warn!(to = %voter, "handed over the leadership, because this disk is almost full");

@@ -19,9 +19,9 @@ use crate::cluster::bootstrap::Introductions;
 use crate::files::surveyor::Surveyor;
 use crate::jobs::sessions::LiveProgress;
 use crate::peers::gossip::SharedMesh;
+use crate::runtime::mutex::Mutex;
 use crate::runtime::settings::SettingRegistry;
 use crate::trust::Expiries;
-use crate::runtime::mutex::Mutex;
 
 pub struct HealthReport {
     /// All problems, worst first.

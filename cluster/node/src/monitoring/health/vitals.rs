@@ -48,13 +48,16 @@ pub async fn ask(client: &NodeClient, member: &MeshMember) -> Option<VitalsReadi
 
 /// Answers a voter's [`Request::Vitals`] and [`Request::ApiCertificate`] on any node, and passes other requests on.
 pub(crate) struct VitalsService {
-    pub inner: Arc<dyn LocalService>, pub dir: PathBuf, pub blobs: Arc<BlobAccess>, pub raft: Option<RaftNode>, pub keeper: Arc<CertificateKeeper>,
+    pub inner: Arc<dyn LocalService>,
+    pub dir: PathBuf,
+    pub blobs: Arc<BlobAccess>,
+    pub raft: Option<RaftNode>,
+    pub keeper: Arc<CertificateKeeper>,
     /// One permit, so that a hung disk blocks one thread and not one per request.
     pub disk: Arc<Semaphore>,
 }
 
 impl VitalsService {
-
     async fn measure(&self) -> anyhow::Result<Vitals> {
         let permit =
             tokio::time::timeout(TIMEOUT, Arc::clone(&self.disk).acquire_owned()).await??;

@@ -26,7 +26,11 @@ struct Sender {
     turn: Arc<Semaphore>,
 }
 
-pub fn routes(responder: Responder, ring: Option<AuthorityRing>, inspector: Arc<Inspector>) -> Vec<Route> {
+pub fn routes(
+    responder: Responder,
+    ring: Option<AuthorityRing>,
+    inspector: Arc<Inspector>,
+) -> Vec<Route> {
     let api = RouteMaker(Arc::new(Sender {
         responder,
         ring,
@@ -99,12 +103,16 @@ async fn seal_address(
                     .to_owned(),
             )
         })?;
-    let sealed = sender.ring.as_ref()
+    let sealed = sender
+        .ring
+        .as_ref()
         .and_then(|ring| seal::seal(&ring.present(), &webhook))
         .ok_or_else(|| {
             AnswerError::Invalid(
                 "this node has no credential to encrypt the address with; ask a voter".to_owned(),
             )
         })?;
-    Ok(sender.responder.answer(ReadMode::Gossip, SealAnswer { sealed }))
+    Ok(sender
+        .responder
+        .answer(ReadMode::Gossip, SealAnswer { sealed }))
 }

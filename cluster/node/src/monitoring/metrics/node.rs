@@ -9,10 +9,10 @@ use riftmesh_transport::QuicLink;
 
 use crate::peers::gossip::event_log::MeshLog;
 use crate::peers::gossip::{MeshState, SharedMesh};
+use crate::runtime::disk::DiskSpace;
 use crate::trust::CertificateKeeper;
 use crate::worker::WorkerDevices;
 use crate::worker::wire::DeviceTotals;
-use crate::runtime::disk::DiskSpace;
 use riftmesh_httpd::metrics::exposition::Exposition;
 use riftmesh_httpd::metrics::http::HttpMetrics;
 use riftmesh_httpd::metrics::process::write_process;

@@ -45,7 +45,7 @@ impl NodeClient {
         // During a rollout, the leader may be of a build that cannot decode what a later level has added.
         if let Some(needed @ 10..) = exchange.endings.iter().map(Body::first_level).max() {
             let level = self.level(needed, deadlines::COMMAND).await?;
-let endings = exchange.endings.into_iter();
+            let endings = exchange.endings.into_iter();
             exchange.endings = endings.map(|body| body.at_level(level)).collect();
         }
         let answer = tokio::select! {

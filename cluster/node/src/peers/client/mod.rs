@@ -2,7 +2,6 @@
 
 mod exchange;
 pub mod factory;
-
 pub mod keyed;
 mod rounds;
 
@@ -14,10 +13,8 @@ use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Sequence};
-
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
-
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 pub use self::exchange::ExchangeError;
@@ -244,7 +241,9 @@ impl NodeClient {
             Attempt::Answer(Response::NotLeader { hint, .. }) if hint.is_some() => {
                 *self.leader.lock() = *hint;
             }
-            Attempt::Answer(Response::NotLeader { .. }) | Attempt::NotDone(_) | Attempt::Lost(_) => self.forget(target),
+            Attempt::Answer(Response::NotLeader { .. })
+            | Attempt::NotDone(_)
+            | Attempt::Lost(_) => self.forget(target),
             Attempt::Answer(_) => {}
         }
     }

@@ -1,7 +1,7 @@
 //! A ring buffer of the membership events that this node has observed, which readers can follow.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc};
+use std::sync::Arc;
 
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId};

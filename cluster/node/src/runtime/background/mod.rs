@@ -3,7 +3,7 @@
 pub mod leadership;
 pub mod watchdog;
 
-use std::sync::{Arc};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -53,9 +53,7 @@ impl Background {
         work: impl FnOnce(CancellationToken) -> F,
     ) {
         let handle = self.runtime.spawn(work(self.stop.clone()));
-        self.running
-            .lock()
-            .push(handle);
+        self.running.lock().push(handle);
     }
 
     /// Makes the node fail if `reason` ever completes.
@@ -88,8 +86,7 @@ impl Background {
     /// Stops all work and waits for it.
     pub async fn stop(&self) {
         self.stop.cancel();
-        let running =
-            std::mem::take(&mut *self.running.lock());
+        let running = std::mem::take(&mut *self.running.lock());
         for handle in running {
             if let Err(error) = handle.await {
                 tracing::warn!(%error, "background work failed during shutdown");

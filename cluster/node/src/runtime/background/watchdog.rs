@@ -1,7 +1,7 @@
 //! Records when a voter's periodic loops last made progress, so that `/healthz` can name one that hangs.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -27,7 +27,9 @@ impl Watchdog {
     }
 
     pub fn check(&self) -> Result<(), String> {
-        match self.0.lock()
+        match self
+            .0
+            .lock()
             .iter()
             .find(|(_, at)| at.elapsed() > SILENCE_MAX)
         {

@@ -2,7 +2,7 @@
 //! container is replaced, so names are resolved on demand and again while no peer responds.
 
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -103,7 +103,14 @@ impl HostList {
     /// Returns the cached addresses of all hosts, without duplicates.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let mut all: Vec<SocketAddr> = Vec::new();
-        for address in self.0.found.lock().hosts.iter().flat_map(|host| &host.addresses) {
+        for address in self
+            .0
+            .found
+            .lock()
+            .hosts
+            .iter()
+            .flat_map(|host| &host.addresses)
+        {
             if !all.contains(address) {
                 all.push(*address);
             }
@@ -236,7 +243,7 @@ mod tests {
     fn hosts(list: &[&str], names: &Names) -> HostList {
         let names = Arc::clone(names);
         let resolver = move |host: &str, port| {
-            let names = names.lock().unwrap();
+            let names = names.lock();
             let ips = names
                 .get(host)
                 .ok_or_else(|| io::Error::other("Name not known"))?;
@@ -267,7 +274,7 @@ mod tests {
                 "cannot find the address of all:7710: Name not known"
             ]
         );
-        names.lock().unwrap().extend([
+        names.lock().extend([
             ("node-b", vec!["10.0.0.2"]),
             ("all", vec!["10.0.0.3", "fd00::4"]),
         ]);
@@ -281,10 +288,10 @@ mod tests {
         ];
         assert_eq!(texts(seeds.fresh(SHORT_TTL).await), all);
         assert!(seeds.missing().is_empty());
-        names.lock().unwrap().clear();
+        names.lock().clear();
         sleep(SHORT_TTL).await;
         assert_eq!(texts(seeds.fresh(SHORT_TTL).await), all);
-        names.lock().unwrap().insert("node-b", vec!["10.0.0.9"]);
+        names.lock().insert("node-b", vec!["10.0.0.9"]);
         assert_eq!(texts(seeds.look_up_now())[1], "10.0.0.9:7700");
     }
 
@@ -297,7 +304,7 @@ mod tests {
         let count = Arc::clone(&asked);
         let resolver = move |_: &str, _| {
             count.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
-            held.lock().unwrap().recv().unwrap_err();
+            held.lock().recv().unwrap_err();
             Ok(Vec::new())
         };
         let list = ["10.0.0.1", "node-b"].map(|host| host.parse().unwrap());

@@ -8,10 +8,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use riftmesh_userio::path::if_present;
 use rustix::fs::{FallocateFlags, fallocate};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use riftmesh_userio::path::if_present;
 
 use super::DiskSpace;
 

@@ -16,7 +16,7 @@ use crate::runtime::disk::DiskSpace;
 use crate::worker::executor::ProgressCell;
 use crate::worker::grant::GrantSignal;
 use crate::worker::stall::{JobLimits, JobPace};
-use crate::worker::supervisor::{SAVE_MAX, Supervisor, Turn};
+use crate::worker::supervisor::{JobTurn, SAVE_MAX, Supervisor};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The time from SIGTERM to SIGKILL for a job that has nothing to save.
@@ -85,19 +85,19 @@ impl ProgramAttempt<'_> {
         let (mut first_stop, mut measure) = (None, Instant::now());
         let end = loop {
             let stop = match supervisor.next(program.next(self.log)).await {
-                Turn::News(ProgramEvent::Ended(end)) => break end,
-                Turn::News(ProgramEvent::Progress(done, total)) => {
+                JobTurn::News(ProgramEvent::Ended(end)) => break end,
+                JobTurn::News(ProgramEvent::Progress(done, total)) => {
                     self.progress.set(done, total);
                     None
                 }
-                Turn::Signal(signal) => Stop::for_signal(signal),
-                Turn::Checked(JobPace::OverTime) => Some(Stop {
+                JobTurn::Signal(signal) => Stop::for_signal(signal),
+                JobTurn::Checked(JobPace::OverTime) => Some(Stop {
                     result: TaskResult::TimedOut,
                     grace: STOP_GRACE,
                 }),
-                Turn::Checked(_) if supervisor.is_stopping() => None,
-                Turn::Checked(_) => self.check_disk(&mut measure, program.workspace()).await,
-                Turn::Overdue => {
+                JobTurn::Checked(_) if supervisor.is_stopping() => None,
+                JobTurn::Checked(_) => self.check_disk(&mut measure, program.workspace()).await,
+                JobTurn::Overdue => {
                     program.kill().await;
                     None
                 }

@@ -169,7 +169,9 @@ impl Programs {
         let (job, token) = (grant.job, grant.token);
         let level = persist(job, is_done, || self.client.level(10, COPY_PATIENCE)).await?;
         let mut packer = OutputPacker {
-            workspace, keeps_layout: level >= 10, log,
+            workspace,
+            keeps_layout: level >= 10,
+            log,
         };
         let stored = self.blobs.new_files(move |files| {
             let [output, state] =
@@ -187,7 +189,6 @@ impl Programs {
         persist(job, is_done, publish).await?;
         Ok(stored)
     }
-
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The idle reapers of a node, with their warm programs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -16,8 +16,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::ProgramConfig;
-use crate::worker::grant::WORK_DIR;
 use crate::runtime::mutex::Mutex;
+use crate::worker::grant::WORK_DIR;
 
 /// The time for which a warm program is not replaced again for new files beside it, unless they are code or a job
 /// fails. Otherwise a script that saves each result there would make every job start a process.
@@ -153,7 +153,11 @@ impl SlotPool {
         slot.jobs_left -= 1;
         slot.expires = Instant::now() + IDLE_MAX;
         if slot.jobs_left > 0 {
-            self.idle.lock().entry(slot.task.clone()).or_default().push(slot);
+            self.idle
+                .lock()
+                .entry(slot.task.clone())
+                .or_default()
+                .push(slot);
         }
     }
 
