@@ -61,8 +61,8 @@ impl Default for Recipe {
 }
 
 impl Recipe {
-    /// Returns the usual share of material after this many games. The outcomes of a few thousand games do not show
-    /// what one move is worth, and a search that follows such values trains their noise into the policy.
+    /// Returns the usual share of material for a window of this many games. The outcomes of a few thousand games do
+    /// not show what one move is worth, and a search that follows such values trains their noise into the policy.
     pub fn material_percent_after(games: u64) -> u32 {
         const FIRST_PERCENT: u64 = 70;
         const HALVING_GAMES: u64 = 2_000;

@@ -71,7 +71,8 @@ impl ExperimentRun {
     ) -> anyhow::Result<()> {
         while !stop.load(Ordering::Relaxed) {
             let mut entry = self.entry.clone();
-            grow_with_games(&mut entry, self.games);
+            let rows = self.segments.iter().map(|(.., rows)| rows).sum();
+            grow_with_games(&mut entry, self.games, rows);
             let settings = &entry.settings;
             let rows_due = if self.network.is_some() {
                 settings.rows_step

@@ -21,7 +21,8 @@ pub fn grow(entry: &mut ListEntry, state: &State) {
     let champion = state
         .champion(name)
         .and_then(|hash| state.model(name, hash));
-    grow_with_games(entry, state.ledger(name).games);
+    let ledger = state.ledger(name);
+    grow_with_games(entry, ledger.games, ledger.rows);
     if let Some(shape) = champion.and_then(|model| model.record.shape.parse().ok()) {
         follow_shape(entry, shape);
     }
@@ -36,9 +37,12 @@ pub fn follow_shape(entry: &mut ListEntry, shape: NetShape) {
     }
 }
 
-pub fn grow_with_games(entry: &mut ListEntry, games: u64) {
+/// Adjusts `entry` to a run that has played `games` with `rows` in all.
+pub fn grow_with_games(entry: &mut ListEntry, games: u64, rows: u64) {
     if entry.settings.outgrows_material {
-        entry.settings.recipe.material_percent = Recipe::material_percent_after(games);
+        // The network's values are only as good as the outcomes that it is still trained on.
+        let in_window = games.saturating_mul(entry.settings.window(rows)) / rows.max(1);
+        entry.settings.recipe.material_percent = Recipe::material_percent_after(in_window);
     }
     let doublings = growth_steps(games, FIRST_DOUBLING_GAMES).min(DOUBLINGS_MAX);
     let Some(last) = doublings.checked_sub(1) else {

@@ -138,7 +138,8 @@ fn jobs_carry_a_share_of_material_that_falls_unless_it_is_set() {
             _ => None,
         };
     let mut cluster = after(2_000);
-    for (value, percent) in [("auto", 35), ("50", 50)] {
+    // The window has 1,624 of these games.
+    for (value, percent) in [("auto", 38), ("50", 50)] {
         cluster.set("material-percent", value);
         assert_eq!(carried(&cluster), Some(percent));
     }
