@@ -142,7 +142,7 @@ impl Cluster {
             .collect()
     }
 
-    fn upload_folder(&mut self) {
+    fn upload_folder_from(&mut self, holder: NodeId) {
         let file = |hash, parts| NewUpload {
             hash,
             bytes: 1,
@@ -152,7 +152,7 @@ impl Cluster {
         self.done(Body::Task(TaskVerb::Upload {
             by: Uploader::Tenant(String::new()),
             files: vec![file(PIECE, Vec::new()), file(FOLDER, vec![PIECE])],
-            holder: VOTER,
+            holder,
             quota: 9,
         }));
     }
@@ -216,7 +216,7 @@ fn an_earlier_worker_runs_tasks_until_the_upgrade_and_again_once_it_is_allowed()
 fn an_upload_waits_for_no_store_that_may_not_have_it() {
     for store in [false, true] {
         let mut cluster = Cluster::new(10, rights(&[], store));
-        cluster.upload_folder();
+        cluster.upload_folder_from(VOTER);
         assert_eq!(cluster.0.has_second_copy(PIECE, VOTER), !store);
         cluster.apply(Body::DrainNode {
             node: WORKER,
@@ -230,9 +230,20 @@ fn an_upload_waits_for_no_store_that_may_not_have_it() {
 }
 
 #[test]
+fn a_workers_own_copy_is_not_enough_while_the_only_voter_drains() {
+    let mut cluster = Cluster::new(10, NodeRights::default());
+    cluster.upload_folder_from(WORKER);
+    cluster.done(Body::DrainNode {
+        node: VOTER,
+        grace: None,
+    });
+    assert!(!cluster.0.has_second_copy(PIECE, WORKER));
+}
+
+#[test]
 fn a_grant_names_its_folders_and_their_pieces() {
     let mut cluster = Cluster::new(10, rights(&["a"], false));
-    cluster.upload_folder();
+    cluster.upload_folder_from(VOTER);
     let mut spec = TaskSpec::plain(Task::Named("a".into()), "{}");
     let inputs = vec![TaskInput {
         folder: Some(FOLDER),

@@ -71,24 +71,23 @@ impl VoterService {
         Ok(turn)
     }
 
-    /// Returns the limit for an upload. Finished work is worth more than an exact quota, so the files of an attempt,
-    /// which has `bytes` of them, may take its tenant to twice the quota. Beyond the quota its other tasks wait.
+    /// Returns the limit for an upload that has `bytes` in all.
     pub(super) async fn quota_for(&self, by: &Uploader, bytes: u64) -> Result<u64, Response> {
-        let quota = self.raft.read(|_, state| state.task_quota());
-        match by {
-            Uploader::Tenant(_) => Ok(quota),
-            Uploader::Attempt { .. } if bytes <= quota => Ok(quota * 2),
-            Uploader::Attempt { .. } => {
-                // This refusal ends the job, so only a leader with the present state may give it.
-                self.catch_up().await?;
-                let reason = format!(
-                    "they take {} MiB, and the tenant's whole quota is {} MiB; raise `tasks.quota-mib`",
-                    bytes.div_ceil(1 << 20),
-                    quota >> 20
-                );
-                Err(Response::Invalid { reason })
-            }
+        let limit = self.raft.read(|_, state| match by {
+            Uploader::Tenant(_) => Some(state.task_quota()),
+            Uploader::Attempt { job, token } => state.attempt_quota(*job, *token, bytes),
+        });
+        if let Some(limit) = limit {
+            return Ok(limit);
         }
+        // This refusal ends the job, so only a leader with the present state may give it.
+        self.catch_up().await?;
+        let reason = format!(
+            "they take {} MiB, and the tenant's whole quota is {} MiB; raise `tasks.quota-mib`",
+            bytes.div_ceil(1 << 20),
+            self.raft.read(|_, state| state.full_task_quota()) >> 20
+        );
+        Err(Response::Invalid { reason })
     }
 
     async fn check_room(&self, class: FileClass, bytes: u64) -> Result<(), Response> {

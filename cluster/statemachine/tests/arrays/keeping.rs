@@ -4,6 +4,7 @@ use riftmesh_statemachine::bounds::{
     LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX, TASK_ROOM_BYTES, UPLOAD_LEASE,
 };
 use riftmesh_statemachine::cause::Cause;
+use riftmesh_statemachine::files::{FileVerb, StoreOffer};
 use riftmesh_statemachine::form;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
@@ -273,6 +274,41 @@ fn the_files_of_an_attempt_last_as_long_as_it_does() {
             cluster.end(&granted, TaskResult::Cancelled.into());
         }
         assert_eq!(cluster.state.uploaded_bytes(""), 0);
+    }
+}
+
+#[test]
+fn finished_jobs_keep_their_files_while_the_stores_are_short_of_disk() {
+    let mut cluster = Cluster::new();
+    let offer = StoreOffer {
+        budget: 10,
+        zone: None,
+    };
+    let (node, verb) = (NodeId(2), FileVerb::Offer(Some(offer)));
+    cluster.apply(Body::Files { node, verb });
+    assert_eq!(cluster.state.task_quota(), 5);
+    cluster.submit(task_of(""));
+    cluster.submit(task_of(""));
+    let granted = cluster.claim(2, 3);
+    let mut upload_half = |attempt: usize, name: &str| {
+        let (job, token) = (granted[attempt].grant.job, granted[attempt].grant.token);
+        assert_eq!(cluster.state.attempt_quota(job, token, 101 << 30), None);
+        let files = vec![NewUpload {
+            hash: file(name),
+            bytes: 10,
+            sha256: None,
+            parts: Vec::new(),
+        }];
+        let upload = TaskVerb::Upload {
+            by: Uploader::Attempt { job, token },
+            files,
+            holder: node,
+            quota: cluster.state.attempt_quota(job, token, 20).unwrap(),
+        };
+        cluster.apply(Body::Task(upload)) == Reply::Done
+    };
+    for (attempt, name) in [(0, "a"), (1, "b"), (0, "c"), (1, "d")] {
+        assert!(upload_half(attempt, name), "{name}");
     }
 }
 

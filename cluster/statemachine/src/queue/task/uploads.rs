@@ -402,23 +402,46 @@ impl State {
         check_full(Capacity::Uploads, (own + more).max(1), left / 8 * eighths)
     }
 
-    /// Returns the bytes that each tenant's files may take.
-    pub fn task_quota(&self) -> u64 {
+    /// Returns the quota as it is set, however small the stores are.
+    pub fn full_task_quota(&self) -> u64 {
         let set = self.setting(QUOTA_KEY);
         let mebibytes = set.and_then(|set| parse_mebibytes(&set.value).ok());
         let quota = mebibytes.unwrap_or(QUOTA_MIB).saturating_mul(1 << 20);
+        // Twice this stays below the largest value, which would mean a page of results without limits.
+        quota.min(u64::MAX / 2)
+    }
+
+    /// Returns the bytes that each tenant's files may take.
+    pub fn task_quota(&self) -> u64 {
+        let quota = self.full_task_quota();
         let stores = || {
             self.files
                 .stores()
                 .filter(|(node, _)| self.may_store_for_tenants(*node))
         };
         let copies = stores().take(COPIES).count() as u64;
-        if set.is_some() || copies == 0 {
-            // Twice this stays below the largest value, which would mean a page of results without limits.
-            return quota.min(u64::MAX / 2);
+        if self.setting(QUOTA_KEY).is_some() || copies == 0 {
+            return quota;
         }
         let budgets = stores().map(|(_, offer)| offer.budget);
         quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
+    }
+
+    /// Returns the limit for the next files of an attempt that has `bytes` in all, or `None` if they can never be kept.
+    ///
+    /// Finished work is worth more than an exact quota, so it waits only while its tenant is beyond the quota. An attempt
+    /// that has begun may finish, or several would wait for each other's room.
+    pub fn attempt_quota(&self, job: JobId, token: FencingToken, bytes: u64) -> Option<u64> {
+        let entered = self.tasks.uploads.attempts.get(&(job, token));
+        let entered: Option<u64> = entered.map(|(tenant, files)| {
+            let uploads = files.iter().filter_map(|file| self.upload(tenant, *file));
+            uploads.map(|upload| upload.bytes).sum()
+        });
+        let quota = self.task_quota();
+        (bytes.max(entered.unwrap_or(0)) <= self.full_task_quota()).then(|| match entered {
+            Some(_) => u64::MAX - 1,
+            None => quota + quota.max(bytes),
+        })
     }
 
     /// Checks that the outputs of a tenant's further submissions could be kept.
@@ -554,13 +577,14 @@ impl State {
         uploads.of_attempts().map(|(_, file)| file).chain(unused)
     }
 
-    /// True if a store other than `writer` has the file, or if the cluster has no such node and `writer` has it.
+    /// True if a store other than `writer` has the file, or if `writer` has it and no other store will stay.
     pub fn has_second_copy(&self, file: BlobHash, writer: NodeId) -> bool {
         let holders = self.holders(file);
         let is_store = |node| self.is_store(node) && self.may_store_for_tenants(node);
-        let could_copy = |node: NodeId| node != writer && (is_store(node) || self.is_voter(node));
+        let keeps_files = |node| is_store(node) || self.is_voter(node);
+        let could_copy = |node: NodeId| node != writer && keeps_files(node);
         let mut lasting = self.nodes().filter(|entry| !entry.draining);
-        if lasting.any(|entry| could_copy(entry.record.id)) {
+        if !keeps_files(writer) || lasting.any(|entry| could_copy(entry.record.id)) {
             holders.into_iter().any(could_copy)
         } else {
             holders.contains(&writer)
