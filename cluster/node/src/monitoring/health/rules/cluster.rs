@@ -7,6 +7,7 @@ use super::CLUSTER;
 use crate::monitoring::health::facts::{HealthFacts, NodeFacts};
 use crate::monitoring::health::memory::{HealthMemory, RECENT};
 use crate::monitoring::health::tracker::RuleFinding;
+use crate::peers::gossip::MeshState;
 
 /// More than a rolling restart of five voters can cause.
 const ELECTIONS_MAX: usize = 5;
@@ -18,6 +19,7 @@ const BOOTSTRAP_ADVICE: &str = "start all voters with the same `--seeds` and `--
 pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
     let (observed, mut found) = (&facts.observed, invalid_settings(facts));
     found.extend(blocked_autopilot(facts));
+    found.extend(unlisted_voters(facts));
     let mut add = |code, summary: String, advice| {
         found.push(RuleFinding::new(code, CLUSTER, summary, advice))
     };
@@ -64,6 +66,24 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
         );
     }
     found
+}
+
+/// Finds the voters that stopped before they entered the roster, which the rules about single nodes go through.
+fn unlisted_voters(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
+    let observed = &facts.observed;
+    let lost = observed.voters.iter().filter(|voter| {
+        let state = observed.gossip.get(voter).and_then(|gossip| gossip.state);
+        state != Some(MeshState::Up) && !facts.nodes.iter().any(|node| node.id == **voter)
+    });
+    lost.map(|voter| {
+        let summary = format!("{voter} has a vote, but has not answered since it got it");
+        let advice = if observed.has_quorum {
+            format!("start it, or if it is gone for good, `riftmesh raft remove-voter {voter}`")
+        } else {
+            "start it on its own data directory".to_owned()
+        };
+        RuleFinding::new(Code::VoterDown, &voter.to_string(), summary, advice)
+    })
 }
 
 fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {

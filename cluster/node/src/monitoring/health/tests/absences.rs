@@ -77,6 +77,14 @@ fn a_silence_covers_what_follows_from_its_problem_alone() {
 }
 
 #[test]
+fn a_voter_that_stopped_before_it_entered_the_roster_is_down() {
+    let mut world = HealthWorld::new(1);
+    world.observed.voters.push(NodeId(4));
+    world.run(1);
+    assert_eq!(urgent(&world), [Code::VoterDown]);
+}
+
+#[test]
 fn the_advice_for_an_absent_voter_can_be_followed() {
     let mut world = HealthWorld::new(1);
     world.node(3).gossip.state = None;
