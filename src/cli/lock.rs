@@ -13,8 +13,7 @@ use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::{OrderArgs, order};
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::Column::{Cut, Spare, Whole};
-use crate::output::table;
+use crate::output::Table;
 
 /// The `lock` family.
 #[derive(Debug, Subcommand)]
@@ -94,23 +93,13 @@ pub fn run(command: LockCommand) -> anyhow::Result<Exit> {
 }
 
 fn print_locks(locks: &[LockAnswer]) {
-    table(
-        &[
-            Whole("LOCK"),
-            Cut("OWNER"),
-            Whole("TOKEN"),
-            Spare("SINCE", 2),
-            Spare("UNTIL", 1),
-        ],
-        locks.iter().map(|answer| {
-            let lock = &answer.record;
-            vec![
-                lock.name.clone(),
-                lock.owner.clone(),
-                lock.token.to_string(),
-                format_date(answer.since_date.as_deref(), lock.since),
-                format_date(answer.until_date.as_deref(), lock.until),
-            ]
-        }),
-    );
+    let since = |it: &LockAnswer| format_date(it.since_date.as_deref(), it.record.since);
+    let until = |it: &LockAnswer| format_date(it.until_date.as_deref(), it.record.until);
+    Table::of(locks)
+        .whole("LOCK", |it| &it.record.name)
+        .cut("OWNER", |it| &it.record.owner)
+        .whole("TOKEN", |it| it.record.token)
+        .spare("SINCE", 2, since)
+        .spare("UNTIL", 1, until)
+        .print();
 }

@@ -13,7 +13,7 @@ use crate::cli::Exit;
 use crate::cli::common::access::AccessArgs;
 use crate::cli::common::cluster_name::cluster_name;
 use crate::cli::common::logins::{LOCAL, Login, Logins};
-use crate::output::{eprint_line, json, print_line, table};
+use crate::output::{Table, eprint_line, json, print_line};
 
 /// Options of `login`.
 #[derive(Debug, Args)]
@@ -143,14 +143,11 @@ fn list(logins: &Logins, as_json: bool) -> anyhow::Result<Exit> {
     } else if logins.clusters.is_empty() {
         print_line("no login yet; `riftmesh help login` shows how to make one");
     } else {
-        let cells = |row: Listed| {
-            vec![
-                row.name.to_owned(),
-                if row.current { "yes" } else { "-" }.to_owned(),
-                row.addresses.join(","),
-            ]
-        };
-        table(&["NAME", "CURRENT", "ADDRESSES"], rows.map(cells));
+        Table::of(&Vec::from_iter(rows))
+            .whole("NAME", |it| it.name)
+            .whole("CURRENT", |it| if it.current { "yes" } else { "-" })
+            .whole("ADDRESSES", |it| it.addresses.join(","))
+            .print();
     }
     Ok(Exit::Ok)
 }

@@ -6,25 +6,19 @@ use std::time::Duration;
 use clap::Args;
 use riftmesh_api::answers::{Envelope, MemberAnswer};
 use riftmesh_api::client::ApiClient;
+use riftmesh_base::{Millis, NodeId};
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{Millis, NodeId};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::cli::Exit;
-use crate::cli::common::members::{
-    MemberFilter, builds, devices, fetch_filtered_members, format_address, format_state, load,
-};
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::members::{MemberFilter, builds, devices, fetch_filtered_members, format_address, format_state, load};
+use crate::cli::common::query::{AskArgs, print_envelope};
 use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
-use crate::output::Column::{Spare, Whole, Wide};
+use crate::output::{Table, eprint_line, is_ansi_terminal, is_open, or_dash, print_line, staleness, write};
 use crate::output::terminal::page;
-use crate::output::{
-    eprint_line, is_ansi_terminal, is_open, or_dash, print_answer, print_freshness, print_line,
-    staleness, table_lines, write,
-};
 
 /// Member fields that change constantly and are not reported as changes.
 const VOLATILE_FIELDS: [&str; 5] = ["since_ms", "rtt_us", "drained_in_ms", "report", "told_ms"];
@@ -63,12 +57,7 @@ pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     if args.watch {
         return watch(args, &client, envelope);
     }
-    print_answer(args.ask.json, &envelope, || {
-        lines(&envelope.answer)
-            .iter()
-            .for_each(|line| print_line(line));
-        print_freshness(&envelope);
-    })?;
+    print_envelope(&args.ask, &envelope, |members| table(members).print())?;
     let fine = |member: &MemberAnswer| member.state == "up" || member.state == "left";
     Ok(Exit::of(envelope.answer.iter().all(fine)))
 }
@@ -88,10 +77,8 @@ fn watch(
         if let Some(envelope) = next {
             let changes = differences(&before, &envelope.answer, wall_clock());
             if redraw {
-                write(&page(
-                    &lines(&envelope.answer),
-                    staleness(&envelope).as_slice(),
-                ));
+                let lines = table(&envelope.answer).lines();
+                write(&page(&lines, staleness(&envelope).as_slice()));
             }
             for change in changes {
                 if args.ask.json {
@@ -116,53 +103,30 @@ fn watch(
     }
 }
 
-fn lines(members: &[MemberAnswer]) -> Vec<String> {
-    let version = if builds(members).len() > 1 {
-        Whole("VERSION")
+fn table(members: &[MemberAnswer]) -> Table<&MemberAnswer> {
+    let table = Table::of(members)
+        .whole("NAME", |it| &it.name)
+        .wide("ID", |it| it.node)
+        .whole("ROLE", |it| or_dash(it.role))
+        .spare("ZONE", 3, |it| or_dash(it.zone.as_ref()))
+        .whole("STATE", format_state)
+        .spare("FOR", 2, |it| or_dash(it.since_ms.map(Millis)))
+        .wide("INCARNATION", |it| or_dash(it.generation))
+        .spare("ADDRESS", 1, format_address)
+        .wide("HTTP", |it| or_dash(it.http.as_ref()))
+        .spare("RTT", 4, |it| or_dash(it.rtt_us.map(micros)))
+        .wide("SLOTS", |it| it.slots)
+        .wide("JOBS", |it| it.jobs)
+        .wide("LOAD", |it| or_dash(it.report.as_ref().map(load)))
+        .wide("DEVICES", |it| or_dash(it.report.as_ref().and_then(devices)));
+    let version = |it: &MemberAnswer| or_dash(it.version.as_ref());
+    if builds(members).len() > 1 {
+        table.whole("VERSION", version)
     } else {
-        Spare("VERSION", 5)
-    };
-    table_lines(
-        &[
-            Whole("NAME"),
-            Wide("ID"),
-            Whole("ROLE"),
-            Spare("ZONE", 3),
-            Whole("STATE"),
-            Spare("FOR", 2),
-            Wide("INCARNATION"),
-            Spare("ADDRESS", 1),
-            Wide("HTTP"),
-            Spare("RTT", 4),
-            Wide("SLOTS"),
-            Wide("JOBS"),
-            Wide("LOAD"),
-            Wide("DEVICES"),
-            version,
-        ],
-        members.iter().map(row),
-    )
+        table.spare("VERSION", 5, version)
+    }
 }
 
-fn row(member: &MemberAnswer) -> Vec<String> {
-    vec![
-        member.name.clone(),
-        member.node.to_string(),
-        or_dash(member.role),
-        or_dash(member.zone.clone()),
-        format_state(member),
-        or_dash(member.since_ms.map(Millis)),
-        or_dash(member.generation),
-        format_address(member),
-        or_dash(member.http.clone()),
-        or_dash(member.rtt_us.map(micros)),
-        member.slots.to_string(),
-        member.jobs.to_string(),
-        or_dash(member.report.as_ref().map(load)),
-        or_dash(member.report.as_ref().and_then(devices)),
-        or_dash(member.version.as_ref()),
-    ]
-}
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct MemberChange {
@@ -278,28 +242,16 @@ mod tests {
             name: name.to_owned(),
             role: Some(Role::Worker),
             address: format!("10.0.0.{node}:7700"),
-            advertised: Vec::new(),
-            relay: None,
-            http: None,
             state: "up".to_owned(),
             generation: Some(1_800_000_000_000),
             version: Some("0.1.0".to_owned()),
             rtt_us: Some(1_234),
-            draining: false,
-            drained_in_ms: None,
             labels: vec!["big".to_owned()],
-            zone: None,
-            protocols: None,
-            report: None,
-            told_ms: None,
             since_ms: Some(61_000),
             session: Some(SessionId(3)),
             slots: 4,
             jobs: 2,
-            work: None,
-            resting: None,
-            rights: None,
-            withheld: None,
+            ..MemberAnswer::default()
         }
     }
 
@@ -410,7 +362,9 @@ mod tests {
                 },
             },
         });
-        assert_eq!(row(&drained), columns);
+        let lines = table(std::slice::from_ref(&drained)).lines_within(None);
+        let cells = lines[1].split("  ").map(str::trim);
+        assert_eq!(Vec::from_iter(cells.filter(|it| !it.is_empty())), columns);
         drained.jobs = 1;
         assert_eq!(format_state(&drained), "up, draining");
     }

@@ -4,9 +4,8 @@ use riftmesh_api::answers::QuorumAnswer;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_check};
-use crate::output::Column::{Spare, Whole};
+use crate::output::{Table, age, or_dash, print_line};
 use crate::output::status::quorum_line;
-use crate::output::{age, print_line, table};
 
 pub const QUORUM_EXAMPLES: &str = "\
 Examples:
@@ -27,33 +26,17 @@ pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
 
 fn print_quorum(quorum: &QuorumAnswer) {
     print_line(&quorum_line(quorum));
-    table(
-        &[
-            Whole("VOTER"),
-            Spare("ID", 2),
-            Spare("ADDRESS", 1),
-            Whole("ROLE"),
-            Whole("GOSSIP"),
-            Whole("LAG"),
-            Whole("LAST ACK"),
-        ],
-        quorum.voters.iter().map(|voter| {
-            vec![
-                voter.name.clone(),
-                voter.node.to_string(),
-                voter.address.clone(),
-                if voter.leader { "leader" } else { "follower" }.to_owned(),
-                match voter.up {
-                    Some(true) => "up",
-                    Some(false) => "down",
-                    None => "unknown",
-                }
-                .to_owned(),
-                voter
-                    .lag
-                    .map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
-                age(voter.contact_ms),
-            ]
-        }),
-    );
+    Table::of(&quorum.voters)
+        .whole("VOTER", |it| &it.name)
+        .spare("ID", 2, |it| it.node)
+        .spare("ADDRESS", 1, |it| &it.address)
+        .whole("ROLE", |it| if it.leader { "leader" } else { "follower" })
+        .whole("GOSSIP", |it| match it.up {
+            Some(true) => "up",
+            Some(false) => "down",
+            None => "unknown",
+        })
+        .whole("LAG", |it| or_dash(it.lag))
+        .whole("LAST ACK", |it| age(it.contact_ms))
+        .print();
 }

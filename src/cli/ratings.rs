@@ -10,11 +10,10 @@ use riftmesh_learning::matches::stats::Z_95;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::query::{AskArgs, ask_and_print, print_envelope};
 use crate::cli::common::values::parse_configuration;
-use crate::output::Column::{Cut, Spare, Whole};
+use crate::output::{Colour, Table, or_dash, paint, print_line, print_text};
 use crate::output::terminal::fitted_size;
-use crate::output::{Colour, paint, print_answer, print_freshness, print_line, print_text, table};
 
 /// A rating from fewer games is mostly luck, so it is listed after the others.
 const GAMES_MIN: u64 = 20;
@@ -49,21 +48,18 @@ pub fn run(args: &RatingsArgs) -> anyhow::Result<Exit> {
         };
         return ask_and_print(&args.ask, &path(name), print);
     }
-    let envelope = fetch_all(&args.ask)?;
-    print_answer(args.ask.json, &envelope, || {
-        if envelope.answer.is_empty() {
+    print_envelope(&args.ask, &fetch_all(&args.ask)?, |all| {
+        if all.is_empty() {
             print_line("the cluster has no configuration yet");
         }
-        for ratings in &envelope.answer {
+        for ratings in all {
             if is_played(ratings) {
                 print_line(&paint(Colour::Bold, ratings.configuration.as_str()));
             }
             print(ratings);
         }
-        print_legend(&envelope.answer);
-        print_freshness(&envelope);
-    })?;
-    Ok(Exit::Ok)
+        print_legend(all);
+    })
 }
 
 fn path(name: &ConfigurationName) -> String {
@@ -100,34 +96,23 @@ fn print(ratings: &RatingsAnswer) {
         ));
     }
     let title = format!("ELO OVER {}", ratings.reference);
-    let header = [
-        Whole("PLAYER"),
-        Whole(&title),
-        Spare("OVER CHAMPION", 1),
-        Whole("GAMES"),
-        Spare("BEATS RANDOM", 3),
-        Spare("BEATS TWO-TURN", 2),
-        Cut("NOTE"),
-    ];
+    
     // The reference is 0 by definition.
     let is_guess = |row: &RatingRow| {
         row.elo_error > ERROR_MAX || (row.games < GAMES_MIN && row.elo_error > 0.0)
     };
     let mut players: Vec<_> = ratings.players.iter().collect();
     players.sort_by_key(|row| is_guess(row));
-    let rows = players.into_iter().map(|row| {
-        let champion = if row.champion { " champion" } else { "" };
-        vec![
-            format!("{}{champion}", row.name),
-            with_margin((row.elo, row.elo_error)),
-            row.over_champion.map_or("-".to_owned(), with_margin),
-            row.games.to_string(),
-            win_rate(row.against_random),
-            win_rate(row.against_two_turn),
-            if is_guess(row) { "few games" } else { "" }.to_owned(),
-        ]
-    });
-    table(&header, rows);
+    let mark = |row: &RatingRow| if row.champion { " champion" } else { "" };
+    Table::of(players)
+        .whole("PLAYER", |it| format!("{}{}", it.name, mark(it)))
+        .whole(&title, |it| with_margin((it.elo, it.elo_error)))
+        .spare("OVER CHAMPION", 1, |it| or_dash(it.over_champion.map(with_margin)))
+        .whole("GAMES", |it| it.games)
+        .spare("BEATS RANDOM", 3, |it| win_rate(it.against_random))
+        .spare("BEATS TWO-TURN", 2, |it| win_rate(it.against_two_turn))
+        .cut("NOTE", |it| if is_guess(it) { "few games" } else { "" })
+        .print();
 }
 
 /// Formats a rating and its standard error as a 95 % interval, such as `120 ± 35`.
@@ -167,11 +152,11 @@ pub fn reference_of(rated: &[RatedPlayer]) -> &str {
 }
 
 pub fn print_rated(rated: &[RatedPlayer]) {
-    let rows = rated.iter().map(|one| {
-        let rating = with_margin((one.elo, one.standard_error));
-        vec![one.player.clone(), rating, one.games.to_string()]
-    });
-    table(&[Cut("PLAYER"), Whole("ELO"), Whole("GAMES")], rows);
+    Table::of(rated)
+        .cut("PLAYER", |it| &it.player)
+        .whole("ELO", |it| with_margin((it.elo, it.standard_error)))
+        .whole("GAMES", |it| it.games)
+        .print();
     if !rated.is_empty() {
         let reference = reference_of(rated);
         print_text(&format!("Elo is over {reference}, with 95 % intervals"));
@@ -189,8 +174,6 @@ fn print_legend(all: &[RatingsAnswer]) {
 
 /// Formats results as `95 % of 40`.
 pub fn win_rate(results: WinCount) -> String {
-    results.percent().map_or_else(
-        || "-".to_owned(),
-        |percent| format!("{percent:.0} % of {}", results.games),
-    )
+    let text = |percent| format!("{percent:.0} % of {}", results.games);
+    or_dash(results.percent().map(text))
 }

@@ -12,9 +12,8 @@ use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::common::query::AskArgs;
-use crate::output::Column::{Cut, Spare, Whole};
-use crate::output::{json, print_freshness, table};
+use crate::cli::common::query::{AskArgs, print_envelope};
+use crate::output::Table;
 
 const REASON_BYTES_MAX: usize = 500;
 
@@ -118,35 +117,13 @@ pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
 fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
     let mut envelope = ask.client().get::<ClusterStatus>("/v1/status")?;
     let silences = std::mem::take(&mut envelope.answer.silences);
-    if ask.json {
-        return json(&envelope.with(silences)).map(|()| Exit::Ok);
-    }
-    let rows = silences.into_iter().map(|given| {
-        let Silence {
-            code,
-            subject,
-            reason,
-            ..
-        } = given.silence;
-        let subject = subject.unwrap_or_else(|| "(all)".to_owned());
-        vec![
-            code.to_string(),
-            subject,
-            Millis(given.left_ms).to_string(),
-            given.by,
-            reason,
-        ]
-    });
-    table(
-        &[
-            Whole("CODE"),
-            Whole("SUBJECT"),
-            Whole("ENDS IN"),
-            Spare("BY", 1),
-            Cut("REASON"),
-        ],
-        rows,
-    );
-    print_freshness(&envelope);
-    Ok(Exit::Ok)
+    print_envelope(ask, &envelope.with(silences), |silences| {
+        Table::of(silences)
+            .whole("CODE", |it| it.silence.code)
+            .whole("SUBJECT", |it| it.silence.subject.as_deref().unwrap_or("(all)"))
+            .whole("ENDS IN", |it| Millis(it.left_ms))
+            .spare("BY", 1, |it| &it.by)
+            .cut("REASON", |it| &it.silence.reason)
+            .print();
+    })
 }

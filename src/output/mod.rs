@@ -20,7 +20,7 @@ use riftmesh_rules::diagram::ColourMode;
 use riftmesh_statemachine::job::JobPhase;
 use serde::Serialize;
 
-pub use self::table::{Column, table, table_lines, table_within, wrapped};
+pub use self::table::{Table, wrapped};
 use self::terminal::{TerminalSize, wrap};
 
 /// The first error from writing to stdout. Once it is set, further output is dropped.
@@ -199,7 +199,15 @@ pub fn job_state(phase: JobPhase) -> &'static str {
 
 /// Returns the text of a table's cell that may have no value.
 pub fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+    shown_or(value, "-")
+}
+
+pub fn shown_or(value: Option<impl ToString>, absent: &str) -> String {
+    value.map_or_else(|| absent.to_owned(), |value| value.to_string())
+}
+
+pub fn joined(items: impl IntoIterator<Item: ToString>, separator: &str) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(separator)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -255,10 +263,7 @@ pub fn paint(colour: Colour, text: &str) -> String {
 
 /// Formats milliseconds as an age, such as `5.0s ago`.
 pub fn age(ms: Option<u64>) -> String {
-    ms.map_or_else(
-        || "-".to_owned(),
-        |ms| format!("{} ago", riftmesh_base::Millis(ms)),
-    )
+    or_dash(ms.map(|ms| format!("{} ago", riftmesh_base::Millis(ms))))
 }
 
 #[cfg(test)]

@@ -1,11 +1,9 @@
 //! Status lines shared by `status`, `leader`, `quorum` and the live view of `up`.
 
-use riftmesh_api::answers::{
-    LeaderAnswer, LearningAnswer, LearningState, ProgressAnswer, QuorumAnswer,
-};
+use riftmesh_api::answers::{LeaderAnswer, LearningAnswer, LearningState, ProgressAnswer, QuorumAnswer};
 
-use super::Column::{Cut, Whole, Wide};
-use super::{Colour, age, or_dash, paint, table_within};
+use crate::output::Table;
+use super::{Colour, age, or_dash, paint};
 
 /// Formats a line such as `leader v2 (term 12, quorum ack 41 ms ago, confirmed)`.
 pub fn leader_line(leader: &LeaderAnswer) -> String {
@@ -49,64 +47,53 @@ pub fn quorum_line(quorum: &QuorumAnswer) -> String {
     )
 }
 
-/// Formats a table with a row for each configuration, as [`table_within`] does.
+/// Formats a table with a row for each configuration, for a terminal that is `room` characters wide, or whole.
 pub fn progress_table(progress: &[ProgressAnswer], room: Option<usize>) -> Vec<String> {
     if progress.is_empty() {
         return Vec::new();
     }
-    let header = [
-        Whole("CONFIGURATION"),
-        Whole("SHARE"),
-        Whole("GAMES"),
-        Wide("ROWS"),
-        Whole("CHAMPION"),
-        Wide("MODEL"),
-        Whole("ELO"),
-        Wide("VERDICTS"),
-        Wide("PROMOTIONS"),
-        Cut("DOING"),
-        Cut("REASON"),
-    ];
-    let rows = progress.iter().map(|one| progress_row(one, room.is_some()));
-    table_within(&header, rows, room)
+    let elo = |it: &ProgressAnswer| Some(format!("{:+}", whole_elo(it.champion.as_ref()?.rating_milli_elo?)));
+    let model = |it: &ProgressAnswer| Some(it.champion.as_ref()?.model.short());
+    let share = |it: &ProgressAnswer| Some(percent(it.learning.as_ref()?.share));
+    let promotions = |it: &ProgressAnswer| it.verdicts.iter().filter(|it| it.promoted).count();
+    Table::of(progress)
+        .whole("CONFIGURATION", |it| &it.configuration)
+        .whole("SHARE", |it| or_dash(share(it)))
+        .whole("GAMES", |it| it.games)
+        .wide("ROWS", |it| it.rows)
+        .whole("CHAMPION", champion_number)
+        .wide("MODEL", |it| or_dash(model(it)))
+        .whole("ELO", |it| or_dash(elo(it)))
+        .wide("VERDICTS", |it| it.verdicts.len())
+        .wide("PROMOTIONS", promotions)
+        .cut("DOING", doing)
+        .cut("REASON", |it| or_dash(reason(it, room.is_some())))
+        .lines_within(room)
 }
 
-fn progress_row(progress: &ProgressAnswer, is_brief: bool) -> Vec<String> {
-    let (champion, learning) = (progress.champion.as_ref(), progress.learning.as_ref());
-    let elo = champion.and_then(|champion| champion.rating_milli_elo);
-    let promoted = progress.verdicts.iter().filter(|verdict| verdict.promoted);
-    let doing = match learning.map(|learning| learning.state) {
+pub fn champion_number(progress: &ProgressAnswer) -> String {
+    let champion = progress.champion.as_ref();
+    or_dash(champion.map(|champion| format!("#{}", champion.number)))
+}
+
+fn doing(progress: &ProgressAnswer) -> &str {
+    match progress.learning.as_ref().map(|learning| learning.state) {
         _ if !progress.running.is_empty() => &progress.phase,
         None | Some(LearningState::Learning) => &progress.phase,
         Some(LearningState::Paused) => "paused",
         Some(LearningState::Finished) => "finished",
         Some(LearningState::Invalid) => "invalid",
         Some(LearningState::Removed) => "removed",
-    };
-    vec![
-        progress.configuration.to_string(),
-        or_dash(learning.map(|learning| percent(learning.share))),
-        progress.games.to_string(),
-        progress.rows.to_string(),
-        or_dash(champion.map(|champion| format!("#{}", champion.number))),
-        or_dash(champion.map(|champion| champion.model.short())),
-        or_dash(elo.map(|elo| format!("{:+}", whole_elo(elo)))),
-        progress.verdicts.len().to_string(),
-        promoted.count().to_string(),
-        doing.to_owned(),
-        or_dash(learning.map(|learning| match is_brief {
-            true => brief_reason(learning),
-            false => &learning.reason,
-        })),
-    ]
+    }
 }
 
-/// Leaves out a beginning such as `half of weight 1: `, so that a narrow column shows the cause.
-fn brief_reason(learning: &LearningAnswer) -> &str {
-    let parts = learning
-        .reason
-        .split_once(&format!("weight {}: ", learning.weight));
-    parts.map_or(&learning.reason, |(_, cause)| cause)
+/// A brief reason lacks a beginning such as `half of weight 1: `, so that a narrow column shows the cause.
+fn reason(progress: &ProgressAnswer, is_brief: bool) -> Option<&str> {
+    let LearningAnswer { reason, weight, .. } = progress.learning.as_ref()?;
+    match reason.split_once(&format!("weight {weight}: ")) {
+        Some((_, cause)) if is_brief => Some(cause),
+        _ => Some(reason),
+    }
 }
 
 /// Formats a share from 0 to 1 as one word, such as `25%`.

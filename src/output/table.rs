@@ -1,6 +1,6 @@
 //! Tables, and the one rule by which they fit a terminal. A pipe and `--wide` get every column, uncut.
 
-use comfy_table::{ContentArrangement, Table, presets};
+use comfy_table::{ContentArrangement, presets};
 use console::{Alignment, measure_text_width, pad_str};
 use riftmesh_base::text::printable;
 
@@ -8,137 +8,136 @@ use super::terminal::{fit, fitted_size};
 use super::{Colour, paint, print_line};
 
 const GAP: usize = 2;
-/// Spare columns leave this much room for each [`Column::Cut`].
+/// Spare columns leave this much room for each column of free text.
 const CUT_WIDTH_MIN: usize = 20;
 /// In an uncut table, a wider cell shifts only the rest of its own row and does not stretch the others.
 const ALIGNED_WIDTH_MAX: usize = 64;
 const HINT: &str = "--wide shows the rest";
 
-/// A column's title, and what happens to the column on a terminal.
-#[derive(Debug, Clone, Copy)]
-pub enum Column<'a> {
-    /// Always shown whole.
-    Whole(&'a str),
-    /// Free text, which is cut to the room that is left, and left out if it is empty in all rows.
-    Cut(&'a str),
-    /// Shown if there is room, the lowest rank first. It is left out if all its cells are empty, `-` or `0`.
-    Spare(&'a str, u8),
-    /// Like a spare column, but shown only if the whole table fits uncut.
-    Wide(&'a str),
+/// A row for each item. A column is added with its title and the function that gives its cells.
+pub struct Table<T> {
+    items: Vec<T>,
+    columns: Vec<Column>,
 }
 
-impl<'a> From<&'a str> for Column<'a> {
-    fn from(title: &'a str) -> Self {
-        Self::Whole(title)
-    }
-}
-
-impl<'a> Column<'a> {
-    fn title(self) -> &'a str {
-        let (Self::Whole(title) | Self::Cut(title) | Self::Spare(title, _) | Self::Wide(title)) =
-            self;
-        title
-    }
-
-    fn is_wanted<'b>(self, mut cells: impl Iterator<Item = &'b str>) -> bool {
-        match self {
-            Self::Whole(_) => true,
-            Self::Cut(_) => cells.any(|cell| !cell.is_empty()),
-            Self::Spare(..) | Self::Wide(_) => cells.any(|cell| !["", "-", "0"].contains(&cell)),
-        }
-    }
-}
-
-pub fn table<'a>(
-    header: &[impl Into<Column<'a>> + Copy],
-    rows: impl IntoIterator<Item = Vec<String>>,
-) {
-    for line in table_lines(header, rows) {
-        print_line(&line);
-    }
-}
-
-/// Formats a table without borders for stdout.
-pub fn table_lines<'a>(
-    header: &[impl Into<Column<'a>> + Copy],
-    rows: impl IntoIterator<Item = Vec<String>>,
-) -> Vec<String> {
-    let header: Vec<_> = header.iter().map(|column| (*column).into()).collect();
-    table_within(&header, rows, fitted_size().map(|size| size.columns))
-}
-
-/// Formats a table for a terminal that is `room` characters wide, or whole. Only whole columns can exceed the room.
-pub fn table_within(
-    header: &[Column<'_>],
-    rows: impl IntoIterator<Item = Vec<String>>,
-    room: Option<usize>,
-) -> Vec<String> {
-    // Cells hold untrusted text, such as names and reasons.
-    let escape = |row: Vec<String>| row.iter().map(|cell| printable(cell).into()).collect();
-    let titles = header.iter().map(|column| column.title().to_owned());
-    let mut cells: Vec<Vec<String>> = vec![titles.collect()];
-    cells.extend(rows.into_iter().map(escape));
-    let Some(room) = room else {
-        return align(&cells, ALIGNED_WIDTH_MAX);
-    };
-    let wanted = wanted_columns(header, &cells);
-    let shown = fit_columns(wanted.clone(), room);
-    let cut = |row: &Vec<String>| {
-        let cells = shown.iter().map(|one| fit(&row[one.index], one.width));
-        cells.collect()
-    };
-    let mut lines = align(&cells.iter().map(cut).collect::<Vec<_>>(), room);
-    if total_width(&shown) < total_width(&wanted) {
-        lines.push(paint(Colour::Dim, HINT));
-    }
-    lines
-}
-
-#[derive(Debug, Clone, Copy)]
-struct SizedColumn<'a> {
-    column: Column<'a>,
-    index: usize,
+struct Column {
+    kind: ColumnKind,
+    position: usize,
+    /// The title comes first.
+    cells: Vec<String>,
     width: usize,
 }
 
-impl SizedColumn<'_> {
-    fn is_cut(&self) -> bool {
-        matches!(self.column, Column::Cut(_))
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ColumnKind {
+    Whole,
+    Cut,
+    Spare(u8),
+    Wide,
+}
+
+impl<T: Copy> Table<T> {
+    pub fn of(items: impl IntoIterator<Item = T>) -> Self {
+        let (items, columns) = (Vec::from_iter(items), Vec::new());
+        Self { items, columns }
+    }
+
+    /// Adds a column that is always shown whole.
+    pub fn whole<C: ToString>(self, title: &str, cell: impl Fn(T) -> C) -> Self {
+        self.column(ColumnKind::Whole, title, cell)
+    }
+
+    /// Adds free text, which a terminal gets cut to the room that is left, and not at all if it is empty in all rows.
+    pub fn cut<C: ToString>(self, title: &str, cell: impl Fn(T) -> C) -> Self {
+        self.column(ColumnKind::Cut, title, cell)
+    }
+
+    /// Adds a column that a terminal gets if there is room, the lowest rank first, unless all cells are empty, `-`
+    /// or `0`.
+    pub fn spare<C: ToString>(self, title: &str, rank: u8, cell: impl Fn(T) -> C) -> Self {
+        self.column(ColumnKind::Spare(rank), title, cell)
+    }
+
+    /// Like [`Self::spare`], but shown only if the whole table fits uncut.
+    pub fn wide<C: ToString>(self, title: &str, cell: impl Fn(T) -> C) -> Self {
+        self.column(ColumnKind::Wide, title, cell)
+    }
+
+    fn column<C: ToString>(mut self, kind: ColumnKind, title: &str, cell: impl Fn(T) -> C) -> Self {
+        // Cells hold untrusted text, such as names and reasons.
+        let escaped = |item: &T| printable(&cell(*item).to_string()).into_owned();
+        let mut cells = vec![title.to_owned()];
+        cells.extend(self.items.iter().map(escaped));
+        self.columns.push(Column {
+            kind,
+            position: self.columns.len(),
+            width: widest(&cells, usize::MAX),
+            cells,
+        });
+        self
+    }
+
+    pub fn print(self) {
+        self.lines().iter().for_each(|line| print_line(line));
+    }
+
+    /// Formats the table for stdout.
+    pub fn lines(self) -> Vec<String> {
+        self.lines_within(fitted_size().map(|size| size.columns))
+    }
+
+    /// Formats the table for a terminal that is `room` characters wide, or whole. Only whole columns can exceed the
+    /// room.
+    pub fn lines_within(self, room: Option<usize>) -> Vec<String> {
+        let mut columns = self.columns;
+        let Some(room) = room else {
+            return align(&columns, ALIGNED_WIDTH_MAX);
+        };
+        columns.retain(Column::is_wanted);
+        let wanted_width = total_width(&columns);
+        fit_columns(&mut columns, room);
+        for Column { cells, width, .. } in &mut columns {
+            cells.iter_mut().for_each(|cell| *cell = fit(cell, *width));
+        }
+        let mut lines = align(&columns, room);
+        if total_width(&columns) < wanted_width {
+            lines.push(paint(Colour::Dim, HINT));
+        }
+        lines
+    }
+}
+
+impl Column {
+    /// True if a terminal that is wide enough would show the column.
+    fn is_wanted(&self) -> bool {
+        let mut cells = self.cells[1..].iter().map(String::as_str);
+        match self.kind {
+            ColumnKind::Whole => true,
+            ColumnKind::Cut => cells.any(|cell| !cell.is_empty()),
+            _ => cells.any(|cell| !["", "-", "0"].contains(&cell)),
+        }
     }
 
     fn rank(&self) -> Option<u8> {
-        match self.column {
-            Column::Spare(_, rank) => Some(rank),
+        match self.kind {
+            ColumnKind::Spare(rank) => Some(rank),
             _ => None,
         }
     }
 
     fn reserved_width(&self) -> usize {
-        match self.is_cut() {
-            true => self.width.min(CUT_WIDTH_MIN),
-            false => self.width,
+        match self.kind {
+            ColumnKind::Cut => self.width.min(CUT_WIDTH_MIN),
+            _ => self.width,
         }
     }
 }
 
-/// Returns the columns that a terminal of any width would show. The first row of `cells` has the titles.
-fn wanted_columns<'a>(header: &[Column<'a>], cells: &[Vec<String>]) -> Vec<SizedColumn<'a>> {
-    let columns = header.iter().enumerate().filter_map(|(index, &column)| {
-        let cells = || cells.iter().map(|row| row[index].as_str());
-        column.is_wanted(cells().skip(1)).then(|| SizedColumn {
-            column,
-            index,
-            width: cells().map(measure_text_width).max().unwrap_or(0),
-        })
-    });
-    columns.collect()
-}
-
-fn fit_columns(mut columns: Vec<SizedColumn<'_>>, room: usize) -> Vec<SizedColumn<'_>> {
-    if total_width(&columns) > room {
-        columns.retain(|one| !matches!(one.column, Column::Wide(_)));
+fn fit_columns(columns: &mut Vec<Column>, room: usize) {
+    if total_width(columns) > room {
+        columns.retain(|one| one.kind != ColumnKind::Wide);
     }
-    columns.sort_by_key(SizedColumn::rank);
+    columns.sort_by_key(Column::rank);
     let mut used = 0;
     columns.retain(|one| {
         let is_shown = one.rank().is_none() || used + one.reserved_width() <= room;
@@ -147,10 +146,10 @@ fn fit_columns(mut columns: Vec<SizedColumn<'_>>, room: usize) -> Vec<SizedColum
         }
         is_shown
     });
-    columns.sort_by_key(|one| one.index);
-    for _ in room..total_width(&columns) {
-        let can_shrink = |one: &&mut SizedColumn<'_>| {
-            one.is_cut() && one.width > measure_text_width(one.column.title())
+    columns.sort_by_key(|one| one.position);
+    for _ in room..total_width(columns) {
+        let can_shrink = |one: &&mut Column| {
+            one.kind == ColumnKind::Cut && one.width > measure_text_width(&one.cells[0])
         };
         let shrinkable = columns.iter_mut().filter(can_shrink);
         match shrinkable.max_by_key(|one| one.width) {
@@ -158,32 +157,29 @@ fn fit_columns(mut columns: Vec<SizedColumn<'_>>, room: usize) -> Vec<SizedColum
             None => break,
         }
     }
-    columns
 }
 
-fn total_width(columns: &[SizedColumn<'_>]) -> usize {
+fn total_width(columns: &[Column]) -> usize {
     let padded: usize = columns.iter().map(|one| one.width + GAP).sum();
     padded.saturating_sub(GAP)
 }
 
-/// Pads the cells of each column to the widest one that is no wider than `width_max`.
-fn align(rows: &[Vec<String>], width_max: usize) -> Vec<String> {
-    let width = |index: usize| {
-        let widths = rows.iter().map(|row| measure_text_width(&row[index]));
-        widths.filter(|width| *width <= width_max).max()
-    };
-    let columns = rows.first().map_or(0, Vec::len);
-    let widths: Vec<_> = (0..columns)
-        .map(|index| width(index).unwrap_or(0))
-        .collect();
-    let line = |row: &Vec<String>| {
-        let cells = row.iter().zip(&widths);
-        let cells: Vec<_> = cells
-            .map(|(cell, width)| pad_str(cell, *width, Alignment::Left, None))
-            .collect();
-        cells.join(&" ".repeat(GAP)).trim_end().to_owned()
-    };
-    rows.iter().map(line).collect()
+/// Returns the width of the widest cell that is no wider than `width_max`.
+fn widest(cells: &[String], width_max: usize) -> usize {
+    let widths = cells.iter().map(|cell| measure_text_width(cell));
+    widths.filter(|it| *it <= width_max).max().unwrap_or(0)
+}
+
+fn align(columns: &[Column], width_max: usize) -> Vec<String> {
+    let mut lines = vec![String::new(); columns.first().map_or(0, |one| one.cells.len())];
+    for column in columns {
+        let width = widest(&column.cells, width_max);
+        for (line, cell) in lines.iter_mut().zip(&column.cells) {
+            line.push_str(&pad_str(cell, width, Alignment::Left, None));
+            line.push_str(&" ".repeat(GAP));
+        }
+    }
+    lines.iter().map(|it| it.trim_end().to_owned()).collect()
 }
 
 /// Formats indented rows without a header, wrapped to `width` columns.
@@ -192,7 +188,7 @@ pub fn wrapped(
     indent: usize,
     width: usize,
 ) -> Vec<String> {
-    let mut table = Table::new();
+    let mut table = comfy_table::Table::new();
     // The last column's padding is trimmed.
     let columns = u16::try_from(width + GAP - indent).unwrap_or(u16::MAX);
     table
@@ -213,22 +209,19 @@ pub fn wrapped(
 mod tests {
     use console::strip_ansi_codes;
 
-    use super::Column::{Cut, Spare, Whole, Wide};
     use super::*;
 
     const NOTE: &str = "the disk of the 計算機 is full, so nothing was written";
 
     fn lines(room: Option<usize>) -> Vec<String> {
-        let header = [
-            Whole("JOB"),
-            Wide("ID"),
-            Spare("TENANT", 2),
-            Spare("LOST", 0),
-            Spare("NODE", 1),
-            Cut("NOTE"),
-        ];
-        let row = ["j1", "7", "laboratory", "0", "w\n1", NOTE].map(str::to_owned);
-        let lines = table_within(&header, [row.to_vec()], room);
+        let lines = Table::of([NOTE])
+            .whole("JOB", |_| "j1")
+            .wide("ID", |_| 7)
+            .spare("TENANT", 2, |_| "laboratory")
+            .spare("LOST", 0, |_| 0)
+            .spare("NODE", 1, |_| "w\n1")
+            .cut("NOTE", |note| note)
+            .lines_within(room);
         lines.iter().map(|it| strip_ansi_codes(it).into()).collect()
     }
 
@@ -242,8 +235,10 @@ mod tests {
     #[test]
     fn one_long_value_does_not_stretch_the_other_rows() {
         let long = "x".repeat(200);
-        let rows = [[&long[..], "a"], ["1", "b"]].map(|row| row.map(str::to_owned).to_vec());
-        let lines = table_within(&[Cut("VALUE"), Whole("BY")], rows, None);
+        let lines = Table::of([(&long[..], "a"), ("1", "b")])
+            .cut("VALUE", |row| row.0)
+            .whole("BY", |row| row.1)
+            .lines_within(None);
         assert_eq!(lines, ["VALUE  BY", &format!("{long}  a"), "1      b"]);
     }
 

@@ -5,16 +5,15 @@ mod rotate_ca;
 mod show;
 
 use clap::Subcommand;
-use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::orders::Order;
 use riftmesh_base::NodeId;
 
-use self::rotate_ca::{ROTATE_EXAMPLES, RotateArgs};
 use crate::cli::Exit;
 use crate::cli::common::address::ignoring_login;
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::common::query::{AskArgs, print_node};
+use crate::cli::common::query::{AskArgs, print_of_node};
 use crate::output::{print_answer, print_line};
+use self::rotate_ca::{ROTATE_EXAMPLES, RotateArgs};
 
 /// The `cert` family.
 #[derive(Debug, Subcommand)]
@@ -85,14 +84,8 @@ pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
         }
         CertCommand::List { ask } => list::run(&ask),
         CertCommand::Renew { ask } => {
-            let renewed = ask
-                .client()
-                .post::<NodeCertificates>("/v1/certificate/renew", &())?;
-            print_answer(ask.json, &renewed, || {
-                show::print_own(&renewed.answer);
-                print_node(&renewed);
-            })?;
-            Ok(Exit::Ok)
+            let renewed = ask.client().post("/v1/certificate/renew", &())?;
+            print_of_node(&ask, &renewed, show::print_own)
         }
         CertCommand::Revoke { node, reason, ask } => {
             let done = format!("{node} is no longer trusted");

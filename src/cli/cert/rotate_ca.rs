@@ -4,15 +4,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use riftmesh_api::answers::{AuthorityAnswer, CertificateAnswer, Envelope};
-use riftmesh_api::client::AskError;
 use riftmesh_api::orders::Order;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_statemachine::rotation::RotationPhase;
 
 use crate::cli::Exit;
 use crate::cli::common::order::send_order;
-use crate::cli::common::query::AskArgs;
-use crate::output::{eprint_line, json, print_line};
+use crate::cli::common::query::{AskArgs, print_done};
+use crate::output::eprint_line;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -45,25 +44,20 @@ pub struct RotateArgs {
     ask: AskArgs,
 }
 
-pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
-    Ok(rotate(args)?)
-}
 
-fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {
+pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
     let client = args.ask.client();
     let end = Instant::now() + args.wait;
     let fetch = || client.get::<AuthorityAnswer>("/v1/authority");
     let before = fetch()?;
     match (&before.answer.rotation, args.status) {
-        (_, true) => return Ok(print_progress(&args.ask, &before)),
+        (_, true) => return print_progress(&args.ask, &before),
         (None, false) if args.abort || args.force => {
-            return Err(AskError::Refused(
-                "the authority is not being replaced".to_owned(),
-            ));
+            anyhow::bail!("the authority is not being replaced");
         }
         (Some(_), false) if args.abort => {
             send_order(&args.ask, Order::AbortRotation)?;
-            return Ok(print_progress(&args.ask, &fetch()?));
+            return print_progress(&args.ask, &fetch()?);
         }
         (Some(rotation), false) if args.force => {
             send_order(&args.ask, Order::ForceRotation(rotation.phase))?;
@@ -85,20 +79,14 @@ fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {
         // have changed.
         let over = now.answer.rotation.is_none() && now.answer.trusted != before.answer.trusted;
         if over || Instant::now() >= end {
-            let exit = print_progress(&args.ask, &now);
-            return Ok(if over { exit } else { Exit::Failed });
+            return print_progress(&args.ask, &now).map(|_| Exit::of(over));
         }
         std::thread::park_timeout(POLL_INTERVAL);
     }
 }
 
-fn print_progress(ask: &AskArgs, envelope: &Envelope<AuthorityAnswer>) -> Exit {
-    if !ask.json {
-        print_line(&progress(&envelope.answer));
-    } else if let Err(error) = json(envelope) {
-        eprint_line(&format!("error: {error}"));
-    }
-    Exit::Ok
+fn print_progress(ask: &AskArgs, envelope: &Envelope<AuthorityAnswer>) -> anyhow::Result<Exit> {
+    print_done(ask, envelope, &progress(&envelope.answer))
 }
 
 fn progress(answer: &AuthorityAnswer) -> String {

@@ -5,11 +5,11 @@ use riftmesh_base::time::wall_clock;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::relative_time;
-use crate::cli::common::query::{AskArgs, ask_node_and_print};
+use crate::cli::common::query::{AskArgs, print_of_node};
 use crate::output::print_text;
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_node_and_print(ask, "/v1/certificate", print_own)
+    print_of_node(ask, &ask.client().get("/v1/certificate")?, print_own)
 }
 
 pub fn print_own(certificates: &NodeCertificates) {

@@ -59,40 +59,43 @@ pub fn ask_and_check<T: DeserializeOwned + Serialize>(
     print: impl FnOnce(&T),
     exit: impl FnOnce(&T) -> Exit,
 ) -> anyhow::Result<Exit> {
-    let print = |envelope: &Envelope<T>| {
-        print(&envelope.answer);
-        print_freshness(envelope);
-    };
-    ask_and_print_envelope(args, path, print, exit)
-}
-
-/// Like [`ask_and_print`], for a node's facts about itself. They cannot be stale, so only the node is named.
-pub fn ask_node_and_print<T: DeserializeOwned + Serialize>(
-    args: &AskArgs,
-    path: &str,
-    print: impl FnOnce(&T),
-) -> anyhow::Result<Exit> {
-    let print = |envelope: &Envelope<T>| {
-        print(&envelope.answer);
-        print_node(envelope);
-    };
-    ask_and_print_envelope(args, path, print, |_| Exit::Ok)
-}
-
-pub fn print_node<T>(envelope: &Envelope<T>) {
-    print_line(&paint(Colour::Dim, &format!("answer of {}", envelope.name)));
-}
-
-fn ask_and_print_envelope<T: DeserializeOwned + Serialize>(
-    args: &AskArgs,
-    path: &str,
-    print: impl FnOnce(&Envelope<T>),
-    exit: impl FnOnce(&T) -> Exit,
-) -> anyhow::Result<Exit> {
-    let envelope: Envelope<T> = args.client().get(path)?;
-    print_answer(args.json, &envelope, || print(&envelope))?;
+    let envelope = args.client().get(path)?;
+    print_envelope(args, &envelope, print)?;
     Ok(exit(&envelope.answer))
 }
+
+/// Prints a response as JSON, or its answer with `print` and then a line if it may be stale.
+pub fn print_envelope<T: Serialize>(
+    args: &AskArgs,
+    envelope: &Envelope<T>,
+    print: impl FnOnce(&T),
+) -> anyhow::Result<Exit> {
+    print_answer(args.json, envelope, || {
+        print(&envelope.answer);
+        print_freshness(envelope);
+    })?;
+    Ok(Exit::Ok)
+}
+
+/// Like [`print_envelope`], for a node's facts about itself. They cannot be stale, so only the node is named.
+pub fn print_of_node<T: Serialize>(
+    args: &AskArgs,
+    envelope: &Envelope<T>,
+    print: impl FnOnce(&T),
+) -> anyhow::Result<Exit> {
+    print_answer(args.json, envelope, || {
+        print(&envelope.answer);
+        print_line(&paint(Colour::Dim, &format!("answer of {}", envelope.name)));
+    })?;
+    Ok(Exit::Ok)
+}
+
+/// Prints the outcome of a change: `value` as JSON, or else `line`.
+pub fn print_done(args: &AskArgs, value: &impl Serialize, line: &str) -> anyhow::Result<Exit> {
+    print_answer(args.json, value, || print_line(line)).map(|()| Exit::Ok)
+}
+
+
 
 /// Encodes all but the characters that RFC 3986 leaves unreserved.
 pub fn percent_encode(text: &str) -> String {

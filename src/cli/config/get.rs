@@ -8,9 +8,8 @@ use riftmesh_statemachine::setting::is_leader_record;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::query::{AskArgs, ask_and_print, missing};
-use crate::output::Column::{Cut, Spare, Whole};
-use crate::output::{print_answer, print_line, table};
+use crate::cli::common::query::{AskArgs, ask_and_print, missing, print_done};
+use crate::output::Table;
 
 pub const SECRET: &str = "(secret)";
 
@@ -29,9 +28,7 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
         };
         return Err(missing(&envelope, why).into());
     };
-    let value = &setting.record.value;
-    print_answer(ask.json, &envelope.with(&setting), || print_line(value))?;
-    Ok(Exit::Ok)
+    print_done(ask, &envelope.with(&setting), &setting.record.value)
 }
 
 /// Runs `config get` without a key.
@@ -43,25 +40,13 @@ pub fn run_all(ask: &AskArgs) -> anyhow::Result<Exit> {
 
 fn print_settings(settings: &[SettingAnswer]) {
     let registry = workload::settings();
-    table(
-        &[
-            Whole("KEY"),
-            Cut("VALUE"),
-            Spare("REVISION", 3),
-            Spare("BY", 1),
-            Spare("AT", 2),
-        ],
-        settings.iter().map(|reported| {
-            let setting = &reported.record;
-            vec![
-                setting.key.clone(),
-                shown(&registry, &setting.key, &setting.value),
-                setting.revision.to_string(),
-                setting.author.clone(),
-                format_date(reported.changed_date.as_deref(), setting.changed),
-            ]
-        }),
-    );
+    Table::of(settings.iter().map(|it| (&it.record, it.changed_date.as_deref())))
+        .whole("KEY", |(it, _)| &it.key)
+        .cut("VALUE", |(it, _)| shown(&registry, &it.key, &it.value))
+        .spare("REVISION", 3, |(it, _)| it.revision)
+        .spare("BY", 1, |(it, _)| &it.author)
+        .spare("AT", 2, |(it, date)| format_date(date, it.changed))
+        .print();
 }
 
 /// Returns a value as tables show it.

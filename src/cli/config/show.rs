@@ -6,11 +6,11 @@ use riftmesh_base::text::printable;
 use riftmesh_statemachine::setting::is_leader_record;
 use riftmesh_userio::spelling::nearest;
 
-use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::query::{AskArgs, missing};
-use crate::output::{Colour, json, paint, print_freshness, print_line, wrapped};
+use crate::cli::common::query::{AskArgs, missing, print_envelope};
+use crate::output::{Colour, paint, print_line, wrapped};
+use super::describe::{DescribedSetting, SettingCatalogue};
 
 /// The output width, that of a standard terminal.
 const COLUMNS: usize = 80;
@@ -28,12 +28,7 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
         let why = format!("there is no setting {key}{}", hint.unwrap_or_default());
         return Err(missing(&envelope, why).into());
     };
-    if ask.json {
-        return json(&envelope.with(setting)).map(|()| Exit::Ok);
-    }
-    print(&setting);
-    print_freshness(&envelope);
-    Ok(Exit::Ok)
+    print_envelope(ask, &envelope.with(setting), print)
 }
 
 fn print(setting: &DescribedSetting) {

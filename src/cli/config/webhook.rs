@@ -8,9 +8,8 @@ use riftmesh_api::problem::{SealAnswer, SealRequest};
 use riftmesh_userio::text::read_text;
 
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::common::secret::SecretOrFile;
-use crate::output::{print_answer, print_line};
 
 /// Far more than any address.
 const FILE_BYTES_MAX: u64 = 16 << 10;
@@ -47,6 +46,5 @@ pub fn test(ask: &AskArgs) -> anyhow::Result<Exit> {
     let envelope = ask
         .client()
         .post_within::<String>("/v1/webhook/test", &(), TEST_DEADLINE)?;
-    print_answer(ask.json, &envelope, || print_line(&envelope.answer))?;
-    Ok(Exit::Ok)
+    print_done(ask, &envelope, &envelope.answer)
 }

@@ -10,12 +10,12 @@ use riftmesh_learning::export::{ExportProgress, ExportSummary, export};
 use riftmesh_learning::games::replay::GameDefect;
 use riftmesh_rules::Configuration;
 
-use super::inspect::print_rejected;
 use crate::cli::Exit;
 use crate::cli::common::files::segments;
 use crate::cli::common::values::parse_configuration;
 use crate::interrupt::stop_flag;
-use crate::output::{count, eprint_line, print_answer, print_line, table};
+use crate::output::{Table, count, eprint_line, print_answer, print_line};
+use super::inspect::print_rejected;
 
 /// Options of `data export`.
 #[derive(Debug, Args)]
@@ -76,16 +76,11 @@ fn export_with_progress(
 }
 
 fn print_export(summary: &ExportSummary, out: &Path) {
-    table(
-        &["ARRAY", "TYPE", "SHAPE"],
-        summary.arrays.iter().map(|array| {
-            vec![
-                array.name.clone(),
-                array.dtype.clone(),
-                format!("{:?}", array.shape),
-            ]
-        }),
-    );
+    Table::of(&summary.arrays)
+        .whole("ARRAY", |it| &it.name)
+        .whole("TYPE", |it| &it.dtype)
+        .whole("SHAPE", |it| format!("{:?}", it.shape))
+        .print();
     print_line(&format!(
         "{} games of {}, {} rows, {} bytes in {}",
         summary.games,

@@ -8,7 +8,7 @@ use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::cli::common::units::megabytes;
 use crate::cli::common::values::parse_configuration;
-use crate::output::table;
+use crate::output::{Table, or_dash};
 
 /// Options of `data list`.
 #[derive(Debug, Args)]
@@ -38,41 +38,23 @@ pub fn run(args: &DataListArgs) -> anyhow::Result<Exit> {
 }
 
 fn print_summaries(all: &[DataSummary]) {
-    table(
-        &[
-            "CONFIGURATION",
-            "GAMES",
-            "ROWS",
-            "AVAILABLE",
-            "FILES",
-            "SIZE",
-        ],
-        all.iter().map(|data| {
-            vec![
-                data.configuration.to_string(),
-                data.games.to_string(),
-                data.rows.to_string(),
-                data.rows_available.to_string(),
-                data.files.to_string(),
-                megabytes(data.bytes_listed),
-            ]
-        }),
-    );
+    Table::of(all)
+        .whole("CONFIGURATION", |it| &it.configuration)
+        .whole("GAMES", |it| it.games)
+        .whole("ROWS", |it| it.rows)
+        .whole("AVAILABLE", |it| it.rows_available)
+        .whole("FILES", |it| it.files)
+        .whole("SIZE", |it| megabytes(it.bytes_listed))
+        .print();
 }
 
 fn print_files(files: &[GameFile]) {
-    table(
-        &["FILE", "GAMES", "ROWS", "SIZE", "MODEL", "FROM NODE"],
-        files.iter().map(|file| {
-            vec![
-                file.hash.short(),
-                file.games.to_string(),
-                file.rows.to_string(),
-                megabytes(file.bytes),
-                file.model
-                    .map_or_else(|| "-".to_owned(), |model| model.short()),
-                file.origin.to_string(),
-            ]
-        }),
-    );
+    Table::of(files)
+        .whole("FILE", |it| it.hash.short())
+        .whole("GAMES", |it| it.games)
+        .whole("ROWS", |it| it.rows)
+        .whole("SIZE", |it| megabytes(it.bytes))
+        .whole("MODEL", |it| or_dash(it.model.map(|it| it.short())))
+        .whole("FROM NODE", |it| it.origin)
+        .print();
 }

@@ -11,8 +11,7 @@ use crate::cli::common::nodes::{MemberList, fetch_members, find_member};
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, ask_and_check};
 use crate::cli::common::units::megabytes;
-use crate::output::Column::{Spare, Whole};
-use crate::output::{count, eprint_line, print_line, table};
+use crate::output::{Table, count, eprint_line, or_dash, print_line};
 
 /// Options of `data risk`.
 #[derive(Debug, Args)]
@@ -105,30 +104,15 @@ fn resolve(wanted: &str, members: &MemberList) -> Result<Vec<NodeId>, AskError> 
 fn print_stores(risk: &RiskAnswer) {
     let mut stores: Vec<_> = risk.stores.iter().collect();
     stores.sort_by_key(|store| &store.name);
-    let rows = stores.into_iter().map(|store| {
-        vec![
-            store.name.clone(),
-            store.zone.clone().unwrap_or_else(|| "-".to_owned()),
-            if store.is_up { "up" } else { "down" }.to_owned(),
-            store.files.to_string(),
-            megabytes(store.bytes),
-            store.budget.map_or_else(
-                || "-".to_owned(),
-                |budget| format!("{:.2} GB", budget as f64 / 1e9),
-            ),
-        ]
-    });
-    table(
-        &[
-            Whole("STORE"),
-            Spare("ZONE", 1),
-            Whole("STATE"),
-            Whole("FILES"),
-            Whole("SIZE"),
-            Whole("BUDGET"),
-        ],
-        rows,
-    );
+    let gigabytes = |bytes: u64| format!("{:.2} GB", bytes as f64 / 1e9);
+    Table::of(stores)
+        .whole("STORE", |it| &it.name)
+        .spare("ZONE", 1, |it| or_dash(it.zone.as_ref()))
+        .whole("STATE", |it| if it.is_up { "up" } else { "down" })
+        .whole("FILES", |it| it.files)
+        .whole("SIZE", |it| megabytes(it.bytes))
+        .whole("BUDGET", |it| or_dash(it.budget.map(gigabytes)))
+        .print();
     if !risk.copies_games {
         print_line("only networks are copied until `riftmesh cluster upgrade`");
     }

@@ -6,12 +6,11 @@ use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace};
 use riftmesh_api::tasks::TaskRef;
 
+use crate::cli::Exit;
+use crate::cli::common::query::{AskArgs, missing, print_envelope};
+use crate::output::{Table, count, job_state, or_dash, print_line};
 use super::row::JobRow;
 use super::select::{JobFilterArgs, find, parameter, read_jobs};
-use crate::cli::Exit;
-use crate::cli::common::query::{AskArgs, missing};
-use crate::output::Column::{Cut, Spare, Whole, Wide};
-use crate::output::{count, job_state, json, or_dash, print_freshness, print_line, table};
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -63,12 +62,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
         )),
         (None, _) => None,
     };
-    if args.ask.json {
-        json(&envelope)?;
-    } else {
-        print(answer);
-        print_freshness(&envelope);
-    }
+    print_envelope(&args.ask, &envelope, print)?;
     failure.map_or(Ok(Exit::Ok), |failure| Err(failure.into()))
 }
 
@@ -102,35 +96,19 @@ fn collect(
 }
 
 fn print(answer: &HistoryAnswer<AnyJob>) {
-    let header = [
-        Whole("JOB"),
-        Whole("KIND"),
-        Spare("CONFIGURATION", 0),
-        Whole("STATE"),
-        Spare("ENDED AT", 1),
-        Spare("FAILURES", 4),
-        Spare("LOST", 5),
-        Wide("MADE"),
-        Spare("NODE", 2),
-        Spare("TENANT", 3),
-        Cut("NOTE"),
-    ];
-    let rows = answer.jobs.iter().map(JobRow::from).map(|job| {
-        vec![
-            job.id.to_string(),
-            job.kind,
-            or_dash(job.configuration),
-            job_state(job.phase).to_owned(),
-            or_dash(job.ended),
-            job.failures.to_string(),
-            job.losses.to_string(),
-            job.outputs.to_string(),
-            or_dash(job.node),
-            or_dash(job.tenant),
-            job.note,
-        ]
-    });
-    table(&header, rows);
+    Table::of(&Vec::from_iter(answer.jobs.iter().map(JobRow::from)))
+        .whole("JOB", |job| job.id)
+        .whole("KIND", |job| &job.kind)
+        .spare("CONFIGURATION", 0, |job| or_dash(job.configuration.as_ref()))
+        .whole("STATE", |job| job_state(job.phase))
+        .spare("ENDED AT", 1, |job| or_dash(job.ended.as_ref()))
+        .spare("FAILURES", 4, |job| job.failures)
+        .spare("LOST", 5, |job| job.losses)
+        .wide("MADE", |job| job.outputs)
+        .spare("NODE", 2, |job| or_dash(job.node.as_ref()))
+        .spare("TENANT", 3, |job| or_dash(job.tenant.as_ref()))
+        .cut("NOTE", |job| &job.note)
+        .print();
     print_line(&format!(
         "{} in the archive",
         count(answer.archived as usize, "job")

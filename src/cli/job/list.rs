@@ -7,16 +7,13 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::job::JobPhase;
 use serde::Serialize;
 
+use crate::cli::Exit;
+use crate::cli::common::dates::time_since;
+use crate::cli::common::query::{AskArgs, print_envelope};
+use crate::output::{Table, count, eprint_line, job_state, json, or_dash, print_text};
 use super::row::JobRow;
 use super::select::{JobSelection, LISTED_MAX, fetch_page, read_jobs};
 use super::task;
-use crate::cli::Exit;
-use crate::cli::common::dates::time_since;
-use crate::cli::common::query::AskArgs;
-use crate::output::Column::{Cut, Spare, Whole, Wide};
-use crate::output::{
-    count, eprint_line, job_state, json, or_dash, print_freshness, print_text, table,
-};
 
 pub const EXAMPLES: &str = "\
 KIND is the name of a task, or the kind of a built-in job. NODE runs the job now,
@@ -93,12 +90,7 @@ pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
         .last()
         .map(|last| last.id().own_id())
         .unwrap_or_default();
-    if ask.json {
-        json(&envelope)?;
-    } else {
-        print(jobs.iter().map(JobRow::from));
-        print_freshness(&envelope);
-    }
+    print_envelope(ask, &envelope, |jobs| print(jobs.iter().map(JobRow::from)))?;
     if found > limit as usize {
         eprint_line(&format!(
             "there are more: --limit takes up to {LISTED_MAX}; --before {last} continues"
@@ -146,37 +138,21 @@ fn list_tasks(filter: &TaskFilter, ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 fn print(jobs: impl Iterator<Item = JobRow>) {
-    let header = [
-        Whole("JOB"),
-        Whole("KIND"),
-        Spare("CONFIGURATION", 0),
-        Whole("STATE"),
-        Spare("PROGRESS", 4),
-        Wide("PRIORITY"),
-        Spare("FAILURES", 5),
-        Spare("LOST", 6),
-        Spare("NODE", 1),
-        Spare("TENANT", 3),
-        Spare("AGE", 2),
-        Cut("NOTE"),
-    ];
     let now = wall_clock();
-    let rows = jobs.map(|job| {
-        let holder = job.node.clone().filter(|_| job.is_held());
-        vec![
-            job.id.to_string(),
-            job.kind,
-            or_dash(job.configuration),
-            job_state(job.phase).to_owned(),
-            or_dash(job.progress),
-            job.priority.to_string(),
-            job.failures.to_string(),
-            job.losses.to_string(),
-            or_dash(holder),
-            or_dash(job.tenant),
-            or_dash(time_since(job.submitted_date.as_deref(), now)),
-            job.note,
-        ]
-    });
-    table(&header, rows);
+    let holder = |job: &JobRow| or_dash(job.node.as_ref().filter(|_| job.is_held()));
+    let age = |job: &JobRow| or_dash(time_since(job.submitted_date.as_deref(), now));
+    Table::of(&Vec::from_iter(jobs))
+        .whole("JOB", |job| job.id)
+        .whole("KIND", |job| &job.kind)
+        .spare("CONFIGURATION", 0, |job| or_dash(job.configuration.as_ref()))
+        .whole("STATE", |job| job_state(job.phase))
+        .spare("PROGRESS", 4, |job| or_dash(job.progress.as_ref()))
+        .wide("PRIORITY", |job| job.priority)
+        .spare("FAILURES", 5, |job| job.failures)
+        .spare("LOST", 6, |job| job.losses)
+        .spare("NODE", 1, holder)
+        .spare("TENANT", 3, |job| or_dash(job.tenant.as_ref()))
+        .spare("AGE", 2, age)
+        .cut("NOTE", |job| &job.note)
+        .print();
 }

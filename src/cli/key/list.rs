@@ -5,11 +5,10 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_httpd::keys::file as key_file;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
-use super::store::KeyStore;
 use crate::cli::Exit;
 use crate::cli::common::query::ask_and_print;
-use crate::output::Column::{Cut, Spare, Whole};
-use crate::output::{print_answer, print_line, table};
+use crate::output::{Table, or_dash, print_answer, print_line};
+use super::store::KeyStore;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
@@ -29,32 +28,16 @@ fn print_keys(keys: &[KeyRecord]) {
         return print_line("no keys; `riftmesh key create --scope read` makes one");
     }
     let now = wall_clock();
-    let row = |key: &KeyRecord| {
-        let cells = [
-            Some(key.id.to_string()),
-            Some(key.name.clone()).filter(|name| !name.is_empty()),
-            Some(key.scope.to_string()),
-            key.tenant.clone(),
-            key.rate.map(|rate| rate.to_string()),
-            key.simulations.map(|most| most.to_string()),
-            Some(expiry(key, now)),
-        ];
-        cells
-            .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
-            .to_vec()
-    };
-    table(
-        &[
-            Whole("ID"),
-            Cut("NAME"),
-            Whole("SCOPE"),
-            Spare("TENANT", 1),
-            Spare("RATE", 2),
-            Spare("SIMULATIONS", 3),
-            Whole("EXPIRES"),
-        ],
-        keys.iter().map(row),
-    );
+    let name = |key: &KeyRecord| or_dash(Some(&key.name).filter(|name| !name.is_empty()));
+    Table::of(keys)
+        .whole("ID", |key| key.id)
+        .cut("NAME", name)
+        .whole("SCOPE", |key| key.scope)
+        .spare("TENANT", 1, |key| or_dash(key.tenant.as_ref()))
+        .spare("RATE", 2, |key| or_dash(key.rate))
+        .spare("SIMULATIONS", 3, |key| or_dash(key.simulations))
+        .whole("EXPIRES", |key| expiry(key, now))
+        .print();
 }
 
 /// Says when a key expires, or that it has ended.

@@ -9,12 +9,12 @@ mod store;
 use clap::Subcommand;
 use riftmesh_statemachine::trust::keys::KeyVerb;
 
+use crate::cli::Exit;
+use crate::cli::common::query::print_done;
 use self::create::NewKeyArgs;
 use self::owner::OwnerArgs;
 use self::rotate::RotateKeyArgs;
 use self::store::KeyStore;
-use crate::cli::Exit;
-use crate::output::{print_answer, print_line};
 
 /// The `key` family.
 #[derive(Debug, Subcommand)]
@@ -76,8 +76,5 @@ fn revoke(wanted: &str, store: &KeyStore) -> anyhow::Result<Exit> {
     let mut key = store.find(wanted)?;
     store.change(KeyVerb::Revoke(key.id))?;
     key.revoked = true;
-    print_answer(store.ask.json, &key, || {
-        print_line(&format!("key {} is revoked", key.id))
-    })?;
-    Ok(Exit::Ok)
+    print_done(&store.ask, &key, &format!("key {} is revoked", key.id))
 }

@@ -4,10 +4,9 @@ use riftmesh_api::answers::{Envelope, LearningAnswer, LearningState, ProgressDet
 use riftmesh_api::client::AskError;
 
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
-use crate::output::Column::{Cut, Whole, Wide};
-use crate::output::status::percent;
-use crate::output::{or_dash, print_answer, print_freshness, print_line, table_lines};
+use crate::cli::common::query::{AskArgs, print_envelope};
+use crate::output::{Table, or_dash, print_line};
+use crate::output::status::{champion_number, percent};
 
 pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressDetails>>, AskError> {
     let mut envelope: Envelope<Vec<ProgressDetails>> = ask.client().get("/v1/progress")?;
@@ -24,8 +23,8 @@ pub fn print(
     envelope: &Envelope<Vec<ProgressDetails>>,
     lines: fn(&[(&ProgressDetails, &LearningAnswer)]) -> Vec<String>,
 ) -> anyhow::Result<Exit> {
-    print_answer(ask.json, envelope, || {
-        let all = envelope.answer.iter();
+    print_envelope(ask, envelope, |all| {
+        let all = all.iter();
         let all: Vec<_> = all
             .filter_map(|details| Some((details, details.progress.learning.as_ref()?)))
             .collect();
@@ -36,9 +35,7 @@ pub fn print(
         } else {
             lines(&all).iter().for_each(|line| print_line(line));
         }
-        print_freshness(envelope);
-    })?;
-    Ok(Exit::Ok)
+        })
 }
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -47,31 +44,16 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 fn table(all: &[(&ProgressDetails, &LearningAnswer)]) -> Vec<String> {
-    let header = [
-        Whole("CONFIGURATION"),
-        Whole("SHARE"),
-        Whole("USED"),
-        Wide("GAMES"),
-        Wide("CHAMPION"),
-        Wide("TRANSFERRED FROM"),
-        Whole("ROWS DUE"),
-        Whole("TRAINED"),
-        Cut("REASON"),
-    ];
-    let rows = all.iter().map(|(details, learning)| {
-        let progress = &details.progress;
-        let champion = progress.champion.as_ref();
-        vec![
-            progress.configuration.to_string(),
-            percent(learning.share),
-            or_dash(learning.used.map(percent)),
-            progress.games.to_string(),
-            or_dash(champion.map(|champion| format!("#{}", champion.number))),
-            or_dash(learning.transferred_from.map(|model| model.short())),
-            or_dash(learning.rows_to_training),
-            or_dash(details.trained.map(percent)),
-            learning.reason.clone(),
-        ]
-    });
-    table_lines(&header, rows)
+    let teacher = |it: &LearningAnswer| or_dash(it.transferred_from.map(|model| model.short()));
+    Table::of(all)
+        .whole("CONFIGURATION", |(it, _)| &it.progress.configuration)
+        .whole("SHARE", |(_, learning)| percent(learning.share))
+        .whole("USED", |(_, learning)| or_dash(learning.used.map(percent)))
+        .wide("GAMES", |(it, _)| it.progress.games)
+        .wide("CHAMPION", |(it, _)| champion_number(&it.progress))
+        .wide("TRANSFERRED FROM", |(_, learning)| teacher(learning))
+        .whole("ROWS DUE", |(_, learning)| or_dash(learning.rows_to_training))
+        .whole("TRAINED", |(it, _)| or_dash(it.trained.map(percent)))
+        .cut("REASON", |(_, learning)| &learning.reason)
+        .lines()
 }

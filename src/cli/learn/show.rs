@@ -4,12 +4,11 @@ use anyhow::ensure;
 use riftmesh_api::answers::{LearningAnswer, LearningState, ProgressAnswer, ValueSource};
 use riftmesh_base::ConfigurationName;
 
-use super::list::{listed, print};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
-use crate::output::Column::{Cut, Whole};
+use crate::output::{Table, wrapped};
 use crate::output::status::percent;
-use crate::output::{table_lines, wrapped};
+use super::list::{listed, print};
 
 pub fn run(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let mut envelope = listed(ask)?;
@@ -31,28 +30,19 @@ pub fn run(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Ex
 }
 
 fn lines(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
-    let rows = learning.values.iter().map(|value| {
-        let source = match value.source {
+    let values = Table::of(&learning.values)
+        .whole("KEY", |it| &it.key)
+        .cut("VALUE", |it| &it.value)
+        .whole("FROM", |it| match it.source {
             ValueSource::Configuration => "set for it",
             ValueSource::All => "set for all",
             ValueSource::StartOption => "start option",
             ValueSource::Board => "board",
             ValueSource::Preset => "preset",
-        };
-        vec![
-            value.key.clone(),
-            value.value.clone(),
-            source.to_owned(),
-            value.chosen.clone().unwrap_or_default(),
-        ]
-    });
-    let mut lines = summary(progress, learning);
-    lines.extend(table_lines(
-        &[Whole("KEY"), Cut("VALUE"), Whole("FROM"), Cut("NOW")],
-        rows,
-    ));
-    lines.push(String::new());
-    lines
+        })
+        .cut("NOW", |it| it.chosen.as_deref().unwrap_or_default())
+        .lines();
+    [summary(progress, learning), values, vec![String::new()]].concat()
 }
 
 fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {

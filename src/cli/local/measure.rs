@@ -24,7 +24,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{eprint_line, print_answer, table};
+use crate::output::{Table, eprint_line, or_dash, print_answer};
 
 /// Returns the largest difference that rounding can explain. NVIDIA's tensor cores round 32-bit factors to TF32, which
 /// moves a gradient by up to 0.1 % of its length, and 16 bits move it by 1 %.
@@ -389,24 +389,26 @@ fn self_play_limit(rate: &SelfPlayRate, backend: Backend, cores: usize) -> &'sta
 impl Measured {
     fn print(&self) {
         // One number to a line keeps the table within 80 columns.
-        let rows = self.figures.iter().flat_map(|figure| {
-            let or = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+        let mut rows = Vec::new();
+        for figure in &self.figures {
             let mut head = [
                 figure.what.to_owned(),
-                or(figure.configuration.as_ref().map(ToString::to_string)),
-                or(figure.shape.map(|shape| shape.to_string())),
+                or_dash(figure.configuration.as_ref()),
+                or_dash(figure.shape),
                 figure.batch.to_string(),
             ];
-            figure.numbers.iter().map(move |(name, value)| {
-                let mut row = std::mem::take(&mut head).to_vec();
-                row.push(format!("{} {}", name.replace('_', " "), number(*value)));
-                row
-            })
-        });
-        table(
-            &["WHAT", "CONFIGURATION", "NETWORK", "BATCH", "FIGURES"],
-            rows,
-        );
+            for (name, value) in &figure.numbers {
+                let text = format!("{} {}", name.replace('_', " "), number(*value));
+                rows.push((std::mem::take(&mut head), text));
+            }
+        }
+        Table::of(&rows)
+            .whole("WHAT", |(head, _)| &head[0])
+            .whole("CONFIGURATION", |(head, _)| &head[1])
+            .whole("NETWORK", |(head, _)| &head[2])
+            .whole("BATCH", |(head, _)| &head[3])
+            .whole("FIGURES", |(_, text)| text)
+            .print();
         for figure in &self.figures {
             if let (Some(limit), Some(name), Some(shape)) =
                 (figure.limit, &figure.configuration, figure.shape)

@@ -14,12 +14,13 @@ use riftmesh_search::proofs::TurnGoal;
 use riftmesh_userio::text::read_text;
 use serde_json::json;
 
-use super::engine_match::opening;
 use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::play::players::Opponent;
-use crate::output::{self, print_line, table};
+use crate::output;
+use crate::output::{Table, print_line};
+use super::engine_match::opening;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
@@ -168,6 +169,8 @@ fn score(file: &Path, players: &[PlayerArg], is_json: bool) -> anyhow::Result<()
         return output::json(&answers);
     }
     let header = ["CONFIGURATION", "PLAYER", "WIN", "DEFEND", "WIN IN TWO"];
-    table(&header, rows);
+    let columns = header.into_iter().enumerate();
+    let table = columns.fold(Table::of(&rows), |table, (at, title)| table.whole(title, |row| &row[at]));
+    table.print();
     Ok(())
 }

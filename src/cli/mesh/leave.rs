@@ -6,8 +6,7 @@ use riftmesh_base::{NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
-use crate::output::{print_answer, print_line};
+use crate::cli::common::query::{AskArgs, print_done};
 
 /// The response to a leave request: the node's id.
 #[derive(Debug, Serialize, Deserialize)]
@@ -15,10 +14,7 @@ struct Leaving(NodeId);
 
 pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
     let envelope = leave(&ask.client(), force)?;
-    print_answer(ask.json, &envelope, || {
-        print_line(&format!("{} leaves", envelope.name))
-    })?;
-    Ok(Exit::Ok)
+    print_done(ask, &envelope, &format!("{} leaves", envelope.name))
 }
 
 /// Asks the first node that responds to leave. Never falls back to another address, which would stop an unchecked node.

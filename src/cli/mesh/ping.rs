@@ -16,7 +16,7 @@ use crate::cli::common::nodes::find;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
-use crate::output::{eprint_line, is_open, json, print_line};
+use crate::output::{is_open, print_answer, print_line};
 
 const PING_TIMEOUT: Duration = Duration::from_millis(1_000);
 
@@ -37,10 +37,6 @@ pub struct PingArgs {
     ask: AskArgs,
 }
 
-pub fn run(args: &PingArgs) -> anyhow::Result<Exit> {
-    exit_when_stdout_closes()?;
-    Ok(ping(args)?)
-}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct PingReport {
@@ -105,7 +101,8 @@ fn format_traffic(traffic: &PeerTraffic) -> String {
     )
 }
 
-fn ping(args: &PingArgs) -> Result<Exit, AskError> {
+pub fn run(args: &PingArgs) -> anyhow::Result<Exit> {
+    exit_when_stdout_closes()?;
     let client = args.ask.client();
     let members = client.get("/v1/members")?.answer;
     let node = find(&args.node, members).map_err(AskError::Refused)?.node;
@@ -135,11 +132,7 @@ fn ping(args: &PingArgs) -> Result<Exit, AskError> {
         }
     }
     let report = PingReport::new(&first.name, &args.node, &pings, &first.answer);
-    if as_text {
-        report.lines().iter().for_each(|line| print_line(line));
-    } else if let Err(error) = json(&report) {
-        eprint_line(&format!("error: {error}"));
-    }
+    print_answer(args.ask.json, &report, || print_line(&report.lines().join("\n")))?;
     Ok(Exit::of(report.lost == 0))
 }
 

@@ -9,8 +9,7 @@ use riftmesh_learning::net::checkpoint::read_manifest_bytes;
 
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
-use crate::cli::common::query::AskArgs;
-use crate::output::{print_answer, print_line};
+use crate::cli::common::query::{AskArgs, print_done};
 
 /// Validates the model locally, so that errors are reported early, then uploads it.
 pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result<Exit> {
@@ -22,10 +21,7 @@ pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result
     let envelope = ask
         .client()
         .upload::<ModelEnteredAnswer>("/v1/models", &parcel)?;
-    print_answer(ask.json, &envelope, || {
-        print_line(&format_result(&envelope.answer));
-    })?;
-    Ok(Exit::Ok)
+    print_done(ask, &envelope, &format_result(&envelope.answer))
 }
 
 fn format_result(entered: &ModelEnteredAnswer) -> String {

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
-use crate::output::{json, print_line, table};
+use crate::output::{Table, print_answer, print_line, shown_or};
 
 #[derive(Debug, Serialize)]
 struct TensorLine {
@@ -45,11 +45,7 @@ pub fn run(path: &Path, weights: Option<&Path>, as_json: bool) -> anyhow::Result
         weights_file: files.weights,
         manifest: checkpoint.manifest,
     };
-    if as_json {
-        json(&found)?;
-    } else {
-        found.print();
-    }
+    print_answer(as_json, &found, || found.print())?;
     Ok(Exit::of(found.unfit.is_none()))
 }
 
@@ -81,17 +77,12 @@ fn tensors(checkpoint: &Checkpoint) -> Vec<TensorLine> {
 impl Inspection {
     fn print(&self) {
         let manifest = &self.manifest;
-        table(
-            &["TENSOR", "SHAPE", "RMS", "LARGEST"],
-            self.tensors.iter().map(|tensor| {
-                vec![
-                    tensor.name.clone(),
-                    format!("{:?}", tensor.shape),
-                    format!("{:.4}", tensor.rms),
-                    format!("{:.4}", tensor.largest),
-                ]
-            }),
-        );
+        Table::of(&self.tensors)
+            .whole("TENSOR", |it| &it.name)
+            .whole("SHAPE", |it| format!("{:?}", it.shape))
+            .whole("RMS", |it| format!("{:.4}", it.rms))
+            .whole("LARGEST", |it| format!("{:.4}", it.largest))
+            .print();
         print_line(&format!(
             "{} of {}: {}, {} parameters, {} steps on {} rows, seed {}",
             manifest.weights,
@@ -102,9 +93,7 @@ impl Inspection {
             manifest.rows,
             manifest.seed
         ));
-        let parent = manifest
-            .parent
-            .map_or_else(|| "none".to_owned(), |parent| parent.to_string());
+        let parent = shown_or(manifest.parent, "none");
         print_line(&format!(
             "  network   version {}, {} channels x {} block(s)",
             manifest.version, manifest.dims.channels, manifest.dims.blocks

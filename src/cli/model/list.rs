@@ -6,53 +6,31 @@ use riftmesh_statemachine::models::ModelState;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::query::AskArgs;
-use crate::output::Column::{Cut, Spare, Whole, Wide};
-use crate::output::{print_answer, print_freshness, table};
+use crate::cli::common::query::{AskArgs, print_envelope};
+use crate::output::Table;
 
 pub fn run(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let mut models = ask.client().get::<Vec<ModelAnswer>>("/v1/models")?;
     models
         .answer
         .retain(|model| configuration.is_none_or(|name| *name == model.configuration));
-    print_answer(ask.json, &models, || {
-        print_models(&models.answer);
-        print_freshness(&models);
-    })?;
-    Ok(Exit::Ok)
+    print_envelope(ask, &models, |models| print_models(models))
 }
 
 pub fn print_models(models: &[ModelAnswer]) {
-    table(
-        &[
-            Whole("MODEL"),
-            Whole("NUMBER"),
-            Whole("CONFIGURATION"),
-            Whole("STATE"),
-            Spare("ROWS", 3),
-            Wide("STEPS"),
-            Spare("EVIDENCE", 1),
-            Wide("HOLDERS"),
-            Spare("REGISTERED", 2),
-            Cut("REASON"),
-        ],
-        models.iter().map(|model| {
-            let entry = &model.entry;
-            let (word, reason) = state(model);
-            vec![
-                entry.record.hash.short(),
-                format!("#{}", entry.number),
-                model.configuration.to_string(),
-                word.to_owned(),
-                entry.record.rows.to_string(),
-                entry.record.steps.to_string(),
-                format!("{}-{}", entry.evidence.wins, entry.evidence.losses),
-                entry.holders.len().to_string(),
-                format_date(model.registered_date.as_deref(), entry.registered),
-                reason.to_owned(),
-            ]
-        }),
-    );
+    let evidence = |it: &ModelAnswer| format!("{}-{}", it.entry.evidence.wins, it.entry.evidence.losses);
+    Table::of(models)
+        .whole("MODEL", |it| it.entry.record.hash.short())
+        .whole("NUMBER", |it| format!("#{}", it.entry.number))
+        .whole("CONFIGURATION", |it| &it.configuration)
+        .whole("STATE", |it| state(it).0)
+        .spare("ROWS", 3, |it| it.entry.record.rows)
+        .wide("STEPS", |it| it.entry.record.steps)
+        .spare("EVIDENCE", 1, evidence)
+        .wide("HOLDERS", |it| it.entry.holders.len())
+        .spare("REGISTERED", 2, |it| format_date(it.registered_date.as_deref(), it.entry.registered))
+        .cut("REASON", |it| state(it).1)
+        .print();
 }
 
 /// Returns a state's display name and reason.

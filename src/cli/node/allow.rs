@@ -4,11 +4,11 @@ use anyhow::ensure;
 use clap::Args;
 use riftmesh_api::orders::Order;
 
-use super::target::{NamedNode, target};
 use crate::cli::Exit;
 use crate::cli::common::order::send_order;
+use crate::cli::common::query::print_done;
 use crate::cli::common::rights::RightsArgs;
-use crate::output::{print_answer, print_line};
+use super::target::{NamedNode, target};
 
 /// Options of `node allow`.
 #[derive(Debug, Args)]
@@ -35,6 +35,5 @@ pub fn run(args: &AllowArgs) -> anyhow::Result<Exit> {
     );
     let (done, node) = (format!("{} may {rights}", member.name), member.node);
     let envelope = send_order(&args.node.ask, Order::AllowNode { node, rights })?;
-    print_answer(args.node.ask.json, &envelope, || print_line(&done))?;
-    Ok(Exit::Ok)
+    print_done(&args.node.ask, &envelope, &done)
 }

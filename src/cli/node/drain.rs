@@ -7,10 +7,11 @@ use riftmesh_api::orders::Order;
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 
-use super::target::{NamedNode, target, wait_until_idle};
 use crate::cli::Exit;
 use crate::cli::common::order::send_order;
-use crate::output::{eprint_line, json, print_answer, print_line};
+use crate::cli::common::query::print_done;
+use crate::output::{eprint_line, json, print_line};
+use super::target::{NamedNode, target, wait_until_idle};
 
 pub const DRAIN_EXAMPLES: &str = "\
 Examples, on a voter's machine:
@@ -75,6 +76,5 @@ pub fn undrain(args: &NamedNode) -> anyhow::Result<Exit> {
     let member = target(args)?;
     let envelope = send_order(&args.ask, Order::UndrainNode(member.node))?;
     let line = format!("{} gets work again", member.name);
-    print_answer(args.ask.json, &envelope, || print_line(&line))?;
-    Ok(Exit::Ok)
+    print_done(&args.ask, &envelope, &line)
 }

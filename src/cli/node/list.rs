@@ -5,12 +5,10 @@ use riftmesh_api::answers::MemberAnswer;
 use riftmesh_base::Millis;
 
 use crate::cli::Exit;
-use crate::cli::common::members::{
-    MemberFilter, devices, fetch_filtered_members, format_state, load,
-};
-use crate::cli::common::query::AskArgs;
-use crate::output::Column::{Spare, Whole};
-use crate::output::{or_dash, print_answer, print_freshness, table};
+use crate::cli::common::members::{MemberFilter, devices, fetch_filtered_members, format_state, load};
+use crate::cli::common::nodes::is_running;
+use crate::cli::common::query::{AskArgs, print_envelope};
+use crate::output::{Table, or_dash};
 
 /// Options of `node list`.
 #[derive(Debug, Clone, Args)]
@@ -33,44 +31,23 @@ pub struct ListArgs {
 
 pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
     let mut envelope = fetch_filtered_members(&args.ask.client(), &args.filter)?;
-    let active = |member: &MemberAnswer| {
-        !member.draining && ["up", "suspect"].contains(&member.state.as_str())
-    };
-    envelope
-        .answer
-        .retain(|member| !args.active || active(member));
-    print_answer(args.ask.json, &envelope, || {
-        table(
-            &[
-                Whole("NAME"),
-                Spare("ID", 5),
-                Whole("ROLE"),
-                Whole("STATE"),
-                Whole("JOBS"),
-                Whole("SLOTS"),
-                Spare("TAKEN BACK IN", 1),
-                Spare("LABELS", 4),
-                Spare("LOAD", 2),
-                Spare("DEVICES", 3),
-            ],
-            envelope.answer.iter().map(row),
-        );
-        print_freshness(&envelope);
-    })?;
-    Ok(Exit::Ok)
+    let is_listed = |member: &MemberAnswer| !args.active || (!member.draining && is_running(member));
+    envelope.answer.retain(is_listed);
+    print_envelope(&args.ask, &envelope, |members| print_nodes(members))
 }
 
-fn row(member: &MemberAnswer) -> Vec<String> {
-    vec![
-        member.name.clone(),
-        member.node.to_string(),
-        or_dash(member.role),
-        format_state(member),
-        member.jobs.to_string(),
-        member.slots.to_string(),
-        or_dash(member.drained_in_ms.map(Millis)),
-        or_dash(Some(member.labels.join(" ")).filter(|labels| !labels.is_empty())),
-        or_dash(member.report.as_ref().map(load)),
-        or_dash(member.report.as_ref().and_then(devices)),
-    ]
+fn print_nodes(members: &[MemberAnswer]) {
+    let labels = |it: &MemberAnswer| or_dash(Some(it.labels.join(" ")).filter(|it| !it.is_empty()));
+    Table::of(members)
+        .whole("NAME", |it| &it.name)
+        .spare("ID", 5, |it| it.node)
+        .whole("ROLE", |it| or_dash(it.role))
+        .whole("STATE", format_state)
+        .whole("JOBS", |it| it.jobs)
+        .whole("SLOTS", |it| it.slots)
+        .spare("TAKEN BACK IN", 1, |it| or_dash(it.drained_in_ms.map(Millis)))
+        .spare("LABELS", 4, labels)
+        .spare("LOAD", 2, |it| or_dash(it.report.as_ref().map(load)))
+        .spare("DEVICES", 3, |it| or_dash(it.report.as_ref().and_then(devices)))
+        .print();
 }

@@ -6,16 +6,16 @@ use clap::Args;
 use riftmesh_api::answers::{Envelope, MemberAnswer, RaftAnswer};
 use riftmesh_api::client::AskError;
 use riftmesh_api::orders::{Order, OrderAnswer};
-use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{Millis, Role};
+use riftmesh_base::duration::parse_duration;
 
-use super::target::{NamedNode, wait_until_idle};
 use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, is_running, require_listed, resolve};
 use crate::cli::common::order::send_order;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::data::lose_last_copies;
-use crate::output::{eprint_line, print_answer, print_line};
+use crate::output::eprint_line;
+use super::target::{NamedNode, wait_until_idle};
 
 /// Options of `node retire`.
 #[derive(Debug, Clone, Args)]
@@ -51,8 +51,7 @@ pub fn run(args: &RetireArgs) -> anyhow::Result<Exit> {
         return Ok(Exit::Failed);
     };
     let line = format!("{} is retired", args.target.node);
-    print_answer(args.target.ask.json, &envelope, || print_line(&line))?;
-    Ok(Exit::Ok)
+    print_done(&args.target.ask, &envelope, &line)
 }
 
 /// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node is not idle yet.

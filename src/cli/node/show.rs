@@ -3,28 +3,26 @@
 use riftmesh_api::answers::{DeviceReport, MemberAnswer, ProtocolRange, WorkAnswer};
 use riftmesh_base::Millis;
 
-use super::target::NamedNode;
 use crate::cli::Exit;
 use crate::cli::common::members::{format_address, format_state};
 use crate::cli::common::nodes::{fetch_members, find_member};
+use crate::cli::common::query::print_envelope;
 use crate::cli::common::units::micros;
-use crate::output::{count, print_answer, print_freshness, print_text};
+use crate::output::{count, print_text, shown_or};
+use super::target::NamedNode;
 
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
     let members = fetch_members(&args.ask)?;
     let member = find_member(&args.node, &members)?;
-    let envelope = members.with(member);
-    print_answer(args.ask.json, &envelope, || {
-        for (name, value) in details(&envelope.answer) {
+    print_envelope(&args.ask, &members.with(member), |member| {
+        for (name, value) in details(member) {
             print_text(&format!("{name:<12}{value}"));
         }
-        print_freshness(&envelope);
-    })?;
-    Ok(Exit::Ok)
+    })
 }
 
 fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
-    let unknown = || "unknown".to_owned();
+    
     // The time is that of the state in the mesh, not that of a drain.
     let state = match member.since_ms {
         Some(ms) => format_state(&MemberAnswer {
@@ -36,11 +34,9 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     let taken_back = member
         .drained_in_ms
         .map(|ms| format!(", its jobs are taken back in {}", Millis(ms)));
-    let labels = if member.labels.is_empty() {
-        "none".to_owned()
-    } else {
-        member.labels.join(" ")
-    };
+    let labels = Some(member.labels.join(" ")).filter(|_| !member.labels.is_empty());
+    let addresses = [vec![format_address(member)], member.advertised.clone()].concat();
+    let record = member.work.as_ref();
     let work = match member.session {
         Some(session) => format!(
             "{}, {}, session {session}",
@@ -52,39 +48,18 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     let mut lines = vec![
         ("name", member.name.clone()),
         ("id", member.node.to_string()),
-        (
-            "role",
-            member.role.map_or_else(unknown, |role| role.to_string()),
-        ),
+        ("role", or_unknown(member.role)),
         ("state", state + &taken_back.unwrap_or_default()),
-        (
-            "address",
-            [format_address(member)]
-                .into_iter()
-                .chain(member.advertised.clone())
-                .collect::<Vec<_>>()
-                .join(", "),
-        ),
-        ("http", member.http.clone().unwrap_or_else(unknown)),
-        (
-            "incarnation",
-            member
-                .generation
-                .map_or_else(unknown, |generation| generation.to_string()),
-        ),
-        ("version", member.version.clone().unwrap_or_else(unknown)),
-        ("protocol", member.protocols.map_or_else(unknown, protocols)),
-        ("round trip", member.rtt_us.map_or_else(unknown, micros)),
+        ("address", addresses.join(", ")),
+        ("http", or_unknown(member.http.as_ref())),
+        ("incarnation", or_unknown(member.generation)),
+        ("version", or_unknown(member.version.as_ref())),
+        ("protocol", or_unknown(member.protocols.map(protocols))),
+        ("round trip", or_unknown(member.rtt_us.map(micros))),
         ("work", work),
-        (
-            "outcomes",
-            member.work.as_ref().map_or_else(unknown, outcomes),
-        ),
-        (
-            "zone",
-            member.zone.clone().unwrap_or_else(|| "none".to_owned()),
-        ),
-        ("labels", labels),
+        ("outcomes", or_unknown(record.map(outcomes))),
+        ("zone", shown_or(member.zone.as_ref(), "none")),
+        ("labels", shown_or(labels, "none")),
     ];
     if let Some(rights) = &member.rights {
         lines.push(("may", rights.to_string()));
@@ -92,7 +67,6 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     if let Some(offers) = &member.withheld {
         lines.push(("may not", format!("{offers}; see `riftmesh node allow`")));
     }
-    let record = member.work.as_ref();
     if let Some(reason) = record.and_then(|work| work.drained_for.clone()) {
         lines.push(("drained for", reason));
     }
@@ -103,26 +77,23 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
         lines.push(("cooldown", format_cooldown(Millis(left))));
     }
     if let Some(reported) = &member.report {
-        lines.push((
-            "load",
-            format!(
-                "{} of {} cores, {} of {} MiB of memory, {} ago",
-                percent(reported.report.load.cpu_percent),
-                reported.report.load.cores,
-                reported.report.load.memory_used_mib,
-                reported.report.load.memory_mib,
-                Millis(reported.age_ms),
-            ),
-        ));
-        lines.extend(
-            reported
-                .report
-                .devices
-                .iter()
-                .map(|device| ("gpu", gpu(device))),
+        let (report, load) = (&reported.report, reported.report.load);
+        let text = format!(
+            "{} of {} cores, {} of {} MiB of memory, {} ago",
+            percent(load.cpu_percent),
+            load.cores,
+            load.memory_used_mib,
+            load.memory_mib,
+            Millis(reported.age_ms),
         );
+        lines.push(("load", text));
+        lines.extend(report.devices.iter().map(|device| ("gpu", gpu(device))));
     }
     lines
+}
+
+fn or_unknown(value: Option<impl ToString>) -> String {
+    shown_or(value, "unknown")
 }
 
 fn outcomes(work: &WorkAnswer) -> String {
@@ -165,7 +136,7 @@ fn gpu(device: &DeviceReport) -> String {
         device.index,
         device.model,
         device.driver,
-        busy.unwrap_or_else(|| "unknown".to_owned()),
+        or_unknown(busy),
     )
 }
 

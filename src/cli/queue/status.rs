@@ -1,12 +1,10 @@
 //! `queue status`: shows the queue's load.
 
 use riftmesh_statemachine::query::QueueView;
-use riftmesh_statemachine::terms::TenantShare;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::Column::{Cut, Whole};
-use crate::output::{job_state, print_line, print_text, table};
+use crate::output::{Table, job_state, print_line, print_text, shown_or};
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(ask, "/v1/queue", print_queue)
@@ -30,36 +28,21 @@ fn print_queue(queue: &QueueView) {
         Some((job, waited)) => print_line(&format!("{job} has been ready for {waited}")),
         None => print_line("nothing is ready and waiting for a worker"),
     }
-    let named = |tenant: &str| {
-        if tenant.is_empty() {
-            "(none)".to_owned()
-        } else {
-            tenant.to_owned()
-        }
-    };
-    let share = |share: &Option<TenantShare>| share.map_or_else(String::new, |s| s.to_string());
-    table(
-        &[Whole("TENANT"), Whole("JOBS"), Whole("SLOTS"), Cut("SHARE")],
-        queue.tenants.iter().map(|row| {
-            vec![
-                named(&row.tenant),
-                row.jobs.to_string(),
-                row.slots.to_string(),
-                share(&row.share),
-            ]
-        }),
-    );
-    table(
-        &["CONFIGURATION", "KIND", "STATE", "JOBS"],
-        queue.counts.iter().map(|count| {
-            vec![
-                count.configuration.to_string(),
-                count.kind.to_string(),
-                job_state(count.phase).to_owned(),
-                count.jobs.to_string(),
-            ]
-        }),
-    );
+    Table::of(&queue.tenants)
+        .whole("TENANT", |it| match it.tenant.as_str() {
+            "" => "(none)",
+            name => name,
+        })
+        .whole("JOBS", |it| it.jobs)
+        .whole("SLOTS", |it| it.slots)
+        .cut("SHARE", |it| shown_or(it.share, ""))
+        .print();
+    Table::of(&queue.counts)
+        .whole("CONFIGURATION", |it| &it.configuration)
+        .whole("KIND", |it| it.kind)
+        .whole("STATE", |it| job_state(it.phase))
+        .whole("JOBS", |it| it.jobs)
+        .print();
     let unfinished = queue.counts.iter().filter(|count| !count.phase.is_final());
     let built_in = unfinished.map(|count| count.jobs).sum();
     if let tasks @ 1.. = queue.live.saturating_sub(built_in) {

@@ -3,19 +3,10 @@
 use riftmesh_api::answers::SnapshotAnswer;
 
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
-use crate::output::{print_answer, print_line};
+use crate::cli::common::query::{AskArgs, print_done};
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope = ask
-        .client()
-        .post::<SnapshotAnswer>("/v1/raft/snapshot", &())?;
-    print_answer(ask.json, &envelope, || {
-        let index = envelope.answer.index;
-        print_line(&format!(
-            "snapshot up to entry {index} on {}",
-            envelope.name
-        ));
-    })?;
-    Ok(Exit::Ok)
+    let made = ask.client().post::<SnapshotAnswer>("/v1/raft/snapshot", &())?;
+    let line = format!("snapshot up to entry {} on {}", made.answer.index, made.name);
+    print_done(ask, &made, &line)
 }

@@ -5,8 +5,7 @@ use riftmesh_raft::{AutopilotReport, MemberStatus, RaftRole, RaftStatus};
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_check};
-use crate::output::Column::{Spare, Whole};
-use crate::output::{Colour, age, or_dash, paint, print_text, table};
+use crate::output::{Colour, Table, age, or_dash, paint, print_text};
 
 /// A voter that has not answered the leader for this long is missing.
 const SILENCE_MS: u64 = 10_000;
@@ -37,40 +36,19 @@ fn print_status(answer: &RaftAnswer) {
         let words = "a membership change is in progress: old and new voters both have to agree";
         print_text(&paint(Colour::Yellow, words));
     }
-    table(
-        &[
-            Whole("NAME"),
-            Spare("ID", 2),
-            Spare("ADDRESS", 1),
-            Whole("PART"),
-            Whole("MATCHED"),
-            Whole("LAG"),
-            Whole("ANSWERED"),
-        ],
-        status.members.iter().map(|member| {
-            let id = member.node.to_string();
-            let part = match (status.leader == Some(member.node), member.voter) {
-                (true, _) => "leader",
-                (false, true) => "voter",
-                (false, false) => "learner",
-            };
-            vec![
-                answer
-                    .names
-                    .get(&id)
-                    .cloned()
-                    .unwrap_or_else(|| "-".to_owned()),
-                id,
-                member.address.clone(),
-                part.to_owned(),
-                or_dash(member.matched),
-                member
-                    .lag
-                    .map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
-                age(member.contact_age.map(|age| age.0)),
-            ]
-        }),
-    );
+    Table::of(&status.members)
+        .whole("NAME", |it| or_dash(answer.names.get(&it.node.to_string())))
+        .spare("ID", 2, |it| it.node)
+        .spare("ADDRESS", 1, |it| &it.address)
+        .whole("PART", |it| match status.leader {
+            Some(leader) if leader == it.node => "leader",
+            _ if it.voter => "voter",
+            _ => "learner",
+        })
+        .whole("MATCHED", |it| or_dash(it.matched))
+        .whole("LAG", |it| or_dash(it.lag))
+        .whole("ANSWERED", |it| age(it.contact_age.map(|age| age.0)))
+        .print();
     print_text(&format!(
         "log to {}, committed {}, applied {}, snapshot {}, purged {}; sync p50 {:.2} ms, p99 {:.2} ms",
         or_dash(status.last_log),

@@ -10,12 +10,12 @@ use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
-use super::charts::{ReportChart, Series};
-use super::{PageData, ReportArgs, axes, write_charts, write_page};
 use crate::cli::Exit;
 use crate::cli::common::tensorboard::{EVENTS, record};
 use crate::cli::ratings::{win_rate, with_margin};
-use crate::output::{count, json, print_line, table};
+use crate::output::{Table, count, json, or_dash, print_line};
+use super::{PageData, ReportArgs, axes, write_charts, write_page};
+use super::charts::{ReportChart, Series};
 
 #[derive(Serialize)]
 struct ClusterReport {
@@ -60,16 +60,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
             drawings,
         })?;
     } else {
-        let header = [
-            "CONFIGURATION",
-            "GAMES",
-            "GAMES/S",
-            "MODELS",
-            "CHAMPION",
-            "ELO",
-            "BEATS TWO-TURN",
-        ];
-        table(&header, configurations.iter().filter_map(latest));
+        print_latest(&configurations);
         print_line("Elo is over the first champion, with 95 % intervals");
         print_line(&format!(
             "{} and curves.json in {}",
@@ -102,20 +93,23 @@ fn write_events(folder: &Path, curve: &CurveAnswer) -> anyhow::Result<()> {
     Ok(write_file(&folder.join(EVENTS), &events, earlier)?)
 }
 
-fn latest(curve: &CurveAnswer) -> Option<Vec<String>> {
-    let point = curve.points.last()?;
+fn print_latest(curves: &[CurveAnswer]) {
+    let speed = |rate| format!("{rate:.2}");
+    let number = |number| format!("#{number}");
     // Not every champion meets the search of two turns.
-    let mut measured = curve.points.iter().rev().map(|it| it.against_two_turn);
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    Some(vec![
-        curve.configuration.to_string(),
-        point.games.to_string(),
-        or_dash(point.games_per_second.map(|rate| format!("{rate:.2}"))),
-        point.model.unwrap_or(0).to_string(),
-        or_dash(point.champion.map(|number| format!("#{number}"))),
-        or_dash(point.elo.zip(point.elo_error).map(with_margin)),
-        win_rate(measured.find(|wins| wins.games > 0).unwrap_or_default()),
-    ])
+    let two_turn = |curve: &CurveAnswer| {
+        let mut measured = curve.points.iter().rev().map(|it| it.against_two_turn);
+        win_rate(measured.find(|wins| wins.games > 0).unwrap_or_default())
+    };
+    Table::of(curves.iter().filter_map(|it| Some((it, it.points.last()?))))
+        .whole("CONFIGURATION", |(curve, _)| &curve.configuration)
+        .whole("GAMES", |(_, now)| now.games)
+        .whole("GAMES/S", |(_, now)| or_dash(now.games_per_second.map(speed)))
+        .whole("MODELS", |(_, now)| now.model.unwrap_or(0))
+        .whole("CHAMPION", |(_, now)| or_dash(now.champion.map(number)))
+        .whole("ELO", |(_, now)| or_dash(now.elo.zip(now.elo_error).map(with_margin)))
+        .whole("BEATS TWO-TURN", |(curve, _)| two_turn(curve))
+        .print();
 }
 
 /// Draws each rate over the time before its point, of which it is the mean. A slope would show a pause as a decline.

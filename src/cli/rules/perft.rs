@@ -6,7 +6,7 @@ use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, per
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::output::{print_answer, print_line, table};
+use crate::output::{Table, print_answer, print_line};
 
 /// Options of `rules perft`.
 #[derive(Debug, Args)]
@@ -86,8 +86,10 @@ fn count(position: &Position, depth: u32) -> PerftCounts {
 
 fn print(counts: &PerftCounts, divide: bool) {
     if divide {
-        let row = |first: &FirstMove| vec![first.notation.clone(), first.sequences.to_string()];
-        table(&["MOVE", "SEQUENCES"], counts.first_moves.iter().map(row));
+        Table::of(&counts.first_moves)
+            .whole("MOVE", |it| &it.notation)
+            .whole("SEQUENCES", |it| it.sequences)
+            .print();
     }
     print_line(&format!(
         "{}, {} moves: {} sequences",

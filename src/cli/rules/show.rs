@@ -4,14 +4,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
-use riftmesh_rules::diagram::Diagram;
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, words};
+use riftmesh_rules::diagram::Diagram;
 use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::records::read_game;
-use crate::output::Column::{Cut, Whole};
-use crate::output::{ink, json, print_line, table};
+use crate::output::{Table, ink, json, print_line};
 
 /// The prefix of a position's canonical text.
 const TEXT_START: &str = "RR1;";
@@ -73,10 +72,10 @@ pub fn run(args: &ShowArgs) -> anyhow::Result<Exit> {
     print_line(diagram.draw(ink()).trim_end());
     print_line(&text);
     if args.legal {
-        let rows = legal
-            .into_iter()
-            .map(|shown| vec![shown.notation, shown.meaning]);
-        table(&[Whole("MOVE"), Cut("MEANING")], rows);
+        Table::of(&legal)
+            .whole("MOVE", |it| &it.notation)
+            .cut("MEANING", |it| &it.meaning)
+            .print();
     }
     Ok(Exit::Ok)
 }

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::records::{GameText, GameTexts, RecordFile, record_files};
-use crate::output::{Colour, eprint_line, ink, paint, print_answer, print_line, table};
+use crate::output::{Colour, Table, eprint_line, ink, paint, print_answer, print_line};
 
 /// The number of games held in memory and verified in parallel.
 const GAMES_AT_ONCE: usize = 256;
@@ -244,17 +244,12 @@ fn divergence(mismatch: Mismatch) -> Option<Divergence> {
 }
 
 fn print(found: &Verification) {
-    table(
-        &["CONFIGURATION", "GAMES", "MOVES", "DECISIONS"],
-        found.configurations.iter().map(|(name, counts)| {
-            vec![
-                name.clone(),
-                counts.games.to_string(),
-                counts.moves.to_string(),
-                counts.decisions.to_string(),
-            ]
-        }),
-    );
+    Table::of(&found.configurations)
+        .whole("CONFIGURATION", |(name, _)| name)
+        .whole("GAMES", |(_, counts)| counts.games)
+        .whole("MOVES", |(_, counts)| counts.moves)
+        .whole("DECISIONS", |(_, counts)| counts.decisions)
+        .print();
     if let Some(divergence) = &found.first_divergence {
         divergence.lines().iter().for_each(|line| print_line(line));
     }

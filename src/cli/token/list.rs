@@ -1,14 +1,13 @@
 //! `token list`: lists the join tokens.
 
-use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, Role};
+use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::trust::JoinTokenView;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::relative_time;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::Column::{Cut, Whole};
-use crate::output::table;
+use crate::output::{Table, joined};
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(ask, "/v1/tokens", |tokens: &Vec<JoinTokenView>| {
@@ -18,30 +17,19 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
 
 fn print_tokens(tokens: &[JoinTokenView]) {
     let now = wall_clock();
-    table(
-        &[
-            Whole("TOKEN"),
-            Whole("ROLE"),
-            Whole("USES LEFT"),
-            Whole("STATE"),
-            Whole("EXPIRES"),
-            Cut("RIGHTS"),
-            Cut("NODES"),
-        ],
-        tokens.iter().map(|token| {
-            let nodes: Vec<_> = token.nodes.iter().map(ToString::to_string).collect();
-            let left = u64::from(token.uses).saturating_sub(nodes.len() as u64);
-            vec![
-                token.id.to_string(),
-                token.role.to_string(),
-                format!("{left} of {}", token.uses),
-                state(token, left, now).to_owned(),
-                relative_time(token.expires, now),
-                rights(token),
-                nodes.join(" "),
-            ]
-        }),
-    );
+    Table::of(tokens)
+        .whole("TOKEN", |it| it.id)
+        .whole("ROLE", |it| it.role)
+        .whole("USES LEFT", |it| format!("{} of {}", uses_left(it), it.uses))
+        .whole("STATE", |it| state(it, now))
+        .whole("EXPIRES", |it| relative_time(it.expires, now))
+        .cut("RIGHTS", rights)
+        .cut("NODES", |it| joined(&it.nodes, " "))
+        .print();
+}
+
+fn uses_left(token: &JoinTokenView) -> u64 {
+    u64::from(token.uses).saturating_sub(token.nodes.len() as u64)
 }
 
 fn rights(token: &JoinTokenView) -> String {
@@ -54,12 +42,12 @@ fn rights(token: &JoinTokenView) -> String {
     }
 }
 
-fn state(token: &JoinTokenView, left: u64, now: Millis) -> &'static str {
+fn state(token: &JoinTokenView, now: Millis) -> &'static str {
     if token.revoked {
         "revoked"
     } else if token.expires <= now {
         "expired"
-    } else if left == 0 {
+    } else if uses_left(token) == 0 {
         "used up"
     } else {
         "open"

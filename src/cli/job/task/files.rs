@@ -13,12 +13,11 @@ use riftmesh_base::JobId;
 use riftmesh_tasks::folder::{check_name, create_link, link_target};
 use riftmesh_userio::path::if_present;
 
-use super::results::last_line;
-use super::{byte_bar, client, wait_for_end};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
-use crate::output::Column::{Whole, Wide};
-use crate::output::{count, eprint_line, json, print_line, table};
+use crate::output::{Table, count, eprint_line, json, print_line};
+use super::{byte_bar, client, wait_for_end};
+use super::results::last_line;
 
 pub const LIST_EXAMPLES: &str = "\
 Examples:
@@ -77,23 +76,16 @@ pub fn list(args: &FilesArgs) -> anyhow::Result<Exit> {
     if args.ask.json {
         return json(&client.files(args.id, args.kind())?).map(|()| Exit::Ok);
     }
-    let files = client.entries(args.id, args.kind())?;
-    let rows = files.into_iter().map(|file| {
-        let name = match &file.link {
-            Some(target) => format!("{} -> {target}", file.name),
-            None if file.folder => format!("{}/", file.name),
-            None => file.name.clone(),
-        };
-        if !file.is_file() {
-            return vec![name, String::new(), String::new()];
-        }
-        vec![
-            name,
-            HumanBytes(file.bytes).to_string(),
-            file.sha256.to_string(),
-        ]
-    });
-    table(&[Whole("NAME"), Whole("SIZE"), Wide("SHA-256")], rows);
+    let of_file = |entry: &FileInfo, text: String| if entry.is_file() { text } else { String::new() };
+    Table::of(&client.entries(args.id, args.kind())?)
+        .whole("NAME", |it| match &it.link {
+            Some(target) => format!("{} -> {target}", it.name),
+            None if it.folder => format!("{}/", it.name),
+            None => it.name.clone(),
+        })
+        .whole("SIZE", |it| of_file(it, HumanBytes(it.bytes).to_string()))
+        .wide("SHA-256", |it| of_file(it, it.sha256.to_string()))
+        .print();
     Ok(Exit::Ok)
 }
 

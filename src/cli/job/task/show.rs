@@ -2,12 +2,11 @@
 
 use riftmesh_api::tasks::{ArrayCounts, JsonText, TaskJob, TaskRef};
 
-use super::{JobArgs, client};
 use crate::cli::Exit;
 use crate::cli::job::row::local_date;
 use crate::cli::job::show::layout;
-use crate::output::Column::{Cut, Whole};
-use crate::output::{count, job_state, json, print_text, table};
+use crate::output::{Table, count, job_state, json, print_text};
+use super::{JobArgs, client};
 
 /// The characters of the parameters and the result that are shown.
 const SHOWN_MAX: usize = 200;
@@ -101,11 +100,10 @@ pub fn why(JobArgs { id, ask }: &JobArgs) -> anyhow::Result<Exit> {
     }
     print_text(&answer.summary);
     if !answer.workers.is_empty() {
-        let rows = answer
-            .workers
-            .into_iter()
-            .map(|worker| vec![worker.node, worker.reason]);
-        table(&[Whole("WORKER"), Cut("REASON")], rows);
+        Table::of(&answer.workers)
+            .whole("WORKER", |it| &it.node)
+            .cut("REASON", |it| &it.reason)
+            .print();
     }
     Ok(Exit::Ok)
 }
