@@ -5,10 +5,10 @@ use riftmesh_api::answers::ModelAnswer;
 use riftmesh_api::orders::Order;
 use riftmesh_base::BlobHash;
 
-use super::resolve::model_path;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::output::eprint_line;
+use super::model_path;
 
 pub const DECIDE_EXAMPLES: &str = "\
 Examples:
@@ -30,7 +30,7 @@ fn decide(
         "`{wanted}` may be another model by now: with --repeat, name it by its hash"
     );
     let client = ask.ask.client();
-    let model: ModelAnswer = client.get(&model_path(&client, wanted)?)?.answer;
+    let model: ModelAnswer = client.get(&model_path(wanted))?.answer;
     let models: Vec<ModelAnswer> = client.get("/v1/models")?.answer;
     let mut champions = models
         .iter()

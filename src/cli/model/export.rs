@@ -14,12 +14,12 @@ use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
-use super::resolve::model_path;
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::query::AskArgs;
 use crate::cli::local::output_dir::write_network;
 use crate::output::{json, print_line};
+use super::model_path;
 
 /// Arguments of `model export`.
 #[derive(Debug, Args)]
@@ -111,7 +111,7 @@ fn write_onnx(model: &Checkpoint, args: &ExportArgs) -> anyhow::Result<Exit> {
 }
 
 fn fetch(client: &ApiClient, wanted: &str) -> Result<(Envelope<ModelAnswer>, Vec<u8>), AskError> {
-    let found: Envelope<ModelAnswer> = client.get(&model_path(client, wanted)?)?;
+    let found: Envelope<ModelAnswer> = client.get(&model_path(wanted))?;
     let path = format!("/v1/models/{}/parcel", found.answer.entry.record.hash);
     let parcel = client.download(&path, BUNDLE_BYTES_MAX as u64)?;
     Ok((found, parcel))

@@ -6,7 +6,6 @@ mod import;
 mod inspect;
 mod lineage;
 mod list;
-mod resolve;
 mod show;
 
 use std::path::PathBuf;
@@ -14,11 +13,11 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use riftmesh_base::ConfigurationName;
 
-use self::decide::DECIDE_EXAMPLES;
 use crate::cli::Exit;
 use crate::cli::common::order::OrderArgs;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, percent_encode};
 use crate::cli::common::values::parse_configuration;
+use self::decide::DECIDE_EXAMPLES;
 
 /// The `model` family.
 #[derive(Debug, Subcommand)]
@@ -150,4 +149,9 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
         } => inspect::run(path, weights.as_deref(), *json),
         ModelCommand::Rollback { model, reason, ask } => decide::rollback(model, reason, ask),
     }
+}
+
+/// Returns the route of the model that the command line names.
+fn model_path(wanted: &str) -> String {
+    format!("/v1/models/{}", percent_encode(wanted))
 }

@@ -3,16 +3,15 @@
 use riftmesh_api::answers::ModelAnswer;
 use riftmesh_learning::matches::stats::MatchScore;
 
-use super::list::state;
-use super::resolve::model_path;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{print_text, score_text};
+use super::list::state;
+use super::model_path;
 
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let place = model_path(&ask.client(), model)?;
-    ask_and_print(ask, &place, print_model)
+    ask_and_print(ask, &model_path(model), print_model)
 }
 
 fn print_model(model: &ModelAnswer) {
