@@ -54,8 +54,7 @@ impl MatchJobs {
     /// Cancels the open jobs. Returns false if the cluster did not answer.
     pub fn cancel(&self, client: &ApiClient) -> bool {
         self.open.iter().all(|job| {
-            let order = Order::CancelJob(*job);
-            let outcome = client.order(client.new_id(&order), &order);
+            let outcome = client.new_order(&Order::CancelJob(*job));
             // A job that has finished refuses the order.
             matches!(outcome, Ok(_) | Err(AskError::Refused(_)))
         })

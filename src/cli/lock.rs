@@ -24,10 +24,7 @@ Examples:
   riftmesh lock list
   riftmesh lock list --json
 Exit codes: 0 shown, 3 no node answered")]
-    List {
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    List(AskArgs),
     /// Acquire a free lock and print its fencing token
     #[command(after_help = ACQUIRE_EXAMPLES)]
     Acquire {
@@ -63,7 +60,7 @@ Exit codes: 0 done, 1 refused: somebody else holds it, 3 no node answered, 4 out
 
 pub fn run(command: LockCommand) -> anyhow::Result<Exit> {
     match command {
-        LockCommand::List { ask } => {
+        LockCommand::List(ask) => {
             ask_and_print(&ask, "/v1/locks", |locks: &Vec<_>| print_locks(locks))
         }
         LockCommand::Acquire {

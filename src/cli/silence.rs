@@ -8,7 +8,6 @@ use riftmesh_api::orders::Order;
 use riftmesh_api::problem::{ProblemKind, Silence};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
-use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order};
@@ -66,18 +65,13 @@ pub struct SilenceTarget {
 
 impl SilenceTarget {
     fn write(&self, value: Option<String>, outcome: &str) -> anyhow::Result<Exit> {
-        let write = SettingWrite {
-            key: Silence::key(self.code, self.subject.as_deref()),
-            value,
-            expected: Expected::Any,
-            author: self.by.clone(),
-            guard: None,
-        };
+        let key = Silence::key(self.code, self.subject.as_deref());
+        let write = Order::write_setting(&key, value, &self.by);
         let of = self
             .subject
             .as_ref()
             .map(|subject| format!(" of {subject}"));
-        order(&self.order, Order::WriteSetting(write), |_| {
+        order(&self.order, write, |_| {
             format!("{}{} is {outcome}", self.code, of.unwrap_or_default())
         })
     }

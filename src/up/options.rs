@@ -7,7 +7,6 @@ use riftmesh_api::orders::Order;
 use riftmesh_selfplay::planner::keys::START;
 use riftmesh_selfplay::planner::list::LearningList;
 use riftmesh_selfplay::planner::start::StartOptions;
-use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 /// Fetches the learning settings. `start` counts until the cluster has recorded its start options.
 pub fn learning_list(client: &ApiClient, start: &StartOptions) -> Result<LearningList, AskError> {
@@ -20,12 +19,6 @@ pub fn update_start(client: &ApiClient, start: &StartOptions) -> Result<(), AskE
     if learning_list(client, start)?.start().as_ref() == Some(start) {
         return Ok(());
     }
-    let order = Order::WriteSetting(SettingWrite {
-        key: START.to_owned(),
-        value: Some(start.to_string()),
-        expected: Expected::Any,
-        author: "up".to_owned(),
-        guard: None,
-    });
-    client.order(client.new_id(&order), &order).map(drop)
+    let order = Order::write_setting(START, Some(start.to_string()), "up");
+    client.new_order(&order).map(drop)
 }

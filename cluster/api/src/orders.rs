@@ -6,9 +6,9 @@
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, JoinTokenId, LogIndex, Millis, NodeId};
 use riftmesh_base::game::Configuration;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, JoinTokenId, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Origin, Sequence};
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::files::FileVerb;
@@ -16,12 +16,12 @@ use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::note::Note;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::{RotationPhase, RotationVerb};
-use riftmesh_statemachine::setting::SettingWrite;
+use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, TenantShare};
+use riftmesh_statemachine::trust::{NewToken, TrustVerb};
 use riftmesh_statemachine::trust::keys::KeyVerb;
 use riftmesh_statemachine::trust::rights::NodeRights;
-use riftmesh_statemachine::trust::{NewToken, TrustVerb};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -334,6 +334,17 @@ pub fn check_jobs<'a>(
 }
 
 impl Order {
+    /// Returns the order that writes a setting without a condition, or deletes it if `value` is `None`.
+    pub fn write_setting(key: &str, value: Option<String>, author: &str) -> Self {
+        Self::WriteSetting(SettingWrite {
+            key: key.to_owned(),
+            value,
+            expected: Expected::Any,
+            author: author.to_owned(),
+            guard: None,
+        })
+    }
+
     /// Returns a checksum of the fields that the operator chooses.
     fn check(&self) -> u16 {
         let mut normalized = self.clone();

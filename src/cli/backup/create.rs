@@ -10,16 +10,14 @@ use clap::Args;
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::files::BACKUP_RECORD;
 use riftmesh_api::orders::Order;
+use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_raft::snapshot_file::FILE_BYTES_MAX;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveBatch, walk};
-use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use serde::Serialize;
 
-use super::folder::{BackupFolder, BackupManifest, VERSION, holds_only_games, lacking};
 use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, is_running};
 use crate::cli::common::order::send_order;
@@ -28,6 +26,7 @@ use crate::cli::common::remote::progress_bar;
 use crate::cli::common::units::megabytes;
 use crate::cli::snapshot::SavedState;
 use crate::output::{count, eprint_line, json, print_line};
+use super::folder::{BackupFolder, BackupManifest, VERSION, holds_only_games, lacking};
 
 /// The backup gives up after this many failed downloads in a row.
 const FAILURES_MAX: usize = 5;
@@ -282,14 +281,8 @@ impl Download<'_> {
 
 /// Tells the cluster of the backup, for the problem `backup-old`.
 fn record(ask: &AskArgs, date: u64) {
-    let write = SettingWrite {
-        key: BACKUP_RECORD.to_owned(),
-        value: Some(date.to_string()),
-        expected: Expected::Any,
-        author: "backup".to_owned(),
-        guard: None,
-    };
-    if let Err(error) = send_order(ask, Order::WriteSetting(write)) {
+    let order = Order::write_setting(BACKUP_RECORD, Some(date.to_string()), "backup");
+    if let Err(error) = send_order(ask, order) {
         eprint_line(&format!(
             "warning: the backup is whole, but the cluster does not know of it: {error}"
         ));

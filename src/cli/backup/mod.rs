@@ -10,7 +10,6 @@ mod verify;
 use clap::Subcommand;
 
 use crate::cli::Exit;
-use crate::cli::common::remote::with_request_exit;
 
 /// The `backup` family.
 #[derive(Debug, Subcommand)]
@@ -27,7 +26,7 @@ pub enum BackupCommand {
 
 pub fn run(command: &BackupCommand) -> anyhow::Result<Exit> {
     match command {
-        BackupCommand::Create(args) => with_request_exit(create::run(args)),
+        BackupCommand::Create(args) => create::run(args),
         BackupCommand::Verify(args) => verify::run(args),
         BackupCommand::Prune(args) => prune::run(args),
         BackupCommand::Restore(args) => restore::run(args),

@@ -23,38 +23,26 @@ pub enum CertCommand {
 Example:
   riftmesh cert show --json
 Exit codes: 0 shown, 3 no node answered")]
-    Show {
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    Show(AskArgs),
     /// Print the public certificate of the cluster's authority, which clients of --api must trust
     #[command(after_help = "\
 Example:
   riftmesh cert authority > ca.pem     for --ca, `curl --cacert` or a browser
 Exit codes: 0 shown, 3 no node answered")]
-    Authority {
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    Authority(AskArgs),
     /// List the certificates issued for join tokens, and the revoked nodes
     #[command(after_help = "\
 Example:
   riftmesh cert list --json
 Exit codes: 0 shown, 3 no node answered")]
-    List {
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    List(AskArgs),
     /// Renew the certificate of the node at --addr now
     #[command(after_help = "\
 Example:
   riftmesh cert renew                  on the node's machine; renewal is automatic at half the lifetime
 Exit codes: 0 renewed, 1 refused, 3 no node answered, 4 outcome unknown")]
     #[command(mut_arg("addr", ignoring_login))]
-    Renew {
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    Renew(AskArgs),
     /// Revoke a node's certificate permanently. Run this on a voter's machine
     #[command(after_help = "\
 Example:
@@ -76,14 +64,14 @@ Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 outcome unknown")]
 
 pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
     match command {
-        CertCommand::Show { ask } => show::run(&ask),
-        CertCommand::Authority { ask } => {
+        CertCommand::Show(ask) => show::run(&ask),
+        CertCommand::Authority(ask) => {
             let pem = ask.client().get::<String>("/v1/authority/certificates")?;
             print_answer(ask.json, &pem, || pem.answer.lines().for_each(print_line))?;
             Ok(Exit::Ok)
         }
-        CertCommand::List { ask } => list::run(&ask),
-        CertCommand::Renew { ask } => {
+        CertCommand::List(ask) => list::run(&ask),
+        CertCommand::Renew(ask) => {
             let renewed = ask.client().post("/v1/certificate/renew", &())?;
             print_of_node(&ask, &renewed, show::print_own)
         }

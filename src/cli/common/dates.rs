@@ -1,6 +1,7 @@
 //! Formats dates and times for display.
 
 use chrono::{DateTime, Local};
+use riftmesh_api::dates::rfc3339;
 use riftmesh_base::Millis;
 
 /// Formats an RFC 3339 `date` in local time, such as `2026-12-24 21:30:57`. Falls back to the cluster time `at` if the
@@ -19,6 +20,11 @@ pub fn format_date(date: Option<&str>, at: Millis) -> String {
 pub fn time_since(date: Option<&str>, now: Millis) -> Option<Millis> {
     let date = DateTime::parse_from_rfc3339(date?).ok()?;
     Some(now.since(Millis(date.timestamp_millis().try_into().ok()?)))
+}
+
+/// Formats milliseconds since the Unix epoch like [`format_date`].
+pub fn local_date(at: Millis) -> String {
+    format_date(rfc3339(at).as_deref(), at)
 }
 
 /// Formats a wall-clock time relative to `now`, such as `in 5.0s` or `5.0s ago`.

@@ -98,8 +98,7 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
 
 /// Sends `order` under a new id, for commands that detect their own progress when rerun and so need no `--repeat`.
 pub fn send_order(ask: &AskArgs, order: Order) -> Result<Envelope<OrderAnswer>, AskError> {
-    let client = order_client(ask);
-    client.order(client.new_id(&order), &order)
+    order_client(ask).new_order(&order)
 }
 
 /// Returns a client for orders that are about to be sent, and logs their trace.

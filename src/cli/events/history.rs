@@ -5,7 +5,6 @@ use std::time::Duration;
 use chrono::Local;
 use clap::Args;
 use riftmesh_api::client::{ApiClient, AskError};
-use riftmesh_api::dates::rfc3339;
 use riftmesh_api::event_history::{EventKind, StoredEvent, StoredEventPage};
 use riftmesh_base::Millis;
 use riftmesh_base::text::printable;
@@ -13,7 +12,7 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_userio::time::{TypedTime, parse_moment};
 
 use crate::cli::Exit;
-use crate::cli::common::dates::format_date;
+use crate::cli::common::dates::local_date;
 use crate::cli::common::query::{AskArgs, percent_encode};
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, print_line};
@@ -52,8 +51,8 @@ impl EventFilterArgs {
         match self.since.filter(|since| *since > until) {
             Some(since) => Err(format!(
                 "--since ({}) is later than --until ({})",
-                local(since),
-                local(until)
+                local_date(since),
+                local_date(until)
             )),
             None => Ok(Some(until)),
         }
@@ -85,16 +84,7 @@ pub fn run(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow::Resul
         }
     };
     exit_when_stdout_closes()?;
-    follow(filter, until, count, ask)?;
-    Ok(Exit::Ok)
-}
-
-fn follow(
-    filter: &EventFilterArgs,
-    until: Option<Millis>,
-    count: u64,
-    ask: &AskArgs,
-) -> Result<(), AskError> {
+    
     let (voter, mut cursor) = start(filter, ask)?;
     let mut left = count;
     loop {
@@ -110,7 +100,7 @@ fn follow(
             print(event, ask.json);
             left -= 1;
             if left == 0 || !is_open() {
-                return Ok(());
+                return Ok(Exit::Ok);
             }
         }
         cursor = Some(page.cursor);
@@ -126,7 +116,7 @@ fn follow(
     if left == count {
         eprint_line("no event matches");
     }
-    Ok(())
+    Ok(Exit::Ok)
 }
 
 /// Chooses a voter, because cursors are valid at only one, and the first cursor.
@@ -136,21 +126,18 @@ fn start(filter: &EventFilterArgs, ask: &AskArgs) -> Result<(ApiClient, Option<u
     if let Some((since, kept)) = filter.since.zip(first.answer.kept_since)
         && since < kept
     {
-        eprint_line(&format!("{} has events since {}", first.name, local(kept)));
+        eprint_line(&format!("{} has events since {}", first.name, local_date(kept)));
     }
     let only_new = filter.since.is_none() && filter.until.is_none();
     Ok((voter, only_new.then_some(first.answer.end)))
 }
 
-fn local(time: Millis) -> String {
-    format_date(rfc3339(time).as_deref(), time)
-}
 
 fn print(event: &StoredEvent, as_json: bool) {
     if as_json {
         return print_line(&serde_json::json!(event).to_string());
     }
-    let (time, kind) = (local(event.unix_ms), event.kind.name());
+    let (time, kind) = (local_date(event.unix_ms), event.kind.name());
     let runner = event.name.as_ref().filter(|_| event.kind == EventKind::Job);
     let runner = runner.map(|name| format!("{name}: ")).unwrap_or_default();
     let line = format!("{time}  {kind:<7}  {runner}{}", event.text);

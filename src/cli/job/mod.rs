@@ -13,17 +13,15 @@ mod task;
 mod watch;
 
 use clap::{Subcommand, ValueEnum};
-use riftmesh_api::client::AskError;
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_statemachine::job::JobKind;
 
+use crate::cli::Exit;
+use crate::cli::common::query::AskArgs;
 use self::change::{JobChange, JobsArgs, change_help};
 use self::history::HistoryArgs;
 use self::list::JobListArgs;
 use self::submit::SubmitArgs;
-use crate::cli::Exit;
-use crate::cli::common::order::report_failure;
-use crate::cli::common::query::AskArgs;
 
 /// The `job` family.
 #[derive(Debug, Subcommand)]
@@ -139,7 +137,7 @@ impl From<KindArg> for JobKind {
 }
 
 pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
-    let outcome = match command {
+    match command {
         JobCommand::List(args) => list::run(&args),
         JobCommand::Show { id, ask } => show::run(id, &ask),
         JobCommand::History(args) => history::run(&args),
@@ -157,7 +155,5 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Delete(args) => task::delete(&args),
         JobCommand::Reap => Ok(riftmesh_tasks::process::reaper::run().map(|()| Exit::Ok)?),
         JobCommand::Exec(args) => exec::run(args),
-    };
-    // A failed request gets the exit code of its kind.
-    outcome.or_else(|error| Ok(report_failure(&error.downcast::<AskError>()?)))
+    }
 }

@@ -3,13 +3,12 @@
 use riftmesh_api::answers::{AnyJob, JobAnswer};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::tasks::{TaskJob, TaskRef};
-use riftmesh_base::Millis;
 use riftmesh_statemachine::job::JobPhase;
 
+use crate::cli::common::dates::{format_date, local_date};
 use super::show::{node_name, progress};
 use super::task;
 use super::task::results::last_line;
-use crate::cli::common::dates::format_date;
 
 pub struct JobRow {
     pub id: TaskRef,
@@ -99,7 +98,3 @@ impl From<&TaskJob> for JobRow {
     }
 }
 
-/// Formats milliseconds since the Unix epoch.
-pub fn local_date(at: Millis) -> String {
-    format_date(rfc3339(at).as_deref(), at)
-}

@@ -8,15 +8,13 @@ use riftmesh_rules::{Configuration, UnknownConfiguration};
 use riftmesh_selfplay::planner::keys::{KEYS, ListState, STATE, parse_weight, setting_key, word};
 use riftmesh_selfplay::planner::start::WeightedConfigurations;
 use riftmesh_selfplay::workload;
-use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
-use super::list::listed;
 use crate::cli::Exit;
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
-use crate::output::wrapped;
-use crate::output::{json, print_line};
+use crate::output::{json, print_line, wrapped};
+use super::list::listed;
 
 pub const LIST_EXAMPLES: &str = "\
 Examples:
@@ -182,14 +180,8 @@ impl Writer {
         }
         let mut written = Vec::new();
         for (key, value) in settings {
-            let write = SettingWrite {
-                key: key.clone(),
-                value: value.clone(),
-                expected: Expected::Any,
-                author: self.by.clone(),
-                guard: None,
-            };
-            send_order(&self.ask, Order::WriteSetting(write))?;
+            let order = Order::write_setting(&key, value.clone(), &self.by);
+            send_order(&self.ask, order)?;
             match value {
                 _ if self.ask.json => written.push(serde_json::json!({"key": key, "value": value})),
                 Some(value) => print_line(&format!("{key} = {value}")),

@@ -4,10 +4,9 @@ use std::io::BufRead;
 
 use riftmesh_api::answers::MeshLine;
 use riftmesh_api::client::ApiClient;
-use riftmesh_api::dates::rfc3339;
 
 use crate::cli::Exit;
-use crate::cli::common::dates::format_date;
+use crate::cli::common::dates::local_date;
 use crate::cli::common::nodes::find;
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
@@ -69,10 +68,7 @@ fn format_event(line: &MeshLine) -> String {
             name,
             what,
             ..
-        } => format!(
-            "{}: {name} ({node}) {what}",
-            format_date(rfc3339(*at).as_deref(), *at)
-        ),
+        } => format!("{}: {name} ({node}) {what}", local_date(*at)),
     }
 }
 

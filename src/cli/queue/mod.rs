@@ -4,11 +4,12 @@ mod share;
 mod status;
 
 use clap::Subcommand;
+use riftmesh_statemachine::terms::TenantShare;
 
-use self::share::SHARE_EXAMPLES;
 use crate::cli::Exit;
 use crate::cli::common::order::OrderArgs;
 use crate::cli::common::query::AskArgs;
+use self::share::SHARE_EXAMPLES;
 
 /// The `queue` family.
 #[derive(Debug, Subcommand)]
@@ -19,10 +20,7 @@ Examples:
   riftmesh queue status
   riftmesh queue status --json
 Exit codes: 0 shown, 3 no node answered")]
-    Status {
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    Status(AskArgs),
     /// Set a tenant's scheduling weight and limits
     #[command(after_help = SHARE_EXAMPLES)]
     Share {
@@ -52,14 +50,17 @@ Exit codes: 0 shown, 3 no node answered")]
 
 pub fn run(command: &QueueCommand) -> anyhow::Result<Exit> {
     match command {
-        QueueCommand::Status { ask } => status::run(ask),
+        QueueCommand::Status(ask) => status::run(ask),
         QueueCommand::Share {
             tenant,
             weight,
             jobs,
             slots,
             ask,
-        } => share::run(tenant, *weight, *jobs, *slots, ask),
-        QueueCommand::Unshare { tenant, ask } => share::run_unshare(tenant, ask),
+        } => {
+            let share = TenantShare { weight: *weight, jobs_live_max: *jobs, slots_max: *slots };
+            share::set(tenant, Some(share), ask)
+        }
+        QueueCommand::Unshare { tenant, ask } => share::set(tenant, None, ask),
     }
 }

@@ -14,26 +14,9 @@ Examples:
 Set a job's tenant with `job submit --tenant`.
 Exit codes: 0 done, 1 refused, 3 no node answered, 4 outcome unknown";
 
-pub fn run(
-    tenant: &str,
-    weight: u16,
-    jobs: Option<u32>,
-    slots: Option<u32>,
-    ask: &OrderArgs,
-) -> anyhow::Result<Exit> {
-    let share = TenantShare {
-        weight,
-        jobs_live_max: jobs,
-        slots_max: slots,
-    };
-    set(tenant, Some(share), ask)
-}
 
-pub fn run_unshare(tenant: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
-    set(tenant, None, ask)
-}
 
-fn set(tenant: &str, share: Option<TenantShare>, ask: &OrderArgs) -> anyhow::Result<Exit> {
+pub fn set(tenant: &str, share: Option<TenantShare>, ask: &OrderArgs) -> anyhow::Result<Exit> {
     let given = Order::SetTenant {
         tenant: tenant.to_owned(),
         share,

@@ -35,25 +35,15 @@ pub fn change(
     order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
 ) -> anyhow::Result<Exit> {
     let client = args.ask.client();
-    let (order, seen) = prepare(&client, &args.node, order)?;
+    // Read the membership index first, so that the leader detects any change made after the name is resolved.
+    let raft: RaftAnswer = client.get("/v1/raft")?.answer;
+    let found = resolve(&args.node, &client.get("/v1/members")?)?;
+    let order = order(&found).map_err(AskError::Refused)?;
+    let seen = raft.status.members_index;
     let until = Instant::now() + args.wait;
     send_until_done(&client, order, seen, until, args.ask.json)
 }
 
-pub fn prepare(
-    client: &ApiClient,
-    wanted: &str,
-    order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
-) -> Result<(MemberOrder, Option<LogIndex>), AskError> {
-    // Read the membership index first, so that the leader detects any change made after the name is resolved.
-    let seen = client
-        .get::<RaftAnswer>("/v1/raft")?
-        .answer
-        .status
-        .members_index;
-    let found = resolve(wanted, &client.get("/v1/members")?)?;
-    Ok((order(&found).map_err(AskError::Refused)?, seen))
-}
 
 pub fn send_until_done(
     client: &ApiClient,

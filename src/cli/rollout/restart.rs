@@ -131,12 +131,7 @@ impl Restarter {
     }
 
     fn order(&self, verb: LockVerb) -> Result<Reply, AskError> {
-        let order = Order::Lock(verb);
-        Ok(self
-            .client
-            .order(self.client.new_id(&order), &order)?
-            .answer
-            .reply)
+        Ok(self.client.new_order(&Order::Lock(verb))?.answer.reply)
     }
 
     fn keep_lock(&mut self) -> anyhow::Result<()> {

@@ -109,7 +109,7 @@ impl TokenTerms {
             at,
             rights: self.rights.rights(),
         });
-        client.order(client.new_id(&order), &order)?;
+        client.new_order(&order)?;
         Ok(JoinToken {
             cluster: known.cluster,
             id,
@@ -161,23 +161,14 @@ pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
         options = format!(" --seeds {}", seeds.join(","));
     }
     let command = |token: &str| format!("{JOIN_VARIABLE}={token} riftmesh node run{options}");
-    let (
-        text,
-        JoinToken {
-            id,
-            role,
-            uses,
-            expires,
-            ..
-        },
-    ) = (token.to_text(), token);
+    let (text, id, role, uses) = (token.to_text(), token.id, token.role, token.uses);
     if args.ask.json {
         json(&Created {
             id,
             token: &text,
             role,
             uses,
-            expires,
+            expires: token.expires,
             rights: &rights,
             seeds: &seeds,
             command: command(&text),

@@ -23,10 +23,7 @@ pub enum TokenCommand {
 Example:
   riftmesh token list --json
 Exit codes: 0 shown, 3 no node answered")]
-    List {
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    List(AskArgs),
     /// Revoke a join token; nodes that already joined with it stay
     #[command(after_help = "\
 Example:
@@ -43,7 +40,7 @@ Exit codes: 0 revoked, 1 refused: no such token, or not on a voter's machine, 3 
 pub fn run(command: TokenCommand) -> anyhow::Result<Exit> {
     match command {
         TokenCommand::Create(args) => create::run(&args),
-        TokenCommand::List { ask } => list::run(&ask),
+        TokenCommand::List(ask) => list::run(&ask),
         TokenCommand::Revoke { id, ask } => {
             let done = format!("token {id} is revoked");
             order(&ask, Order::RevokeToken(id), |_| done)

@@ -315,6 +315,14 @@ impl ApiClient {
         self.post(&path, &OrderRequest::new(id, order.clone()))
     }
 
+    /// Sends an order under a new id, for a caller that need not repeat it under the same id.
+    ///
+    /// # Errors
+    /// See [`CallFailure`].
+    pub fn new_order(&self, order: &Order) -> Result<Envelope<OrderAnswer>, AskError> {
+        self.order(self.new_id(order), order)
+    }
+
     /// Downloads `path`, at most `max` bytes, from the first node that serves it.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use riftmesh_api::tasks::{ArrayCounts, JsonText, TaskJob, TaskRef};
 
 use crate::cli::Exit;
-use crate::cli::job::row::local_date;
+use crate::cli::common::dates::local_date;
 use crate::cli::job::show::layout;
 use crate::output::{Table, count, job_state, json, print_text};
 use super::{JobArgs, client};
