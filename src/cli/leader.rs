@@ -14,16 +14,7 @@ Examples:
 Exit codes: 0 a quorum confirms it, 2 it is not known or not confirmed, 3 no node answered";
 
 pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_check(
-        args,
-        "/v1/leader",
-        |leader: &LeaderAnswer| print_text(&leader_line(leader)),
-        |leader| {
-            if leader.confirmed {
-                Exit::Ok
-            } else {
-                Exit::NoQuorum
-            }
-        },
-    )
+    let print = |leader: &LeaderAnswer| print_text(&leader_line(leader));
+    let exit = |leader: &LeaderAnswer| if leader.confirmed { Exit::Ok } else { Exit::NoQuorum };
+    ask_and_check(args, "/v1/leader", print, exit)
 }

@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use rand::RngExt;
-use riftmesh_base::time::wall_clock;
 use riftmesh_base::{HostAddress, NodeId};
+use riftmesh_base::time::wall_clock;
 use riftmesh_node::runtime::config::reach::own_address;
-use riftmesh_raft::recovery::{self, StoreSummary};
-use riftmesh_raft::{RaftStore, epoch};
+use riftmesh_raft::{RaftStore, epoch, recovery};
+use riftmesh_raft::recovery::StoreSummary;
 use riftmesh_storage::DataDir;
 use riftmesh_storage::inspect::StoppedNode;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::output::{eprint_line, print_answer, print_line};
+use crate::output::{eprint_line, joined, print_answer, print_line, shown_or};
 
 /// Options of `recover`.
 #[derive(Debug, Args)]
@@ -84,17 +84,14 @@ fn print_recovery(answer: &RecoverAnswer, address: SocketAddr) {
         committed,
         voters,
     } = &answer.holdings;
-    let committed = committed.map_or_else(|| "unknown".to_owned(), |index| index.to_string());
+    let committed = shown_or(*committed, "unknown");
     print_line(&format!(
         "node {} holds entries up to {last} of term {term}, known to be committed up to {committed}",
         answer.node
     ));
-    let voters: Vec<_> = voters
-        .iter()
-        .map(|(node, address)| format!("{node} at {address}"))
-        .collect();
+    let voters = voters.iter().map(|(node, at)| format!("{node} at {at}"));
     let begun = epoch::name(*begun);
-    print_line(&format!("epoch {begun}, voters {}", voters.join(", ")));
+    print_line(&format!("epoch {begun}, voters {}", joined(voters, ", ")));
     if !answer.done {
         print_line(&format!(
             "with --yes it becomes the only voter, at {address}, in a new epoch"

@@ -10,15 +10,16 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use chrono::{DateTime, NaiveDateTime, Utc};
 use clap::Args;
-use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId};
+use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::files::{FileLoss, FileOwner, FileRecord};
 use riftmesh_storage::format::is_user_file;
 use riftmesh_userio::output::{Replace, write_file};
 use serde::{Deserialize, Serialize};
 
-use crate::output::eprint_line;
+use crate::cli::common::files::make_folder;
+use crate::output::{eprint_line, joined};
 
 pub const VERSION: u32 = 1;
 const FILES: &str = "files";
@@ -89,13 +90,7 @@ impl ChosenBackup {
         let mut names = folder.finished_names()?;
         if let Some(wanted) = &self.backup {
             let wanted = wanted.trim_end_matches(ENDING);
-            let newest = names
-                .iter()
-                .rev()
-                .take(5)
-                .cloned()
-                .collect::<Vec<_>>()
-                .join(", ");
+            let newest = joined(names.iter().rev().take(5), ", ");
             ensure!(
                 names.iter().any(|name| name == wanted),
                 "there is no backup {wanted}; the newest are {newest}"
@@ -201,8 +196,7 @@ impl BackupFolder {
     pub fn put(&self, file: BlobHash, bytes: &[u8]) -> anyhow::Result<()> {
         let path = self.path(file);
         if let Some(shard) = path.parent().filter(|shard| !shard.is_dir()) {
-            fs::create_dir_all(shard)
-                .with_context(|| format!("cannot make {}", shard.display()))?;
+            make_folder(shard)?;
         }
         Ok(write_file(&path, bytes, Replace::AnyFile)?)
     }

@@ -1,4 +1,4 @@
-//! Finds files on disk, mainly replay segments.
+//! Finds files on disk, mainly replay segments, and makes folders.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_learning::games::segment::{SEGMENT_MAGIC, is_finished};
 
-use crate::output::eprint_line;
+use crate::output::{eprint_line, joined};
 
 const DEPTH_MAX: usize = 8;
 
@@ -37,11 +37,7 @@ pub fn segments(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     anyhow::ensure!(
         !found.is_empty(),
         "no segment was found in {}",
-        given
-            .iter()
-            .map(|path| path.display().to_string())
-            .collect::<Vec<_>>()
-            .join(", ")
+        joined(given.iter().map(|path| path.display()), ", ")
     );
     // Errors are left to the caller, which reads the whole file.
     let is_cut = |path: &&PathBuf| {
@@ -136,6 +132,11 @@ impl Walk<'_> {
         self.found.push(path);
         Ok(())
     }
+}
+
+/// Makes a folder and its parents, unless they are there.
+pub fn make_folder(path: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(path).with_context(|| format!("cannot make {}", path.display()))
 }
 
 pub fn starts_with(path: &Path, magic: &[u8; 4]) -> bool {

@@ -10,6 +10,8 @@ use anyhow::Context;
 use riftmesh_base::{JobId, Seed};
 use serde::{Deserialize, Serialize};
 
+use crate::cli::common::files::make_folder;
+
 pub const JOURNAL: &str = "journal.ndjson";
 
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
@@ -53,7 +55,7 @@ pub struct Journal {
 impl Journal {
     /// Opens the journal in `folder`, creating both if needed.
     pub fn open(folder: &Path) -> anyhow::Result<Self> {
-        fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        make_folder(folder)?;
         let path = folder.join(JOURNAL);
         let open = || {
             let mut options = OpenOptions::new();

@@ -7,6 +7,7 @@ use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::Role;
 
+use crate::output::joined;
 use super::values::RoleArg;
 
 /// Options that select members. An omitted option matches every member.
@@ -44,10 +45,7 @@ pub fn builds(members: &[MemberAnswer]) -> BTreeMap<&str, usize> {
 
 impl MemberFilter {
     pub fn admits(&self, member: &MemberAnswer) -> bool {
-        let role = self.role.map(|role| match role {
-            RoleArg::Voter => Role::Voter,
-            RoleArg::Worker => Role::Worker,
-        });
+        let role = self.role.map(Role::from);
         let mut states = self.state.iter().filter_map(ValueEnum::to_possible_value);
         (self.state.is_empty() || states.any(|state| state.get_name() == member.state))
             && role.is_none_or(|role| member.role == Some(role))
@@ -121,9 +119,6 @@ pub fn devices(reported: &ReportAnswer) -> Option<String> {
             None => kinds.push((&device.model, 1)),
         }
     }
-    let kinds: Vec<_> = kinds
-        .into_iter()
-        .map(|(model, count)| format!("{count}x {model}"))
-        .collect();
-    (!kinds.is_empty()).then(|| kinds.join(", "))
+    let text = |(model, count): &(&str, usize)| format!("{count}x {model}");
+    (!kinds.is_empty()).then(|| joined(kinds.iter().map(text), ", "))
 }

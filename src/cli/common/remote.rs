@@ -37,8 +37,12 @@ pub fn with_request_exit(outcome: anyhow::Result<Exit>) -> anyhow::Result<Exit> 
 
 /// Returns a progress bar with the time left. It disappears when it is dropped.
 pub fn progress_bar(total: u64, unit: &str) -> anyhow::Result<ProgressBar> {
-    let style =
-        ProgressStyle::with_template(&format!("{{bar:30}} {{pos}}/{{len}} {unit}, {{eta}} left"))?;
+    counting_bar(total, &format!("{{pos}}/{{len}} {unit}"))
+}
+
+/// Like [`progress_bar`], with a template of `indicatif` for the count.
+pub fn counting_bar(total: u64, count: &str) -> anyhow::Result<ProgressBar> {
+    let style = ProgressStyle::with_template(&format!("{{bar:24}} {count}, {{eta}} left  {{msg}}"))?;
     Ok(ProgressBar::new(total)
         .with_style(style)
         .with_finish(ProgressFinish::AndClear))

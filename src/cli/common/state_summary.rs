@@ -3,7 +3,7 @@
 use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
 use riftmesh_statemachine::query::StateSummary;
 
-use crate::output::{job_state, print_line};
+use crate::output::{job_state, joined, print_line, shown_or};
 
 pub fn print_state_summary(
     last: Option<(Term, LogIndex)>,
@@ -15,27 +15,19 @@ pub fn print_state_summary(
         || "before any entry".to_owned(),
         |(term, index)| format!("after entry {index} of term {term}"),
     );
-    let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
     print_line(&format!("state {last}, hash {hash}"));
-    print_line(&format!("voters there: {}", voters.join(", ")));
-    let cluster = summary
-        .cluster
-        .map_or_else(|| "not founded".to_owned(), |cluster| cluster.to_string());
+    print_line(&format!("voters there: {}", joined(voters, ", ")));
+    let cluster = shown_or(summary.cluster, "not founded");
     print_line(&format!(
         "cluster {cluster} at level {}, cluster time {}",
         summary.level, summary.now
     ));
     let jobs = summary.jobs.iter().filter(|(_, count)| **count > 0);
-    let jobs: Vec<_> = jobs
-        .map(|(phase, count)| format!("{count} {}", job_state(*phase)))
-        .collect();
+    let jobs = jobs.map(|(phase, count)| format!("{count} {}", job_state(*phase)));
+    let jobs = Some(joined(jobs, ", ")).filter(|jobs| !jobs.is_empty());
     print_line(&format!(
         "jobs {}; nodes {}, sessions {}, locks {}, settings {}",
-        if jobs.is_empty() {
-            "none".to_owned()
-        } else {
-            jobs.join(", ")
-        },
+        shown_or(jobs, "none"),
         summary.nodes,
         summary.sessions,
         summary.locks,

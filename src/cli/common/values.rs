@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::ValueEnum;
-use riftmesh_base::ConfigurationName;
+use riftmesh_base::{ConfigurationName, Role};
 use riftmesh_rules::{Configuration, UnknownConfiguration};
 
 /// Parses the name of a configuration that this build can play.
@@ -29,4 +29,13 @@ pub enum RoleArg {
     Voter,
     /// Runs jobs
     Worker,
+}
+
+impl From<RoleArg> for Role {
+    fn from(role: RoleArg) -> Self {
+        match role {
+            RoleArg::Voter => Self::Voter,
+            RoleArg::Worker => Self::Worker,
+        }
+    }
 }

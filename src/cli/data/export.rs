@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use riftmesh_base::ConfigurationName;
 use riftmesh_base::build::name_and_version;
 use riftmesh_learning::export::{ExportProgress, ExportSummary, export};
@@ -12,6 +11,7 @@ use riftmesh_rules::Configuration;
 
 use crate::cli::Exit;
 use crate::cli::common::files::segments;
+use crate::cli::common::remote::counting_bar;
 use crate::cli::common::values::parse_configuration;
 use crate::interrupt::stop_flag;
 use crate::output::{Table, count, eprint_line, print_answer, print_line};
@@ -57,22 +57,13 @@ fn export_with_progress(
     out: &Path,
 ) -> anyhow::Result<ExportSummary> {
     let stop = stop_flag(|| eprint_line("stopping; the archive is not kept"))?;
-    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} rows, {per_sec}, {eta} left")?;
-    let bar = ProgressBar::new(0).with_style(style);
+    let bar = counting_bar(0, "{pos}/{len} rows, {per_sec}")?;
     let mut progress = |done: ExportProgress| {
         bar.set_length(done.rows_planned);
         bar.set_position(done.rows);
     };
-    let summary = export(
-        segments,
-        configuration,
-        out,
-        &name_and_version(),
-        &mut progress,
-        &stop,
-    );
-    bar.finish_and_clear();
-    Ok(summary?)
+    let version = name_and_version();
+    Ok(export(segments, configuration, out, &version, &mut progress, &stop)?)
 }
 
 fn print_export(summary: &ExportSummary, out: &Path) {

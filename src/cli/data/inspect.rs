@@ -13,9 +13,9 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::files::segments;
-use crate::output::{print_answer, print_line};
+use crate::output::{print_answer, print_line, shown_or};
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Inspection {
     #[serde(serialize_with = "ShownPaths::serialize")]
     file: PathBuf,
@@ -64,9 +64,7 @@ impl Inspection {
         let Some(header) = &self.header else {
             return;
         };
-        let model = header
-            .model
-            .map_or_else(|| "no model".to_owned(), |model| model.to_string());
+        let model = shown_or(header.model, "no model");
         print_line(&format!(
             "  {} by {model} at {} simulations, {}, seed {}",
             header.configuration, header.simulations, header.job, header.seed
@@ -113,17 +111,7 @@ pub fn run(given: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
 fn inspect(path: &Path) -> Inspection {
     let mut found = Inspection {
         file: path.to_owned(),
-        error: None,
-        header: None,
-        games: 0,
-        rows: 0,
-        decisions: 0,
-        moves: 0,
-        torn_bytes: 0,
-        accepted: 0,
-        wins: Vec::new(),
-        rejected: BTreeMap::new(),
-        flagged: BTreeMap::new(),
+        ..Inspection::default()
     };
     let segment = match Segment::read(path) {
         Ok(segment) => segment,

@@ -57,9 +57,6 @@ pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
         DataCommand::WriteOff(args) => write_off::run(args),
         DataCommand::Scrub(args) => scrub::run(args),
         DataCommand::Export(args) => export::run(args),
-        DataCommand::Inspect {
-            segments: given,
-            json: as_json,
-        } => inspect::run(given, *as_json),
+        DataCommand::Inspect { segments, json } => inspect::run(segments, *json),
     }
 }

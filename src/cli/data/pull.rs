@@ -8,14 +8,15 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::data::{DataSummary, GameFile};
-use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_learning::games::segment::{SegmentIndex, split};
 use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
+use crate::cli::common::files::make_folder;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::values::parse_configuration;
@@ -224,7 +225,7 @@ impl Download<'_> {
         if files.is_empty() {
             return Ok(());
         }
-        fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
+        make_folder(out)?;
         files.retain(|file| !self.files.contains(&file.hash));
         let bar = progress_bar(files.iter().map(|file| u64::from(file.rows)).sum(), "rows")?;
         let mut streaks = BTreeMap::<Vec<NodeId>, Vec<AskError>>::new();

@@ -11,7 +11,7 @@ use crate::cli::common::nodes::{MemberList, fetch_members, find_member};
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, ask_and_check};
 use crate::cli::common::units::megabytes;
-use crate::output::{Table, count, eprint_line, or_dash, print_line};
+use crate::output::{Table, count, eprint_line, joined, or_dash, print_line};
 
 /// Options of `data risk`.
 #[derive(Debug, Args)]
@@ -31,8 +31,7 @@ pub struct RiskArgs {
 }
 
 pub fn risk_path(nodes: &[NodeId]) -> String {
-    let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
-    format!("/v1/files/risk?without={}", ids.join(","))
+    format!("/v1/files/risk?without={}", joined(nodes, ","))
 }
 
 /// Gives up a node's last copies, so that it can be removed.

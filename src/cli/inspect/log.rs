@@ -1,14 +1,15 @@
 //! `inspect log`: shows a stopped node's Raft log.
 
-use riftmesh_base::{LogIndex, NodeId};
-use riftmesh_raft::inspect::{self, EntryContent, EntryView, LogSummary};
+use riftmesh_base::NodeId;
+use riftmesh_raft::inspect;
+use riftmesh_raft::inspect::{EntryContent, EntryView, LogSummary};
 use riftmesh_storage::inspect::StoppedLog;
 use serde::Serialize;
 
-use super::stopped_node::{NodeArgs, open};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
-use crate::output::{print_answer, print_line};
+use crate::output::{joined, print_answer, print_line, shown_or};
+use super::stopped_node::{NodeArgs, open};
 
 const READ_BYTES: usize = 8 << 20;
 
@@ -66,9 +67,7 @@ fn entries(log: &StoppedLog, from: Option<u64>, count: u64) -> anyhow::Result<Ve
 }
 
 fn print_log(answer: &LogAnswer) {
-    let or_none = |index: Option<LogIndex>| {
-        index.map_or_else(|| "none".to_owned(), |index| index.to_string())
-    };
+    
     let log = &answer.log;
     let vote = log.vote.map_or_else(
         || "none".to_owned(),
@@ -86,8 +85,8 @@ fn print_log(answer: &LogAnswer) {
     ));
     print_line(&format!(
         "vote {vote}, committed {}, purged {}; {} entries of {} in all, the longest {} bytes",
-        or_none(log.committed),
-        or_none(log.purged),
+        shown_or(log.committed, "none"),
+        shown_or(log.purged, "none"),
         answer.entry_count,
         megabytes(answer.entry_bytes),
         answer.entry_bytes_max
@@ -108,16 +107,8 @@ fn describe_entry(content: &EntryContent) -> String {
     match content {
         EntryContent::Blank => "new leader".to_owned(),
         EntryContent::Members { voters, learners } => {
-            let list = |nodes: &Vec<NodeId>| {
-                let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
-                ids.join(", ")
-            };
-            let voters: Vec<_> = voters.iter().map(list).collect();
-            format!(
-                "voters {}; learners {}",
-                voters.join(" and "),
-                list(learners)
-            )
+            let voters = joined(voters.iter().map(|nodes| joined(nodes, ", ")), " and ");
+            format!("voters {voters}; learners {}", joined(learners, ", "))
         }
         EntryContent::Commands { now, commands } => {
             format!("at {now}: {}", commands.join("; "))

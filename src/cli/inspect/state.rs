@@ -34,11 +34,7 @@ impl StateAnswer {
     }
 
     pub fn exit(&self) -> Exit {
-        if self.violations.is_empty() {
-            Exit::Ok
-        } else {
-            Exit::Failed
-        }
+        Exit::of(self.violations.is_empty())
     }
 }
 

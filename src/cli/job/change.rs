@@ -11,13 +11,13 @@ use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_statemachine::job::JobPhase;
 
-use super::matching::{confirm, matching, summary};
-use super::row::JobRow;
-use super::select::{JobSelection, find};
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, order_client, report_failure, report_outcome};
 use crate::cli::common::query::AskArgs;
-use crate::output::{count, eprint_line, job_state, print_line};
+use crate::output::{count, eprint_line, job_state, joined, print_line};
+use super::matching::{confirm, matching, summary};
+use super::row::JobRow;
+use super::select::{JobSelection, find};
 
 /// The orders that are under way at a time. The leader commits them together, and a key may have 128 requests open.
 const PARALLEL: usize = 32;
@@ -208,11 +208,11 @@ fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {
         .state
         .filter(|state| !phases.contains(state))
     {
-        let names: Vec<_> = phases.iter().copied().map(job_state).collect();
+        
         return Err(format!(
             "`job {verb}` does not apply to jobs that are {};\n--state takes: {}",
             job_state(state),
-            names.join(", ")
+            joined(phases.iter().copied().map(job_state), ", ")
         ));
     }
     // A script's `--tenant "$UNSET"` would select all jobs of the learning loop.
@@ -314,7 +314,7 @@ fn report(
         undone.sort_unstable();
         let which = match args.ids.is_empty() {
             true => format!("{}; the same command continues", count(undone.len(), "job")),
-            false => named(&undone),
+            false => joined(&undone, " "),
         };
         eprint_line(&format!("not tried: {which}"));
     }
@@ -323,10 +323,6 @@ fn report(
         .unwrap_or(exit))
 }
 
-fn named(jobs: &[TaskRef]) -> String {
-    let names: Vec<_> = jobs.iter().map(TaskRef::to_string).collect();
-    names.join(" ")
-}
 
 #[cfg(test)]
 mod tests {

@@ -32,9 +32,5 @@ fn parse_gpu(text: &str) -> Result<Gpu, String> {
 pub fn run(args: ExecArgs) -> anyhow::Result<Exit> {
     let warm = args.gpu.zip(args.kernels);
     let warm = warm.map(|(gpu, kernels)| WarmSettings { gpu, kernels });
-    Ok(if riftmesh_selfplay::runner::exec::run(warm.as_ref()) {
-        Exit::Ok
-    } else {
-        Exit::Failed
-    })
+    Ok(Exit::of(riftmesh_selfplay::runner::exec::run(warm.as_ref())))
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::bail;
+use anyhow::{Context, ensure};
 use clap::Args;
 use riftmesh_api::keys::ApiKey;
 use riftmesh_api::orders::Order;
@@ -11,6 +11,7 @@ use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
 
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
+use crate::output::joined;
 
 /// Options of all `key` commands.
 #[derive(Debug, Args)]
@@ -44,16 +45,11 @@ impl KeyStore {
         if keys.iter().any(|key| key.check_active(now).is_ok()) {
             keys.retain(|key| key.check_active(now).is_ok());
         }
-        if keys.len() > 1 {
-            let ids: Vec<_> = keys.iter().map(|key| key.id.to_string()).collect();
-            bail!(
-                "several keys have this name; give one of the ids {}",
-                ids.join(", ")
-            );
-        }
-        match keys.pop() {
-            Some(key) => Ok(key),
-            None => bail!("no key has this id or name; `riftmesh key list` shows the keys"),
-        }
+        ensure!(
+            keys.len() <= 1,
+            "several keys have this name; give one of the ids {}",
+            joined(keys.iter().map(|key| key.id), ", ")
+        );
+        keys.pop().context("no key has this id or name; `riftmesh key list` shows the keys")
     }
 }

@@ -2,8 +2,10 @@
 
 use std::sync::Mutex;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use riftmesh_selfplay::runner::run::ProgressReport;
+
+use crate::cli::common::remote::counting_bar;
 
 pub struct Bar {
     bar: ProgressBar,
@@ -14,16 +16,14 @@ pub struct Bar {
 impl Bar {
     /// Creates a bar for `jobs` jobs that together do `total` units of work, such as games.
     pub fn new(unit: &str, total: u64, jobs: usize) -> anyhow::Result<Self> {
-        let template =
-            format!("{{bar:30}} {{pos}}/{{len}} {unit}, {{per_sec}}, {{eta}} left  {{msg}}");
-        let style = ProgressStyle::with_template(&template)?;
+        
         let none = ProgressReport {
             done: 0,
             total: 0,
             figures: Vec::new(),
         };
         Ok(Self {
-            bar: ProgressBar::new(total).with_style(style),
+            bar: counting_bar(total, &format!("{{pos}}/{{len}} {unit}, {{per_sec}}"))?,
             parts: Mutex::new(vec![none; jobs]),
         })
     }

@@ -39,16 +39,7 @@ struct Tournament {
     stopped: bool,
 }
 
-impl Tournament {
-    fn print(&self, as_json: bool) -> anyhow::Result<()> {
-        print_answer(as_json, self, || {
-            print_rated(&self.ratings);
-            for played in &self.matches {
-                print_text(&played.line());
-            }
-        })
-    }
-}
+
 
 pub fn run(args: &TournamentArgs) -> anyhow::Result<Exit> {
     let mut names: Vec<String> = args.players.iter().map(ToString::to_string).collect();
@@ -94,6 +85,11 @@ pub fn run(args: &TournamentArgs) -> anyhow::Result<Exit> {
         matches,
     };
     let exit = context.finish();
-    tournament.print(args.games.local.json)?;
+    print_answer(args.games.local.json, &tournament, || {
+        print_rated(&tournament.ratings);
+        for played in &tournament.matches {
+            print_text(&played.line());
+        }
+    })?;
     failure.map_or(exit, Err)
 }

@@ -2,21 +2,21 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context;
 use clap::Args;
-use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, ConfigurationName};
+use riftmesh_base::build::name_and_version;
 use riftmesh_learning::net::transfer::transfer;
 use riftmesh_rules::Configuration;
 use riftmesh_userio::output::Replace;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
-use super::output_dir::{check_free, write_network};
 use crate::cli::Exit;
+use crate::cli::common::files::make_folder;
 use crate::cli::common::model_files::read_model;
 use crate::cli::common::values::parse_configuration;
 use crate::output::{print_answer, print_line};
+use super::output_dir::{check_free, write_network};
 
 /// Options of `transfer`.
 #[derive(Debug, Args)]
@@ -60,8 +60,7 @@ pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
     let parent = read_model(&args.model, configuration)?;
     let child = transfer(&parent, configuration, &name_and_version())?;
     check_free(&args.out, args.replace)?;
-    let context = || format!("cannot make {}", args.out.display());
-    std::fs::create_dir_all(&args.out).with_context(context)?;
+    make_folder(&args.out)?;
     write_network(
         &args.out,
         &child.weights_bytes(),

@@ -15,10 +15,10 @@ use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
+use crate::cli::common::files::make_folder;
 use crate::cli::common::model_files::ModelFiles;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::local::output_dir::write_network;
-use crate::output::{json, print_line};
 use super::model_path;
 
 /// Arguments of `model export`.
@@ -75,24 +75,17 @@ pub fn run(args: &ExportArgs) -> anyhow::Result<Exit> {
         return write_onnx(&Checkpoint::from_bytes(manifest, weights)?, args);
     }
     let out = args.out.as_deref().context("name a folder with --out")?;
-    std::fs::create_dir_all(out)
-        .map_err(|error| anyhow::anyhow!("cannot make the folder {}: {error}", out.display()))?;
+    make_folder(out)?;
     write_network(out, weights, manifest, Replace::Nothing)?;
     let exported = Exported {
         model: record.hash,
         configuration: found.answer.configuration.clone(),
         folder: out.to_owned(),
     };
-    if ask.json {
-        json(&found.with(exported))?;
-    } else {
-        let (number, model) = (found.answer.entry.number, exported.model.short());
-        let (configuration, folder) = (&exported.configuration, out.display());
-        print_line(&format!(
-            "#{number} {model} of {configuration} is in {folder}"
-        ));
-    }
-    Ok(Exit::Ok)
+    let (number, model) = (found.answer.entry.number, exported.model.short());
+    let (configuration, folder) = (&exported.configuration, out.display());
+    let line = format!("#{number} {model} of {configuration} is in {folder}");
+    print_done(ask, &found.with(exported), &line)
 }
 
 fn write_onnx(model: &Checkpoint, args: &ExportArgs) -> anyhow::Result<Exit> {
@@ -102,12 +95,9 @@ fn write_onnx(model: &Checkpoint, args: &ExportArgs) -> anyhow::Result<Exit> {
     let bytes = to_onnx(model, configuration.as_str().parse()?);
     write_file(&file, &bytes, Replace::Nothing)?;
     let file = file.display().to_string();
-    if args.ask.json {
-        json(&serde_json::json!({"model": hash, "configuration": configuration, "file": file}))?;
-    } else {
-        print_line(&format!("{} of {configuration} is in {file}", hash.short()));
-    }
-    Ok(Exit::Ok)
+    let line = format!("{} of {configuration} is in {file}", hash.short());
+    let written = serde_json::json!({"model": hash, "configuration": configuration, "file": file});
+    print_done(&args.ask, &written, &line)
 }
 
 fn fetch(client: &ApiClient, wanted: &str) -> Result<(Envelope<ModelAnswer>, Vec<u8>), AskError> {

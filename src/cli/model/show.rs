@@ -6,7 +6,7 @@ use riftmesh_learning::matches::stats::MatchScore;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::{print_text, score_text};
+use crate::output::{joined, print_text, score_text, shown_or};
 use super::list::state;
 use super::model_path;
 
@@ -22,10 +22,7 @@ fn print_model(model: &ModelAnswer) {
         (None, Some(hash)) => hash.to_string(),
         (None, None) => "the untrained network".to_owned(),
     };
-    let parent = entry
-        .record
-        .parent
-        .map_or_else(|| "none".to_owned(), |hash| hash.to_string());
+    let parent = shown_or(entry.record.parent, "none");
     print_text(
         format!(
             "#{} {} of {}: {word}{}{reason}",
@@ -56,13 +53,5 @@ fn print_model(model: &ModelAnswer) {
         print_text(&format!("  evidence  against {opponent}: {score}"));
     }
     print_text(&format!("  manifest  {}", entry.record.manifest));
-    print_text(&format!(
-        "  holders   {}",
-        entry
-            .holders
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(", ")
-    ));
+    print_text(&format!("  holders   {}", joined(&entry.holders, ", ")));
 }

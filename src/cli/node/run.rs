@@ -211,8 +211,7 @@ impl RunArgs {
 
     fn role(&self, token: Option<&JoinToken>) -> anyhow::Result<Role> {
         let role = match self.role {
-            Some(RoleArg::Voter) => Role::Voter,
-            Some(RoleArg::Worker) => Role::Worker,
+            Some(role) => role.into(),
             None if self.found.is_some() || self.credential.is_some() => Role::Voter,
             None => token.map_or(Role::Worker, |token| token.role),
         };

@@ -1,14 +1,16 @@
 //! The logic of an interactive game, without I/O. It takes input lines and returns text and effects for the caller to
 //! perform.
 
-use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
+use riftmesh_rules::{Action, Position, RuleOptions, Seat, notation, words};
 use riftmesh_rules::diagram::{ColourMode, Diagram};
 use riftmesh_rules::record::{RecordedMoves, record_game};
-use riftmesh_rules::{Action, Position, RuleOptions, Seat, notation, words};
+use riftmesh_selfplay::engine::game::legal_moves;
 
-use super::input::{self, HELP, TypedLine};
+use crate::output::shown_or;
+use super::input;
+use super::input::{HELP, TypedLine};
 
 /// Up to this many moves are listed with descriptions. Longer lists show only the notation.
 const LINES_MAX: usize = 24;
@@ -105,9 +107,7 @@ impl PlaySession {
     }
 
     fn legal(&self) -> Vec<Action> {
-        let mut legal = Vec::new();
-        self.position().legal(&mut legal);
-        legal
+        legal_moves(self.position())
     }
 
     fn texts(&self, legal: &[Action]) -> Vec<String> {
@@ -152,9 +152,7 @@ impl PlaySession {
             }
             count => {
                 let kinds = input::kinds(&self.texts(&legal));
-                // Writing to a string does not fail.
-                let written = write!(text, "\n{count} moves: {kinds}; `moves` lists them");
-                debug_assert!(written.is_ok(), "strings take any text");
+                text += &format!("\n{count} moves: {kinds}; `moves` lists them");
             }
         }
         text.trim_end().to_owned()
@@ -211,10 +209,7 @@ impl PlaySession {
 
     /// Plays the computer's action and returns its description.
     pub fn computer_plays(&mut self, action: Action) -> String {
-        let seat = self
-            .position()
-            .to_move()
-            .map_or_else(String::new, |seat| seat.to_string());
+        let seat = shown_or(self.position().to_move(), "");
         let mut text = format!("player {seat} plays {}\n", self.play(action));
         self.play_forced_moves(&mut text);
         text.trim_end().to_owned()
@@ -262,12 +257,11 @@ impl PlaySession {
     /// Goes back to the last position in which the user had a choice.
     fn undo(&mut self) -> PlayReply {
         let choice = |position: &Position| {
-            let mut legal = Vec::new();
-            position.legal(&mut legal);
+            
             let human = position
                 .to_move()
                 .is_some_and(|seat| self.is_human(position, seat));
-            human && legal.len() > 1
+            human && legal_moves(position).len() > 1
         };
         let Some(back) = self.positions[..self.actions.len()]
             .iter()

@@ -1,9 +1,7 @@
 //! `report --cluster`: draws the learning curves that a cluster has recorded.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use riftmesh_api::data::{CurveAnswer, CurvePointAnswer};
 use riftmesh_rules::VictoryRule;
 use riftmesh_userio::output::{Replace, write_file};
@@ -11,6 +9,7 @@ use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
+use crate::cli::common::files::make_folder;
 use crate::cli::common::tensorboard::{EVENTS, record};
 use crate::cli::ratings::{win_rate, with_margin};
 use crate::output::{Table, count, json, or_dash, print_line};
@@ -37,7 +36,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
         "there are no curves yet: they begin with the first games, or in an older cluster after `riftmesh cluster upgrade`"
     );
     let out = args.out.as_deref().unwrap_or(Path::new("report"));
-    fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
+    make_folder(out)?;
     let numbers = out.join("curves.json");
     let earlier = Replace::SameKind {
         name: "the curves of a report",
@@ -84,7 +83,7 @@ fn write_events(folder: &Path, curve: &CurveAnswer) -> anyhow::Result<()> {
             &serde_json::to_value(point)?,
         ));
     }
-    fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    make_folder(folder)?;
     // The file's name says that it is ours.
     let earlier = Replace::SameKind {
         name: "curves",

@@ -5,7 +5,6 @@ mod cluster;
 mod collect;
 mod losses;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -17,14 +16,15 @@ use riftmesh_userio::output::{Replace, check_output, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
-use self::charts::{Axes, ReportChart, Series, Spread};
-use self::collect::{Collected, ConfigurationFacts};
-use self::losses::HEADS;
 use crate::cli::Exit;
+use crate::cli::common::files::make_folder;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
 use crate::cli::ratings::{RatedPlayer, print_rated, reference_of};
 use crate::output::{eprint_line, print_answer, print_line};
+use self::charts::{Axes, ReportChart, Series, Spread};
+use self::collect::{Collected, ConfigurationFacts};
+use self::losses::HEADS;
 
 /// Options of `report`.
 #[derive(Debug, Args)]
@@ -107,7 +107,7 @@ fn report_folder(args: &ReportArgs, folder: &Path) -> anyhow::Result<Exit> {
             folder.display()
         );
     }
-    fs::create_dir_all(&out).with_context(|| format!("cannot make {}", out.display()))?;
+    make_folder(&out)?;
     let mut drawings = Vec::new();
     for facts in &configurations {
         drawings.extend(draw(facts, &out)?);

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::records::{GameText, GameTexts, RecordFile, record_files};
-use crate::output::{Colour, Table, eprint_line, ink, paint, print_answer, print_line};
+use crate::output::{Colour, Table, eprint_line, ink, joined, paint, print_answer, print_line};
 
 /// The number of games held in memory and verified in parallel.
 const GAMES_AT_ONCE: usize = 256;
@@ -93,11 +93,8 @@ fn verify(given: &[PathBuf]) -> anyhow::Result<Verification> {
     }
     bar.bar.finish_and_clear();
     let names = if files.is_empty() { given } else { &files[..] };
-    let names: Vec<_> = names
-        .iter()
-        .map(|file| file.display().to_string())
-        .collect();
-    anyhow::ensure!(found.seen() > 0, "no games in {}", names.join(", "));
+    let names = joined(names.iter().map(|file| file.display()), ", ");
+    anyhow::ensure!(found.seen() > 0, "no games in {names}");
     Ok(found)
 }
 
@@ -316,12 +313,10 @@ impl Divergence {
         let recorded = Diagram::read(self.recorded.as_ref()?).ok()?;
         let computed = Diagram::read(self.computed.as_ref()?).ok()?;
         let cells = differing_cells(recorded.position(), computed.position());
-        let texts: Vec<_> = cells.iter().map(ToString::to_string).collect();
-        Some(if texts.is_empty() {
-            "none".to_owned()
-        } else {
-            texts.join(" ")
-        })
+        Some(match joined(&cells, " ") {
+ text if text.is_empty() => "none".to_owned(),
+ text => text,
+ })
     }
 }
 

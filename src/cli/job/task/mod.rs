@@ -10,13 +10,14 @@ pub mod submit;
 use std::time::Duration;
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::ProgressBar;
 use riftmesh_api::client::TaskClient;
 use riftmesh_api::tasks::{TaskJob, TaskRef, WAIT_MAX};
 use riftmesh_base::JobId;
 
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
+use crate::cli::common::remote::counting_bar;
 use crate::output::{job_state, json, print_line};
 
 /// Options of the commands about one whole job or array.
@@ -55,22 +56,14 @@ pub fn delete(DeleteArgs { ids, ask }: &DeleteArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Returns a bar on stderr that counts in the form of `count`, and vanishes when it is dropped.
-fn bar(total: u64, count: &str) -> anyhow::Result<ProgressBar> {
-    let style =
-        ProgressStyle::with_template(&format!("{{bar:24}} {count}, {{eta}} left  {{msg}}"))?;
-    Ok(ProgressBar::new(total)
-        .with_style(style)
-        .with_finish(ProgressFinish::AndClear))
-}
 
 fn byte_bar(total: u64) -> anyhow::Result<ProgressBar> {
-    bar(total, "{bytes} of {total_bytes}, {bytes_per_sec}")
+    counting_bar(total, "{bytes} of {total_bytes}, {bytes_per_sec}")
 }
 
 /// Waits for the end of a job, with a bar once it takes a while.
 fn wait_for_end(client: &TaskClient, job: TaskRef) -> anyhow::Result<TaskJob> {
-    let bar = bar(100, "{pos} %")?;
+    let bar = counting_bar(100, "{pos} %")?;
     let wait = if bar.is_hidden() {
         WAIT_MAX
     } else {

@@ -5,9 +5,10 @@ use std::time::Duration;
 use riftmesh_api::client::TaskClient;
 use riftmesh_api::tasks::{MemberResult, TaskJob, TaskStatus};
 
-use super::{JobArgs, bar, client, wait_for_end};
 use crate::cli::Exit;
+use crate::cli::common::remote::counting_bar;
 use crate::output::{eprint_line, is_open, json, print_line};
+use super::{JobArgs, client, wait_for_end};
 
 const WAIT: Duration = Duration::from_secs(5);
 
@@ -45,10 +46,8 @@ pub fn print(client: &TaskClient, job: &TaskJob, as_json: bool) -> anyhow::Resul
 }
 
 fn print_members(client: &TaskClient, array: &TaskJob, as_json: bool) -> anyhow::Result<Exit> {
-    let bar = bar(
-        array.array.map_or(0, |counts| counts.count),
-        "{pos} of {len}",
-    )?;
+    let members = array.array.map_or(0, |counts| counts.count);
+    let bar = counting_bar(members, "{pos} of {len}")?;
     let mut cursor = 0;
     while is_open() {
         let page = client.results(array.id, cursor, WAIT)?;

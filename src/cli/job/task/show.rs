@@ -5,7 +5,7 @@ use riftmesh_api::tasks::{ArrayCounts, JsonText, TaskJob, TaskRef};
 use crate::cli::Exit;
 use crate::cli::common::dates::local_date;
 use crate::cli::job::show::layout;
-use crate::output::{Table, count, job_state, json, print_text};
+use crate::output::{Table, count, job_state, joined, json, print_text};
 use super::{JobArgs, client};
 
 /// The characters of the parameters and the result that are shown.
@@ -29,10 +29,8 @@ fn members(counts: ArrayCounts) -> String {
         (counts.queued, "not run yet"),
     ];
     let parts = parts.iter().filter(|(count, _)| *count > 0);
-    let parts: Vec<_> = parts
-        .map(|(count, what)| format!("{count} {what}"))
-        .collect();
-    format!("{}: {}", counts.count, parts.join(", "))
+    let parts = parts.map(|(count, what)| format!("{count} {what}"));
+    format!("{}: {}", counts.count, joined(parts, ", "))
 }
 
 /// Returns the start of a long value.
