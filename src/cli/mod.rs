@@ -46,7 +46,6 @@ mod silence;
 mod snapshot;
 mod status;
 mod token;
-mod up;
 mod wide;
 
 use std::ffi::OsString;
@@ -56,12 +55,14 @@ use riftmesh_base::build::BuildFacts;
 use riftmesh_learning::device::catch_fault;
 use riftmesh_storage::panic_guard::is_panic_caught;
 
+use crate::output::eprint_line;
+use crate::up;
 use self::common::query::AskArgs;
 use self::common::remote::with_request_exit;
-use crate::output::eprint_line;
 
 pub(crate) use common::address::asks_this_machine;
 pub(crate) use common::model_files::read_model;
+pub(crate) use common::values::check_job_folder;
 pub use exit::Exit;
 
 const BUILD: BuildFacts = BuildFacts {
@@ -303,7 +304,7 @@ fn format_error_chain(error: &anyhow::Error) -> String {
 
 fn run(command: Command) -> anyhow::Result<Exit> {
     match command {
-        Command::Up(args) => up::run(args),
+        Command::Up(args) => up::run(&args),
         Command::Node(command) => node::run(command),
         Command::Cluster(command) => cluster::run(&command),
         Command::Service(command) => {

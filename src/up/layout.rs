@@ -17,7 +17,7 @@ use riftmesh_userio::path::replace_file;
 use serde::{Deserialize, Serialize};
 
 use super::first_networks::FirstNetworks;
-use super::{UpOptions, ports};
+use super::{UpArgs, ports};
 
 const FREE_BYTES_MIN: u64 = 512 << 20;
 
@@ -107,7 +107,7 @@ pub struct Prepared {
 
 /// Locks the directory and runs every check that is possible before the first node starts. After a failed check, the
 /// directory may have been created.
-pub fn prepare(options: &UpOptions) -> anyhow::Result<Prepared> {
+pub fn prepare(options: &UpArgs) -> anyhow::Result<Prepared> {
     let dir = std::path::absolute(&options.dir)?;
     let saved = read_marker(&dir)?;
     std::fs::create_dir_all(&dir).with_context(|| unwritable(&dir))?;
@@ -245,34 +245,31 @@ fn cores() -> u16 {
 
 /// Merges options, saved settings and defaults, in that order of precedence. A directory's number of voters cannot
 /// change.
-fn merge(saved: Option<&ClusterLayout>, options: &UpOptions) -> anyhow::Result<ClusterLayout> {
-    let workers = options.workers.or(saved.map(|s| s.workers)).unwrap_or(1);
+fn merge(saved: Option<&ClusterLayout>, options: &UpArgs) -> anyhow::Result<ClusterLayout> {
+    let usual = ClusterLayout {
+        format: 1,
+        voters: 3,
+        workers: 1,
+        slots: (cores() / options.workers.unwrap_or(1).max(1)).max(1),
+        configuration: "hex8_2p".parse().map_err(anyhow::Error::msg)?,
+        preset: Preset::Tiny,
+        tuning: Tuning::default(),
+        device: cpu(),
+        port: 7_700,
+        seed: 1,
+    };
+    let base = saved.cloned().unwrap_or(usual);
     let layout = ClusterLayout {
         format: 1,
-        voters: options.voters.or(saved.map(|s| s.voters)).unwrap_or(3),
-        workers,
-        slots: options
-            .slots
-            .or(saved.map(|s| s.slots))
-            .unwrap_or((cores() / workers.max(1)).max(1)),
-        configuration: match options
-            .configuration
-            .clone()
-            .or(saved.map(|s| s.configuration.clone()))
-        {
-            Some(configuration) => configuration,
-            None => "hex8_2p".parse().map_err(anyhow::Error::msg)?,
-        },
-        preset: options
-            .preset
-            .or(saved.map(|s| s.preset))
-            .unwrap_or(Preset::Tiny),
-        tuning: options
-            .tuning
-            .or(saved.map(|s| s.tuning).unwrap_or_default()),
-        device: options.device.or(saved.map(|s| s.device)).unwrap_or(cpu()),
-        port: options.port.or(saved.map(|s| s.port)).unwrap_or(7_700),
-        seed: options.seed.or(saved.map(|s| s.seed)).unwrap_or(1),
+        voters: options.voters.unwrap_or(base.voters),
+        workers: options.workers.unwrap_or(base.workers),
+        slots: options.slots.unwrap_or(base.slots),
+        configuration: options.configuration.clone().unwrap_or(base.configuration),
+        preset: options.preset.unwrap_or(base.preset),
+        tuning: options.tuning.or(base.tuning),
+        device: options.device.unwrap_or(base.device),
+        port: options.port.unwrap_or(base.port),
+        seed: options.seed.unwrap_or(base.seed),
     };
     ensure!(
         [1, 3, 5].contains(&layout.voters),
@@ -325,10 +322,14 @@ mod tests {
 
     use super::*;
 
-    fn options(dir: &Path, port: u16) -> UpOptions {
-        UpOptions {
+    fn in_dir(dir: PathBuf) -> UpArgs {
+        UpArgs { dir, ..UpArgs::default() }
+    }
+
+    fn options(dir: &Path, port: u16) -> UpArgs {
+        UpArgs {
             port: Some(port),
-            ..UpOptions::in_dir(dir.to_owned())
+            ..in_dir(dir.to_owned())
         }
     }
 
@@ -369,7 +370,7 @@ mod tests {
         assert_eq!(first.nodes.len(), 5);
         let layout = first.layout.clone();
         drop(first);
-        let mut more = UpOptions::in_dir(path.clone());
+        let mut more = in_dir(path.clone());
         more.tuning.budget = Some(64);
         let again = prepare(&more).unwrap();
         assert!(again.resumed);
@@ -386,9 +387,9 @@ mod tests {
             }
         );
         drop(again);
-        let other = UpOptions {
+        let other = UpArgs {
             voters: Some(5),
-            ..UpOptions::in_dir(path)
+            ..in_dir(path)
         };
         assert!(
             prepare(&other)
@@ -423,7 +424,7 @@ mod tests {
         let error = prepare(&options(clean.path(), number)).err().unwrap();
         assert!(error.to_string().contains("is taken"), "{error}");
 
-        let gpu = UpOptions {
+        let gpu = UpArgs {
             preset: Some(Preset::Gpu),
             ..options(clean.path(), port())
         };

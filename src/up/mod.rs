@@ -2,6 +2,7 @@
 //!
 //! `up` holds no cluster state and makes no cluster decisions. It talks to the nodes over HTTP like any other client.
 
+mod args;
 mod block;
 mod first_networks;
 mod layout;
@@ -16,78 +17,37 @@ mod view;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use riftmesh_api::answers::ClusterStatus;
+use riftmesh_api::answers::ProgressAnswer;
 use riftmesh_api::client::ApiClient;
-use riftmesh_learning::device::choice::{Backend, DeviceChoice};
+use riftmesh_learning::device::choice::Backend;
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
 use riftmesh_node::runtime::logging::LogSettings;
-use riftmesh_selfplay::planner::settings::Preset;
-use riftmesh_selfplay::planner::start::WeightedConfigurations;
-use riftmesh_selfplay::planner::tuning::Tuning;
 
+use crate::cli::{Exit, check_job_folder};
+use crate::interrupt::interrupts_or_stdout_closed;
+use crate::output::{count, eprint_line, is_ansi_terminal};
 use self::layout::{NodeLayout, Prepared};
 use self::link::DashboardLink;
 use self::report::Report;
-use self::supervise::{NodeCommandLine, Notice, Supervised};
-use self::view::View;
-use crate::interrupt::interrupts_or_stdout_closed;
-use crate::output::{count, eprint_line, is_ansi_terminal};
+use self::supervise::{NodeCommandLine, Supervised};
+use self::view::{View, fetch_status};
+
+pub use self::args::UpArgs;
 
 /// The maximum number of supervisor notices waiting to be shown.
 const NOTICES_MAX: usize = 64;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The user's options. `None` means the value saved in the directory, or else the default.
-#[derive(Debug, Clone)]
-pub struct UpOptions {
-    pub dir: PathBuf,
-    pub voters: Option<u16>,
-    pub workers: Option<u16>,
-    pub slots: Option<u16>,
-    pub configuration: Option<WeightedConfigurations>,
-    pub from: Option<PathBuf>,
-    pub preset: Option<Preset>,
-    pub tuning: Tuning,
-    pub device: Option<DeviceChoice>,
-    pub port: Option<u16>,
-    pub seed: Option<u64>,
-}
 
-impl UpOptions {
-    #[cfg(test)]
-    pub fn in_dir(dir: PathBuf) -> Self {
-        Self {
-            dir,
-            voters: None,
-            workers: None,
-            slots: None,
-            configuration: None,
-            from: None,
-            preset: None,
-            tuning: Tuning::default(),
-            device: None,
-            port: None,
-            seed: None,
-        }
-    }
-}
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Until {
-    Interrupted,
-    /// After a time, with a report.
-    Elapsed(Duration),
-    /// After the first verdict in any configuration, with a report.
-    FirstVerdict,
-}
-
-/// Runs the cluster. Returns true if any requested report is complete and every node stopped gracefully. After an
+/// Runs the cluster. It succeeds if any requested report is complete and every node stopped gracefully. After an
 /// error, nothing is left running.
-pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
+pub fn run(options: &UpArgs) -> anyhow::Result<Exit> {
+    check_job_folder(&options.dir)?;
     // Validate the log settings here, because the nodes inherit them and would report errors only in their log files.
     LogSettings::from_environment()?;
     let prepared = layout::prepare(options)?;
@@ -99,7 +59,7 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
     logs::start_rotation(prepared.nodes.iter().map(NodeLayout::log).collect())?;
     let nodes = start(&prepared, &notices, &interrupts)?;
     welcome(&prepared);
-    let is_complete = watch(&prepared, until, &interrupts, &noticed);
+    let is_complete = watch(&prepared, options, &interrupts, &noticed);
     eprint_line("stopping the nodes");
     // Stop the workers first, so that they can return their jobs while there is still a leader.
     let (voters, workers) = nodes;
@@ -112,7 +72,7 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
         "everything is kept in {}; the same command resumes",
         options.dir.display()
     ));
-    Ok(is_complete && clean)
+    Ok(Exit::of(is_complete && clean))
 }
 
 /// Stops the nodes concurrently. Returns true if none had to be killed.
@@ -126,7 +86,7 @@ fn stop_all(nodes: Vec<Supervised>) -> bool {
 /// Starts every node. Returns the voters and the workers.
 fn start(
     prepared: &Prepared,
-    notices: &SyncSender<Notice>,
+    notices: &SyncSender<String>,
     interrupts: &Receiver<()>,
 ) -> anyhow::Result<(Vec<Supervised>, Vec<Supervised>)> {
     let exe = std::env::current_exe().context("cannot find this program's own file")?;
@@ -148,12 +108,8 @@ fn start(
             },
         };
         let started = Supervised::start(command, notices.clone())?;
-        if place.voter {
-            &mut voters
-        } else {
-            &mut workers
-        }
-        .push(started);
+        let group = if place.voter { &mut voters } else { &mut workers };
+        group.push(started);
         if place.voter && voters.len() == seeds.len() {
             // This comes before the workers, which would train a network from nothing.
             let start = prepared.layout.start();
@@ -274,12 +230,12 @@ fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
     lines.chain([curl]).collect()
 }
 
-/// Displays the cluster until `until` is met, then runs the report. Returns false if the report is incomplete.
+/// Displays the cluster until `--once` or `--for` is met, then runs the report. Returns false if the report is incomplete.
 fn watch(
     prepared: &Prepared,
-    until: Until,
+    options: &UpArgs,
     interrupts: &Receiver<()>,
-    notices: &Receiver<Notice>,
+    notices: &Receiver<String>,
 ) -> bool {
     let addresses: Vec<_> = prepared
         .nodes
@@ -294,25 +250,13 @@ fn watch(
     let begin = Instant::now();
     let mut verdicts_before = BTreeMap::new();
     loop {
-        let status = client.get::<ClusterStatus>("/v1/status");
-        notices
-            .try_iter()
-            .for_each(|notice| view.event(&format!("{}: {}", notice.node, notice.text)));
+        let status = fetch_status(&client);
+        notices.try_iter().for_each(|notice| view.event(&notice));
         if let Some(line) = addresses.first().and_then(|first| link.news(first)) {
             view.event(&line);
         }
-        view.show(
-            begin.elapsed(),
-            status
-                .as_ref()
-                .map(|envelope| &envelope.answer)
-                .map_err(ToString::to_string),
-        );
-        if !has_options
-            && status
-                .as_ref()
-                .is_ok_and(|status| status.answer.leader.confirmed)
-        {
+        view.show(begin.elapsed(), &status);
+        if !has_options && status.as_ref().is_ok_and(|it| it.leader.confirmed) {
             let updated = options::update_start(&client, &prepared.layout.start());
             has_options = updated
                 .map_err(|error| view.event(&format!("the options are not applied yet: {error}")))
@@ -321,21 +265,19 @@ fn watch(
         if let Some(line) = report.advance(begin.elapsed()) {
             view.event(&line);
         }
-        let over = match until {
-            Until::Interrupted => false,
-            Until::Elapsed(limit) => begin.elapsed() >= limit,
-            Until::FirstVerdict => status.is_ok_and(|status| {
-                status.answer.progress.iter().any(|progress| {
-                    let now = progress.verdicts.iter().map(|verdict| verdict.number).max();
-                    let name = progress.configuration.clone();
-                    now > *verdicts_before.entry(name).or_insert(now)
-                })
-            }),
+        let has_verdict = |progress: &ProgressAnswer| {
+            let now = progress.verdicts.iter().map(|verdict| verdict.number).max();
+            let name = progress.configuration.clone();
+            now > *verdicts_before.entry(name).or_insert(now)
+        };
+        let over = match options.duration {
+            Some(limit) => begin.elapsed() >= limit,
+            None => options.once && status.is_ok_and(|it| it.progress.iter().any(has_verdict)),
         };
         if over {
             return report.finish(interrupts, &mut view, begin);
         }
-        match interrupts.recv_timeout(view.pause()) {
+        match interrupts.recv_timeout(POLL_INTERVAL) {
             Err(RecvTimeoutError::Timeout) => {}
             Ok(()) | Err(RecvTimeoutError::Disconnected) => return true,
         }

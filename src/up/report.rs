@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use riftmesh_api::answers::{ClusterStatus, MatchRequest, ProgressAnswer};
+use riftmesh_api::answers::{MatchRequest, ProgressAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::Engine;
 use riftmesh_rules::Configuration;
@@ -13,10 +13,10 @@ use riftmesh_selfplay::planner::start::StartOptions;
 use riftmesh_selfplay::runner::judge::seating;
 use riftmesh_statemachine::job::Player;
 
-use super::options::learning_list;
-use super::view::View;
 use crate::match_jobs::{MatchJobs, MatchState};
 use crate::output::{count, score_text};
+use super::options::learning_list;
+use super::view::{View, fetch_status, verdict_text};
 
 /// The games per match in the final report. Several configurations divide them, so that the report stays short.
 const FINAL_GAMES: u32 = 200;
@@ -173,14 +173,7 @@ impl Subject {
             "report: {prefix}{} self-play games, {} rows",
             progress.games, progress.rows
         );
-        let verdicts = progress.verdicts.iter().map(|verdict| {
-            let word = match verdict.promoted {
-                true => "promoted",
-                false => "rejected",
-            };
-            let (number, model) = (verdict.number, verdict.model.short());
-            format!("  #{number} {model} {word}: {}", verdict.reason)
-        });
+        let verdicts = progress.verdicts.iter().map(|it| format!("  {}", verdict_text(it)));
         let missing = progress.champion.is_none();
         let missing = missing.then(|| "  no champion yet, so no matches".to_owned());
         [totals]
@@ -324,14 +317,7 @@ impl<'a> Report<'a> {
                 view.event(&outcome.unwrap_or_else(|failure| failure));
                 false
             });
-            let status = self.client.get::<ClusterStatus>("/v1/status");
-            view.show(
-                begin.elapsed(),
-                status
-                    .as_ref()
-                    .map(|envelope| &envelope.answer)
-                    .map_err(ToString::to_string),
-            );
+            view.show(begin.elapsed(), &fetch_status(self.client));
             match interrupts.recv_timeout(Duration::from_secs(2)) {
                 Err(RecvTimeoutError::Timeout) => {}
                 Ok(()) | Err(RecvTimeoutError::Disconnected) => break,

@@ -22,12 +22,7 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 /// The time a node gets to shut down before it is killed.
 const LEAVE_MAX: Duration = Duration::from_secs(12);
 
-/// A supervisor's message to the user.
-#[derive(Debug)]
-pub struct Notice {
-    pub node: String,
-    pub text: String,
-}
+
 
 #[derive(Debug, Clone)]
 pub struct NodeCommandLine {
@@ -41,29 +36,31 @@ pub struct NodeCommandLine {
     pub supervision: SupervisedNode,
 }
 
+/// What the supervisor thread shares with the one that stops it.
+#[derive(Default)]
+struct Process {
+    lifeline: Mutex<Option<ChildStdin>>,
+    pid: Mutex<Option<rustix::process::Pid>>,
+    stopping: AtomicBool,
+}
+
 /// A node process and its supervisor thread.
 pub struct Supervised {
     name: String,
-    lifeline: Arc<Mutex<Option<ChildStdin>>>,
-    pid: Arc<Mutex<Option<rustix::process::Pid>>>,
-    stopping: Arc<AtomicBool>,
+    process: Arc<Process>,
     wake: SyncSender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Supervised {
     /// Starts a node and keeps it running until [`Supervised::request_stop`].
-    pub fn start(command: NodeCommandLine, notices: SyncSender<Notice>) -> anyhow::Result<Self> {
+    pub fn start(command: NodeCommandLine, notices: SyncSender<String>) -> anyhow::Result<Self> {
         let name = command.name.clone();
-        let lifeline = Arc::new(Mutex::new(None));
-        let pid = Arc::new(Mutex::new(None));
-        let stopping = Arc::new(AtomicBool::new(false));
+        let process = Arc::new(Process::default());
         let (wake, woken) = sync_channel(1);
         let supervisor = SupervisorThread {
             command,
-            lifeline: Arc::clone(&lifeline),
-            pid: Arc::clone(&pid),
-            stopping: Arc::clone(&stopping),
+            process: Arc::clone(&process),
             woken,
             notices,
         };
@@ -72,9 +69,7 @@ impl Supervised {
             .spawn(move || supervisor.keep())?;
         Ok(Self {
             name,
-            lifeline,
-            pid,
-            stopping,
+ process,
             wake,
             thread,
         })
@@ -82,11 +77,11 @@ impl Supervised {
 
     /// Asks the node to shut down and disables restarts. Does not block.
     pub fn request_stop(&self) {
-        self.stopping.store(true, Ordering::SeqCst);
+        self.process.stopping.store(true, Ordering::SeqCst);
         if self.wake.try_send(()).is_err() {
             tracing::debug!(node = self.name, "the supervisor is gone already");
         }
-        lock(&self.lifeline).take();
+        lock(&self.process.lifeline).take();
     }
 
     /// Waits for the node to exit, and kills it after a timeout. Returns true if it exited by itself.
@@ -95,7 +90,7 @@ impl Supervised {
             std::thread::park_timeout(Duration::from_millis(20));
         }
         let left = self.thread.is_finished();
-        if let Some(pid) = lock(&self.pid).filter(|_| !left)
+        if let Some(pid) = lock(&self.process.pid).filter(|_| !left)
             && let Err(error) = rustix::process::kill_process(pid, rustix::process::Signal::KILL)
         {
             tracing::debug!(%error, node = self.name, "already gone");
@@ -106,11 +101,9 @@ impl Supervised {
 
 struct SupervisorThread {
     command: NodeCommandLine,
-    lifeline: Arc<Mutex<Option<ChildStdin>>>,
-    pid: Arc<Mutex<Option<rustix::process::Pid>>>,
-    stopping: Arc<AtomicBool>,
+    process: Arc<Process>,
     woken: Receiver<()>,
-    notices: SyncSender<Notice>,
+    notices: SyncSender<String>,
 }
 
 impl SupervisorThread {
@@ -148,18 +141,18 @@ impl SupervisorThread {
 
     fn run_once(&self) -> anyhow::Result<ExitStatus> {
         let mut child = spawn(&self.command)?;
-        *lock(&self.pid) = i32::try_from(child.id())
+        *lock(&self.process.pid) = i32::try_from(child.id())
             .ok()
             .and_then(rustix::process::Pid::from_raw);
-        *lock(&self.lifeline) = child.stdin.take();
+        *lock(&self.process.lifeline) = child.stdin.take();
         if self.stopping() {
             // The stop request arrived during the spawn, before there was a stdin to close.
-            lock(&self.lifeline).take();
+            lock(&self.process.lifeline).take();
         }
         let status = child.wait();
         // Clear the pid so that it is not signalled after the system has reused it.
-        *lock(&self.pid) = None;
-        lock(&self.lifeline).take();
+        *lock(&self.process.pid) = None;
+        lock(&self.process.lifeline).take();
         status.context("cannot wait for the process")
     }
 
@@ -176,22 +169,13 @@ impl SupervisorThread {
     }
 
     fn stopping(&self) -> bool {
-        self.stopping.load(Ordering::SeqCst)
+        self.process.stopping.load(Ordering::SeqCst)
     }
 
     fn say(&self, text: String) {
-        if self
-            .notices
-            .try_send(Notice {
-                node: self.command.name.clone(),
-                text,
-            })
-            .is_err()
-        {
-            tracing::debug!(
-                node = self.command.name,
-                "dropped a notice: the channel is full or closed"
-            );
+        let node = &self.command.name;
+        if self.notices.try_send(format!("{node}: {text}")).is_err() {
+            tracing::debug!(node, "dropped a notice: the channel is full or closed");
         }
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use riftmesh_api::answers::{ClusterStatus, ProgressAnswer};
+use riftmesh_api::answers::{ClusterStatus, ProgressAnswer, VerdictAnswer};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::{ConfigurationName, Millis};
 
-use super::block::Block;
+use crate::output::{print_line, write};
 use crate::output::status::{leader_line, progress_table, rating};
 use crate::output::terminal::TerminalSize;
-use crate::output::{print_line, write};
+use super::block::Block;
 
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
@@ -42,10 +43,6 @@ impl View {
         }
     }
 
-    /// Returns the polling interval.
-    pub fn pause(&self) -> Duration {
-        Duration::from_secs(1)
-    }
 
     /// Prints a permanent line about an event.
     pub fn event(&mut self, line: &str) {
@@ -56,8 +53,8 @@ impl View {
     }
 
     /// Shows the cluster's status, or the error from fetching it.
-    pub fn show(&mut self, elapsed: Duration, status: Result<&ClusterStatus, String>) {
-        if let Ok(status) = &status {
+    pub fn show(&mut self, elapsed: Duration, status: &Result<ClusterStatus, AskError>) {
+        if let Ok(status) = status {
             self.answered = true;
             self.had_leader |= status.leader.confirmed;
             for progress in &status.progress {
@@ -77,7 +74,7 @@ impl View {
         }
         let clock = Millis::from(elapsed);
         if self.block.is_some() {
-            let lines = match &status {
+            let lines = match status {
                 Ok(status) => self.lines(elapsed, status),
                 Err(error) => vec![format!("{clock}  {}", self.format_error(error))],
             };
@@ -86,7 +83,7 @@ impl View {
             }
         } else if self.last_plain.is_none_or(|at| at.elapsed() >= PLAIN_EVERY) {
             self.last_plain = Some(Instant::now());
-            match &status {
+            match status {
                 Ok(status) => print_line(&self.line(elapsed, status)),
                 Err(error) => print_line(&format!("{clock} {}", self.format_error(error))),
             }
@@ -94,9 +91,9 @@ impl View {
     }
 
     /// Formats a failed status request. Failures before the first response are expected and shown as waiting.
-    fn format_error(&self, error: &str) -> String {
+    fn format_error(&self, error: &AskError) -> String {
         if self.answered {
-            error.replace('\n', " ")
+            error.to_string().replace('\n', " ")
         } else {
             "waiting for the nodes to answer".to_owned()
         }
@@ -116,17 +113,7 @@ impl View {
             .copied()
             .unwrap_or(progress.verdicts.len());
         for verdict in progress.verdicts.iter().skip(shown) {
-            let word = if verdict.promoted {
-                "promoted"
-            } else {
-                "rejected"
-            };
-            self.event(&format!(
-                "verdict{subject}: #{} {} {word}: {}",
-                verdict.number,
-                verdict.model.short(),
-                verdict.reason
-            ));
+            self.event(&format!("verdict{subject}: {}", verdict_text(verdict)));
         }
         self.verdicts_shown
             .insert(name.clone(), shown.max(progress.verdicts.len()));
@@ -250,6 +237,16 @@ impl View {
     }
 }
 
+pub fn fetch_status(client: &ApiClient) -> Result<ClusterStatus, AskError> {
+    Ok(client.get("/v1/status")?.answer)
+}
+
+pub fn verdict_text(verdict: &VerdictAnswer) -> String {
+    let word = if verdict.promoted { "promoted" } else { "rejected" };
+    let (number, model) = (verdict.number, verdict.model.short());
+    format!("#{number} {model} {word}: {}", verdict.reason)
+}
+
 fn champion(progress: &ProgressAnswer) -> String {
     progress.champion.as_ref().map_or_else(
         || "untrained".to_owned(),
@@ -296,12 +293,8 @@ mod tests {
             silences: Vec::new(),
             cluster: None,
             leader: LeaderAnswer {
-                node: None,
-                name: None,
-                address: None,
-                term: 1,
-                quorum_ack_ms: None,
                 confirmed,
+ ..LeaderAnswer::default()
             },
             quorum: QuorumAnswer {
                 confirmed,
@@ -323,7 +316,7 @@ mod tests {
         let mut view = View::new(false);
         for (confirmed, is_lost) in [(false, false), (true, false), (false, true)] {
             let status = status(confirmed);
-            view.show(Duration::ZERO, Ok(&status));
+            view.show(Duration::ZERO, &Ok(status.clone()));
             let text = view.lines(Duration::ZERO, &status).concat();
             assert_eq!(text.contains("quorum LOST"), is_lost, "{text}");
         }
