@@ -1,8 +1,10 @@
-//! Renders charts as SVG.
+//! The charts of a report, and their SVG files. The page's `chart.js` draws the same values from their JSON.
 
 use std::ops::Range;
 
+use plotters::coord::Shift;
 use plotters::prelude::*;
+use serde::Serialize;
 
 /// Width and height of a chart, in pixels.
 const SIZE: (u32, u32) = (900, 520);
@@ -16,70 +18,103 @@ const NAMED_MAX: usize = 10;
 /// The maximum number of points per line. Longer lines are downsampled.
 const POINTS_MAX: usize = 2_000;
 
-pub struct Axes {
+#[derive(Serialize)]
+pub(super) struct Chart {
     pub title: String,
-    pub x: &'static str,
-    pub y: &'static str,
+    pub x: Axis,
+    pub y: Axis,
+    /// The most important ones come first.
+    pub series: Vec<Series>,
 }
 
-/// Lines that share a legend entry and a colour.
-pub struct Series {
-    pub name: String,
-    /// Each line's points, from left to right. A single point is drawn as a dot.
-    pub lines: Vec<Vec<(f64, f64)>>,
+/// An axis without a range is fitted to the points, and one without a name has no labels.
+#[derive(Clone, Copy, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Axis {
+    pub name: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub range: Option<(f64, f64)>,
+    pub has_zero: bool,
+    pub unit: &'static str,
 }
 
-pub struct Spread {
-    pub name: String,
-    pub centre: f64,
-    /// The distance from the centre to either end.
-    pub half_width: f64,
+#[derive(Serialize)]
+pub(super) struct Series {
+    name: String,
+    mark: Mark,
+    /// From left to right.
+    pub points: Vec<Point>,
 }
 
-pub enum ReportChart {
-    Lines {
-        axes: Axes,
-        /// The lines, the most important ones first.
-        series: Vec<Series>,
-        /// If true, both axes run from 0 to 1 and the line y = x is drawn.
-        diagonal: bool,
-    },
-    Bars {
-        axes: Axes,
-        /// The start, end and height of each bar.
-        bars: Vec<(f64, f64, u64)>,
-    },
-    /// Intervals one below the other.
-    Spreads {
-        axes: Axes,
-        /// The intervals, from the top.
-        spreads: Vec<Spread>,
-    },
+#[derive(Clone, Copy, Serialize)]
+pub(super) struct Point {
+    x: f64,
+    y: f64,
 }
 
-type Area<'a> = DrawingArea<SVGBackend<'a>, plotters::coord::Shift>;
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Mark {
+    Line,
+    Dots,
+    /// Each value holds until the next point.
+    Steps,
+    /// Each value is the mean since the previous point. A slope would show a pause as a decline.
+    Rates,
+    /// Bars that divide the horizontal axis evenly.
+    Bars,
+    /// A line with its name above it, and not in the legend. Only the files have it; the page has a table.
+    Interval,
+}
 
-/// Renders `charts` into one SVG, stacked vertically.
-pub fn draw(charts: &[ReportChart]) -> anyhow::Result<String> {
-    let mut svg = String::new();
-    {
-        let size = (SIZE.0, SIZE.1 * charts.len() as u32);
-        let area = SVGBackend::with_string(&mut svg, size).into_drawing_area();
-        area.fill(&WHITE)?;
-        for (chart, area) in charts.iter().zip(area.split_evenly((charts.len(), 1))) {
-            match chart {
-                ReportChart::Lines {
-                    axes,
-                    series,
-                    diagonal,
-                } => draw_lines(&area, axes, series, *diagonal)?,
-                ReportChart::Bars { axes, bars } => draw_bars(&area, axes, bars)?,
-                ReportChart::Spreads { axes, spreads } => draw_spreads(&area, axes, spreads)?,
-            }
-        }
-        area.present()?;
+impl Chart {
+    pub fn has_points(&self) -> bool {
+        self.series.iter().any(|series| !series.points.is_empty())
     }
-    Ok(svg)
+
+    fn extent(&self) -> (Range<f64>, Range<f64>) {
+        let points = || self.series.iter().flat_map(|series| &series.points);
+        // An axis from zero would flatten a loss, which moves by a few percent.
+        let y = self.y.covering(points().map(|point| point.y), 0.1);
+        (self.x.covering(points().map(|point| point.x), 1.0), y)
+    }
+}
+
+impl Axis {
+    pub fn named(name: &'static str) -> Self {
+        Self { name, ..Self::default() }
+    }
+
+    fn covering(self, values: impl Iterator<Item = f64>, least: f64) -> Range<f64> {
+        match self.range {
+            Some((start, end)) => start..end,
+            None if self.has_zero => 0.0..range(values, least).end,
+            None => range(values, least),
+        }
+    }
+}
+
+impl Series {
+    pub fn new(name: &str, mark: Mark, points: impl IntoIterator<Item = (f64, f64)>) -> Self {
+        let points = points.into_iter().map(|(x, y)| Point { x, y }).collect();
+        let name = name.to_owned();
+        Self { name, mark, points }
+    }
+
+    /// Returns the corners of the line.
+    fn path(&self) -> Vec<(f64, f64)> {
+        let every = self.points.len().div_ceil(POINTS_MAX).max(1);
+        let mut path = Vec::new();
+        for &Point { x, y } in self.points.iter().step_by(every) {
+            match (self.mark, path.last().copied()) {
+                (Mark::Steps, Some((_, before))) => path.push((x, before)),
+                (Mark::Rates, Some((before, _))) => path.push((before, y)),
+                _ => {}
+            }
+            path.push((x, y));
+        }
+        path
+    }
 }
 
 /// Returns an axis range that covers the finite `values` with a margin and is at least `least` wide.
@@ -97,83 +132,74 @@ fn range(values: impl Iterator<Item = f64>, least: f64) -> Range<f64> {
     low - room..high + room
 }
 
-/// Returns the axis ranges: 0 to 1 with `diagonal`, otherwise fitted to the data.
-fn extent(series: &[Series], diagonal: bool) -> (Range<f64>, Range<f64>) {
-    if diagonal {
-        return (0.0..1.0, 0.0..1.0);
+/// Renders a configuration's charts into one SVG, stacked vertically.
+pub(super) fn draw(configuration: &str, charts: &[Chart]) -> anyhow::Result<String> {
+    let mut svg = String::new();
+    {
+        let size = (SIZE.0, SIZE.1 * charts.len() as u32);
+        let area = SVGBackend::with_string(&mut svg, size).into_drawing_area();
+        area.fill(&WHITE)?;
+        for (chart, area) in charts.iter().zip(area.split_evenly((charts.len(), 1))) {
+            draw_one(&area, &format!("{configuration}: {}", chart.title), chart)?;
+        }
+        area.present()?;
     }
-    let points = || {
-        series
-            .iter()
-            .flat_map(|series| series.lines.iter().flatten())
-    };
-    // An axis from zero would flatten a loss, which moves by a few percent.
-    (
-        range(points().map(|point| point.0), 1.0),
-        range(points().map(|point| point.1), 0.1),
-    )
+    Ok(svg)
 }
 
-fn draw_lines(
-    area: &Area<'_>,
-    axes: &Axes,
-    series: &[Series],
-    diagonal: bool,
-) -> anyhow::Result<()> {
-    let (x, y) = extent(series, diagonal);
-    // The legend must not hide the newest values.
-    let mut ends = series
-        .iter()
-        .filter_map(|series| series.lines.first()?.last());
-    let ends_high = ends.any(|end| end.1 > y.start.midpoint(y.end));
-    let mut chart = ChartBuilder::on(area)
-        .caption(&axes.title, ("sans-serif", 22))
+fn draw_one(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, chart: &Chart) -> anyhow::Result<()> {
+    let (x, y) = chart.extent();
+    let (width, middle) = (x.end - x.start, y.start.midpoint(y.end));
+    let mut plot = ChartBuilder::on(area)
+        .caption(title, ("sans-serif", 22))
         .margin(12)
         .x_label_area_size(42)
-        .y_label_area_size(56)
+        .y_label_area_size(if chart.y.name.is_empty() { 0 } else { 56 })
         .build_cartesian_2d(x, y)?;
-    chart
-        .configure_mesh()
+    plot.configure_mesh()
         .max_light_lines(0)
         .bold_line_style(GRID)
-        .x_desc(axes.x)
-        .y_desc(axes.y)
+        .x_desc(chart.x.name)
+        .y_desc(chart.y.name)
         .draw()?;
-    if diagonal {
-        let ends = [(0.0, 0.0), (1.0, 1.0)];
-        chart.draw_series(LineSeries::new(ends, BLACK.mix(0.4)))?;
-    }
-    let line = |points: &Vec<(f64, f64)>, style: ShapeStyle| {
-        let every = points.len().div_ceil(POINTS_MAX).max(1);
-        let thinned = points.iter().copied().step_by(every);
-        match points.len() {
-            1 => LineSeries::new(thinned, style.filled()).point_size(4),
-            _ => LineSeries::new(thinned, style).point_size(2),
-        }
-    };
     let style = |number| match number {
         0..NAMED_MAX => Palette99::pick(number).stroke_width(2),
         _ => BLACK.mix(0.2).stroke_width(1),
     };
     // Draw in reverse, so that the first series end up on top.
-    for (number, series) in series.iter().enumerate().rev() {
-        for points in &series.lines {
-            chart.draw_series(line(points, style(number)))?;
+    for (number, series) in chart.series.iter().enumerate().rev() {
+        let (path, style) = (series.path(), style(number));
+        if let (Mark::Interval, Some(&start)) = (series.mark, path.first()) {
+            let name = Text::new(series.name.clone(), (0, -20), ("sans-serif", 15));
+            plot.draw_series([EmptyElement::at(start) + name])?;
+        }
+        if series.mark == Mark::Bars {
+            let half = width / path.len() as f64 / 2.0;
+            let bar = |(x, y): (f64, f64)| Rectangle::new([(x - half, 0.0), (x + half, y)], style.filled());
+            plot.draw_series(path.into_iter().map(bar))?;
+        } else if series.mark == Mark::Dots || path.len() == 1 {
+            let dot = |place| Circle::new(place, 4, style.filled());
+            plot.draw_series(path.into_iter().map(dot))?;
+        } else {
+            plot.draw_series(LineSeries::new(path, style).point_size(2))?;
         }
     }
-    let named = series.iter().take(NAMED_MAX);
-    let names = named.map(|series| series.name.clone());
-    let more = (series.len() > NAMED_MAX).then(|| format!("{} more", series.len() - NAMED_MAX));
+    if chart.series.iter().all(|it| it.mark == Mark::Interval) {
+        return Ok(());
+    }
+    let names = chart.series.iter().take(NAMED_MAX).map(|it| it.name.clone());
+    let more = chart.series.len().saturating_sub(NAMED_MAX);
+    let more = (more > 0).then(|| format!("{more} more"));
     for (number, name) in names.chain(more).enumerate() {
         let style = style(number);
-        chart
-            .draw_series(line(&Vec::new(), style))?
+        plot.draw_series(LineSeries::new(Vec::<(f64, f64)>::new(), style))?
             .label(name)
             .legend(move |(x, y)| PathElement::new([(x, y), (x + 18, y)], style));
     }
-    chart
-        .configure_series_labels()
-        .position(match diagonal || ends_high {
+    // The legend must not hide the newest values.
+    let mut ends = chart.series.iter().filter_map(|it| it.points.last());
+    plot.configure_series_labels()
+        .position(match ends.any(|end| end.y > middle) {
             true => SeriesLabelPosition::LowerRight,
             false => SeriesLabelPosition::UpperRight,
         })
@@ -183,145 +209,35 @@ fn draw_lines(
     Ok(())
 }
 
-fn draw_bars(area: &Area<'_>, axes: &Axes, bars: &[(f64, f64, u64)]) -> anyhow::Result<()> {
-    let highest = bars.iter().map(|bar| bar.2).max().unwrap_or(1) as f64;
-    let ends = bars.iter().flat_map(|bar| [bar.0, bar.1]);
-    let mut chart = ChartBuilder::on(area)
-        .caption(&axes.title, ("sans-serif", 22))
-        .margin(12)
-        .x_label_area_size(42)
-        .y_label_area_size(56)
-        .build_cartesian_2d(range(ends, 1.0), 0.0..1.05 * highest)?;
-    chart
-        .configure_mesh()
-        .max_light_lines(0)
-        .bold_line_style(GRID)
-        .x_desc(axes.x)
-        .y_desc(axes.y)
-        .draw()?;
-    let colour = Palette99::pick(0);
-    chart.draw_series(bars.iter().map(|&(start, end, count)| {
-        Rectangle::new(
-            [(start, 0.0), (end, count as f64)],
-            colour.mix(0.8).filled(),
-        )
-    }))?;
-    Ok(())
-}
-
-fn draw_spreads(area: &Area<'_>, axes: &Axes, spreads: &[Spread]) -> anyhow::Result<()> {
-    let finite = |spread: &Spread| {
-        if spread.half_width.is_finite() {
-            spread.half_width
-        } else {
-            0.0
-        }
-    };
-    let ends = spreads.iter().flat_map(|spread| {
-        let half = finite(spread);
-        [spread.centre - half, spread.centre + half]
-    });
-    let count = spreads.len() as f64;
-    let mut chart = ChartBuilder::on(area)
-        .caption(&axes.title, ("sans-serif", 22))
-        .margin(12)
-        .x_label_area_size(42)
-        .y_label_area_size(12)
-        .build_cartesian_2d(range(ends, 100.0), count..0.0)?;
-    chart
-        .configure_mesh()
-        .max_light_lines(0)
-        .bold_line_style(GRID)
-        .x_desc(axes.x)
-        .disable_y_mesh()
-        .y_labels(0)
-        .draw()?;
-    for (number, spread) in spreads.iter().enumerate() {
-        let (y, half) = (number as f64 + 0.6, finite(spread));
-        let colour = Palette99::pick(number).to_rgba();
-        let ends = [(spread.centre - half, y), (spread.centre + half, y)];
-        chart.draw_series(LineSeries::new(ends, colour.stroke_width(3)))?;
-        chart.draw_series([Circle::new((spread.centre, y), 4, colour.filled())])?;
-        let error = if spread.half_width.is_finite() {
-            format!("{half:.0}")
-        } else {
-            "unknown".to_owned()
-        };
-        let text = format!("{}  {:.0} \u{b1} {error}", spread.name, spread.centre);
-        let place = (spread.centre - half, y - 0.4);
-        chart.draw_series([Text::new(text, place, ("sans-serif", 15))])?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn axes() -> Axes {
-        Axes {
-            title: "a <title>".to_owned(),
-            x: "x",
-            y: "y",
-        }
+    fn chart(series: Vec<Series>) -> Chart {
+        let (title, x, y) = ("a <title>".to_owned(), Axis::named("x"), Axis::named("y"));
+        Chart { title, x, y, series }
     }
 
-    /// Every kind of chart gives a complete SVG with escaped text and finite coordinates, even with no data, a single
-    /// point or an infinite interval.
+    /// Every mark gives a complete SVG with escaped text and finite coordinates, even with one point or none.
     #[test]
     fn degenerate_charts_render() {
-        let line = |points: Vec<(f64, f64)>| Series {
-            name: "a & b".to_owned(),
-            lines: vec![points],
-        };
-        let spread = |half_width| Spread {
-            name: "player".to_owned(),
-            centre: 12.0,
-            half_width,
-        };
-        let lines = |series, diagonal| ReportChart::Lines {
-            axes: axes(),
-            series,
-            diagonal,
-        };
-        let charts = [
-            lines(vec![line(vec![(0.0, 1.0), (10.0, 0.5)])], false),
-            lines(vec![line(vec![(3.0, 0.0)])], false),
-            lines(vec![line(Vec::new())], false),
-            lines(vec![line(vec![(0.2, 0.3), (0.8, 0.7)])], true),
-            ReportChart::Bars {
-                axes: axes(),
-                bars: vec![(1.0, 2.0, 4), (2.0, 3.0, 0)],
-            },
-            ReportChart::Spreads {
-                axes: axes(),
-                spreads: vec![spread(30.0), spread(0.0), spread(f64::INFINITY)],
-            },
-        ];
-        for (number, charts) in charts.chunks(1).chain([&charts[..]]).enumerate() {
-            let svg = draw(charts).unwrap();
-            assert!(
-                svg.starts_with("<svg") && svg.trim_end().ends_with("</svg>"),
-                "{number}"
-            );
-            assert!(
-                svg.contains("a &lt;title&gt;") && !svg.contains("a <title>"),
-                "{number}"
-            );
-            assert!(
-                !svg.contains("NaN") && !svg.contains("inf"),
-                "{number}: {svg}"
-            );
+        use Mark::{Bars, Dots, Interval, Line, Rates, Steps};
+        let points = [(0.0, 1.0), (10.0, 0.5)];
+        for mark in [Line, Dots, Steps, Rates, Bars, Interval] {
+            let series = |count: usize| Series::new("a & b", mark, points[..count].to_vec());
+            let mut charts = [0, 1, 2].map(|count| chart(vec![series(count)]));
+            charts[1].y = Axis::default();
+            let svg = draw("hex8_2p", &charts).unwrap();
+            assert!(svg.starts_with("<svg") && svg.trim_end().ends_with("</svg>"));
+            assert!(svg.contains("a &lt;title&gt;") && svg.contains("a &amp; b"));
+            assert!(!svg.contains("NaN") && !svg.contains("inf"), "{svg}");
         }
     }
 
     #[test]
     fn a_small_change_fills_the_vertical_axis() {
-        let loss = Series {
-            name: "training".to_owned(),
-            lines: vec![vec![(0.0, 2.9), (9.0, 2.7)]],
-        };
-        let (_, y) = extent(&[loss], false);
+        let loss = Series::new("training", Mark::Line, [(0.0, 2.9), (9.0, 2.7)]);
+        let (_, y) = chart(vec![loss]).extent();
         assert!(
             (2.6..2.7).contains(&y.start) && (2.9..3.0).contains(&y.end),
             "{y:?}"
@@ -331,16 +247,12 @@ mod tests {
     /// Only the first series get legend entries; the rest are drawn unnamed.
     #[test]
     fn many_lines_stay_legible() {
-        let series = |number: usize| Series {
-            name: format!("net-{number}."),
-            lines: vec![vec![(0.0, 3.0), (9.0, number as f64)]],
+        let series = |number: usize| {
+            let points = [(0.0, 3.0), (9.0, number as f64)];
+            Series::new(&format!("net-{number}."), Mark::Line, points)
         };
-        let chart = ReportChart::Lines {
-            axes: axes(),
-            series: (0..NAMED_MAX + 30).map(series).collect(),
-            diagonal: false,
-        };
-        let svg = draw(&[chart]).unwrap();
+        let many = chart((0..NAMED_MAX + 30).map(series).collect());
+        let svg = draw("hex8_2p", &[many]).unwrap();
         assert_eq!(svg.matches("net-").count(), NAMED_MAX);
         assert!(svg.contains("net-0.") && svg.contains("30 more"));
     }

@@ -13,8 +13,8 @@ use crate::cli::common::files::make_folder;
 use crate::cli::common::tensorboard::{EVENTS, record};
 use crate::cli::ratings::{win_rate, with_margin};
 use crate::output::{Table, count, json, or_dash, print_line};
-use super::{PageData, ReportArgs, axes, write_charts, write_page};
-use super::charts::{ReportChart, Series};
+use super::{PageData, ReportArgs, write_charts, write_page};
+use super::charts::{Axis, Chart, Mark, Series};
 
 #[derive(Serialize)]
 struct ClusterReport {
@@ -45,12 +45,9 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
     write_file(&numbers, &serde_json::to_vec(&configurations)?, earlier)?;
     let mut drawings = Vec::new();
     for curve in &configurations {
-        drawings.extend(write_charts(
-            out,
-            curve.configuration.as_str(),
-            CurveCharts(curve).all(),
-        )?);
-        write_events(&out.join(curve.configuration.as_str()), curve)?;
+        let name = curve.configuration.as_str();
+        drawings.extend(write_charts(out, name, &mut charts(&curve.points))?);
+        write_events(&out.join(name), curve)?;
     }
     let index = write_page(out, &PageData::Cluster(&configurations))?;
     if args.ask.json {
@@ -111,160 +108,76 @@ fn print_latest(curves: &[CurveAnswer]) {
         .print();
 }
 
-/// Draws each rate over the time before its point, of which it is the mean. A slope would show a pause as a decline.
-fn in_steps(mut series: Series) -> Series {
-    for line in &mut series.lines {
-        let steps = line
-            .windows(2)
-            .flat_map(|two| [(two[0].0, two[1].1), two[1]]);
-        *line = line.first().copied().into_iter().chain(steps).collect();
-    }
-    series
+/// Returns the charts by the name of their file. The page makes its own in `curves.js`, as the dashboard does.
+fn charts(points: &[CurvePointAnswer]) -> [(&'static str, Vec<Chart>); 5] {
+    const HOUR_MS: u64 = 3_600_000;
+    let (x, unit) = match points.last() {
+        Some(last) if last.at_ms > 3 * HOUR_MS => ("hours of cluster time", HOUR_MS as f64),
+        Some(_) | None => ("minutes of cluster time", 60_000.0),
+    };
+    let chart = |title: &str, y, series: Vec<Series>| Chart {
+        title: title.to_owned(),
+        x: Axis::named(x),
+        y: Axis::named(y),
+        series: Vec::from_iter(series.into_iter().filter(|it| !it.points.is_empty())),
+    };
+    // A champion's step has the last value of its reign, because the first ones rest on few games.
+    let series = |name: &str, mark, value: &dyn Fn(&CurvePointAnswer) -> Option<f64>| {
+        let runs = points.chunk_by(|a, b| mark == Mark::Steps && a.champion == b.champion);
+        let placed = runs.flat_map(|run| {
+            let last = run.last().and_then(value);
+            run.iter().filter_map(move |it| Some((it.at_ms as f64 / unit, last?)))
+        });
+        Series::new(name, mark, placed)
+    };
+    let loss = |head: &str| {
+        let lines = ["training", "validation"].map(|set| {
+            let key = format!("{set}_{head}");
+            series(set, Mark::Line, &|it| it.losses.get(&key).copied())
+        });
+        let title = format!("{head} loss of the latest model");
+        chart(&title, "cross-entropy (nats)", lines.into())
+    };
+    let elo = vec![series("champion", Mark::Steps, &|it| it.elo)];
+    let wins = vec![
+        series("against random", Mark::Steps, &|it| it.against_random.percent()),
+        series("against two-turn", Mark::Steps, &|it| it.against_two_turn.percent()),
+    ];
+    let games = vec![series("games", Mark::Rates, &|it| it.games_per_second)];
+    let rows = vec![series("rows", Mark::Rates, &|it| it.rows_per_second)];
+    let moves = vec![series("mean", Mark::Line, &|it| it.moves_per_game)];
+    let seats = (0..points.first().map_or(0, |it| it.wins_by_seat.len())).map(|seat| {
+        let name = format!("player {}", seat + 1);
+        series(&name, Mark::Line, &|it| share(it, it.wins_by_seat.get(seat)))
+    });
+    let rules = VictoryRule::ALL.map(VictoryRule::name).into_iter();
+    let rules = rules
+        .filter(|rule| points.iter().any(|it| it.endings.contains_key(*rule)))
+        .map(|rule| series(rule, Mark::Line, &|it| share(it, it.endings.get(rule))));
+    let strength = vec![
+        chart("the champion's rating", "Elo over the first champion", elo),
+        chart("the champion's wins", "% of games", wins),
+    ];
+    let speed = vec![
+        chart("games accepted", "per second", games),
+        chart("rows accepted", "per second", rows),
+    ];
+    let length = vec![chart("length of recent games", "moves", moves)];
+    let outcome = vec![
+        chart("winners of recent games", "% of games", seats.collect()),
+        chart("endings of recent games", "% of games", rules.collect()),
+    ];
+    [
+        ("strength", strength),
+        ("loss", vec![loss("policy"), loss("value")]),
+        ("speed", speed),
+        ("length", length),
+        ("outcome", outcome),
+    ]
 }
 
-struct CurveCharts<'a>(&'a CurveAnswer);
-
-impl CurveCharts<'_> {
-    /// Returns the charts that have data, by the name of their file.
-    fn all(&self) -> [(&'static str, Vec<ReportChart>); 5] {
-        let speed = [
-            self.chart(
-                "games accepted",
-                "per second",
-                [self
-                    .series("games", |point| point.games_per_second)
-                    .map(in_steps)],
-            ),
-            self.chart(
-                "rows accepted",
-                "per second",
-                [self
-                    .series("rows", |point| point.rows_per_second)
-                    .map(in_steps)],
-            ),
-        ];
-        let length = self.chart(
-            "length of recent games",
-            "moves",
-            [self.series("mean", |point| point.moves_per_game)],
-        );
-        let files = [
-            ("strength", self.strength()),
-            ("loss", [self.loss("policy"), self.loss("value")]),
-            ("speed", speed),
-            ("length", [length, None]),
-            ("outcome", self.outcome()),
-        ];
-        files.map(|(kind, charts)| (kind, charts.into_iter().flatten().collect()))
-    }
-
-    fn strength(&self) -> [Option<ReportChart>; 2] {
-        let wins = [
-            self.by_champion("against random", |point| point.against_random.percent()),
-            self.by_champion("against two-turn", |point| point.against_two_turn.percent()),
-        ];
-        [
-            self.chart(
-                "the champion's rating",
-                "Elo over the first champion",
-                [self.by_champion("champion", |point| point.elo)],
-            ),
-            self.chart("the champion's wins", "% of games", wins),
-        ]
-    }
-
-    fn loss(&self, head: &str) -> Option<ReportChart> {
-        let series = ["training", "validation"].map(|set| {
-            self.series(set, |point| {
-                point.losses.get(&format!("{set}_{head}")).copied()
-            })
-        });
-        self.chart(
-            &format!("{head} loss of the latest model"),
-            "cross-entropy (nats)",
-            series,
-        )
-    }
-
-    fn outcome(&self) -> [Option<ReportChart>; 2] {
-        let points = &self.0.points;
-        let percent = |point: &CurvePointAnswer, games: Option<&u32>| {
-            let games = f64::from(games.copied().unwrap_or(0));
-            (point.sampled_games > 0).then(|| 100.0 * games / f64::from(point.sampled_games))
-        };
-        let seats = (0..points.first().map_or(0, |point| point.wins_by_seat.len())).map(|seat| {
-            self.series(&format!("player {}", seat + 1), |point| {
-                percent(point, point.wins_by_seat.get(seat))
-            })
-        });
-        let rules = VictoryRule::ALL.map(VictoryRule::name).into_iter();
-        let rules = rules
-            .filter(|rule| points.iter().any(|point| point.endings.contains_key(*rule)))
-            .map(|rule| self.series(rule, |point| percent(point, point.endings.get(rule))));
-        [
-            self.chart("winners of recent games", "% of games", seats),
-            self.chart("endings of recent games", "% of games", rules),
-        ]
-    }
-
-    /// Returns the unit of the time axis and its length in milliseconds.
-    fn time_unit(&self) -> (&'static str, f64) {
-        const HOUR_MS: u64 = 3_600_000;
-        match self.0.points.last() {
-            Some(last) if last.at_ms > 3 * HOUR_MS => ("hours of cluster time", HOUR_MS as f64),
-            Some(_) | None => ("minutes of cluster time", 60_000.0),
-        }
-    }
-
-    fn series(
-        &self,
-        name: &str,
-        mut value: impl FnMut(&CurvePointAnswer) -> Option<f64>,
-    ) -> Option<Series> {
-        let (points, (_, unit)) = (self.0.points.iter(), self.time_unit());
-        let line: Vec<_> = points
-            .filter_map(|point| Some((point.at_ms as f64 / unit, value(point)?)))
-            .collect();
-        (!line.is_empty()).then(|| Series {
-            name: name.to_owned(),
-            lines: vec![line],
-        })
-    }
-
-    /// Draws one step for each reign, at its last value, as `curves.js` does.
-    fn by_champion(
-        &self,
-        name: &str,
-        value: impl Fn(&CurvePointAnswer) -> Option<f64>,
-    ) -> Option<Series> {
-        let reigns = self.0.points.chunk_by(|a, b| a.champion == b.champion);
-        let mut lasts = reigns.flat_map(|reign| reign.iter().map(|_| &reign[reign.len() - 1]));
-        let mut series = self.series(name, |_| lasts.next().and_then(&value))?;
-        for line in &mut series.lines {
-            let steps = line
-                .windows(2)
-                .flat_map(|two| [two[0], (two[1].0, two[0].1)]);
-            *line = steps.chain(line.last().copied()).collect();
-        }
-        Some(series)
-    }
-
-    fn chart(
-        &self,
-        title: &str,
-        y: &'static str,
-        series: impl IntoIterator<Item = Option<Series>>,
-    ) -> Option<ReportChart> {
-        let series: Vec<_> = series.into_iter().flatten().collect();
-        let axes = axes(
-            format!("{}: {title}", self.0.configuration),
-            self.time_unit().0,
-            y,
-        );
-        (!series.is_empty()).then_some(ReportChart::Lines {
-            axes,
-            series,
-            diagonal: false,
-        })
-    }
+/// Returns `games` in percent of the point's sample.
+fn share(point: &CurvePointAnswer, games: Option<&u32>) -> Option<f64> {
+    let games = f64::from(games.copied().unwrap_or(0));
+    (point.sampled_games > 0).then(|| 100.0 * games / f64::from(point.sampled_games))
 }

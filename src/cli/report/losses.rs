@@ -9,13 +9,14 @@ use serde::Serialize;
 
 /// The losses that are charted. The other heads have much lower weights.
 pub const HEADS: [&str; 3] = ["policy", "value", "policy_entropy"];
+pub const HEAD_TITLES: [&str; 3] = ["Policy loss", "Value loss", "Policy entropy"];
 
 /// The name of the single curve for a cluster's networks, which have no folders and are each trained from the previous
 /// network.
 const CLUSTER: &str = "networks of a cluster";
 
 /// Losses by head and step. If a step was repeated after a crash, the last value wins.
-type Heads = BTreeMap<&'static str, BTreeMap<u64, f64>>;
+pub type Heads = BTreeMap<&'static str, BTreeMap<u64, f64>>;
 
 #[derive(Debug, Serialize)]
 pub struct Training {
@@ -95,17 +96,12 @@ impl Training {
         end.unwrap_or(f64::INFINITY)
     }
 
-    /// Returns the training and validation curves of `head`.
-    pub fn lines(&self, head: &str) -> Vec<Vec<(f64, f64)>> {
-        let points = |line: &BTreeMap<u64, f64>| {
-            let point = |(step, loss): (&u64, &f64)| (*step as f64, *loss);
-            line.iter().map(point).collect()
-        };
-        let both = [&self.training, &self.validation].into_iter();
-        both.filter_map(|heads| heads.get(head))
-            .map(points)
-            .collect()
     }
+
+/// Returns the points of one head's curve.
+pub fn curve(heads: &Heads, head: &str) -> Vec<(f64, f64)> {
+    let losses = heads.get(head).into_iter().flatten();
+    losses.map(|(step, loss)| (*step as f64, *loss)).collect()
 }
 
 fn note<'a>(heads: &mut Heads, step: u64, loss: impl Fn(&str) -> Option<&'a f64>) {
@@ -137,14 +133,14 @@ mod tests {
         let ranked = trainings.ranked();
         let lines: Vec<_> = ranked
             .iter()
-            .map(|one| (one.name.as_str(), one.lines("policy")))
+            .map(|one| (one.name.as_str(), curve(&one.training, "policy")))
             .collect();
         let expected = [
-            ("b", vec![vec![(20.0, 1.0)]]),
-            ("a (2)", vec![vec![(20.0, 2.0)]]),
-            ("a", vec![vec![(20.0, 4.0), (40.0, 3.5)]]),
+            ("b", vec![(20.0, 1.0)]),
+            ("a (2)", vec![(20.0, 2.0)]),
+            ("a", vec![(20.0, 4.0), (40.0, 3.5)]),
         ];
         assert_eq!(lines, expected);
-        assert!(ranked[0].lines("value").is_empty());
+        assert!(curve(&ranked[0].training, "value").is_empty());
     }
 }

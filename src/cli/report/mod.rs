@@ -11,6 +11,7 @@ use anyhow::Context;
 use clap::Args;
 use riftmesh_api::data::CurveAnswer;
 use riftmesh_base::ConfigurationName;
+use riftmesh_learning::matches::stats::Z_95;
 use riftmesh_selfplay::report_page::{PAGE_START, page};
 use riftmesh_userio::output::{Replace, check_output, write_file};
 use riftmesh_userio::path::ShownPaths;
@@ -21,10 +22,10 @@ use crate::cli::common::files::make_folder;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
 use crate::cli::ratings::{RatedPlayer, print_rated, reference_of};
-use crate::output::{eprint_line, print_answer, print_line};
-use self::charts::{Axes, ReportChart, Series, Spread};
+use crate::output::{eprint_line, print_answer, print_line, shown_or};
+use self::charts::{Axis, Chart, Mark, Series};
 use self::collect::{Collected, ConfigurationFacts};
-use self::losses::HEADS;
+use self::losses::{HEADS, HEAD_TITLES, curve};
 
 /// Options of `report`.
 #[derive(Debug, Args)]
@@ -71,8 +72,15 @@ struct Report {
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
 enum PageData<'a> {
-    Folder(&'a [ConfigurationFacts]),
+    Folder(Vec<FolderSection<'a>>),
     Cluster(&'a [CurveAnswer]),
+}
+
+#[derive(Serialize)]
+struct FolderSection<'a> {
+    #[serde(flatten)]
+    facts: &'a ConfigurationFacts,
+    charts: Vec<Chart>,
 }
 
 pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
@@ -108,11 +116,21 @@ fn report_folder(args: &ReportArgs, folder: &Path) -> anyhow::Result<Exit> {
         );
     }
     make_folder(&out)?;
-    let mut drawings = Vec::new();
+    let (mut drawings, mut sections) = (Vec::new(), Vec::new());
     for facts in &configurations {
-        drawings.extend(draw(facts, &out)?);
+        let mut files = [
+            ("loss", loss_charts(facts)),
+            ("rating", vec![rating_chart(&facts.ratings)]),
+            ("length", vec![length_chart(facts)]),
+            ("calibration", vec![calibration_chart(facts)]),
+        ];
+        drawings.extend(write_charts(&out, &facts.configuration, &mut files)?);
+        // The page has a table of the ratings.
+        let shown = files.into_iter().filter(|(kind, _)| *kind != "rating");
+        let charts = shown.flat_map(|(_, charts)| charts).collect();
+        sections.push(FolderSection { facts, charts });
     }
-    let index = write_page(&out, &PageData::Folder(&configurations))?;
+    let index = write_page(&out, &PageData::Folder(sections))?;
     for problem in &unreadable {
         eprint_line(&format!("left out: {problem}"));
     }
@@ -144,34 +162,25 @@ fn print(facts: &ConfigurationFacts) {
     print_rated(&facts.ratings);
 }
 
-/// Writes each chart that has data, and returns the paths.
-fn draw(facts: &ConfigurationFacts, out: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let name = &facts.configuration;
-    let charts = [
-        ("loss", loss_charts(facts)),
-        ("rating", Vec::from_iter(rating_chart(&facts.ratings, name))),
-        ("length", Vec::from_iter(length_chart(facts))),
-        ("calibration", Vec::from_iter(calibration_chart(facts))),
-    ];
-    write_charts(out, name, charts)
-}
 
 const EARLIER_CHART: Replace = Replace::SameKind {
     name: "a chart",
     recognises: |start| start.starts_with(b"<svg"),
 };
 
-/// Writes one file for each kind that has charts, and returns the paths.
+/// Drops the charts without points, writes one file for each kind that still has some, and returns the paths.
 fn write_charts(
     out: &Path,
-    name: &str,
-    charts: impl IntoIterator<Item = (&'static str, Vec<ReportChart>)>,
+    configuration: &str,
+    kinds: &mut [(&str, Vec<Chart>)],
 ) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for (kind, charts) in charts {
+    for (kind, charts) in kinds {
+        charts.retain(Chart::has_points);
         if !charts.is_empty() {
-            let path = out.join(format!("{kind}-{name}.svg"));
-            let drawing = charts::draw(&charts).with_context(|| path.display().to_string())?;
+            let path = out.join(format!("{kind}-{configuration}.svg"));
+            let drawing = charts::draw(configuration, charts);
+            let drawing = drawing.with_context(|| path.display().to_string())?;
             write_file(&path, drawing.as_bytes(), EARLIER_CHART)?;
             files.push(path);
         }
@@ -197,69 +206,66 @@ fn write_page(out: &Path, data: &PageData<'_>) -> anyhow::Result<Option<PathBuf>
     Ok(Some(path))
 }
 
-fn axes(title: String, x: &'static str, y: &'static str) -> Axes {
-    Axes { title, x, y }
-}
-
-/// Returns one chart per head, with one colour per training run.
-fn loss_charts(facts: &ConfigurationFacts) -> Vec<ReportChart> {
-    let chart = |head: &str| {
-        let series = facts.losses.iter().map(|training| Series {
-            name: training.name.clone(),
-            lines: training.lines(head),
-        });
-        let title = format!(
-            "{}: {head} by training; dots: its networks, on held-out games",
-            facts.configuration
-        );
-        ReportChart::Lines {
-            axes: axes(title, "optimiser steps", "cross-entropy (nats)"),
-            series: series.collect(),
-            diagonal: false,
+/// Returns a chart for each head in training and in validation, with one colour per training run.
+fn loss_charts(facts: &ConfigurationFacts) -> Vec<Chart> {
+    let mut charts = Vec::new();
+    for (set, is_held_out) in [("training", false), ("validation", true)] {
+        for (head, title) in HEADS.into_iter().zip(HEAD_TITLES) {
+            let series = facts.losses.iter().map(|run| {
+                let heads = if is_held_out { &run.validation } else { &run.training };
+                Series::new(&run.name, Mark::Line, curve(heads, head))
+            });
+            charts.push(Chart {
+                title: format!("{title} in {set}"),
+                x: Axis::named("step"),
+                y: Axis::named("cross-entropy (nats)"),
+                series: series.collect(),
+            });
         }
-    };
-    let heads = HEADS.into_iter().filter(|_| !facts.losses.is_empty());
-    heads.map(chart).collect()
+    }
+    charts
 }
 
-fn rating_chart(ratings: &[RatedPlayer], configuration: &str) -> Option<ReportChart> {
-    let reference = reference_of(ratings);
-    let title = format!("{configuration}: Elo over {reference}, with 95 % intervals");
-    let spread = |rated: &RatedPlayer| Spread {
-        name: rated.player.clone(),
-        centre: rated.elo,
-        half_width: riftmesh_learning::matches::stats::Z_95 * rated.standard_error,
-    };
-    (!ratings.is_empty()).then(|| ReportChart::Spreads {
-        axes: axes(title, "Elo", ""),
-        spreads: ratings.iter().map(spread).collect(),
-    })
+fn rating_chart(ratings: &[RatedPlayer]) -> Chart {
+    let rows = ratings.iter().zip(1_u32..).map(|(rated, row)| {
+        let (elo, margin) = (rated.elo, Z_95 * rated.standard_error);
+        let margin = Some(margin).filter(|margin| margin.is_finite());
+        let text = shown_or(margin.map(f64::round), "unknown");
+        let name = format!("{}  {elo:.0} \u{b1} {text}", rated.player);
+        let point = |side: f64| (elo + side * margin.unwrap_or(0.0), -f64::from(row));
+        Series::new(&name, Mark::Interval, [-1.0, 0.0, 1.0].map(point))
+    });
+    Chart {
+        title: format!("Elo over {}, with 95 % intervals", reference_of(ratings)),
+        x: Axis::named("Elo"),
+        y: Axis { range: Some((-0.5 - ratings.len() as f64, 0.0)), ..Axis::default() },
+        series: rows.collect(),
+    }
 }
 
-fn length_chart(facts: &ConfigurationFacts) -> Option<ReportChart> {
-    let title = format!("{}: length of {} games", facts.configuration, facts.games);
-    (!facts.lengths.is_empty()).then(|| ReportChart::Bars {
-        axes: axes(title, "moves", "games"),
-        bars: facts.lengths.clone(),
-    })
+fn length_chart(facts: &ConfigurationFacts) -> Chart {
+    let bins = &facts.lengths;
+    let range = bins.first().zip(bins.last()).map(|(a, b)| (a.0, b.1));
+    let bar = |&(start, end, games): &(f64, f64, u64)| (start.midpoint(end), games as f64);
+    Chart {
+        title: "Length of games".to_owned(),
+        x: Axis { range, ..Axis::named("moves") },
+        y: Axis { has_zero: true, ..Axis::named("games") },
+        series: vec![Series::new("games", Mark::Bars, bins.iter().map(bar))],
+    }
 }
 
-fn calibration_chart(facts: &ConfigurationFacts) -> Option<ReportChart> {
-    let points = facts
-        .calibration
-        .iter()
-        .map(|bin| (bin.expected, bin.won))
-        .collect();
-    let title = format!(
-        "{}: what searches expect, and what happens",
-        facts.configuration
-    );
-    (!facts.calibration.is_empty()).then(|| ReportChart::Lines {
-        axes: axes(title, "expected chance to win", "share won"),
-        series: vec![Series {
-            name: "games".to_owned(),
-            lines: vec![points],
-        }],
-        diagonal: true,
-    })
+fn calibration_chart(facts: &ConfigurationFacts) -> Chart {
+    let bins = facts.calibration.iter();
+    let won = bins.map(|bin| ((100.0 * bin.expected).round(), 100.0 * bin.won));
+    let percent = |name| Axis { range: Some((0.0, 100.0)), unit: "%", ..Axis::named(name) };
+    Chart {
+        title: "Calibration".to_owned(),
+        x: percent("expected chance"),
+        y: percent("% won"),
+        series: vec![
+            Series::new("won", Mark::Dots, won.clone()),
+            Series::new("expected", Mark::Line, won.map(|(x, _)| (x, x))),
+        ],
+    }
 }

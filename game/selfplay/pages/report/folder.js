@@ -1,6 +1,5 @@
 // The report on a folder of games, networks and matches.
 
-/** @import { Chart, Series } from "../chart.js" */
 /** @import { FolderFacts } from "./types" */
 import { chart, intervalBar } from "../chart.js";
 import { Z_95 } from "../curves.js";
@@ -9,46 +8,6 @@ import { count, counted, rounded } from "../format.js";
 
 /** More lines cannot be told apart. */
 const TRAININGS_DRAWN = 6;
-const HEAD_TITLES = { policy: "Policy loss", value: "Value loss", policy_entropy: "Policy entropy" };
-
-/** @type {(trainings: FolderFacts["losses"]) => Chart[]} */
-function lossCharts(trainings) {
-  return /** @type {const} */ (["training", "validation"]).flatMap((set) =>
-    Object.entries(HEAD_TITLES).map(([head, title]) => ({
-      title: `${title} in ${set}`,
-      x: { name: "step" },
-      series: trainings.map(({ name, [set]: heads }) => ({
-        name,
-        points: Object.entries(heads[head] ?? {}).map(([step, y]) => ({ x: Number(step), y })),
-      })),
-    })),
-  );
-}
-
-/** @type {(facts: FolderFacts) => Chart[]} */
-function gameCharts({ lengths, calibration }) {
-  const bars = lengths.map(([start, end, y]) => ({ x: (start + end) / 2, y }));
-  const won = calibration.map(({ expected, won }) => ({ x: Math.round(100 * expected), y: 100 * won }));
-  /** @type {Series[]} */
-  const outcomes = [
-    { name: "won", points: won, mark: "dots" },
-    { name: "expected", points: won.map(({ x }) => ({ x, y: x })) },
-  ];
-  return [
-    {
-      title: "Length of games",
-      series: [{ name: "games", points: bars, mark: "bars" }],
-      x: { name: "moves", range: lengths.length ? [lengths[0][0], lengths[lengths.length - 1][1]] : undefined },
-      y: { hasZero: true },
-    },
-    {
-      title: "Calibration",
-      series: outcomes,
-      x: { name: "expected chance", range: [0, 100] },
-      y: { range: [0, 100], unit: "%" },
-    },
-  ];
-}
 
 /** @param {FolderFacts["ratings"]} ratings */
 function ratingTable(ratings) {
@@ -69,9 +28,9 @@ function ratingTable(ratings) {
 /** @param {FolderFacts} facts */
 export function folderContents(facts) {
   const { configuration, games, moves_mean, networks, matches, losses, ratings } = facts;
-  const charts = [...lossCharts(losses.slice(0, TRAININGS_DRAWN)), ...gameCharts(facts)]
-    .filter(({ series }) => series.some(({ points }) => points.length))
-    .map((one) => chart({ ...one, key: configuration + one.title }));
+  const charts = facts.charts.map((one) =>
+    chart({ ...one, series: one.series.slice(0, TRAININGS_DRAWN), key: configuration + one.title }),
+  );
   const summary = [
     counted(games, "game"),
     games && `${rounded(moves_mean)} moves on average`,

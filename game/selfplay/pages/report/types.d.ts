@@ -1,9 +1,7 @@
 // The data that `riftmesh report` puts into its page.
 
+import type { Chart } from "../chart.js";
 import type { Curve } from "../curves.js";
-
-/** The losses by head and step. */
-type Heads = Record<string, Record<string, number>>;
 
 export interface FolderFacts {
   configuration: string;
@@ -11,12 +9,11 @@ export interface FolderFacts {
   moves_mean: number;
   networks: number;
   matches: number;
-  /** The start, end and count of each bin. */
-  lengths: number[][];
-  losses: { name: string; training: Heads; validation: Heads }[];
+  /** One for each training. */
+  losses: unknown[];
   /** An infinite error is null. */
   ratings: { player: string; elo: number; standard_error: number | null; games: number }[];
-  calibration: { expected: number; won: number; count: number }[];
+  charts: Chart[];
 }
 
 export interface Report {
