@@ -1,20 +1,18 @@
 //! `backup restore`: creates a single-voter cluster with the state and the files of a backup.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
-use riftmesh_base::HostAddress;
 use riftmesh_node::runtime::config::reach::own_address;
 use riftmesh_storage::BlobStore;
 use serde::Serialize;
 
-use super::folder::{ChosenBackup, lacking};
 use crate::cli::Exit;
 use crate::cli::common::remote::progress_bar;
-use crate::cli::snapshot::{RestoreAnswer, RestoredNode, SavedState};
+use crate::cli::snapshot::{RestoreAnswer, RestoreTarget, RestoredNode, SavedState};
 use crate::output::{count, eprint_line, json, print_line};
+use super::folder::{ChosenBackup, lacking};
 
 /// Options of `backup restore`.
 #[derive(Debug, Args)]
@@ -28,15 +26,8 @@ Exit codes: 0 restored, 1 refused, or restored without some files")]
 pub struct RestoreArgs {
     #[command(flatten)]
     chosen: ChosenBackup,
-    /// Data directory of the new node: empty, or missing
-    #[arg(long)]
-    dir: PathBuf,
-    /// Address at which other nodes will reach the new node (its `--listen`)
-    #[arg(long)]
-    listen: HostAddress,
-    /// Print as JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    target: RestoreTarget,
 }
 
 #[derive(Debug, Serialize)]
@@ -53,7 +44,8 @@ struct BackupRestoreAnswer {
 }
 
 pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
-    let address = own_address(&args.listen).context("--listen")?;
+    let RestoreTarget { dir, listen, .. } = &args.target;
+    let address = own_address(listen).context("--listen")?;
     let (folder, backup, manifest) = args.chosen.open()?;
     // Another backup's damaged manifest must not stop this restore.
     if !manifest.has_games
@@ -73,7 +65,7 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         manifest.has_games,
         &BTreeSet::new(),
     );
-    let node = RestoredNode::begin(&args.dir)?;
+    let node = RestoredNode::begin(dir)?;
     let (blobs, mut faults) = (BlobStore::open(&node.home.blobs())?, Vec::new());
     let mut bytes = 0;
     for file in progress_bar(manifest.files.len() as u64, "files")?.wrap_iter(manifest.files.iter())
@@ -103,7 +95,7 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         rows_left_out,
         faults,
     };
-    if args.json {
+    if args.target.json {
         json(&answer)?;
     } else {
         let left_out = if rows_left_out > 0 {
@@ -120,7 +112,7 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
             .faults
             .iter()
             .for_each(|fault| eprint_line(&format!("error: {fault}")));
-        answer.node.print(&args.listen);
+        answer.node.print(listen);
         if answer.store_mib > 1_024 {
             eprint_line(&format!(
                 "add --store {}MiB or more, or the node may have no room for new files",

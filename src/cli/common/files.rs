@@ -1,9 +1,9 @@
-//! Finds files on disk, mainly replay segments, and makes folders.
+//! Finds files on disk, mainly replay segments, makes folders and appends lines.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
-use std::io::Read;
-use std::os::unix::fs::MetadataExt;
+use std::io::{Read, Write};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -137,6 +137,17 @@ impl Walk<'_> {
 /// Makes a folder and its parents, unless they are there.
 pub fn make_folder(path: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(path).with_context(|| format!("cannot make {}", path.display()))
+}
+
+/// Appends `lines` to a file that is open for reading too. A crash or a full disk may have cut its last line, which
+/// must not swallow the next one.
+pub fn append_lines(mut file: &fs::File, lines: &str) -> std::io::Result<()> {
+    let mut last = [b'\n'];
+    if let Some(end) = file.metadata()?.len().checked_sub(1) {
+        file.read_at(&mut last, end)?;
+    }
+    let start = if last == [b'\n'] { "" } else { "\n" };
+    file.write_all(format!("{start}{lines}").as_bytes())
 }
 
 pub fn starts_with(path: &Path, magic: &[u8; 4]) -> bool {

@@ -3,14 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use anyhow::Context;
 use riftmesh_base::{JobId, Seed};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::common::files::make_folder;
+use crate::cli::common::files::{append_lines, make_folder};
 
 pub const JOURNAL: &str = "journal.ndjson";
 
@@ -46,45 +45,24 @@ pub enum Entry {
     },
 }
 
-pub struct Journal {
-    file: File,
-    /// True if the last line is incomplete, for example after a full disk or a power loss.
-    torn: bool,
-}
+pub struct Journal(File);
 
 impl Journal {
     /// Opens the journal in `folder`, creating both if needed.
     pub fn open(folder: &Path) -> anyhow::Result<Self> {
         make_folder(folder)?;
         let path = folder.join(JOURNAL);
-        let open = || {
-            let mut options = OpenOptions::new();
-            let mut file = options.create(true).read(true).append(true).open(&path)?;
-            let torn = is_torn(&mut file)?;
-            Ok::<_, std::io::Error>(Self { file, torn })
-        };
-        open().with_context(|| path.display().to_string())
+        let mut options = OpenOptions::new();
+        let file = options.create(true).read(true).append(true).open(&path);
+        file.map(Self).with_context(|| path.display().to_string())
     }
 
     /// Appends an entry on a new line, even if the previous line is incomplete.
     pub fn add(&mut self, entry: &Entry) -> anyhow::Result<()> {
-        let end = if self.torn { "\n" } else { "" };
-        let line = format!("{end}{}\n", serde_json::to_string(entry)?);
-        let written = self.file.write_all(line.as_bytes());
-        self.torn = written.is_err();
-        written.context(JOURNAL)
+        append_lines(&self.0, &(serde_json::to_string(entry)? + "\n")).context(JOURNAL)
     }
 }
 
-fn is_torn(file: &mut File) -> std::io::Result<bool> {
-    if file.metadata()?.len() == 0 {
-        return Ok(false);
-    }
-    let mut last = [0];
-    file.seek(SeekFrom::End(-1))?;
-    file.read_exact(&mut last)?;
-    Ok(last != *b"\n")
-}
 
 #[derive(Debug)]
 pub struct JournalText {

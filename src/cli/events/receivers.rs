@@ -2,8 +2,6 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::Write;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
@@ -12,6 +10,7 @@ use anyhow::{Context, ensure};
 use riftmesh_api::client::policy;
 use ureq::http::Uri;
 
+use crate::cli::common::files::append_lines;
 use super::mqtt::{MqttPublisher, MqttVersion};
 
 pub const DEADLINE: Duration = Duration::from_secs(15);
@@ -122,16 +121,10 @@ impl Receiver {
     }
 }
 
-fn append(file: &mut File, events: &VecDeque<String>) -> std::io::Result<()> {
-    let (metadata, mut last) = (file.metadata()?, [b'\n']);
-    if metadata.len() > 0 {
-        file.read_at(&mut last, metadata.len() - 1)?;
-    }
-    // A crash may have cut the last line, which must not swallow the next one.
-    let mut lines = String::from(if last == [b'\n'] { "" } else { "\n" });
-    lines.extend(events.iter().flat_map(|event| [event, "\n"]));
-    file.write_all(lines.as_bytes())?;
-    if metadata.is_file() {
+fn append(file: &File, events: &VecDeque<String>) -> std::io::Result<()> {
+    let lines = String::from_iter(events.iter().flat_map(|event| [event, "\n"]));
+    append_lines(file, &lines)?;
+    if file.metadata()?.is_file() {
         file.sync_data()
     } else {
         Ok(())

@@ -8,12 +8,12 @@ mod save;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use riftmesh_base::HostAddress;
 
-use self::file::{FileAnswer, read};
-pub use self::restored_node::{RestoreAnswer, RestoredNode, SavedState};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
+use self::file::{FileAnswer, read};
+
+pub use self::restored_node::{RestoreAnswer, RestoreTarget, RestoredNode, SavedState};
 
 /// The `snapshot` family.
 #[derive(Debug, Subcommand)]
@@ -58,15 +58,8 @@ Exit codes: 0 restored, 1 refused, and nothing was changed")]
     Restore {
         /// A saved snapshot
         file: PathBuf,
-        /// Data directory of the new node: empty, or missing
-        #[arg(long)]
-        dir: PathBuf,
-        /// Address at which other nodes will reach the new node (its `--listen`)
-        #[arg(long)]
-        listen: HostAddress,
-        /// Print as JSON
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        target: RestoreTarget,
     },
 }
 
@@ -78,10 +71,6 @@ pub fn run(command: &SnapshotCommand) -> anyhow::Result<Exit> {
             Ok(Exit::Ok)
         }
         SnapshotCommand::Restore {
-            file,
-            dir,
-            listen,
-            json,
-        } => restore::run(file, dir, listen, *json),
+            file, target } => restore::run(file, target),
     }
 }

@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use anyhow::Context;
-use riftmesh_base::HostAddress;
 use riftmesh_node::runtime::config::reach::own_address;
 
-use super::file::read;
-use super::restored_node::{RestoredNode, SavedState};
 use crate::cli::Exit;
 use crate::output::{eprint_line, print_answer};
+use super::file::read;
+use super::restored_node::{RestoreTarget, RestoredNode, SavedState};
 
-pub fn run(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyhow::Result<Exit> {
+pub fn run(file: &Path, target: &RestoreTarget) -> anyhow::Result<Exit> {
+    let RestoreTarget { dir, listen, json } = target;
     let address = own_address(listen).context("--listen")?;
     // Validate the whole file before creating anything.
     let saved = SavedState::read(&read(file)?);
@@ -20,7 +20,7 @@ pub fn run(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyh
     let answer = RestoredNode::begin(dir)?.finish(saved, address, |state, node| {
         state.restart_on(node, |_| false)
     })?;
-    print_answer(as_json, &answer, || {
+    print_answer(*json, &answer, || {
         answer.print(listen);
         eprint_line(
             "a snapshot holds no games, networks or files of jobs: copy an old `blobs` folder into it, if there is one",

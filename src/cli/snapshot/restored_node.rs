@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use rand::RngExt;
-use riftmesh_base::time::wall_clock;
 use riftmesh_base::{HostAddress, LogIndex, NodeId, Role};
-use riftmesh_raft::snapshot_file::SnapshotFile;
+use riftmesh_base::time::wall_clock;
 use riftmesh_raft::{RaftStore, epoch, inspect, recovery};
+use riftmesh_raft::snapshot_file::SnapshotFile;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::trust::keys::KeyRecord;
@@ -17,6 +18,20 @@ use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::output::{eprint_line, print_line, print_text};
+
+/// The options that both kinds of restore take.
+#[derive(Debug, Args)]
+pub struct RestoreTarget {
+    /// Data directory of the new node: empty, or missing
+    #[arg(long)]
+    pub dir: PathBuf,
+    /// Address at which other nodes will reach the new node (its `--listen`)
+    #[arg(long)]
+    pub listen: HostAddress,
+    /// Print as JSON
+    #[arg(long)]
+    pub json: bool,
+}
 
 /// A saved snapshot that has been decoded and validated.
 pub struct SavedState {
