@@ -15,6 +15,12 @@ Exit codes: 0 a quorum confirms it, 2 it is not known or not confirmed, 3 no nod
 
 pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
     let print = |leader: &LeaderAnswer| print_text(&leader_line(leader));
-    let exit = |leader: &LeaderAnswer| if leader.confirmed { Exit::Ok } else { Exit::NoQuorum };
+    let exit = |leader: &LeaderAnswer| {
+        if leader.confirmed {
+            Exit::Ok
+        } else {
+            Exit::NoQuorum
+        }
+    };
     ask_and_check(args, "/v1/leader", print, exit)
 }

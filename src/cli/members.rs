@@ -6,19 +6,23 @@ use std::time::Duration;
 use clap::Args;
 use riftmesh_api::answers::{Envelope, MemberAnswer};
 use riftmesh_api::client::ApiClient;
-use riftmesh_base::{Millis, NodeId};
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
+use riftmesh_base::{Millis, NodeId};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::cli::Exit;
-use crate::cli::common::members::{MemberFilter, builds, devices, fetch_filtered_members, format_address, format_state, load};
+use crate::cli::common::members::{
+    MemberFilter, builds, devices, fetch_filtered_members, format_address, format_state, load,
+};
 use crate::cli::common::query::{AskArgs, print_envelope};
 use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
-use crate::output::{Table, eprint_line, is_ansi_terminal, is_open, or_dash, print_line, staleness, write};
 use crate::output::terminal::page;
+use crate::output::{
+    Table, eprint_line, is_ansi_terminal, is_open, or_dash, print_line, staleness, write,
+};
 
 /// Member fields that change constantly and are not reported as changes.
 const VOLATILE_FIELDS: [&str; 5] = ["since_ms", "rtt_us", "drained_in_ms", "report", "told_ms"];
@@ -118,7 +122,9 @@ fn table(members: &[MemberAnswer]) -> Table<&MemberAnswer> {
         .wide("SLOTS", |it| it.slots)
         .wide("JOBS", |it| it.jobs)
         .wide("LOAD", |it| or_dash(it.report.as_ref().map(load)))
-        .wide("DEVICES", |it| or_dash(it.report.as_ref().and_then(devices)));
+        .wide("DEVICES", |it| {
+            or_dash(it.report.as_ref().and_then(devices))
+        });
     let version = |it: &MemberAnswer| or_dash(it.version.as_ref());
     if builds(members).len() > 1 {
         table.whole("VERSION", version)
@@ -126,7 +132,6 @@ fn table(members: &[MemberAnswer]) -> Table<&MemberAnswer> {
         table.spare("VERSION", 5, version)
     }
 }
-
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct MemberChange {

@@ -55,10 +55,10 @@ use riftmesh_base::build::BuildFacts;
 use riftmesh_learning::device::catch_fault;
 use riftmesh_storage::panic_guard::is_panic_caught;
 
-use crate::output::eprint_line;
-use crate::up;
 use self::common::query::AskArgs;
 use self::common::remote::with_request_exit;
+use crate::output::eprint_line;
+use crate::up;
 
 pub(crate) use common::address::asks_this_machine;
 pub(crate) use common::model_files::read_model;

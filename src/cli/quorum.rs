@@ -4,8 +4,8 @@ use riftmesh_api::answers::QuorumAnswer;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_check};
-use crate::output::{Table, age, or_dash, print_line};
 use crate::output::status::quorum_line;
+use crate::output::{Table, age, or_dash, print_line};
 
 pub const QUORUM_EXAMPLES: &str = "\
 Examples:

@@ -12,8 +12,8 @@ use serde::Serialize;
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_print, print_envelope};
 use crate::cli::common::values::parse_configuration;
-use crate::output::{Colour, Table, or_dash, paint, print_line, print_text};
 use crate::output::terminal::fitted_size;
+use crate::output::{Colour, Table, or_dash, paint, print_line, print_text};
 
 /// A rating from fewer games is mostly luck, so it is listed after the others.
 const GAMES_MIN: u64 = 20;
@@ -96,7 +96,7 @@ fn print(ratings: &RatingsAnswer) {
         ));
     }
     let title = format!("ELO OVER {}", ratings.reference);
-    
+
     // The reference is 0 by definition.
     let is_guess = |row: &RatingRow| {
         row.elo_error > ERROR_MAX || (row.games < GAMES_MIN && row.elo_error > 0.0)
@@ -107,7 +107,9 @@ fn print(ratings: &RatingsAnswer) {
     Table::of(players)
         .whole("PLAYER", |it| format!("{}{}", it.name, mark(it)))
         .whole(&title, |it| with_margin((it.elo, it.elo_error)))
-        .spare("OVER CHAMPION", 1, |it| or_dash(it.over_champion.map(with_margin)))
+        .spare("OVER CHAMPION", 1, |it| {
+            or_dash(it.over_champion.map(with_margin))
+        })
         .whole("GAMES", |it| it.games)
         .spare("BEATS RANDOM", 3, |it| win_rate(it.against_random))
         .spare("BEATS TWO-TURN", 2, |it| win_rate(it.against_two_turn))

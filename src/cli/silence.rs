@@ -114,7 +114,9 @@ fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
     print_envelope(ask, &envelope.with(silences), |silences| {
         Table::of(silences)
             .whole("CODE", |it| it.silence.code)
-            .whole("SUBJECT", |it| it.silence.subject.as_deref().unwrap_or("(all)"))
+            .whole("SUBJECT", |it| {
+                it.silence.subject.as_deref().unwrap_or("(all)")
+            })
             .whole("ENDS IN", |it| Millis(it.left_ms))
             .spare("BY", 1, |it| &it.by)
             .cut("REASON", |it| &it.silence.reason)

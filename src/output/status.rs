@@ -1,9 +1,11 @@
 //! Status lines shared by `status`, `leader`, `quorum` and the live view of `up`.
 
-use riftmesh_api::answers::{LeaderAnswer, LearningAnswer, LearningState, ProgressAnswer, QuorumAnswer};
+use riftmesh_api::answers::{
+    LeaderAnswer, LearningAnswer, LearningState, ProgressAnswer, QuorumAnswer,
+};
 
-use crate::output::Table;
 use super::{Colour, age, or_dash, paint};
+use crate::output::Table;
 
 /// Formats a line such as `leader v2 (term 12, quorum ack 41 ms ago, confirmed)`.
 pub fn leader_line(leader: &LeaderAnswer) -> String {
@@ -52,7 +54,12 @@ pub fn progress_table(progress: &[ProgressAnswer], room: Option<usize>) -> Vec<S
     if progress.is_empty() {
         return Vec::new();
     }
-    let elo = |it: &ProgressAnswer| Some(format!("{:+}", whole_elo(it.champion.as_ref()?.rating_milli_elo?)));
+    let elo = |it: &ProgressAnswer| {
+        Some(format!(
+            "{:+}",
+            whole_elo(it.champion.as_ref()?.rating_milli_elo?)
+        ))
+    };
     let model = |it: &ProgressAnswer| Some(it.champion.as_ref()?.model.short());
     let share = |it: &ProgressAnswer| Some(percent(it.learning.as_ref()?.share));
     let promotions = |it: &ProgressAnswer| it.verdicts.iter().filter(|it| it.promoted).count();

@@ -66,4 +66,3 @@ pub struct UpArgs {
     #[arg(long = "for", id = "duration", value_parser = parse_duration)]
     pub(super) duration: Option<Duration>,
 }
-

@@ -323,7 +323,10 @@ mod tests {
     use super::*;
 
     fn in_dir(dir: PathBuf) -> UpArgs {
-        UpArgs { dir, ..UpArgs::default() }
+        UpArgs {
+            dir,
+            ..UpArgs::default()
+        }
     }
 
     fn options(dir: &Path, port: u16) -> UpArgs {

@@ -27,22 +27,20 @@ use riftmesh_learning::device::choice::Backend;
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
 use riftmesh_node::runtime::logging::LogSettings;
 
-use crate::cli::{Exit, check_job_folder};
-use crate::interrupt::interrupts_or_stdout_closed;
-use crate::output::{count, eprint_line, is_ansi_terminal};
 use self::layout::{NodeLayout, Prepared};
 use self::link::DashboardLink;
 use self::report::Report;
 use self::supervise::{NodeCommandLine, Supervised};
 use self::view::{View, fetch_status};
+use crate::cli::{Exit, check_job_folder};
+use crate::interrupt::interrupts_or_stdout_closed;
+use crate::output::{count, eprint_line, is_ansi_terminal};
 
 pub use self::args::UpArgs;
 
 /// The maximum number of supervisor notices waiting to be shown.
 const NOTICES_MAX: usize = 64;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-
 
 /// Runs the cluster. It succeeds if any requested report is complete and every node stopped gracefully. After an
 /// error, nothing is left running.
@@ -108,7 +106,11 @@ fn start(
             },
         };
         let started = Supervised::start(command, notices.clone())?;
-        let group = if place.voter { &mut voters } else { &mut workers };
+        let group = if place.voter {
+            &mut voters
+        } else {
+            &mut workers
+        };
         group.push(started);
         if place.voter && voters.len() == seeds.len() {
             // This comes before the workers, which would train a network from nothing.
@@ -230,7 +232,7 @@ fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
     lines.chain([curl]).collect()
 }
 
-/// Displays the cluster until `--once` or `--for` is met, then runs the report. Returns false if the report is incomplete.
+/// Displays the cluster until `--once` or `--for` is met, then runs the report. Returns false if that is incomplete.
 fn watch(
     prepared: &Prepared,
     options: &UpArgs,

@@ -13,10 +13,10 @@ use riftmesh_selfplay::planner::start::StartOptions;
 use riftmesh_selfplay::runner::judge::seating;
 use riftmesh_statemachine::job::Player;
 
-use crate::match_jobs::{MatchJobs, MatchState};
-use crate::output::{count, score_text};
 use super::options::learning_list;
 use super::view::{View, fetch_status, verdict_text};
+use crate::match_jobs::{MatchJobs, MatchState};
+use crate::output::{count, score_text};
 
 /// The games per match in the final report. Several configurations divide them, so that the report stays short.
 const FINAL_GAMES: u32 = 200;
@@ -173,7 +173,10 @@ impl Subject {
             "report: {prefix}{} self-play games, {} rows",
             progress.games, progress.rows
         );
-        let verdicts = progress.verdicts.iter().map(|it| format!("  {}", verdict_text(it)));
+        let verdicts = progress
+            .verdicts
+            .iter()
+            .map(|it| format!("  {}", verdict_text(it)));
         let missing = progress.champion.is_none();
         let missing = missing.then(|| "  no champion yet, so no matches".to_owned());
         [totals]

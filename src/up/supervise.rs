@@ -22,8 +22,6 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 /// The time a node gets to shut down before it is killed.
 const LEAVE_MAX: Duration = Duration::from_secs(12);
 
-
-
 #[derive(Debug, Clone)]
 pub struct NodeCommandLine {
     pub name: String,
@@ -69,7 +67,7 @@ impl Supervised {
             .spawn(move || supervisor.keep())?;
         Ok(Self {
             name,
- process,
+            process,
             wake,
             thread,
         })

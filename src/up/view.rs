@@ -7,10 +7,10 @@ use riftmesh_api::answers::{ClusterStatus, ProgressAnswer, VerdictAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::{ConfigurationName, Millis};
 
-use crate::output::{print_line, write};
+use super::block::Block;
 use crate::output::status::{leader_line, progress_table, rating};
 use crate::output::terminal::TerminalSize;
-use super::block::Block;
+use crate::output::{print_line, write};
 
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
@@ -42,7 +42,6 @@ impl View {
             had_leader: false,
         }
     }
-
 
     /// Prints a permanent line about an event.
     pub fn event(&mut self, line: &str) {
@@ -242,7 +241,11 @@ pub fn fetch_status(client: &ApiClient) -> Result<ClusterStatus, AskError> {
 }
 
 pub fn verdict_text(verdict: &VerdictAnswer) -> String {
-    let word = if verdict.promoted { "promoted" } else { "rejected" };
+    let word = if verdict.promoted {
+        "promoted"
+    } else {
+        "rejected"
+    };
     let (number, model) = (verdict.number, verdict.model.short());
     format!("#{number} {model} {word}: {}", verdict.reason)
 }
@@ -294,7 +297,7 @@ mod tests {
             cluster: None,
             leader: LeaderAnswer {
                 confirmed,
- ..LeaderAnswer::default()
+                ..LeaderAnswer::default()
             },
             quorum: QuorumAnswer {
                 confirmed,

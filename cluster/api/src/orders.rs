@@ -6,9 +6,9 @@
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, JoinTokenId, LogIndex, Millis, NodeId};
 use riftmesh_base::game::Configuration;
 use riftmesh_base::time::wall_clock;
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, JoinTokenId, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Origin, Sequence};
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::files::FileVerb;
@@ -19,9 +19,9 @@ use riftmesh_statemachine::rotation::{RotationPhase, RotationVerb};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, TenantShare};
-use riftmesh_statemachine::trust::{NewToken, TrustVerb};
 use riftmesh_statemachine::trust::keys::KeyVerb;
 use riftmesh_statemachine::trust::rights::NodeRights;
+use riftmesh_statemachine::trust::{NewToken, TrustVerb};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

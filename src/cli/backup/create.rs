@@ -10,14 +10,15 @@ use clap::Args;
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::files::BACKUP_RECORD;
 use riftmesh_api::orders::Order;
-use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::time::wall_clock;
+use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_raft::snapshot_file::FILE_BYTES_MAX;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveBatch, walk};
 use serde::Serialize;
 
+use super::folder::{BackupFolder, BackupManifest, VERSION, holds_only_games, lacking};
 use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, is_running};
 use crate::cli::common::order::send_order;
@@ -26,7 +27,6 @@ use crate::cli::common::remote::progress_bar;
 use crate::cli::common::units::megabytes;
 use crate::cli::snapshot::SavedState;
 use crate::output::{count, eprint_line, json, print_line};
-use super::folder::{BackupFolder, BackupManifest, VERSION, holds_only_games, lacking};
 
 /// The backup gives up after this many failed downloads in a row.
 const FAILURES_MAX: usize = 5;

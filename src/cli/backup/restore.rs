@@ -8,11 +8,11 @@ use riftmesh_node::runtime::config::reach::own_address;
 use riftmesh_storage::BlobStore;
 use serde::Serialize;
 
+use super::folder::{ChosenBackup, lacking};
 use crate::cli::Exit;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::snapshot::{RestoreAnswer, RestoreTarget, RestoredNode, SavedState};
 use crate::output::{count, eprint_line, json, print_line};
-use super::folder::{ChosenBackup, lacking};
 
 /// Options of `backup restore`.
 #[derive(Debug, Args)]

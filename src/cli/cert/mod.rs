@@ -8,12 +8,12 @@ use clap::Subcommand;
 use riftmesh_api::orders::Order;
 use riftmesh_base::NodeId;
 
+use self::rotate_ca::{ROTATE_EXAMPLES, RotateArgs};
 use crate::cli::Exit;
 use crate::cli::common::address::ignoring_login;
 use crate::cli::common::order::{OrderArgs, order};
 use crate::cli::common::query::{AskArgs, print_of_node};
 use crate::output::{print_answer, print_line};
-use self::rotate_ca::{ROTATE_EXAMPLES, RotateArgs};
 
 /// The `cert` family.
 #[derive(Debug, Subcommand)]

@@ -44,7 +44,6 @@ pub struct RotateArgs {
     ask: AskArgs,
 }
 
-
 pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
     let client = args.ask.client();
     let end = Instant::now() + args.wait;

@@ -63,7 +63,6 @@ impl Journal {
     }
 }
 
-
 #[derive(Debug)]
 pub struct JournalText {
     pub entries: Vec<Entry>,

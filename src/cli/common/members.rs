@@ -7,8 +7,8 @@ use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::Role;
 
-use crate::output::joined;
 use super::values::RoleArg;
+use crate::output::joined;
 
 /// Options that select members. An omitted option matches every member.
 #[derive(Debug, Clone, Default, Args)]

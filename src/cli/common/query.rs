@@ -95,8 +95,6 @@ pub fn print_done(args: &AskArgs, value: &impl Serialize, line: &str) -> anyhow:
     print_answer(args.json, value, || print_line(line)).map(|()| Exit::Ok)
 }
 
-
-
 /// Encodes all but the characters that RFC 3986 leaves unreserved.
 pub fn percent_encode(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC

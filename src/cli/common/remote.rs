@@ -42,7 +42,8 @@ pub fn progress_bar(total: u64, unit: &str) -> anyhow::Result<ProgressBar> {
 
 /// Like [`progress_bar`], with a template of `indicatif` for the count.
 pub fn counting_bar(total: u64, count: &str) -> anyhow::Result<ProgressBar> {
-    let style = ProgressStyle::with_template(&format!("{{bar:24}} {count}, {{eta}} left  {{msg}}"))?;
+    let style =
+        ProgressStyle::with_template(&format!("{{bar:24}} {count}, {{eta}} left  {{msg}}"))?;
     Ok(ProgressBar::new(total)
         .with_style(style)
         .with_finish(ProgressFinish::AndClear))

@@ -40,13 +40,17 @@ pub fn run_all(ask: &AskArgs) -> anyhow::Result<Exit> {
 
 fn print_settings(settings: &[SettingAnswer]) {
     let registry = workload::settings();
-    Table::of(settings.iter().map(|it| (&it.record, it.changed_date.as_deref())))
-        .whole("KEY", |(it, _)| &it.key)
-        .cut("VALUE", |(it, _)| shown(&registry, &it.key, &it.value))
-        .spare("REVISION", 3, |(it, _)| it.revision)
-        .spare("BY", 1, |(it, _)| &it.author)
-        .spare("AT", 2, |(it, date)| format_date(date, it.changed))
-        .print();
+    Table::of(
+        settings
+            .iter()
+            .map(|it| (&it.record, it.changed_date.as_deref())),
+    )
+    .whole("KEY", |(it, _)| &it.key)
+    .cut("VALUE", |(it, _)| shown(&registry, &it.key, &it.value))
+    .spare("REVISION", 3, |(it, _)| it.revision)
+    .spare("BY", 1, |(it, _)| &it.author)
+    .spare("AT", 2, |(it, date)| format_date(date, it.changed))
+    .print();
 }
 
 /// Returns a value as tables show it.

@@ -3,11 +3,11 @@
 use riftmesh_api::answers::SettingChangeAnswer;
 use riftmesh_selfplay::workload;
 
+use super::get::shown;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print, percent_encode};
 use crate::output::Table;
-use super::get::shown;
 
 pub fn run(key: Option<String>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let of = key.map_or_else(String::new, |key| format!("?key={}", percent_encode(&key)));

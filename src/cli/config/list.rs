@@ -2,10 +2,10 @@
 
 use riftmesh_api::answers::SettingAnswer;
 
+use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, print_envelope};
 use crate::output::{Table, print_line};
-use super::describe::{DescribedSetting, SettingCatalogue};
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     let envelope = ask.client().get::<Vec<SettingAnswer>>("/v1/settings")?;

@@ -6,11 +6,11 @@ use riftmesh_base::text::printable;
 use riftmesh_statemachine::setting::is_leader_record;
 use riftmesh_userio::spelling::nearest;
 
+use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, missing, print_envelope};
 use crate::output::{Colour, paint, print_line, wrapped};
-use super::describe::{DescribedSetting, SettingCatalogue};
 
 /// The output width, that of a standard terminal.
 const COLUMNS: usize = 80;

@@ -9,13 +9,13 @@ use riftmesh_learning::export::{ExportProgress, ExportSummary, export};
 use riftmesh_learning::games::replay::GameDefect;
 use riftmesh_rules::Configuration;
 
+use super::inspect::print_rejected;
 use crate::cli::Exit;
 use crate::cli::common::files::segments;
 use crate::cli::common::remote::counting_bar;
 use crate::cli::common::values::parse_configuration;
 use crate::interrupt::stop_flag;
 use crate::output::{Table, count, eprint_line, print_answer, print_line};
-use super::inspect::print_rejected;
 
 /// Options of `data export`.
 #[derive(Debug, Args)]
@@ -63,7 +63,14 @@ fn export_with_progress(
         bar.set_position(done.rows);
     };
     let version = name_and_version();
-    Ok(export(segments, configuration, out, &version, &mut progress, &stop)?)
+    Ok(export(
+        segments,
+        configuration,
+        out,
+        &version,
+        &mut progress,
+        &stop,
+    )?)
 }
 
 fn print_export(summary: &ExportSummary, out: &Path) {

@@ -5,11 +5,11 @@ use riftmesh_api::files::{OwnerLoss, RiskAnswer};
 use riftmesh_api::orders::Order;
 use serde::Serialize;
 
+use super::risk_path;
 use crate::cli::Exit;
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
 use crate::output::{count, eprint_line, json, print_line};
-use super::risk_path;
 
 /// Options of `data write-off`.
 #[derive(Debug, Args)]
@@ -33,7 +33,14 @@ struct WrittenOff {
 }
 
 pub fn run(WriteOffArgs { ask }: &WriteOffArgs) -> anyhow::Result<Exit> {
-    let losses = || anyhow::Ok(ask.client().get::<RiskAnswer>(&risk_path(&[]))?.answer.losses);
+    let losses = || {
+        anyhow::Ok(
+            ask.client()
+                .get::<RiskAnswer>(&risk_path(&[]))?
+                .answer
+                .losses,
+        )
+    };
     let files = |losses: &[OwnerLoss]| losses.iter().map(|loss| loss.files).sum::<u64>();
     let mut still_lost = losses()?;
     let at_first = files(&still_lost);
@@ -43,7 +50,10 @@ pub fn run(WriteOffArgs { ask }: &WriteOffArgs) -> anyhow::Result<Exit> {
         for loss in still_lost {
             if let Some(configuration) = loss.configuration {
                 let files = loss.hashes;
-                let order = Order::WriteOff { configuration, files };
+                let order = Order::WriteOff {
+                    configuration,
+                    files,
+                };
                 send_order(ask, order)?;
             }
         }

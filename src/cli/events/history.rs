@@ -84,7 +84,7 @@ pub fn run(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow::Resul
         }
     };
     exit_when_stdout_closes()?;
-    
+
     let (voter, mut cursor) = start(filter, ask)?;
     let mut left = count;
     loop {
@@ -126,12 +126,15 @@ fn start(filter: &EventFilterArgs, ask: &AskArgs) -> Result<(ApiClient, Option<u
     if let Some((since, kept)) = filter.since.zip(first.answer.kept_since)
         && since < kept
     {
-        eprint_line(&format!("{} has events since {}", first.name, local_date(kept)));
+        eprint_line(&format!(
+            "{} has events since {}",
+            first.name,
+            local_date(kept)
+        ));
     }
     let only_new = filter.since.is_none() && filter.until.is_none();
     Ok((voter, only_new.then_some(first.answer.end)))
 }
-
 
 fn print(event: &StoredEvent, as_json: bool) {
     if as_json {

@@ -10,8 +10,8 @@ use anyhow::{Context, ensure};
 use riftmesh_api::client::policy;
 use ureq::http::Uri;
 
-use crate::cli::common::files::append_lines;
 use super::mqtt::{MqttPublisher, MqttVersion};
+use crate::cli::common::files::append_lines;
 
 pub const DEADLINE: Duration = Duration::from_secs(15);
 

@@ -6,10 +6,10 @@ use riftmesh_raft::inspect::{EntryContent, EntryView, LogSummary};
 use riftmesh_storage::inspect::StoppedLog;
 use serde::Serialize;
 
+use super::stopped_node::{NodeArgs, open};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
 use crate::output::{joined, print_answer, print_line, shown_or};
-use super::stopped_node::{NodeArgs, open};
 
 const READ_BYTES: usize = 8 << 20;
 
@@ -67,7 +67,6 @@ fn entries(log: &StoppedLog, from: Option<u64>, count: u64) -> anyhow::Result<Ve
 }
 
 fn print_log(answer: &LogAnswer) {
-    
     let log = &answer.log;
     let vote = log.vote.map_or_else(
         || "none".to_owned(),

@@ -11,13 +11,13 @@ use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_statemachine::job::JobPhase;
 
+use super::matching::{confirm, matching, summary};
+use super::row::JobRow;
+use super::select::{JobSelection, find};
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, order_client, report_failure, report_outcome};
 use crate::cli::common::query::AskArgs;
 use crate::output::{count, eprint_line, job_state, joined, print_line};
-use super::matching::{confirm, matching, summary};
-use super::row::JobRow;
-use super::select::{JobSelection, find};
 
 /// The orders that are under way at a time. The leader commits them together, and a key may have 128 requests open.
 const PARALLEL: usize = 32;
@@ -208,7 +208,6 @@ fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {
         .state
         .filter(|state| !phases.contains(state))
     {
-        
         return Err(format!(
             "`job {verb}` does not apply to jobs that are {};\n--state takes: {}",
             job_state(state),
@@ -322,7 +321,6 @@ fn report(
         .filter(|_| exit != Exit::NotKnown)
         .unwrap_or(exit))
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -32,5 +32,7 @@ fn parse_gpu(text: &str) -> Result<Gpu, String> {
 pub fn run(args: ExecArgs) -> anyhow::Result<Exit> {
     let warm = args.gpu.zip(args.kernels);
     let warm = warm.map(|(gpu, kernels)| WarmSettings { gpu, kernels });
-    Ok(Exit::of(riftmesh_selfplay::runner::exec::run(warm.as_ref())))
+    Ok(Exit::of(riftmesh_selfplay::runner::exec::run(
+        warm.as_ref(),
+    )))
 }

@@ -6,11 +6,11 @@ use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace};
 use riftmesh_api::tasks::TaskRef;
 
+use super::row::JobRow;
+use super::select::{JobFilterArgs, find, parameter, read_jobs};
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, missing, print_envelope};
 use crate::output::{Table, count, job_state, or_dash, print_line};
-use super::row::JobRow;
-use super::select::{JobFilterArgs, find, parameter, read_jobs};
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -99,7 +99,9 @@ fn print(answer: &HistoryAnswer<AnyJob>) {
     Table::of(&Vec::from_iter(answer.jobs.iter().map(JobRow::from)))
         .whole("JOB", |job| job.id)
         .whole("KIND", |job| &job.kind)
-        .spare("CONFIGURATION", 0, |job| or_dash(job.configuration.as_ref()))
+        .spare("CONFIGURATION", 0, |job| {
+            or_dash(job.configuration.as_ref())
+        })
         .whole("STATE", |job| job_state(job.phase))
         .spare("ENDED AT", 1, |job| or_dash(job.ended.as_ref()))
         .spare("FAILURES", 4, |job| job.failures)

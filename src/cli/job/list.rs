@@ -7,13 +7,13 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::job::JobPhase;
 use serde::Serialize;
 
+use super::row::JobRow;
+use super::select::{JobSelection, LISTED_MAX, fetch_page, read_jobs};
+use super::task;
 use crate::cli::Exit;
 use crate::cli::common::dates::time_since;
 use crate::cli::common::query::{AskArgs, print_envelope};
 use crate::output::{Table, count, eprint_line, job_state, json, or_dash, print_text};
-use super::row::JobRow;
-use super::select::{JobSelection, LISTED_MAX, fetch_page, read_jobs};
-use super::task;
 
 pub const EXAMPLES: &str = "\
 KIND is the name of a task, or the kind of a built-in job. NODE runs the job now,
@@ -144,7 +144,9 @@ fn print(jobs: impl Iterator<Item = JobRow>) {
     Table::of(&Vec::from_iter(jobs))
         .whole("JOB", |job| job.id)
         .whole("KIND", |job| &job.kind)
-        .spare("CONFIGURATION", 0, |job| or_dash(job.configuration.as_ref()))
+        .spare("CONFIGURATION", 0, |job| {
+            or_dash(job.configuration.as_ref())
+        })
         .whole("STATE", |job| job_state(job.phase))
         .spare("PROGRESS", 4, |job| or_dash(job.progress.as_ref()))
         .wide("PRIORITY", |job| job.priority)

@@ -16,12 +16,12 @@ use clap::{Subcommand, ValueEnum};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_statemachine::job::JobKind;
 
-use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
 use self::change::{JobChange, JobsArgs, change_help};
 use self::history::HistoryArgs;
 use self::list::JobListArgs;
 use self::submit::SubmitArgs;
+use crate::cli::Exit;
+use crate::cli::common::query::AskArgs;
 
 /// The `job` family.
 #[derive(Debug, Subcommand)]

@@ -5,10 +5,10 @@ use riftmesh_api::dates::rfc3339;
 use riftmesh_api::tasks::{TaskJob, TaskRef};
 use riftmesh_statemachine::job::JobPhase;
 
-use crate::cli::common::dates::{format_date, local_date};
 use super::show::{node_name, progress};
 use super::task;
 use super::task::results::last_line;
+use crate::cli::common::dates::{format_date, local_date};
 
 pub struct JobRow {
     pub id: TaskRef,
@@ -97,4 +97,3 @@ impl From<&TaskJob> for JobRow {
         }
     }
 }
-

@@ -6,12 +6,12 @@ use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 use riftmesh_statemachine::terms::Terms;
 
+use super::select::find;
+use super::task;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::AskArgs;
 use crate::output::{count, job_state, joined, json, print_freshness, print_line, wrapped};
-use super::select::find;
-use super::task;
 
 /// The output width, that of a standard terminal.
 const WIDTH: usize = 80;

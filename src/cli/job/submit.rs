@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use clap::{Args, Command, Id};
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::{Args, Command, Id};
 use riftmesh_api::job_text::{JOB_FILE_BYTES_MAX, JobText, parse_jobs, submission};
 use riftmesh_api::orders::OrderAnswer;
 use riftmesh_api::payload::Payload;
@@ -15,12 +15,12 @@ use riftmesh_statemachine::reply::Reply;
 use riftmesh_userio::json::parse;
 use riftmesh_userio::text::{named_file, read_text};
 
+use super::task::submit::TaskArgs;
 use crate::cli::Exit;
 use crate::cli::common::access::only_as_api_key;
 use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::cli::common::values::parse_configuration;
 use crate::output::{eprint_line, joined};
-use super::task::submit::TaskArgs;
 
 pub const EXAMPLES: &str = r#"Examples:
   riftmesh job submit --task resize --param width=800 --input photo.jpg --wait

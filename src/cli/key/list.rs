@@ -5,10 +5,10 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_httpd::keys::file as key_file;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
+use super::store::KeyStore;
 use crate::cli::Exit;
 use crate::cli::common::query::ask_and_print;
 use crate::output::{Table, or_dash, print_answer, print_line};
-use super::store::KeyStore;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 

@@ -9,12 +9,12 @@ mod store;
 use clap::Subcommand;
 use riftmesh_statemachine::trust::keys::KeyVerb;
 
-use crate::cli::Exit;
-use crate::cli::common::query::print_done;
 use self::create::NewKeyArgs;
 use self::owner::OwnerArgs;
 use self::rotate::RotateKeyArgs;
 use self::store::KeyStore;
+use crate::cli::Exit;
+use crate::cli::common::query::print_done;
 
 /// The `key` family.
 #[derive(Debug, Subcommand)]

@@ -50,6 +50,7 @@ impl KeyStore {
             "several keys have this name; give one of the ids {}",
             joined(keys.iter().map(|key| key.id), ", ")
         );
-        keys.pop().context("no key has this id or name; `riftmesh key list` shows the keys")
+        keys.pop()
+            .context("no key has this id or name; `riftmesh key list` shows the keys")
     }
 }

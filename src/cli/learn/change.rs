@@ -9,12 +9,12 @@ use riftmesh_selfplay::planner::keys::{KEYS, ListState, STATE, parse_weight, set
 use riftmesh_selfplay::planner::start::WeightedConfigurations;
 use riftmesh_selfplay::workload;
 
+use super::list::listed;
 use crate::cli::Exit;
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
 use crate::output::{json, print_line, wrapped};
-use super::list::listed;
 
 pub const LIST_EXAMPLES: &str = "\
 Examples:

@@ -5,8 +5,8 @@ use riftmesh_api::client::AskError;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, print_envelope};
-use crate::output::{Table, or_dash, print_line};
 use crate::output::status::{champion_number, percent};
+use crate::output::{Table, or_dash, print_line};
 
 pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressDetails>>, AskError> {
     let mut envelope: Envelope<Vec<ProgressDetails>> = ask.client().get("/v1/progress")?;
@@ -35,7 +35,7 @@ pub fn print(
         } else {
             lines(&all).iter().for_each(|line| print_line(line));
         }
-        })
+    })
 }
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -52,7 +52,9 @@ fn table(all: &[(&ProgressDetails, &LearningAnswer)]) -> Vec<String> {
         .wide("GAMES", |(it, _)| it.progress.games)
         .wide("CHAMPION", |(it, _)| champion_number(&it.progress))
         .wide("TRANSFERRED FROM", |(_, learning)| teacher(learning))
-        .whole("ROWS DUE", |(_, learning)| or_dash(learning.rows_to_training))
+        .whole("ROWS DUE", |(_, learning)| {
+            or_dash(learning.rows_to_training)
+        })
         .whole("TRAINED", |(it, _)| or_dash(it.trained.map(percent)))
         .cut("REASON", |(_, learning)| &learning.reason)
         .lines()

@@ -4,11 +4,11 @@ use anyhow::ensure;
 use riftmesh_api::answers::{LearningAnswer, LearningState, ProgressAnswer, ValueSource};
 use riftmesh_base::ConfigurationName;
 
+use super::list::{listed, print};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
-use crate::output::{Table, wrapped};
 use crate::output::status::percent;
-use super::list::{listed, print};
+use crate::output::{Table, wrapped};
 
 pub fn run(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let mut envelope = listed(ask)?;

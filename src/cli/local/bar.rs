@@ -16,7 +16,6 @@ pub struct Bar {
 impl Bar {
     /// Creates a bar for `jobs` jobs that together do `total` units of work, such as games.
     pub fn new(unit: &str, total: u64, jobs: usize) -> anyhow::Result<Self> {
-        
         let none = ProgressReport {
             done: 0,
             total: 0,

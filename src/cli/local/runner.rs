@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
 use riftmesh_api::payload::Payload;
@@ -16,14 +16,14 @@ use riftmesh_selfplay::runner::assignment::{Assignment, JobOutput};
 use riftmesh_selfplay::runner::run;
 use riftmesh_selfplay::runner::training::TrainTuning;
 
+use super::LocalArgs;
+use super::bar::Bar;
+use super::output_dir::TrainingOutputDir;
 use crate::builtin;
 use crate::cli::common::files::make_folder;
 use crate::cli::common::model_files::{ModelFiles, read_manifest, read_model};
 use crate::interrupt::stop_flag;
 use crate::output::eprint_line;
-use super::LocalArgs;
-use super::bar::Bar;
-use super::output_dir::TrainingOutputDir;
 
 /// The folder of optimiser states next to a model, laid out as on a worker.
 const OPTIMIZERS: &str = "optimizers";

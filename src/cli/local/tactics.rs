@@ -14,13 +14,13 @@ use riftmesh_search::proofs::TurnGoal;
 use riftmesh_userio::text::read_text;
 use serde_json::json;
 
+use super::engine_match::opening;
 use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::play::players::Opponent;
 use crate::output;
 use crate::output::{Table, print_line};
-use super::engine_match::opening;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
@@ -170,7 +170,9 @@ fn score(file: &Path, players: &[PlayerArg], is_json: bool) -> anyhow::Result<()
     }
     let header = ["CONFIGURATION", "PLAYER", "WIN", "DEFEND", "WIN IN TWO"];
     let columns = header.into_iter().enumerate();
-    let table = columns.fold(Table::of(&rows), |table, (at, title)| table.whole(title, |row| &row[at]));
+    let table = columns.fold(Table::of(&rows), |table, (at, title)| {
+        table.whole(title, |row| &row[at])
+    });
     table.print();
     Ok(())
 }

@@ -39,8 +39,6 @@ struct Tournament {
     stopped: bool,
 }
 
-
-
 pub fn run(args: &TournamentArgs) -> anyhow::Result<Exit> {
     let mut names: Vec<String> = args.players.iter().map(ToString::to_string).collect();
     names.sort();

@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_base::build::name_and_version;
+use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::net::transfer::transfer;
 use riftmesh_rules::Configuration;
 use riftmesh_userio::output::Replace;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
+use super::output_dir::{check_free, write_network};
 use crate::cli::Exit;
 use crate::cli::common::files::make_folder;
 use crate::cli::common::model_files::read_model;
 use crate::cli::common::values::parse_configuration;
 use crate::output::{print_answer, print_line};
-use super::output_dir::{check_free, write_network};
 
 /// Options of `transfer`.
 #[derive(Debug, Args)]

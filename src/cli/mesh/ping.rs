@@ -37,7 +37,6 @@ pub struct PingArgs {
     ask: AskArgs,
 }
 
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct PingReport {
     from: String,
@@ -132,7 +131,9 @@ pub fn run(args: &PingArgs) -> anyhow::Result<Exit> {
         }
     }
     let report = PingReport::new(&first.name, &args.node, &pings, &first.answer);
-    print_answer(args.ask.json, &report, || print_line(&report.lines().join("\n")))?;
+    print_answer(args.ask.json, &report, || {
+        print_line(&report.lines().join("\n"))
+    })?;
     Ok(Exit::of(report.lost == 0))
 }
 

@@ -11,10 +11,12 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     print_of_node(ask, &ask.client().get("/v1/mesh/timing")?, print_timing)
 }
 
-
 fn print_timing(timing: &TimingAnswer) {
     let frozen = Millis(timing.pause_tolerance_ms);
-    let (closed, unheard) = (Millis(timing.closed_port_ms), Millis(timing.unheard_jobs_ms));
+    let (closed, unheard) = (
+        Millis(timing.closed_port_ms),
+        Millis(timing.unheard_jobs_ms),
+    );
     let (down, ready) = (Millis(timing.silent_down_ms), Millis(timing.silent_jobs_ms));
     let text = format!(
         "a machine may be frozen for {frozen} without being declared down\n\

@@ -5,10 +5,10 @@ use riftmesh_api::answers::ModelAnswer;
 use riftmesh_api::orders::Order;
 use riftmesh_base::BlobHash;
 
+use super::model_path;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::output::eprint_line;
-use super::model_path;
 
 pub const DECIDE_EXAMPLES: &str = "\
 Examples:

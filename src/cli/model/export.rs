@@ -14,12 +14,12 @@ use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
+use super::model_path;
 use crate::cli::Exit;
 use crate::cli::common::files::make_folder;
 use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::local::output_dir::write_network;
-use super::model_path;
 
 /// Arguments of `model export`.
 #[derive(Debug, Args)]

@@ -18,7 +18,8 @@ pub fn run(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::
 }
 
 pub fn print_models(models: &[ModelAnswer]) {
-    let evidence = |it: &ModelAnswer| format!("{}-{}", it.entry.evidence.wins, it.entry.evidence.losses);
+    let evidence =
+        |it: &ModelAnswer| format!("{}-{}", it.entry.evidence.wins, it.entry.evidence.losses);
     Table::of(models)
         .whole("MODEL", |it| it.entry.record.hash.short())
         .whole("NUMBER", |it| format!("#{}", it.entry.number))
@@ -28,7 +29,9 @@ pub fn print_models(models: &[ModelAnswer]) {
         .wide("STEPS", |it| it.entry.record.steps)
         .spare("EVIDENCE", 1, evidence)
         .wide("HOLDERS", |it| it.entry.holders.len())
-        .spare("REGISTERED", 2, |it| format_date(it.registered_date.as_deref(), it.entry.registered))
+        .spare("REGISTERED", 2, |it| {
+            format_date(it.registered_date.as_deref(), it.entry.registered)
+        })
         .cut("REASON", |it| state(it).1)
         .print();
 }

@@ -13,11 +13,11 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use riftmesh_base::ConfigurationName;
 
+use self::decide::DECIDE_EXAMPLES;
 use crate::cli::Exit;
 use crate::cli::common::order::OrderArgs;
 use crate::cli::common::query::{AskArgs, percent_encode};
 use crate::cli::common::values::parse_configuration;
-use self::decide::DECIDE_EXAMPLES;
 
 /// The `model` family.
 #[derive(Debug, Subcommand)]

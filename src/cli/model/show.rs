@@ -3,12 +3,12 @@
 use riftmesh_api::answers::ModelAnswer;
 use riftmesh_learning::matches::stats::MatchScore;
 
+use super::list::state;
+use super::model_path;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{joined, print_text, score_text, shown_or};
-use super::list::state;
-use super::model_path;
 
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(ask, &model_path(model), print_model)

@@ -4,11 +4,11 @@ use anyhow::ensure;
 use clap::Args;
 use riftmesh_api::orders::Order;
 
+use super::target::{NamedNode, target};
 use crate::cli::Exit;
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::print_done;
 use crate::cli::common::rights::RightsArgs;
-use super::target::{NamedNode, target};
 
 /// Options of `node allow`.
 #[derive(Debug, Args)]

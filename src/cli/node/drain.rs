@@ -7,11 +7,11 @@ use riftmesh_api::orders::Order;
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 
+use super::target::{NamedNode, target, wait_until_idle};
 use crate::cli::Exit;
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::print_done;
 use crate::output::{eprint_line, json, print_line};
-use super::target::{NamedNode, target, wait_until_idle};
 
 pub const DRAIN_EXAMPLES: &str = "\
 Examples, on a voter's machine:

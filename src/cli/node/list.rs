@@ -5,7 +5,9 @@ use riftmesh_api::answers::MemberAnswer;
 use riftmesh_base::Millis;
 
 use crate::cli::Exit;
-use crate::cli::common::members::{MemberFilter, devices, fetch_filtered_members, format_state, load};
+use crate::cli::common::members::{
+    MemberFilter, devices, fetch_filtered_members, format_state, load,
+};
 use crate::cli::common::nodes::is_running;
 use crate::cli::common::query::{AskArgs, print_envelope};
 use crate::output::{Table, or_dash};
@@ -31,7 +33,8 @@ pub struct ListArgs {
 
 pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
     let mut envelope = fetch_filtered_members(&args.ask.client(), &args.filter)?;
-    let is_listed = |member: &MemberAnswer| !args.active || (!member.draining && is_running(member));
+    let is_listed =
+        |member: &MemberAnswer| !args.active || (!member.draining && is_running(member));
     envelope.answer.retain(is_listed);
     print_envelope(&args.ask, &envelope, |members| print_nodes(members))
 }
@@ -45,9 +48,13 @@ fn print_nodes(members: &[MemberAnswer]) {
         .whole("STATE", format_state)
         .whole("JOBS", |it| it.jobs)
         .whole("SLOTS", |it| it.slots)
-        .spare("TAKEN BACK IN", 1, |it| or_dash(it.drained_in_ms.map(Millis)))
+        .spare("TAKEN BACK IN", 1, |it| {
+            or_dash(it.drained_in_ms.map(Millis))
+        })
         .spare("LABELS", 4, labels)
         .spare("LOAD", 2, |it| or_dash(it.report.as_ref().map(load)))
-        .spare("DEVICES", 3, |it| or_dash(it.report.as_ref().and_then(devices)))
+        .spare("DEVICES", 3, |it| {
+            or_dash(it.report.as_ref().and_then(devices))
+        })
         .print();
 }

@@ -6,16 +6,16 @@ use clap::Args;
 use riftmesh_api::answers::{Envelope, MemberAnswer, RaftAnswer};
 use riftmesh_api::client::AskError;
 use riftmesh_api::orders::{Order, OrderAnswer};
-use riftmesh_base::{Millis, Role};
 use riftmesh_base::duration::parse_duration;
+use riftmesh_base::{Millis, Role};
 
+use super::target::{NamedNode, wait_until_idle};
 use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, is_running, require_listed, resolve};
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::data::lose_last_copies;
 use crate::output::eprint_line;
-use super::target::{NamedNode, wait_until_idle};
 
 /// Options of `node retire`.
 #[derive(Debug, Clone, Args)]

@@ -3,13 +3,13 @@
 use riftmesh_api::answers::{DeviceReport, MemberAnswer, ProtocolRange, WorkAnswer};
 use riftmesh_base::Millis;
 
+use super::target::NamedNode;
 use crate::cli::Exit;
 use crate::cli::common::members::{format_address, format_state};
 use crate::cli::common::nodes::{fetch_members, find_member};
 use crate::cli::common::query::print_envelope;
 use crate::cli::common::units::micros;
 use crate::output::{count, print_text, shown_or};
-use super::target::NamedNode;
 
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
     let members = fetch_members(&args.ask)?;
@@ -22,7 +22,6 @@ pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
 }
 
 fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
-    
     // The time is that of the state in the mesh, not that of a drain.
     let state = match member.since_ms {
         Some(ms) => format_state(&MemberAnswer {

@@ -3,14 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
-use riftmesh_rules::{Action, Position, RuleOptions, Seat, notation, words};
 use riftmesh_rules::diagram::{ColourMode, Diagram};
 use riftmesh_rules::record::{RecordedMoves, record_game};
+use riftmesh_rules::{Action, Position, RuleOptions, Seat, notation, words};
 use riftmesh_selfplay::engine::game::legal_moves;
 
-use crate::output::shown_or;
 use super::input;
 use super::input::{HELP, TypedLine};
+use crate::output::shown_or;
 
 /// Up to this many moves are listed with descriptions. Longer lists show only the notation.
 const LINES_MAX: usize = 24;
@@ -257,7 +257,6 @@ impl PlaySession {
     /// Goes back to the last position in which the user had a choice.
     fn undo(&mut self) -> PlayReply {
         let choice = |position: &Position| {
-            
             let human = position
                 .to_move()
                 .is_some_and(|seat| self.is_human(position, seat));

@@ -6,10 +6,10 @@ mod status;
 use clap::Subcommand;
 use riftmesh_statemachine::terms::TenantShare;
 
+use self::share::SHARE_EXAMPLES;
 use crate::cli::Exit;
 use crate::cli::common::order::OrderArgs;
 use crate::cli::common::query::AskArgs;
-use self::share::SHARE_EXAMPLES;
 
 /// The `queue` family.
 #[derive(Debug, Subcommand)]
@@ -58,7 +58,11 @@ pub fn run(command: &QueueCommand) -> anyhow::Result<Exit> {
             slots,
             ask,
         } => {
-            let share = TenantShare { weight: *weight, jobs_live_max: *jobs, slots_max: *slots };
+            let share = TenantShare {
+                weight: *weight,
+                jobs_live_max: *jobs,
+                slots_max: *slots,
+            };
             share::set(tenant, Some(share), ask)
         }
         QueueCommand::Unshare { tenant, ask } => share::set(tenant, None, ask),

@@ -14,8 +14,6 @@ Examples:
 Set a job's tenant with `job submit --tenant`.
 Exit codes: 0 done, 1 refused, 3 no node answered, 4 outcome unknown";
 
-
-
 pub fn set(tenant: &str, share: Option<TenantShare>, ask: &OrderArgs) -> anyhow::Result<Exit> {
     let given = Order::SetTenant {
         tenant: tenant.to_owned(),

@@ -44,7 +44,6 @@ pub fn change(
     send_until_done(&client, order, seen, until, args.ask.json)
 }
 
-
 pub fn send_until_done(
     client: &ApiClient,
     order: MemberOrder,

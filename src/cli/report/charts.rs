@@ -82,7 +82,10 @@ impl Chart {
 
 impl Axis {
     pub fn named(name: &'static str) -> Self {
-        Self { name, ..Self::default() }
+        Self {
+            name,
+            ..Self::default()
+        }
     }
 
     fn covering(self, values: impl Iterator<Item = f64>, least: f64) -> Range<f64> {
@@ -147,7 +150,11 @@ pub(super) fn draw(configuration: &str, charts: &[Chart]) -> anyhow::Result<Stri
     Ok(svg)
 }
 
-fn draw_one(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, chart: &Chart) -> anyhow::Result<()> {
+fn draw_one(
+    area: &DrawingArea<SVGBackend<'_>, Shift>,
+    title: &str,
+    chart: &Chart,
+) -> anyhow::Result<()> {
     let (x, y) = chart.extent();
     let (width, middle) = (x.end - x.start, y.start.midpoint(y.end));
     let mut plot = ChartBuilder::on(area)
@@ -175,7 +182,9 @@ fn draw_one(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, chart: &Char
         }
         if series.mark == Mark::Bars {
             let half = width / path.len() as f64 / 2.0;
-            let bar = |(x, y): (f64, f64)| Rectangle::new([(x - half, 0.0), (x + half, y)], style.filled());
+            let bar = |(x, y): (f64, f64)| {
+                Rectangle::new([(x - half, 0.0), (x + half, y)], style.filled())
+            };
             plot.draw_series(path.into_iter().map(bar))?;
         } else if series.mark == Mark::Dots || path.len() == 1 {
             let dot = |place| Circle::new(place, 4, style.filled());
@@ -187,7 +196,11 @@ fn draw_one(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, chart: &Char
     if chart.series.iter().all(|it| it.mark == Mark::Interval) {
         return Ok(());
     }
-    let names = chart.series.iter().take(NAMED_MAX).map(|it| it.name.clone());
+    let names = chart
+        .series
+        .iter()
+        .take(NAMED_MAX)
+        .map(|it| it.name.clone());
     let more = chart.series.len().saturating_sub(NAMED_MAX);
     let more = (more > 0).then(|| format!("{more} more"));
     for (number, name) in names.chain(more).enumerate() {
@@ -215,7 +228,12 @@ mod tests {
 
     fn chart(series: Vec<Series>) -> Chart {
         let (title, x, y) = ("a <title>".to_owned(), Axis::named("x"), Axis::named("y"));
-        Chart { title, x, y, series }
+        Chart {
+            title,
+            x,
+            y,
+            series,
+        }
     }
 
     /// Every mark gives a complete SVG with escaped text and finite coordinates, even with one point or none.

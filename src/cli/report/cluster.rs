@@ -8,13 +8,13 @@ use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
+use super::charts::{Axis, Chart, Mark, Series};
+use super::{PageData, ReportArgs, write_charts, write_page};
 use crate::cli::Exit;
 use crate::cli::common::files::make_folder;
 use crate::cli::common::tensorboard::{EVENTS, record};
 use crate::cli::ratings::{win_rate, with_margin};
 use crate::output::{Table, count, json, or_dash, print_line};
-use super::{PageData, ReportArgs, write_charts, write_page};
-use super::charts::{Axis, Chart, Mark, Series};
 
 #[derive(Serialize)]
 struct ClusterReport {
@@ -100,10 +100,14 @@ fn print_latest(curves: &[CurveAnswer]) {
     Table::of(curves.iter().filter_map(|it| Some((it, it.points.last()?))))
         .whole("CONFIGURATION", |(curve, _)| &curve.configuration)
         .whole("GAMES", |(_, now)| now.games)
-        .whole("GAMES/S", |(_, now)| or_dash(now.games_per_second.map(speed)))
+        .whole("GAMES/S", |(_, now)| {
+            or_dash(now.games_per_second.map(speed))
+        })
         .whole("MODELS", |(_, now)| now.model.unwrap_or(0))
         .whole("CHAMPION", |(_, now)| or_dash(now.champion.map(number)))
-        .whole("ELO", |(_, now)| or_dash(now.elo.zip(now.elo_error).map(with_margin)))
+        .whole("ELO", |(_, now)| {
+            or_dash(now.elo.zip(now.elo_error).map(with_margin))
+        })
         .whole("BEATS TWO-TURN", |(curve, _)| two_turn(curve))
         .print();
 }
@@ -126,7 +130,8 @@ fn charts(points: &[CurvePointAnswer]) -> [(&'static str, Vec<Chart>); 5] {
         let runs = points.chunk_by(|a, b| mark == Mark::Steps && a.champion == b.champion);
         let placed = runs.flat_map(|run| {
             let last = run.last().and_then(value);
-            run.iter().filter_map(move |it| Some((it.at_ms as f64 / unit, last?)))
+            run.iter()
+                .filter_map(move |it| Some((it.at_ms as f64 / unit, last?)))
         });
         Series::new(name, mark, placed)
     };
@@ -140,15 +145,21 @@ fn charts(points: &[CurvePointAnswer]) -> [(&'static str, Vec<Chart>); 5] {
     };
     let elo = vec![series("champion", Mark::Steps, &|it| it.elo)];
     let wins = vec![
-        series("against random", Mark::Steps, &|it| it.against_random.percent()),
-        series("against two-turn", Mark::Steps, &|it| it.against_two_turn.percent()),
+        series("against random", Mark::Steps, &|it| {
+            it.against_random.percent()
+        }),
+        series("against two-turn", Mark::Steps, &|it| {
+            it.against_two_turn.percent()
+        }),
     ];
     let games = vec![series("games", Mark::Rates, &|it| it.games_per_second)];
     let rows = vec![series("rows", Mark::Rates, &|it| it.rows_per_second)];
     let moves = vec![series("mean", Mark::Line, &|it| it.moves_per_game)];
     let seats = (0..points.first().map_or(0, |it| it.wins_by_seat.len())).map(|seat| {
         let name = format!("player {}", seat + 1);
-        series(&name, Mark::Line, &|it| share(it, it.wins_by_seat.get(seat)))
+        series(&name, Mark::Line, &|it| {
+            share(it, it.wins_by_seat.get(seat))
+        })
     });
     let rules = VictoryRule::ALL.map(VictoryRule::name).into_iter();
     let rules = rules

@@ -95,8 +95,7 @@ impl Training {
         let end = last(&self.validation).or_else(|| last(&self.training));
         end.unwrap_or(f64::INFINITY)
     }
-
-    }
+}
 
 /// Returns the points of one head's curve.
 pub fn curve(heads: &Heads, head: &str) -> Vec<(f64, f64)> {

@@ -17,15 +17,15 @@ use riftmesh_userio::output::{Replace, check_output, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
+use self::charts::{Axis, Chart, Mark, Series};
+use self::collect::{Collected, ConfigurationFacts};
+use self::losses::{HEAD_TITLES, HEADS, curve};
 use crate::cli::Exit;
 use crate::cli::common::files::make_folder;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
 use crate::cli::ratings::{RatedPlayer, print_rated, reference_of};
 use crate::output::{eprint_line, print_answer, print_line, shown_or};
-use self::charts::{Axis, Chart, Mark, Series};
-use self::collect::{Collected, ConfigurationFacts};
-use self::losses::{HEADS, HEAD_TITLES, curve};
 
 /// Options of `report`.
 #[derive(Debug, Args)]
@@ -162,7 +162,6 @@ fn print(facts: &ConfigurationFacts) {
     print_rated(&facts.ratings);
 }
 
-
 const EARLIER_CHART: Replace = Replace::SameKind {
     name: "a chart",
     recognises: |start| start.starts_with(b"<svg"),
@@ -212,7 +211,11 @@ fn loss_charts(facts: &ConfigurationFacts) -> Vec<Chart> {
     for (set, is_held_out) in [("training", false), ("validation", true)] {
         for (head, title) in HEADS.into_iter().zip(HEAD_TITLES) {
             let series = facts.losses.iter().map(|run| {
-                let heads = if is_held_out { &run.validation } else { &run.training };
+                let heads = if is_held_out {
+                    &run.validation
+                } else {
+                    &run.training
+                };
                 Series::new(&run.name, Mark::Line, curve(heads, head))
             });
             charts.push(Chart {
@@ -238,7 +241,10 @@ fn rating_chart(ratings: &[RatedPlayer]) -> Chart {
     Chart {
         title: format!("Elo over {}, with 95 % intervals", reference_of(ratings)),
         x: Axis::named("Elo"),
-        y: Axis { range: Some((-0.5 - ratings.len() as f64, 0.0)), ..Axis::default() },
+        y: Axis {
+            range: Some((-0.5 - ratings.len() as f64, 0.0)),
+            ..Axis::default()
+        },
         series: rows.collect(),
     }
 }
@@ -249,8 +255,14 @@ fn length_chart(facts: &ConfigurationFacts) -> Chart {
     let bar = |&(start, end, games): &(f64, f64, u64)| (start.midpoint(end), games as f64);
     Chart {
         title: "Length of games".to_owned(),
-        x: Axis { range, ..Axis::named("moves") },
-        y: Axis { has_zero: true, ..Axis::named("games") },
+        x: Axis {
+            range,
+            ..Axis::named("moves")
+        },
+        y: Axis {
+            has_zero: true,
+            ..Axis::named("games")
+        },
         series: vec![Series::new("games", Mark::Bars, bins.iter().map(bar))],
     }
 }
@@ -258,7 +270,11 @@ fn length_chart(facts: &ConfigurationFacts) -> Chart {
 fn calibration_chart(facts: &ConfigurationFacts) -> Chart {
     let bins = facts.calibration.iter();
     let won = bins.map(|bin| ((100.0 * bin.expected).round(), 100.0 * bin.won));
-    let percent = |name| Axis { range: Some((0.0, 100.0)), unit: "%", ..Axis::named(name) };
+    let percent = |name| Axis {
+        range: Some((0.0, 100.0)),
+        unit: "%",
+        ..Axis::named(name)
+    };
     Chart {
         title: "Calibration".to_owned(),
         x: percent("expected chance"),

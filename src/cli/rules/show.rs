@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
-use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, words};
 use riftmesh_rules::diagram::Diagram;
+use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, words};
 use serde::Serialize;
 
 use crate::cli::Exit;

@@ -314,9 +314,9 @@ impl Divergence {
         let computed = Diagram::read(self.computed.as_ref()?).ok()?;
         let cells = differing_cells(recorded.position(), computed.position());
         Some(match joined(&cells, " ") {
- text if text.is_empty() => "none".to_owned(),
- text => text,
- })
+            text if text.is_empty() => "none".to_owned(),
+            text => text,
+        })
     }
 }
 

@@ -9,9 +9,9 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
+use self::file::{FileAnswer, read};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
-use self::file::{FileAnswer, read};
 
 pub use self::restored_node::{RestoreAnswer, RestoreTarget, RestoredNode, SavedState};
 
@@ -70,7 +70,6 @@ pub fn run(command: &SnapshotCommand) -> anyhow::Result<Exit> {
             FileAnswer::of(file, &read(file)?)?.print(*json)?;
             Ok(Exit::Ok)
         }
-        SnapshotCommand::Restore {
-            file, target } => restore::run(file, target),
+        SnapshotCommand::Restore { file, target } => restore::run(file, target),
     }
 }

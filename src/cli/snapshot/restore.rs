@@ -5,10 +5,10 @@ use std::path::Path;
 use anyhow::Context;
 use riftmesh_node::runtime::config::reach::own_address;
 
-use crate::cli::Exit;
-use crate::output::{eprint_line, print_answer};
 use super::file::read;
 use super::restored_node::{RestoreTarget, RestoredNode, SavedState};
+use crate::cli::Exit;
+use crate::output::{eprint_line, print_answer};
 
 pub fn run(file: &Path, target: &RestoreTarget) -> anyhow::Result<Exit> {
     let RestoreTarget { dir, listen, json } = target;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use rand::RngExt;
-use riftmesh_base::{HostAddress, LogIndex, NodeId, Role};
 use riftmesh_base::time::wall_clock;
-use riftmesh_raft::{RaftStore, epoch, inspect, recovery};
+use riftmesh_base::{HostAddress, LogIndex, NodeId, Role};
 use riftmesh_raft::snapshot_file::SnapshotFile;
+use riftmesh_raft::{RaftStore, epoch, inspect, recovery};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::trust::keys::KeyRecord;

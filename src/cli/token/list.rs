@@ -1,7 +1,7 @@
 //! `token list`: lists the join tokens.
 
-use riftmesh_base::{Millis, Role};
 use riftmesh_base::time::wall_clock;
+use riftmesh_base::{Millis, Role};
 use riftmesh_statemachine::trust::JoinTokenView;
 
 use crate::cli::Exit;
@@ -20,7 +20,9 @@ fn print_tokens(tokens: &[JoinTokenView]) {
     Table::of(tokens)
         .whole("TOKEN", |it| it.id)
         .whole("ROLE", |it| it.role)
-        .whole("USES LEFT", |it| format!("{} of {}", uses_left(it), it.uses))
+        .whole("USES LEFT", |it| {
+            format!("{} of {}", uses_left(it), it.uses)
+        })
         .whole("STATE", |it| state(it, now))
         .whole("EXPIRES", |it| relative_time(it.expires, now))
         .cut("RIGHTS", rights)

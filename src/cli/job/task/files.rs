@@ -13,11 +13,11 @@ use riftmesh_base::JobId;
 use riftmesh_tasks::folder::{check_name, create_link, link_target};
 use riftmesh_userio::path::if_present;
 
+use super::results::last_line;
+use super::{byte_bar, client, wait_for_end};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 use crate::output::{Table, count, eprint_line, json, print_line};
-use super::{byte_bar, client, wait_for_end};
-use super::results::last_line;
 
 pub const LIST_EXAMPLES: &str = "\
 Examples:
@@ -76,7 +76,8 @@ pub fn list(args: &FilesArgs) -> anyhow::Result<Exit> {
     if args.ask.json {
         return json(&client.files(args.id, args.kind())?).map(|()| Exit::Ok);
     }
-    let of_file = |entry: &FileInfo, text: String| if entry.is_file() { text } else { String::new() };
+    let of_file =
+        |entry: &FileInfo, text: String| if entry.is_file() { text } else { String::new() };
     Table::of(&client.entries(args.id, args.kind())?)
         .whole("NAME", |it| match &it.link {
             Some(target) => format!("{} -> {target}", it.name),

@@ -56,7 +56,6 @@ pub fn delete(DeleteArgs { ids, ask }: &DeleteArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-
 fn byte_bar(total: u64) -> anyhow::Result<ProgressBar> {
     counting_bar(total, "{bytes} of {total_bytes}, {bytes_per_sec}")
 }

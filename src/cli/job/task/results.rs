@@ -5,10 +5,10 @@ use std::time::Duration;
 use riftmesh_api::client::TaskClient;
 use riftmesh_api::tasks::{MemberResult, TaskJob, TaskStatus};
 
+use super::{JobArgs, client, wait_for_end};
 use crate::cli::Exit;
 use crate::cli::common::remote::counting_bar;
 use crate::output::{eprint_line, is_open, json, print_line};
-use super::{JobArgs, client, wait_for_end};
 
 const WAIT: Duration = Duration::from_secs(5);
 

@@ -2,11 +2,11 @@
 
 use riftmesh_api::tasks::{ArrayCounts, JsonText, TaskJob, TaskRef};
 
+use super::{JobArgs, client};
 use crate::cli::Exit;
 use crate::cli::common::dates::local_date;
 use crate::cli::job::show::layout;
 use crate::output::{Table, count, job_state, joined, json, print_text};
-use super::{JobArgs, client};
 
 /// The characters of the parameters and the result that are shown.
 const SHOWN_MAX: usize = 200;
