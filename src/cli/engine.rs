@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use riftmesh_learning::{Backend, DeviceChoice};
-
-use crate::cli::Exit;
-use crate::cli::common::model_set::load_models;
-use crate::output::print_line;
 use riftmesh_selfplay::engine::command::HELP;
 use riftmesh_selfplay::engine::session::EngineSession;
+
+use crate::cli::Exit;
+use crate::cli::common::model_files::load_models;
+use crate::output::print_line;
 
 /// Options of `engine`.
 #[derive(Debug, Args)]

@@ -21,7 +21,6 @@ mod hidden;
 mod inspect;
 mod job;
 mod key;
-mod leader;
 mod learn;
 mod local;
 mod lock;
@@ -114,7 +113,7 @@ enum Command {
     #[command(subcommand)]
     Silence(silence::SilenceCommand),
     /// Show the current leader and whether a quorum confirms it
-    #[command(after_help = leader::LEADER_EXAMPLES)]
+    #[command(after_help = quorum::LEADER_EXAMPLES)]
     Leader(AskArgs),
     /// Show each voter and how many may fail
     #[command(after_help = quorum::QUORUM_EXAMPLES)]
@@ -188,7 +187,7 @@ enum Command {
     /// Compare two players in a match
     Match(local::matches::MatchArgs),
     /// Play a round robin and compute Elo ratings
-    Tournament(local::tournament::TournamentArgs),
+    Tournament(local::matches::TournamentArgs),
     /// Make proven positions, and score players on them
     #[command(subcommand)]
     Tactics(local::tactics::TacticsCommand),
@@ -316,7 +315,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Manual(args) => manual::run(&args, Cli::command()),
         Command::Status(args) => status::run(&args),
         Command::Silence(command) => silence::run(command),
-        Command::Leader(args) => leader::run(&args),
+        Command::Leader(args) => quorum::leader(&args),
         Command::Quorum(args) => quorum::run(&args),
         Command::Members(args) => members::run(&args),
         Command::Mesh(command) => mesh::run(&command),
@@ -345,7 +344,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Match(args) => local::matches::run(&args),
         Command::Tactics(command) => local::tactics::run(&command),
         Command::Experiment(args) => local::experiment::run(&args),
-        Command::Tournament(args) => local::tournament::run(&args),
+        Command::Tournament(args) => local::matches::tournament(&args),
         Command::Transfer(args) => local::transfer::run(&args),
         Command::Measure(args) => local::measure::run(&args),
         Command::Data(command) => data::run(&command),

@@ -1,11 +1,11 @@
-//! `quorum`: shows the voters and how many may fail.
+//! `quorum` and `leader`: show the voters, how many may fail, and which of them leads.
 
-use riftmesh_api::answers::QuorumAnswer;
+use riftmesh_api::answers::{LeaderAnswer, QuorumAnswer};
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_check};
-use crate::output::status::quorum_line;
-use crate::output::{Table, age, or_dash, print_line};
+use crate::output::status::{leader_line, quorum_line};
+use crate::output::{Table, age, or_dash, print_line, print_text};
 
 pub const QUORUM_EXAMPLES: &str = "\
 Examples:
@@ -39,4 +39,22 @@ fn print_quorum(quorum: &QuorumAnswer) {
         .whole("LAG", |it| or_dash(it.lag))
         .whole("LAST ACK", |it| age(it.contact_ms))
         .print();
+}
+
+pub const LEADER_EXAMPLES: &str = "\
+Examples:
+  riftmesh leader
+  riftmesh leader --json
+Exit codes: 0 a quorum confirms it, 2 it is not known or not confirmed, 3 no node answered";
+
+pub fn leader(args: &AskArgs) -> anyhow::Result<Exit> {
+    let print = |leader: &LeaderAnswer| print_text(&leader_line(leader));
+    let exit = |leader: &LeaderAnswer| {
+        if leader.confirmed {
+            Exit::Ok
+        } else {
+            Exit::NoQuorum
+        }
+    };
+    ask_and_check(args, "/v1/leader", print, exit)
 }

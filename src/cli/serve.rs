@@ -20,6 +20,11 @@ use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_node::runtime::logging::LogSettings;
 use riftmesh_search::parse_budget;
 use riftmesh_selfplay::runner::exec::lower_priority;
+use riftmesh_selfplay::serve::champions::ChampionFollower;
+use riftmesh_selfplay::serve::http;
+use riftmesh_selfplay::serve::pool::{ANSWER_DEADLINE, SearchPool};
+use riftmesh_selfplay::serve::ringrift::GameNotices;
+use riftmesh_selfplay::serve::state::ServeState;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -27,15 +32,10 @@ use tokio::sync::watch;
 use crate::builtin;
 use crate::cli::Exit;
 use crate::cli::common::address::LOCAL_NODES;
-use crate::cli::common::model_set::{fill_with_builtin, load_models};
+use crate::cli::common::model_files::{fill_with_builtin, load_models};
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::interrupts;
 use crate::output::print_line;
-use riftmesh_selfplay::serve::champions::ChampionFollower;
-use riftmesh_selfplay::serve::http;
-use riftmesh_selfplay::serve::pool::{ANSWER_DEADLINE, SearchPool};
-use riftmesh_selfplay::serve::ringrift::GameNotices;
-use riftmesh_selfplay::serve::state::ServeState;
 
 /// The model that stands for a cluster's champions.
 const CHAMPION: &str = "champion";

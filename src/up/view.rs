@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{ClusterStatus, ProgressAnswer, VerdictAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
+use riftmesh_api::owner_key::OwnerKey;
 use riftmesh_base::{ConfigurationName, Millis};
 
 use super::block::Block;
 use crate::output::status::{leader_line, progress_table, rating};
 use crate::output::terminal::TerminalSize;
-use crate::output::{print_line, write};
+use crate::output::{make_stdout_private, print_line, write};
 
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
@@ -276,6 +277,23 @@ fn losses(progress: &ProgressAnswer) -> String {
         .map(|(head, loss)| format!("{head} {loss:.3}"))
         .collect::<Vec<_>>()
         .join(" ")
+}
+
+/// The link that was shown last.
+#[derive(Default)]
+pub struct DashboardLink(Option<OwnerKey>);
+
+impl DashboardLink {
+    /// Returns a line for stdout, if the node at `address` has a key that was not shown yet.
+    pub fn news(&mut self, address: &str) -> Option<String> {
+        let owner = OwnerKey::find(address).filter(|owner| self.0.as_ref() != Some(owner))?;
+        let link = match make_stdout_private() {
+            Ok(()) => owner.dashboard_link(),
+            Err(_) => format!("`riftmesh key owner --link --addr {address}` prints its link"),
+        };
+        self.0 = Some(owner);
+        Some(format!("the dashboard: {link}"))
+    }
 }
 
 #[cfg(test)]

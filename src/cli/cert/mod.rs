@@ -1,19 +1,21 @@
 //! `cert`: manages node certificates and the certificate authority.
 
-mod list;
 mod rotate_ca;
-mod show;
 
 use clap::Subcommand;
+use riftmesh_api::answers::CertificatesAnswer;
+use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::orders::Order;
 use riftmesh_base::NodeId;
+use riftmesh_base::time::wall_clock;
 
 use self::rotate_ca::{ROTATE_EXAMPLES, RotateArgs};
 use crate::cli::Exit;
 use crate::cli::common::address::ignoring_login;
+use crate::cli::common::dates::relative_time;
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::common::query::{AskArgs, print_of_node};
-use crate::output::{print_answer, print_line};
+use crate::cli::common::query::{AskArgs, ask_and_print, print_of_node};
+use crate::output::{Table, print_answer, print_line, print_text};
 
 /// The `cert` family.
 #[derive(Debug, Subcommand)]
@@ -64,21 +66,89 @@ Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 outcome unknown")]
 
 pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
     match command {
-        CertCommand::Show(ask) => show::run(&ask),
+        CertCommand::Show(ask) => {
+            print_of_node(&ask, &ask.client().get("/v1/certificate")?, print_own)
+        }
         CertCommand::Authority(ask) => {
             let pem = ask.client().get::<String>("/v1/authority/certificates")?;
             print_answer(ask.json, &pem, || pem.answer.lines().for_each(print_line))?;
             Ok(Exit::Ok)
         }
-        CertCommand::List(ask) => list::run(&ask),
+        CertCommand::List(ask) => ask_and_print(&ask, "/v1/certificates", print_known),
         CertCommand::Renew(ask) => {
             let renewed = ask.client().post("/v1/certificate/renew", &())?;
-            print_of_node(&ask, &renewed, show::print_own)
+            print_of_node(&ask, &renewed, print_own)
         }
         CertCommand::Revoke { node, reason, ask } => {
             let done = format!("{node} is no longer trusted");
             order(&ask, Order::RevokeCertificate { node, reason }, |_| done)
         }
         CertCommand::RotateCa(args) => rotate_ca::run(&args),
+    }
+}
+
+fn print_known(known: &CertificatesAnswer) {
+    let now = wall_clock();
+    Table::of(&known.certificates)
+        .whole("NODE", |it| it.node)
+        .whole("ROLE", |it| it.role)
+        .spare("TOKEN", 2, |it| it.token)
+        .spare("ISSUED", 1, |it| relative_time(it.issued, now))
+        .whole("EXPIRES", |it| relative_time(it.expires, now))
+        .print();
+    if known.revoked.is_empty() {
+        return;
+    }
+    print_line("");
+    Table::of(&known.revoked)
+        .whole("TRUSTED NO MORE", |it| it.node)
+        .whole("SINCE", |it| relative_time(it.at, now))
+        .cut("REASON", |it| &it.reason)
+        .print();
+}
+
+fn print_own(certificates: &NodeCertificates) {
+    let (certificate, now) = (&certificates.node, wall_clock());
+    print_text(&format!(
+        "{} of cluster {}, certified by authority {}",
+        certificate.role,
+        certificate.cluster,
+        certificate.authority.short()
+    ));
+    let who = if certificate.holds_authority {
+        "by itself: it holds the cluster's authority"
+    } else {
+        "by the voters"
+    };
+    print_text(&format!(
+        "expires {}, is renewed {} {who}",
+        relative_time(certificate.expires, now),
+        relative_time(certificate.renews, now),
+    ));
+    if let Some(end) = certificate.authority_expires {
+        print_text(&format!(
+            "the authority expires {}",
+            relative_time(end, now)
+        ));
+    }
+    if let [_, others @ ..] = certificate.trusted.as_slice()
+        && !others.is_empty()
+    {
+        let names: Vec<_> = others.iter().map(|other| other.short()).collect();
+        print_text(&format!(
+            "the authority is being replaced: {} is trusted too (`cert rotate-ca --status`)",
+            names.join(", ")
+        ));
+    }
+    print_text(&format!("key {}", certificate.key.short()));
+    if let Some(end) = certificates.api_expires {
+        let verb = if end <= now { "expired" } else { "expires" };
+        print_text(&format!(
+            "the certificate of --api-cert {verb} {}; riftmesh does not renew it",
+            relative_time(end, now)
+        ));
+    }
+    for (reason, count) in &certificate.refused {
+        print_text(&format!("rejected since startup: {count} x {reason}"));
     }
 }

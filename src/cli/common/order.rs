@@ -1,14 +1,16 @@
 //! Sends an operator's order and prints the outcome.
 
 use anyhow::ensure;
+use chrono::{SecondsFormat, Utc};
 use clap::Args;
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
+use riftmesh_base::TraceId;
 use serde::Serialize;
+use serde_json::json;
 
 use super::query::AskArgs;
-use super::trace_log::log_order;
 use crate::cli::Exit;
 use crate::output::{eprint_line, json, print_line};
 
@@ -133,6 +135,21 @@ pub fn report_failure(error: &AskError) -> Exit {
             );
             Exit::NotKnown
         }
+    }
+}
+
+/// Logs an order in the form of a node's JSON log, if that format is set. No logger is installed for this, because it
+/// would also let the HTTP library log requests with their keys.
+fn log_order(trace: TraceId) {
+    if std::env::var_os("RIFTMESH_LOG_FORMAT").is_some_and(|format| format == "json") {
+        let line = json!({
+            "timestamp": Utc::now().to_rfc3339_opts(SecondsFormat::Micros, true),
+            "level": "INFO",
+            "fields": {"message": "sending an order"},
+            "target": module_path!(),
+            "span": {"name": "request", "trace": trace},
+        });
+        eprint_line(&line.to_string());
     }
 }
 

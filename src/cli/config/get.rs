@@ -1,6 +1,6 @@
-//! `config get`: shows one setting or all settings.
+//! `config get` and `config history`: the stored settings and their recent changes.
 
-use riftmesh_api::answers::{Envelope, SettingAnswer};
+use riftmesh_api::answers::{Envelope, SettingAnswer, SettingChangeAnswer};
 use riftmesh_node::runtime::logging::redact::redact;
 use riftmesh_node::runtime::settings::SettingRegistry;
 use riftmesh_selfplay::workload;
@@ -8,7 +8,7 @@ use riftmesh_statemachine::setting::is_leader_record;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::query::{AskArgs, ask_and_print, missing, print_done};
+use crate::cli::common::query::{AskArgs, ask_and_print, missing, percent_encode, print_done};
 use crate::output::Table;
 
 pub const SECRET: &str = "(secret)";
@@ -63,4 +63,24 @@ pub fn shown(registry: &SettingRegistry, key: &str, value: &str) -> String {
     } else {
         value.to_owned()
     }
+}
+
+pub fn history(key: Option<String>, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let of = key.map_or_else(String::new, |key| format!("?key={}", percent_encode(&key)));
+    let path = format!("/v1/settings/changes{of}");
+    ask_and_print(ask, &path, |changes: &Vec<_>| print_changes(changes))
+}
+
+fn print_changes(changes: &[SettingChangeAnswer]) {
+    let registry = workload::settings();
+    Table::of(changes.iter().map(|it| (&it.change, it.at_date.as_deref())))
+        .spare("REVISION", 3, |(it, _)| it.revision)
+        .whole("KEY", |(it, _)| &it.key)
+        .cut("VALUE", |(it, _)| match &it.value {
+            Some(value) => shown(&registry, &it.key, value),
+            None => "(deleted)".to_owned(),
+        })
+        .spare("BY", 2, |(it, _)| &it.author)
+        .spare("AT", 1, |(it, date)| format_date(date, it.at))
+        .print();
 }

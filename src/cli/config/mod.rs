@@ -2,8 +2,6 @@
 
 mod describe;
 mod get;
-mod history;
-mod list;
 mod set;
 mod show;
 mod webhook;
@@ -97,7 +95,7 @@ Exit codes: 0 delivered, 1 not delivered, 3 no node answered, 4 outcome unknown"
 
 pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
     match command {
-        ConfigCommand::List(ask) => list::run(&ask),
+        ConfigCommand::List(ask) => show::list(&ask),
         ConfigCommand::Show { key, ask } => show::run(&key, &ask),
         ConfigCommand::Get { key: None, ask } => get::run_all(&ask),
         ConfigCommand::Get {
@@ -111,7 +109,7 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
             ask,
         } => set::run(key, Some(value), &write, &ask),
         ConfigCommand::Unset { key, write, ask } => set::run(key, None, &write, &ask),
-        ConfigCommand::History { key, ask } => history::run(key, &ask),
+        ConfigCommand::History { key, ask } => get::history(key, &ask),
         ConfigCommand::TestWebhook(ask) => webhook::test(&ask),
     }
 }

@@ -1,4 +1,4 @@
-//! `config show`: explains one setting.
+//! `config show` and `config list`: explain one setting, or list all with their values or defaults.
 
 use anyhow::ensure;
 use riftmesh_api::answers::SettingAnswer;
@@ -10,7 +10,7 @@ use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, missing, print_envelope};
-use crate::output::{Colour, paint, print_line, wrapped};
+use crate::output::{Colour, Table, paint, print_line, wrapped};
 
 /// The output width, that of a standard terminal.
 const COLUMNS: usize = 80;
@@ -60,4 +60,31 @@ fn print(setting: &DescribedSetting) {
     for lines in paragraphs.iter().filter(|lines| !lines.is_empty()) {
         print_line(&format!("{}\n", lines.join("\n")));
     }
+}
+
+pub fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
+    let envelope = ask.client().get::<Vec<SettingAnswer>>("/v1/settings")?;
+    let settings = SettingCatalogue::new(&envelope.answer).list();
+    print_envelope(ask, &envelope.with(settings), |settings| {
+        let (free, known): (Vec<_>, _) = settings.iter().partition(|setting| setting.free);
+        print_table("KEY", known);
+        if !free.is_empty() {
+            print_line("");
+            print_table("YOUR OWN KEY", free);
+        }
+        print_line("\n`riftmesh config show KEY` explains a setting.");
+    })
+}
+
+fn print_table(title: &str, settings: Vec<&DescribedSetting>) {
+    Table::of(settings)
+        .whole(title, |it| &it.key)
+        .cut("VALUE", |it| it.shown())
+        .cut("FROM", |it| match &it.set {
+            Some(set) if it.problem.is_some() => format!("INVALID, set by {}", set.author),
+            Some(set) => format!("set by {}", set.author),
+            None if it.default.is_some() => "default".to_owned(),
+            None => "not set".to_owned(),
+        })
+        .print();
 }

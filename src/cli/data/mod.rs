@@ -7,7 +7,6 @@ mod pull;
 mod push;
 mod risk;
 mod scrub;
-mod write_off;
 
 use std::path::PathBuf;
 
@@ -28,7 +27,7 @@ pub enum DataCommand {
     /// List the stores, and say which files would be lost without some nodes
     Risk(risk::RiskArgs),
     /// Stop listing the games and networks that are lost for good
-    WriteOff(write_off::WriteOffArgs),
+    WriteOff(risk::WriteOffArgs),
     /// Have a node compare its files with their hashes now
     Scrub(scrub::ScrubArgs),
     /// Export recorded games as arrays for numpy and PyTorch
@@ -54,7 +53,7 @@ pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
         DataCommand::Pull(args) => pull::run(args),
         DataCommand::Push(args) => push::run(args),
         DataCommand::Risk(args) => risk::run(args),
-        DataCommand::WriteOff(args) => write_off::run(args),
+        DataCommand::WriteOff(args) => risk::write_off(args),
         DataCommand::Scrub(args) => scrub::run(args),
         DataCommand::Export(args) => export::run(args),
         DataCommand::Inspect { segments, json } => inspect::run(segments, *json),

@@ -10,7 +10,7 @@ use riftmesh_storage::inspect::StoppedNode;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
-use super::stopped_node::{NodeArgs, load_state, open};
+use super::{NodeArgs, load_state, open};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
 use crate::output::{print_answer, print_line};

@@ -6,7 +6,7 @@ use riftmesh_raft::inspect::{EntryContent, EntryView, LogSummary};
 use riftmesh_storage::inspect::StoppedLog;
 use serde::Serialize;
 
-use super::stopped_node::{NodeArgs, open};
+use super::{NodeArgs, open};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
 use crate::output::{joined, print_answer, print_line, shown_or};

@@ -2,13 +2,16 @@
 
 mod archive;
 mod log;
-mod snapshot;
 mod state;
-mod stopped_node;
 
-use clap::Subcommand;
+use std::path::{Path, PathBuf};
 
-use self::stopped_node::NodeArgs;
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use riftmesh_raft::inspect;
+use riftmesh_raft::inspect::StoppedState;
+use riftmesh_storage::inspect::StoppedNode;
+
 use crate::cli::Exit;
 
 /// The `inspect` family.
@@ -58,7 +61,33 @@ pub fn run(command: &InspectCommand) -> anyhow::Result<Exit> {
     match command {
         InspectCommand::Log { node, from, count } => log::run(node, *from, *count),
         InspectCommand::State(node) => state::run(node),
-        InspectCommand::Snapshot(node) => snapshot::run(node),
+        InspectCommand::Snapshot(node) => state::snapshot(node),
         InspectCommand::Archive(node) => archive::run(node),
     }
+}
+
+/// Options shared by all `inspect` commands.
+#[derive(Debug, Clone, Args)]
+pub struct NodeArgs {
+    /// Data directory of a stopped node
+    pub(super) dir: PathBuf,
+    /// Print as JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+fn open(dir: &Path) -> anyhow::Result<StoppedNode> {
+    StoppedNode::open(dir).with_context(|| format!("cannot inspect {}", dir.display()))
+}
+
+/// Rebuilds the state from the snapshot and every entry of the log.
+fn load_state(node: &StoppedNode, args: &NodeArgs) -> anyhow::Result<StoppedState> {
+    let saved = node.snapshot()?.map(|snapshot| snapshot.saved);
+    let Some(log) = node.log()? else {
+        anyhow::bail!("{} holds no log: the node never voted", args.dir.display());
+    };
+    let entries = log.report.head.entries;
+    Ok(inspect::state(saved.as_ref(), entries, |from, to, max| {
+        log.entries(from, to, max)
+    })?)
 }

@@ -1,7 +1,6 @@
 //! `job`: submits, inspects and controls jobs. The hidden `job exec` is the entry point of a worker's child processes.
 
 mod change;
-mod exec;
 mod history;
 mod list;
 mod matching;
@@ -12,8 +11,13 @@ mod submit;
 mod task;
 mod watch;
 
-use clap::{Subcommand, ValueEnum};
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
 use riftmesh_api::tasks::TaskRef;
+use riftmesh_learning::DeviceChoice;
+use riftmesh_learning::device::choice::Gpu;
+use riftmesh_selfplay::runner::warm::WarmSettings;
 use riftmesh_statemachine::job::JobKind;
 
 use self::change::{JobChange, JobsArgs, change_help};
@@ -106,13 +110,13 @@ Exit codes: 0 deleted, 1 there is no such task, or it has not ended, 3 no voter 
     Reap,
     /// Run assignments from stdin (used by nodes)
     #[command(hide = true)]
-    Exec(exec::ExecArgs),
+    Exec(ExecArgs),
 }
 
 /// Recognises the commands that a node starts for its jobs. Building the parser would take longer than a short job.
 pub fn child_command(words: &[std::ffi::OsString]) -> Option<JobCommand> {
     if words == ["job", "exec"] {
-        return Some(JobCommand::Exec(exec::ExecArgs::default()));
+        return Some(JobCommand::Exec(ExecArgs::default()));
     }
     (words == ["job", "reap"]).then_some(JobCommand::Reap)
 }
@@ -154,6 +158,34 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Fetch(args) => task::files::fetch(&args),
         JobCommand::Delete(args) => task::delete(&args),
         JobCommand::Reap => Ok(riftmesh_tasks::process::reaper::run().map(|()| Exit::Ok)?),
-        JobCommand::Exec(args) => exec::run(args),
+        JobCommand::Exec(args) => exec(args),
     }
+}
+
+/// Options of `job exec`.
+#[derive(Debug, Default, Args)]
+pub struct ExecArgs {
+    /// Own this GPU and run assignments until stdin closes
+    #[arg(long, requires = "kernels", value_parser = parse_gpu)]
+    gpu: Option<Gpu>,
+    /// Folder for the GPU's compiled kernels
+    #[arg(long, requires = "gpu")]
+    kernels: Option<PathBuf>,
+}
+
+fn parse_gpu(text: &str) -> Result<Gpu, String> {
+    match text.parse() {
+        Ok(DeviceChoice::Gpu(gpu)) => Ok(gpu),
+        Ok(DeviceChoice::Auto | DeviceChoice::Cpu) | Err(_) => {
+            Err("expected a GPU, such as cuda:0".to_owned())
+        }
+    }
+}
+
+fn exec(args: ExecArgs) -> anyhow::Result<Exit> {
+    let warm = args.gpu.zip(args.kernels);
+    let warm = warm.map(|(gpu, kernels)| WarmSettings { gpu, kernels });
+    Ok(Exit::of(riftmesh_selfplay::runner::exec::run(
+        warm.as_ref(),
+    )))
 }

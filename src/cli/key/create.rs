@@ -1,4 +1,4 @@
-//! `key create`: creates an API key. The secret is generated here; the cluster receives its hash.
+//! `key create` and `key rotate`. The secret is generated here; the cluster receives its hash.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
 use riftmesh_statemachine::trust::rate::RequestRate;
 use serde::Serialize;
 
-use super::list::expiry;
+use super::expiry;
 use super::store::KeyStore;
 use crate::cli::Exit;
 use crate::output::{eprint_line, json, prepare_for_secret, print_line};
@@ -106,4 +106,36 @@ pub fn store_and_print(
         record.scope, record.id
     ));
     Ok(Exit::Ok)
+}
+
+/// Options of `key rotate`.
+#[derive(Debug, Args)]
+pub struct RotateKeyArgs {
+    /// Id or name, as shown by `key list`
+    id: String,
+    /// Time for which the old key keeps working, such as 1h [default: it is revoked at once]
+    #[arg(long, value_parser = parse_duration)]
+    grace: Option<Duration>,
+    #[command(flatten)]
+    store: KeyStore,
+}
+
+pub fn rotate(args: &RotateKeyArgs) -> anyhow::Result<Exit> {
+    let old = args.store.find(&args.id)?;
+    let (key, created) = (ApiKey::generate(), wall_clock());
+    let new = KeyRecord {
+        id: key.id(),
+        hash: key.hash(),
+        created,
+        expires: old
+            .expires
+            .map(|expires| created + expires.since(old.created)),
+        ..old
+    };
+    let verb = KeyVerb::Rotate {
+        old: old.id,
+        new: new.clone(),
+        grace: args.grace.map(Into::into),
+    };
+    store_and_print(&args.store, verb, &key, &new)
 }

@@ -1,20 +1,21 @@
 //! `key`: manages API keys.
 
 mod create;
-mod list;
 mod owner;
-mod rotate;
 mod store;
 
 use clap::Subcommand;
-use riftmesh_statemachine::trust::keys::KeyVerb;
+use riftmesh_base::Millis;
+use riftmesh_base::time::wall_clock;
+use riftmesh_httpd::keys::file as key_file;
+use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
 
-use self::create::NewKeyArgs;
+use self::create::{NewKeyArgs, RotateKeyArgs};
 use self::owner::OwnerArgs;
-use self::rotate::RotateKeyArgs;
 use self::store::KeyStore;
 use crate::cli::Exit;
-use crate::cli::common::query::print_done;
+use crate::cli::common::query::{ask_and_print, print_done};
+use crate::output::{Table, or_dash, print_answer, print_line};
 
 /// The `key` family.
 #[derive(Debug, Subcommand)]
@@ -65,10 +66,10 @@ Exit codes: 0 replaced, 1 refused, 3 no node answered, 4 outcome unknown")]
 pub fn run(command: KeyCommand) -> anyhow::Result<Exit> {
     match command {
         KeyCommand::Create(args) => create::run(args),
-        KeyCommand::List(store) => list::run(&store),
+        KeyCommand::List(store) => list(&store),
         KeyCommand::Owner(args) => owner::run(&args),
         KeyCommand::Revoke { id, store } => revoke(&id, &store),
-        KeyCommand::Rotate(args) => rotate::run(&args),
+        KeyCommand::Rotate(args) => create::rotate(&args),
     }
 }
 
@@ -77,4 +78,45 @@ fn revoke(wanted: &str, store: &KeyStore) -> anyhow::Result<Exit> {
     store.change(KeyVerb::Revoke(key.id))?;
     key.revoked = true;
     print_done(&store.ask, &key, &format!("key {} is revoked", key.id))
+}
+
+const DAY_MS: u64 = 24 * 3_600 * 1_000;
+
+fn list(store: &KeyStore) -> anyhow::Result<Exit> {
+    let Some(path) = &store.file else {
+        return ask_and_print(&store.ask, "/v1/keys", |keys: &Vec<KeyRecord>| {
+            print_keys(keys)
+        });
+    };
+    let keys = key_file::read(path)?;
+    print_answer(store.ask.json, &keys, || print_keys(&keys))?;
+    Ok(Exit::Ok)
+}
+
+fn print_keys(keys: &[KeyRecord]) {
+    if keys.is_empty() {
+        return print_line("no keys; `riftmesh key create --scope read` makes one");
+    }
+    let now = wall_clock();
+    let name = |key: &KeyRecord| or_dash(Some(&key.name).filter(|name| !name.is_empty()));
+    Table::of(keys)
+        .whole("ID", |key| key.id)
+        .cut("NAME", name)
+        .whole("SCOPE", |key| key.scope)
+        .spare("TENANT", 1, |key| or_dash(key.tenant.as_ref()))
+        .spare("RATE", 2, |key| or_dash(key.rate))
+        .spare("SIMULATIONS", 3, |key| or_dash(key.simulations))
+        .whole("EXPIRES", |key| expiry(key, now))
+        .print();
+}
+
+/// Says when a key expires, or that it has ended.
+fn expiry(key: &KeyRecord, now: Millis) -> String {
+    match key.expires.map(|expires| expires.since(now)) {
+        _ if key.revoked => "revoked".to_owned(),
+        None => "never".to_owned(),
+        Some(Millis(0)) => "expired".to_owned(),
+        Some(left) if left.0 >= 2 * DAY_MS => format!("in {}d", left.0.div_ceil(DAY_MS)),
+        Some(left) => format!("in {left}"),
+    }
 }

@@ -2,7 +2,6 @@
 
 mod change;
 mod list;
-mod show;
 
 use clap::Subcommand;
 use riftmesh_base::ConfigurationName;
@@ -63,7 +62,7 @@ Exit codes: 0 shown, 1 not on the list, 3 no node answered")]
 pub fn run(command: LearnCommand) -> anyhow::Result<Exit> {
     match command {
         LearnCommand::List(ask) => list::run(&ask),
-        LearnCommand::Show { configuration, ask } => show::run(configuration.as_ref(), &ask),
+        LearnCommand::Show { configuration, ask } => list::show(configuration.as_ref(), &ask),
         LearnCommand::Set(args) => change::set(args),
         LearnCommand::Unset(args) => change::unset(&args),
         LearnCommand::Add(args) => change::add(&args),

@@ -1,12 +1,15 @@
-//! `match`: compares two players.
+//! `match` and `tournament`: compare two players, or rate several in a round robin.
 
 use clap::Args;
 use riftmesh_base::ConfigurationName;
+use riftmesh_learning::matches::ratings::Pairing;
+use serde::Serialize;
 
-use super::match_context::{GamesArgs, MatchContext};
+use super::match_context::{GamesArgs, MatchContext, MatchResult};
 use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::values::parse_configuration;
+use crate::cli::ratings::{RatedPlayer, print_rated, rate_players, reference_of};
 use crate::output::{print_answer, print_text};
 
 /// Options of `match`.
@@ -47,4 +50,84 @@ pub fn run(args: &MatchArgs) -> anyhow::Result<Exit> {
         print_text(&played.line())
     })?;
     exit
+}
+
+/// Options of `tournament`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  riftmesh tournament hex8_2p random heuristic runs/net-1 runs/net-2 --games 60 --out runs/cup
+  riftmesh tournament hex8_2p heuristic 3 7 champion --cluster")]
+pub struct TournamentArgs {
+    /// Board and players, such as `hex8_2p`
+    #[arg(value_parser = parse_configuration)]
+    configuration: ConfigurationName,
+    /// Two or more players, written as for `match`
+    #[arg(required = true, num_args = 2..=64)]
+    players: Vec<PlayerArg>,
+    #[command(flatten)]
+    games: GamesArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct Tournament {
+    configuration: ConfigurationName,
+    /// The player whose rating is 0.
+    anchor: String,
+    ratings: Vec<RatedPlayer>,
+    matches: Vec<MatchResult>,
+    stopped: bool,
+}
+
+pub fn tournament(args: &TournamentArgs) -> anyhow::Result<Exit> {
+    let mut names: Vec<String> = args.players.iter().map(ToString::to_string).collect();
+    names.sort();
+    names.dedup();
+    anyhow::ensure!(
+        names.len() == args.players.len(),
+        "a player is named twice: list each player once"
+    );
+    let players = args.players.iter().enumerate();
+    let pairs: Vec<_> = players
+        .flat_map(|(index, player)| {
+            args.players[..index]
+                .iter()
+                .map(move |opponent| (player, opponent))
+        })
+        .collect();
+    let mut context = MatchContext::new(&args.games, &args.configuration, &pairs)?;
+    let mut matches = Vec::new();
+    let mut failure = None;
+    for (player, opponent) in pairs {
+        match context.play(player, opponent, matches.len() as u64) {
+            Ok(played) => matches.push(played),
+            Err(error) if matches.is_empty() => return Err(error),
+            Err(error) => failure = Some(error),
+        }
+        if context.is_stopped() || failure.is_some() {
+            break;
+        }
+    }
+    let pairings = matches.iter().map(|played| Pairing {
+        player: played.player.clone(),
+        opponent: played.opponent.clone(),
+        score: played.score.clone(),
+        is_promotion: false,
+    });
+    let ratings = rate_players(&pairings.collect::<Vec<_>>());
+    let tournament = Tournament {
+        configuration: args.configuration.clone(),
+        anchor: reference_of(&ratings).to_owned(),
+        ratings,
+        stopped: context.is_stopped() || failure.is_some(),
+        matches,
+    };
+    let exit = context.finish();
+    print_answer(args.games.local.json, &tournament, || {
+        print_rated(&tournament.ratings);
+        for played in &tournament.matches {
+            print_text(&played.line());
+        }
+    })?;
+    failure.map_or(exit, Err)
 }

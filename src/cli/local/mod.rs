@@ -12,7 +12,6 @@ pub mod output_dir;
 pub mod runner;
 pub mod selfplay;
 pub mod tactics;
-pub mod tournament;
 pub mod train;
 pub mod transfer;
 

@@ -4,15 +4,17 @@ mod events;
 mod leave;
 mod ping;
 mod testify;
-mod timing;
 
 use clap::Subcommand;
+use riftmesh_api::answers::TimingAnswer;
+use riftmesh_base::Millis;
 
 use self::ping::PingArgs;
 use self::testify::TestifyArgs;
 use crate::cli::Exit;
 use crate::cli::common::address::ignoring_login;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_of_node};
+use crate::output::print_text;
 
 /// The `mesh` family.
 #[derive(Debug, Subcommand)]
@@ -85,8 +87,27 @@ pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
             count,
             ask,
         } => events::run(*follow, node.as_deref(), *count, ask),
-        MeshCommand::Timing(ask) => timing::run(ask),
+        MeshCommand::Timing(ask) => {
+            print_of_node(ask, &ask.client().get("/v1/mesh/timing")?, print_timing)
+        }
         MeshCommand::Leave { force, ask } => leave::run(*force, ask),
         MeshCommand::Testify(args) => testify::run(args),
     }
+}
+
+fn print_timing(timing: &TimingAnswer) {
+    let frozen = Millis(timing.pause_tolerance_ms);
+    let (closed, unheard) = (
+        Millis(timing.closed_port_ms),
+        Millis(timing.unheard_jobs_ms),
+    );
+    let (down, ready) = (Millis(timing.silent_down_ms), Millis(timing.silent_jobs_ms));
+    let text = format!(
+        "a machine may be frozen for {frozen} without being declared down\n\
+         a process dies but its machine stays up: down {closed} after two others saw its port closed, jobs ready \
+         again soon after\n\
+         a machine falls silent: down everywhere within {down}\n    and its jobs ready again within {ready}\n\
+         only the leader loses contact with a worker: jobs ready again after {unheard}"
+    );
+    text.lines().for_each(print_text);
 }

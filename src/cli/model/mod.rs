@@ -2,21 +2,23 @@
 
 mod decide;
 mod export;
-mod import;
 mod inspect;
-mod lineage;
-mod list;
 mod show;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use clap::Subcommand;
+use riftmesh_api::answers::ModelEnteredAnswer;
+use riftmesh_api::model_bundle::pack;
 use riftmesh_base::ConfigurationName;
+use riftmesh_learning::net::checkpoint::read_manifest_bytes;
 
 use self::decide::DECIDE_EXAMPLES;
 use crate::cli::Exit;
+use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::order::OrderArgs;
-use crate::cli::common::query::{AskArgs, percent_encode};
+use crate::cli::common::query::{AskArgs, percent_encode, print_done};
 use crate::cli::common::values::parse_configuration;
 
 /// The `model` family.
@@ -135,10 +137,10 @@ Exit codes: 0 all is well, 1 something is wrong with the files")]
 
 pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
     match command {
-        ModelCommand::List { configuration, ask } => list::run(configuration.as_ref(), ask),
+        ModelCommand::List { configuration, ask } => show::list(configuration.as_ref(), ask),
         ModelCommand::Show { model, ask } => show::run(model, ask),
-        ModelCommand::Lineage { model, ask } => lineage::run(model, ask),
-        ModelCommand::Import { path, weights, ask } => import::run(ask, path, weights.as_deref()),
+        ModelCommand::Lineage { model, ask } => show::lineage(model, ask),
+        ModelCommand::Import { path, weights, ask } => import(ask, path, weights.as_deref()),
         ModelCommand::Export(args) => export::run(args),
         ModelCommand::Promote { model, ask } => decide::promote(model, ask),
         ModelCommand::Reject { model, reason, ask } => decide::reject(model, reason, ask),
@@ -154,4 +156,27 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
 /// Returns the route of the model that the command line names.
 fn model_path(wanted: &str) -> String {
     format!("/v1/models/{}", percent_encode(wanted))
+}
+
+/// Validates the model locally, so that errors are reported early, then uploads it.
+fn import(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result<Exit> {
+    let files = ModelFiles::find(path, weights)?;
+    files.read()?;
+    let weights = std::fs::read(&files.weights)
+        .with_context(|| format!("cannot read {}", files.weights.display()))?;
+    let parcel = pack(&read_manifest_bytes(&files.manifest)?, &weights);
+    let envelope = ask
+        .client()
+        .upload::<ModelEnteredAnswer>("/v1/models", &parcel)?;
+    print_done(ask, &envelope, &format_result(&envelope.answer))
+}
+
+fn format_result(entered: &ModelEnteredAnswer) -> String {
+    let (model, configuration) = (entered.model.short(), &entered.configuration);
+    match entered.is_new {
+        true => format!(
+            "{model} is a candidate for {configuration}: matches decide. `riftmesh model show {model}` shows its results"
+        ),
+        false => format!("the cluster knows {model} already: `riftmesh model show {model}`"),
+    }
 }

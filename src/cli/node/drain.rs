@@ -1,16 +1,20 @@
-//! `node drain` and `node undrain`: stop giving a node new jobs, and start again.
+//! `node drain`, `node undrain` and `node retire`: take a node out of the work, for a while or for good.
 
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use riftmesh_api::orders::Order;
-use riftmesh_base::Millis;
+use riftmesh_api::answers::{Envelope, MemberAnswer, RaftAnswer};
+use riftmesh_api::client::AskError;
+use riftmesh_api::orders::{Order, OrderAnswer};
 use riftmesh_base::duration::parse_duration;
+use riftmesh_base::{Millis, Role};
 
 use super::target::{NamedNode, target, wait_until_idle};
 use crate::cli::Exit;
+use crate::cli::common::nodes::{fetch_members, is_running, require_listed, resolve};
 use crate::cli::common::order::send_order;
-use crate::cli::common::query::print_done;
+use crate::cli::common::query::{AskArgs, print_done};
+use crate::cli::data::lose_last_copies;
 use crate::output::{eprint_line, json, print_line};
 
 pub const DRAIN_EXAMPLES: &str = "\
@@ -77,4 +81,95 @@ pub fn undrain(args: &NamedNode) -> anyhow::Result<Exit> {
     let envelope = send_order(&args.ask, Order::UndrainNode(member.node))?;
     let line = format!("{} gets work again", member.name);
     print_done(&args.ask, &envelope, &line)
+}
+
+/// Options of `node retire`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Example, on a voter's machine:
+  riftmesh node retire gpu-1 --reason \"rental ended\" --within 10m
+The node is drained, stores copy its files, its certificate is revoked and it is unregistered; its data directory can never rejoin.
+If interrupted, run the command again. Remove a voter with `raft remove-voter` first. A voter holds the certificate
+authority's key, so only deleting the credential from its machine keeps it out.
+Exit codes: 0 retired, 1 refused or not in time (run it again to resume), 3 no node answered, 4 outcome unknown")]
+pub struct RetireArgs {
+    #[command(flatten)]
+    target: NamedNode,
+    /// Reason to record
+    #[arg(long)]
+    reason: String,
+    /// Time allowed for the node's running jobs to finish
+    #[arg(long, value_parser = parse_duration, default_value = "10m")]
+    within: Duration,
+    /// Extra time to wait for the node after --within
+    #[arg(long, value_parser = parse_duration, default_value = "1m")]
+    wait: Duration,
+    /// Retire it although it has the last copy of some files
+    #[arg(long)]
+    lose_files: bool,
+}
+
+pub fn retire(args: &RetireArgs) -> anyhow::Result<Exit> {
+    let Some(envelope) = retire_node(args)? else {
+        eprint_line(
+            "it still holds jobs, or files without a copy; run the same command again to resume, or add --lose-files",
+        );
+        return Ok(Exit::Failed);
+    };
+    let line = format!("{} is retired", args.target.node);
+    print_done(&args.target.ask, &envelope, &line)
+}
+
+/// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node is not idle yet.
+fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError> {
+    let ask = &args.target.ask;
+    let found = resolve(&args.target.node, &fetch_members(ask)?)?;
+    found.check_unambiguous().map_err(AskError::Refused)?;
+    let member = require_listed(&args.target.node, found)?;
+    let node = member.node;
+    if member.role == Some(Role::Voter) {
+        check_not_raft_member(ask, &member)?;
+    }
+    // Keep an existing drain deadline if it is earlier.
+    let within = Millis::from(args.within);
+    if !member.draining || member.drained_in_ms.is_none_or(|left| left > within.0) {
+        let within = Some(within);
+        send_order(ask, Order::DrainNode { node, within })?;
+    }
+    let end = Instant::now() + args.within + args.wait;
+    let progress = wait_until_idle(ask, node, end)?;
+    if progress.member.jobs > 0 || !(progress.is_settled() || args.lose_files) {
+        return Ok(None);
+    }
+    if let Some(warning) = progress.warning().filter(|_| !args.lose_files) {
+        let cure = if is_running(&progress.member) {
+            "start a store that has room"
+        } else {
+            "start it, so that stores can copy them"
+        };
+        return Err(AskError::Refused(format!(
+            "{warning}; {cure}, or add --lose-files. `riftmesh data risk --without {node}` lists them"
+        )));
+    }
+    if member.role != Some(Role::Voter) {
+        let reason = args.reason.clone();
+        send_order(ask, Order::RevokeCertificate { node, reason })?;
+    }
+    if args.lose_files {
+        lose_last_copies(ask, node)?;
+    }
+    send_order(ask, Order::ForgetNode(node)).map(Some)
+}
+
+/// Refuses a node that is still a Raft member, because removing it from the roster is not enough.
+fn check_not_raft_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError> {
+    let raft: RaftAnswer = ask.client().get("/v1/raft")?.answer;
+    let members = &raft.status.members;
+    if members.iter().any(|known| known.node == member.node) {
+        let name = &member.name;
+        return Err(AskError::Refused(format!(
+            "{name} is a Raft member; run `riftmesh raft remove-voter {name}` first"
+        )));
+    }
+    Ok(())
 }

@@ -28,11 +28,10 @@ use riftmesh_storage::LogKind;
 use riftmesh_tasks::settings::TaskOffers;
 use riftmesh_transport::{ClusterAuthority, JoinToken};
 
-use super::api_args::ApiArgs;
-use super::file_args::FileArgs;
 use super::gpus::{find_devices, has_gpu, parse_gpu};
 use super::run_values::{
-    LogEngineArg, parse_label, parse_name, parse_silence, parse_tolerance, parse_zone, read_token,
+    ApiArgs, FileArgs, LogEngineArg, parse_label, parse_name, parse_silence, parse_tolerance,
+    parse_zone, read_token,
 };
 use crate::cli::Exit;
 use crate::cli::common::normalize::unless_empty;

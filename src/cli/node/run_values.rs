@@ -1,12 +1,19 @@
-//! Parses and validates the option values of `node run`.
+//! Parses and validates the option values of `node run`, and the groups of options for HTTPS and for files.
 
-use anyhow::Context;
-use clap::ValueEnum;
+use std::net::SocketAddr;
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+
+use anyhow::{Context, bail, ensure};
+use clap::{Args, ValueEnum};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::{NODE_NAME_BYTES_MAX, ZONE_BYTES_MAX};
+use riftmesh_base::size::{parse_mebibytes, parse_rate};
 use riftmesh_base::text::is_printable;
+use riftmesh_httpd::tls::parse_server_name;
 use riftmesh_membership::PAUSE_TOLERANCES;
+use riftmesh_node::runtime::config::{ApiConfig, FileConfig};
 use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::check_label;
 use riftmesh_storage::LogKind;
@@ -87,6 +94,78 @@ pub fn parse_silence(text: &str) -> Result<Millis, String> {
     Err(format!(
         "{SILENCE_MIN} or more: healthy jobs are silent for several seconds"
     ))
+}
+
+/// `--api` and its certificate.
+#[derive(Debug, Args)]
+pub struct ApiArgs {
+    /// Also serve the API and the page over HTTPS at this address, such as `0.0.0.0:7443`, to callers with a key from
+    /// `riftmesh key create`
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    api: Option<SocketAddr>,
+    /// PEM certificate chain for --api, reloaded when it changes. Default: one from the cluster's authority
+    #[arg(long, value_name = "FILE")]
+    api_cert: Option<PathBuf>,
+    /// PEM private key of --api-cert
+    #[arg(long, value_name = "FILE")]
+    api_cert_key: Option<PathBuf>,
+    /// Names by which clients reach --api, besides this machine's host name and addresses
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_server_name)]
+    api_name: Vec<String>,
+}
+
+impl ApiArgs {
+    /// Checks the combination here rather than in clap, because the options may be split between a file and the
+    /// command line.
+    pub(super) fn check(self) -> anyhow::Result<Option<ApiConfig>> {
+        let names = self.api_name;
+        let files = match (self.api_cert, self.api_cert_key) {
+            (Some(_), None) | (None, Some(_)) => bail!("give both --api-cert and --api-cert-key"),
+            (certificate, key) => certificate.zip(key),
+        };
+        ensure!(
+            files.is_none() || names.is_empty(),
+            "--api-name cannot add names to --api-cert; give only one of them"
+        );
+        ensure!(
+            self.api.is_some() || (files.is_none() && names.is_empty()),
+            "--api-cert and --api-name need --api ADDRESS:PORT"
+        );
+        Ok(self.api.map(|address| ApiConfig {
+            address,
+            files,
+            names,
+        }))
+    }
+}
+
+/// A node's limits for files.
+#[derive(Debug, Args)]
+pub struct FileArgs {
+    /// Room for copies of the cluster's files, such as `200GB`. Give it to workers that stay, not to
+    /// rentals. Default: on a voter a fifth of the disk, at most 50GiB; a worker stores no copies
+    #[arg(long, value_name = "SIZE", value_parser = parse_mebibytes::<u32>)]
+    pub store: Option<u32>,
+    /// Rate at which the node sends files to all others together, such as `5MB/s` or `40Mbit/s`
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    upload_limit: Option<NonZeroU64>,
+    /// Rate at which the node receives files
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    download_limit: Option<NonZeroU64>,
+}
+
+impl FileArgs {
+    pub fn check(self) -> anyhow::Result<FileConfig> {
+        anyhow::ensure!(
+            self.store != Some(0),
+            "--store 0: a voter needs room for the networks; a worker stores nothing without this option"
+        );
+        Ok(FileConfig {
+            store: self.store.map(|mebibytes| u64::from(mebibytes) << 20),
+            upload_limit: self.upload_limit,
+            download_limit: self.download_limit,
+        })
+    }
 }
 
 #[cfg(test)]

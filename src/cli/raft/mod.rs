@@ -1,17 +1,15 @@
 //! `raft`: manages Raft membership, leadership and snapshots.
 
 mod change;
-mod remove_voter;
-mod snapshot;
 mod status;
-mod transfer_leader;
 
 use clap::Subcommand;
+use riftmesh_api::answers::SnapshotAnswer;
 use riftmesh_raft::MemberOrder;
 
 use self::change::{ChangeArgs, change};
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_done};
 
 /// The `raft` family.
 #[derive(Debug, Subcommand)]
@@ -35,7 +33,7 @@ Example:
 The removal is refused if the remaining voters could not form a quorum, or if it
 has the last copy of a file: `riftmesh node drain v2 --wait 1h` moves its files.
 Exit codes: 0 removed, 1 refused or not done in time, 3 no node answered, 4 outcome unknown")]
-    RemoveVoter(remove_voter::RemoveVoterArgs),
+    RemoveVoter(change::RemoveVoterArgs),
     /// Hand leadership to another voter
     #[command(after_help = "\
 Example:
@@ -74,8 +72,19 @@ pub fn run(command: &RaftCommand) -> anyhow::Result<Exit> {
             let (node, address) = found.to_add()?;
             Ok(MemberOrder::AddVoter { node, address })
         }),
-        RaftCommand::RemoveVoter(args) => remove_voter::run(args),
-        RaftCommand::TransferLeader { node, ask } => transfer_leader::run(node.as_deref(), ask),
-        RaftCommand::Snapshot(ask) => snapshot::run(ask),
+        RaftCommand::RemoveVoter(args) => change::remove_voter(args),
+        RaftCommand::TransferLeader { node, ask } => change::transfer_leader(node.as_deref(), ask),
+        RaftCommand::Snapshot(ask) => snapshot(ask),
     }
+}
+
+fn snapshot(ask: &AskArgs) -> anyhow::Result<Exit> {
+    let made = ask
+        .client()
+        .post::<SnapshotAnswer>("/v1/raft/snapshot", &())?;
+    let line = format!(
+        "snapshot up to entry {} on {}",
+        made.answer.index, made.name
+    );
+    print_done(ask, &made, &line)
 }

@@ -1,17 +1,21 @@
 //! `snapshot`: saves, inspects and restores the replicated state. `backup` also saves the files.
 
 mod file;
-mod restore;
 mod restored_node;
-mod save;
 
-use std::path::PathBuf;
+use std::io::Write;
+use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use clap::Subcommand;
+use riftmesh_node::runtime::config::reach::own_address;
+use riftmesh_raft::snapshot_file::FILE_BYTES_MAX;
+use riftmesh_userio::output::{OutputFile, Replace};
 
 use self::file::{FileAnswer, read};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
+use crate::output::{eprint_line, print_answer};
 
 pub use self::restored_node::{RestoreAnswer, RestoreTarget, RestoredNode, SavedState};
 
@@ -65,11 +69,50 @@ Exit codes: 0 restored, 1 refused, and nothing was changed")]
 
 pub fn run(command: &SnapshotCommand) -> anyhow::Result<Exit> {
     match command {
-        SnapshotCommand::Save { file, stale, ask } => save::run(file, *stale, ask),
+        SnapshotCommand::Save { file, stale, ask } => save(file, *stale, ask),
         SnapshotCommand::Inspect { file, json } => {
             FileAnswer::of(file, &read(file)?)?.print(*json)?;
             Ok(Exit::Ok)
         }
-        SnapshotCommand::Restore { file, target } => restore::run(file, target),
+        SnapshotCommand::Restore { file, target } => restore(file, target),
     }
+}
+
+fn save(file: &Path, is_stale: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
+    // The state has the parameters of users' jobs in clear.
+    let mut output = OutputFile::create_private(file, Replace::Nothing)?;
+    let read = if is_stale { "?read=stale" } else { "" };
+    let bytes = ask
+        .client()
+        .download(&format!("/v1/raft/snapshot{read}"), FILE_BYTES_MAX as u64)?;
+    // Validate the download as a restore would, before saving it as a backup.
+    let answer = FileAnswer::of(file, &bytes)?;
+    output.write_all(&bytes)?;
+    output.finish()?;
+    answer.print(ask.json)?;
+    if !ask.json {
+        eprint_line(
+            "a snapshot holds no games, networks or files of jobs; `riftmesh backup create` saves them",
+        );
+    }
+    Ok(Exit::Ok)
+}
+
+fn restore(file: &Path, target: &RestoreTarget) -> anyhow::Result<Exit> {
+    let RestoreTarget { dir, listen, json } = target;
+    let address = own_address(listen).context("--listen")?;
+    // Validate the whole file before creating anything.
+    let saved = SavedState::read(&read(file)?);
+    let saved =
+        saved.with_context(|| format!("{} is not an intact saved snapshot", file.display()))?;
+    let answer = RestoredNode::begin(dir)?.finish(saved, address, |state, node| {
+        state.restart_on(node, |_| false)
+    })?;
+    print_answer(*json, &answer, || {
+        answer.print(listen);
+        eprint_line(
+            "a snapshot holds no games, networks or files of jobs: copy an old `blobs` folder into it, if there is one",
+        );
+    })?;
+    Ok(Exit::Ok)
 }

@@ -21,8 +21,7 @@ use crate::cli::Exit;
 use crate::cli::common::credential::CredentialArgs;
 use crate::cli::common::order::order_client;
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::rights::RightsArgs;
-use crate::cli::common::values::RoleArg;
+use crate::cli::common::values::{RightsArgs, RoleArg};
 use crate::output::{count, eprint_line, json, prepare_for_secret, print_line};
 
 /// Nine voters with four addresses each.

@@ -12,8 +12,7 @@ use riftmesh_transport::JoinToken;
 
 use super::create::TokenTerms;
 use crate::cli::common::credential::CredentialArgs;
-use crate::cli::common::rights::RightsArgs;
-use crate::cli::common::values::RoleArg;
+use crate::cli::common::values::{RightsArgs, RoleArg};
 use crate::output::print_line;
 
 const LIFE: Duration = Duration::from_secs(3_600);
