@@ -89,7 +89,7 @@ pub fn read(path: &Path) -> anyhow::Result<JournalText> {
     for (number, line) in bytes[..end].split(|byte| *byte == b'\n').enumerate() {
         match serde_json::from_slice(line) {
             Ok(entry) => text.entries.push(entry),
-            // A write that failed before its first byte leaves an empty line.
+            // Earlier releases left an empty line after a write that failed before its first byte.
             Err(_) if line.is_empty() => {}
             Err(error) => text
                 .unreadable
