@@ -180,6 +180,10 @@ impl From<Cause> for Refusal {
             Cause::UnknownUpload { blob } => {
                 Unknown(format!("upload {}; upload it again", blob.short()))
             }
+            Cause::OverQuota { quota: 0, .. } => Conflict(
+                "the tenant has no room for these files; raise `tasks.quota-mib`, or start a node with a larger `--store`"
+                    .to_owned(),
+            ),
             Cause::OverQuota { quota, .. } => Conflict(format!(
                 "the tenant's files would pass its quota of {} MiB; delete jobs, or raise `tasks.quota-mib`",
                 quota >> 20

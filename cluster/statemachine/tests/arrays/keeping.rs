@@ -278,19 +278,18 @@ fn the_files_of_an_attempt_last_as_long_as_it_does() {
 }
 
 #[test]
-fn finished_jobs_keep_their_files_while_the_stores_are_short_of_disk() {
-    let mut cluster = Cluster::new();
-    let offer = StoreOffer {
-        budget: 10,
-        zone: None,
+fn finished_jobs_wait_for_the_stores_but_not_for_each_other() {
+    let (mut cluster, node) = (Cluster::new(), NodeId(2));
+    let offer = |budget| {
+        let verb = FileVerb::Offer(Some(StoreOffer { budget, zone: None }));
+        Body::Files { node, verb }
     };
-    let (node, verb) = (NodeId(2), FileVerb::Offer(Some(offer)));
-    cluster.apply(Body::Files { node, verb });
-    assert_eq!(cluster.state.task_quota(), 5);
-    cluster.submit(task_of(""));
-    cluster.submit(task_of(""));
-    let granted = cluster.claim(2, 3);
-    let mut upload_half = |attempt: usize, name: &str| {
+    cluster.apply(offer(10));
+    for _ in 0..3 {
+        cluster.submit(task_of(""));
+    }
+    let granted = [cluster.claim(1, 0), cluster.claim(2, 0)].concat();
+    let upload_half = |cluster: &mut Cluster, attempt: usize, name: &str| {
         let (job, token) = (granted[attempt].grant.job, granted[attempt].grant.token);
         assert_eq!(cluster.state.attempt_quota(job, token, 101 << 30), None);
         let files = vec![NewUpload {
@@ -307,8 +306,11 @@ fn finished_jobs_keep_their_files_while_the_stores_are_short_of_disk() {
         };
         cluster.apply(Body::Task(upload)) == Reply::Done
     };
-    for (attempt, name) in [(0, "a"), (1, "b"), (0, "c"), (1, "d")] {
-        assert!(upload_half(attempt, name), "{name}");
+    assert!(!upload_half(&mut cluster, 0, "a"));
+    cluster.apply(offer(40));
+    assert_eq!(cluster.state.task_quota(), 20);
+    for (turn, name) in ["a", "b", "c", "d", "e", "f"].into_iter().enumerate() {
+        assert!(upload_half(&mut cluster, turn % 3, name), "{name}");
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use riftmesh_api::client::CallFailure;
-use riftmesh_base::{BlobHash, JobId};
+use riftmesh_base::BlobHash;
 use riftmesh_statemachine::bounds::LOG_TEXT_BYTES_MAX;
 use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::reply::Refusal;
@@ -83,10 +83,10 @@ fn is_final(failure: &CallFailure) -> bool {
 }
 
 /// Makes a call. For a job that is done it goes on until it succeeds or fails for good, because running the job again
-/// would repeat its effects and make no room.
+/// would repeat its effects and make no room. `tell` gets the first failure that it waits out.
 async fn persist<T, F: Future<Output = Result<T, CallFailure>>>(
-    job: JobId,
     is_done: bool,
+    tell: impl Fn(&CallFailure),
     call: impl Fn() -> F,
 ) -> Result<T, CallFailure> {
     let mut is_told = false;
@@ -94,7 +94,7 @@ async fn persist<T, F: Future<Output = Result<T, CallFailure>>>(
         match call().await {
             Err(failure) if is_done && !is_final(&failure) => {
                 if !std::mem::replace(&mut is_told, true) {
-                    tracing::warn!(%job, "the job is done, and waits until its files are stored: {failure}");
+                    tell(&failure);
                 }
             }
             outcome => return outcome,
@@ -114,9 +114,9 @@ impl Programs {
         folders: [Option<PathBuf>; 2],
         signal: &mut watch::Receiver<GrantSignal>,
     ) -> TaskEnding {
-        let (log, mut ending) = (log.copy(), TaskEnding::from(result));
-        ending.log = tail_of(&log);
-        if !is_long(&log) && folders == [None, None] {
+        let (printed, mut ending) = (log.copy(), TaskEnding::from(result));
+        ending.log = tail_of(&printed);
+        if !is_long(&printed) && folders == [None, None] {
             return ending;
         }
         let is_done = matches!(ending.result, TaskResult::Done(_));
@@ -162,16 +162,21 @@ impl Programs {
         &self,
         grant: &TaskGrant,
         is_done: bool,
-        log: TaskLog,
+        log: &OpenLog,
         workspace: Workspace,
         folders: [Option<PathBuf>; 2],
     ) -> anyhow::Result<([Option<StoredFolder>; 2], Option<EndingLog>)> {
         let (job, token) = (grant.job, grant.token);
-        let level = persist(job, is_done, || self.client.level(10, COPY_PATIENCE)).await?;
+        let tell = |failure: &CallFailure| {
+            let text = format!("the job is done, and waits until its files are stored: {failure}");
+            tracing::warn!(%job, "{text}");
+            log.append(format!("riftmesh: {text}\n").as_bytes());
+        };
+        let level = persist(is_done, tell, || self.client.level(10, COPY_PATIENCE)).await?;
         let mut packer = OutputPacker {
             workspace,
             keeps_layout: level >= 10,
-            log,
+            log: log.copy(),
         };
         let stored = self.blobs.new_files(move |files| {
             let [output, state] =
@@ -186,7 +191,7 @@ impl Programs {
         let (stored, files) = stored.await?;
         let uploader = || Uploader::Attempt { job, token };
         let publish = || files.publish(&self.client, uploader(), false, COPY_PATIENCE);
-        persist(job, is_done, publish).await?;
+        persist(is_done, tell, publish).await?;
         Ok(stored)
     }
 }
@@ -214,7 +219,7 @@ mod tests {
                 calls.set(calls.get() + 1);
                 std::future::ready((calls.get() == 100).then_some(()).ok_or_else(failure))
             };
-            assert_eq!(persist(JobId(1), is_done, call).await.is_ok(), is_stored);
+            assert_eq!(persist(is_done, |_| (), call).await.is_ok(), is_stored);
             assert_eq!(calls.get(), if is_stored { 100 } else { 1 });
         }
     }

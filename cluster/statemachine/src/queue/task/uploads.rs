@@ -429,8 +429,8 @@ impl State {
 
     /// Returns the limit for the next files of an attempt that has `bytes` in all, or `None` if they can never be kept.
     ///
-    /// Finished work is worth more than an exact quota, so it waits only while its tenant is beyond the quota. An attempt
-    /// that has begun may finish, or several would wait for each other's room.
+    /// Finished work is worth more than an exact quota, so it may begin up to twice the quota. What has begun may finish,
+    /// or several attempts would wait for each other's room.
     pub fn attempt_quota(&self, job: JobId, token: FencingToken, bytes: u64) -> Option<u64> {
         let entered = self.tasks.uploads.attempts.get(&(job, token));
         let entered: Option<u64> = entered.map(|(tenant, files)| {
@@ -440,7 +440,9 @@ impl State {
         let quota = self.task_quota();
         (bytes.max(entered.unwrap_or(0)) <= self.full_task_quota()).then(|| match entered {
             Some(_) => u64::MAX - 1,
-            None => quota + quota.max(bytes),
+            None if bytes <= quota => 2 * quota,
+            // The stores are too small for now. Filling them with a part would hold up every other tenant.
+            None => 0,
         })
     }
 
