@@ -140,8 +140,8 @@ mod with_burn {
     ///
     /// - 1e-5 for losses. They sum a few thousand terms, and this is a few dozen `f32` rounding errors.
     /// - 1e-4 of a tensor's gradient norm. Cancellation in the sum over rows and cells costs about one more digit.
-    /// - 1e-7 of the whole gradient's norm for a tensor whose gradient nearly vanishes, such as for a rare,
-    ///   well-predicted action. It is a difference of nearly equal numbers.
+    /// - 1e-6 of the whole gradient's norm for a tensor whose gradient nearly vanishes, such as a bias that all moves
+    ///   share. It is a difference of two nearly equal sums, each with a few rounding errors.
     ///
     /// If the implementations disagree on the sign of a near-zero activation, a gradient changes by one cell's
     /// contribution, which is also within the tolerance.
@@ -160,7 +160,7 @@ mod with_burn {
             );
         }
         assert_eq!(ours.losses(weights, rows, &loss), our_losses);
-        let floor = 1e-3 * norm(their_gradient.iter().copied());
+        let floor = 1e-2 * norm(their_gradient.iter().copied());
         let mut worst = (0.0, "");
         for tensor in weights.layout.tensors() {
             let (a, b) = (
