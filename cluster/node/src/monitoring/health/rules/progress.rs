@@ -124,8 +124,7 @@ fn uncopied_outputs(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
     facts.awaiting_copies.iter().map(move |(job, files)| {
         let summary =
             format!("task {job} has run, but for over {after} no store has copied its files");
-        let advice =
-            "`riftmesh data risk` lists the stores; start those that are down, or add one";
+        let advice = "`riftmesh data risk` lists the stores; start those that are down, or add one";
         RuleFinding::new(Code::JobStalled, &job.to_string(), summary, advice)
             .unless_moving((job.0, *files), after)
     })
