@@ -39,7 +39,7 @@ pub fn old_worker_got_jobs(folder: &Path, worker: &NodePlan) -> anyhow::Result<F
 fn read(folder: &Path, node: &NodePlan) -> anyhow::Result<String> {
     let path = cluster::log_path(folder, node);
     let log = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    Ok(String::from_utf8_lossy(&log).into_owned())
+    Ok(String::from_utf8_lossy_owned(log))
 }
 
 fn judge(logs: &[(&str, String)]) -> [Finding; 2] {

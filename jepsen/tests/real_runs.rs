@@ -29,7 +29,7 @@ fn harness(store: &Path, line: &str) -> Command {
 /// Checks the exit code, and returns all output.
 fn exits(command: &mut Command, code: i32) -> String {
     let output = command.output().unwrap();
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     assert_eq!(output.status.code(), Some(code), "{text}");
     text
 }
@@ -105,7 +105,7 @@ fn processes_of(store: &Path, with: &str) -> usize {
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
     let lines = processes.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
     lines
-        .map(|line| String::from_utf8_lossy(&line).into_owned())
+        .map(String::from_utf8_lossy_owned)
         .filter(|line| line.contains(&store) && line.split('\0').any(|word| word == with))
         .count()
 }

@@ -50,6 +50,9 @@ impl MemberChanges {
     }
 }
 
+/// foca has its own version of postcard.
+pub(crate) type CodecError = <PostcardCodec as Codec<NodeIdentity>>::Error;
+
 pub(crate) struct RecordingCodec {
     codec: PostcardCodec,
     member_changes: MemberChanges,
@@ -65,17 +68,17 @@ impl RecordingCodec {
 }
 
 impl Codec<NodeIdentity> for RecordingCodec {
-    type Error = postcard::Error;
+    type Error = CodecError;
 
     fn encode_header(
         &mut self,
         header: &Header<NodeIdentity>,
         buf: impl BufMut,
-    ) -> Result<(), postcard::Error> {
+    ) -> Result<(), CodecError> {
         self.codec.encode_header(header, buf)
     }
 
-    fn decode_header(&mut self, buf: impl Buf) -> Result<Header<NodeIdentity>, postcard::Error> {
+    fn decode_header(&mut self, buf: impl Buf) -> Result<Header<NodeIdentity>, CodecError> {
         self.codec.decode_header(buf)
     }
 
@@ -83,13 +86,13 @@ impl Codec<NodeIdentity> for RecordingCodec {
         &mut self,
         member: &Member<NodeIdentity>,
         buf: impl BufMut,
-    ) -> Result<(), postcard::Error> {
+    ) -> Result<(), CodecError> {
         // Record first, because the member has changed even if encoding fails.
         self.member_changes.note(member.clone());
         self.codec.encode_member(member, buf)
     }
 
-    fn decode_member(&mut self, buf: impl Buf) -> Result<Member<NodeIdentity>, postcard::Error> {
+    fn decode_member(&mut self, buf: impl Buf) -> Result<Member<NodeIdentity>, CodecError> {
         self.codec.decode_member(buf)
     }
 }

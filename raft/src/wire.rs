@@ -176,7 +176,7 @@ impl Request {
                     check_id(Some(entry.log_id))?;
                     let found = entry.log_id.index;
                     let next = format!("entry {found} where {index} should be");
-                    (found == index).then_some(()).ok_or(next)
+                    (found == index).ok_or(next)
                 })
             }
             Self::Vote(rpc) | Self::PreVote(rpc) => {
@@ -243,16 +243,14 @@ pub(crate) fn check_commit(append: &Append) -> Result<(), String> {
 fn check_vote(vote: &Vote) -> Result<(), String> {
     let term = vote.leader_id.term;
     let reason = || format!("term {term} is beyond any that a cluster reaches");
-    (term < NUMBER_MAX).then_some(()).ok_or_else(reason)
+    (term < NUMBER_MAX).ok_or_else(reason)
 }
 
 fn check_id(id: Option<LogId>) -> Result<(), String> {
     let Some(id) = id else { return Ok(()) };
     let (index, term) = (id.index, id.leader_id.term);
     let reason = || format!("entry {index} of term {term} is beyond any that a cluster reaches");
-    (index < NUMBER_MAX && term < NUMBER_MAX)
-        .then_some(())
-        .ok_or_else(reason)
+    (index < NUMBER_MAX && term < NUMBER_MAX).ok_or_else(reason)
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -47,6 +47,9 @@ impl Fixture {
         let authority = voter.run("cert authority");
         fs::write(folder.path().join("ca.pem"), &authority).unwrap();
         let roots = [Certificate::from_pem(authority.as_bytes()).unwrap()];
+        let tls = TlsConfig::builder()
+            .root_certs(roots.into())
+            .unversioned_rustls_crypto_provider(riftmesh_transport::crypto_provider());
         let config = ureq::Agent::config_builder()
             .proxy(None)
             .http_status_as_error(false)
@@ -54,7 +57,7 @@ impl Fixture {
             // A refused request's body is not read, so its connection may close.
             .max_idle_connections(0)
             .timeout_global(Some(Duration::from_secs(30)))
-            .tls_config(TlsConfig::builder().root_certs(roots.into()).build());
+            .tls_config(tls.build());
         Self {
             voter,
             worker,

@@ -1,7 +1,5 @@
 //! End-to-end tests that run the real binary, with real processes and ports.
 
-#![expect(clippy::expect_used, clippy::unwrap_used, reason = "tests")]
-
 mod clients;
 mod cluster;
 mod command;

@@ -47,7 +47,7 @@ fn joining_node_exits_promptly_on_sigterm() {
     };
 
     let seeds = silent.local_addr().unwrap().to_string();
-    machine.start(&seeds, &format!("--join {}", &*token.to_text()));
+    machine.start(&seeds, &format!("--join {}", *token.to_text()));
     wait("the join request", &[&machine], || {
         machine.log().find("asking to join the cluster")
     });

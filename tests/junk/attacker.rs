@@ -261,7 +261,7 @@ fn client(members: &LiveMembers) -> Result<quinn::ClientConfig, Box<dyn Error>> 
     roots.add(CertificateDer::from(authority.contents().to_vec()))?;
     let key = PrivateKeyDer::try_from(key.contents().to_vec())?;
     let chain = vec![CertificateDer::from(certificate.contents().to_vec())];
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = riftmesh_transport::crypto_provider();
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_root_certificates(roots)

@@ -4,10 +4,6 @@
 //!
 //! The default run takes a few seconds. An argument sets the number of messages:
 //! `cargo test --release -p riftmesh-tests --test junk -- 1000000`.
-#![expect(
-    clippy::print_stdout,
-    reason = "a test program reports to its runner on standard output"
-)]
 
 mod attacker;
 mod members;

@@ -2,8 +2,6 @@
 //!
 //! They wrote the fixtures in `data`. A failure here calls for a fix in the product, never for new fixtures.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
-
 mod client;
 mod commands;
 mod da96ae3;

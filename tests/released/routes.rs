@@ -95,7 +95,6 @@ fn assert_fields(voters: &[&RunningVoter]) {
         missing.retain(|_, fields| !fields.is_empty());
         missing
             .is_empty()
-            .then_some(())
             .ok_or_else(|| format!("missing fields: {missing:#?}"))
     });
 }

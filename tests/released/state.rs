@@ -53,7 +53,6 @@ pub fn upgrade(voter: &RunningVoter) {
         let refusal = String::from_utf8(voter.until_exit(1, "cluster upgrade").stderr).unwrap();
         refusal
             .contains(&format!("at level {LEVEL}"))
-            .then_some(())
             .ok_or(refusal)
     });
 }
@@ -199,7 +198,7 @@ fn a_voter_that_is_killed_while_it_raises_its_level_loses_nothing() {
         let state = sandbox.json(&format!("inspect state {dir}"));
         assert_contains(&state, &json!({"violations": []}));
         let raised = state["summary"]["level"] == 9;
-        raised.then_some(()).ok_or_else(|| state.to_string())
+        raised.ok_or_else(|| state.to_string())
     });
     check_cluster(&start(), &AT_SHUTDOWN);
 }

@@ -3,10 +3,6 @@
 //! Without arguments, this is a test program: it runs the random-fault simulation and each fixed scenario on a few
 //! seeds, some twice to compare their traces. `run` replays one seed, and `soak` runs seeds until a time limit. All
 //! randomness comes from the seed, including the process's entropy, so failures are reproducible.
-#![expect(
-    clippy::print_stdout,
-    reason = "a test program reports to its runner on standard output"
-)]
 
 mod entropy;
 mod many;

@@ -32,10 +32,6 @@ fn run_deterministic<T>(seed: u64, work: impl Future<Output = T>) -> T {
         .enable_time()
         .start_paused(true)
         .build();
-    #[expect(
-        clippy::expect_used,
-        reason = "without a runtime there is no simulation"
-    )]
     let outcome = runtime.expect("a runtime").block_on(work);
     drop(done);
     outcome

@@ -110,7 +110,6 @@ impl SimulatedDisk {
     }
 
     /// Returns a new disk with a copy of this disk's durable contents.
-    #[expect(clippy::expect_used, reason = "memory does not fail")]
     pub fn copy(&self, seed: Seed) -> Self {
         let snapshots = MemorySnapshots::default();
         if let Some(saved) = self.0.snapshots.load().expect("it is in memory") {
@@ -210,10 +209,6 @@ impl SimulatedDisk {
         }
     }
 
-    #[expect(
-        clippy::expect_used,
-        reason = "memory does not fail, and the log store is correct or the simulation must stop"
-    )]
     fn write(&self, content: &mut Content, ops: &[LogOp]) {
         self.0
             .log

@@ -14,7 +14,6 @@ pub const GAMES_PER_JOB: u32 = 3;
 /// Slots of a worker; every job takes one.
 pub const WORKER_SLOTS: u16 = 2;
 
-#[expect(clippy::expect_used, reason = "a literal that is well formed")]
 pub fn configuration() -> ConfigurationName {
     "hex8_2p".parse().expect("a well-formed name")
 }

@@ -3,6 +3,7 @@
 //! The format is postcard: compact, stable across platforms and not self-describing. Records on disk are wrapped by
 //! [`seal`], so that a truncated, corrupt or unrelated file is detected before it is decoded.
 
+use postcard::DeserializerError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -38,12 +39,13 @@ pub enum DecodeError {
 /// Panics if `value` contains a sequence of unknown length. No type encoded in this workspace does.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Room for a typical call, which would otherwise be moved four times as it grows.
-    let bytes = Vec::with_capacity(128);
+    let mut bytes = Vec::with_capacity(128);
     #[expect(
         clippy::expect_used,
         reason = "postcard fails only for sequences of unknown length, which no type here has"
     )]
-    postcard::to_extend(value, bytes).expect("every encoded type knows its length")
+    postcard::to_extend(value, &mut bytes).expect("every encoded type knows its length");
+    bytes
 }
 
 /// Reads a value that must fill `bytes` exactly.
@@ -59,7 +61,13 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 /// Decodes a value from the start of `bytes` and returns it with the remaining bytes. This can be used to read only the
 /// leading fields of a struct.
 pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
-    postcard::take_from_bytes(bytes).map_err(|e| DecodeError::Malformed(e.to_string()))
+    postcard::take_from_bytes(bytes).map_err(|error| {
+        DecodeError::Malformed(match error {
+            // postcard calls this "Pop".
+            DeserializerError::Decode(postcard::DecodeError::Pop(_)) => "it ends early".to_owned(),
+            error => error.to_string(),
+        })
+    })
 }
 
 /// The header size of a sealed record: magic (4), version (2), length (4), CRC-32 of version, length and payload (4).

@@ -109,27 +109,36 @@ macro_rules! decimal_id {
 
 hex_id!(
     /// Identifies a node for the lifetime of its data directory. Never reused: a node with a wiped disk gets a new id.
-    NodeId, "node id"
+    NodeId,
+    "node id"
 );
 hex_id!(
     /// Identifies a join token. The id is public, unlike the secret that the token also contains.
-    JoinTokenId, "join token id"
+    JoinTokenId,
+    "join token id"
 );
 hex_id!(
     /// Identifies an API key. The id is public, unlike the secret that the key also contains.
-    ApiKeyId, "key id"
+    ApiKeyId,
+    "key id"
 );
 decimal_id!(
     /// Identifies a job in the replicated queue. Increases in submission order within a cluster.
-    JobId, "job id", "j"
+    JobId,
+    "job id",
+    "j"
 );
 decimal_id!(
     /// Identifies a worker's session with the leader.
-    SessionId, "session id", "s"
+    SessionId,
+    "session id",
+    "s"
 );
 decimal_id!(
     /// The fencing token of a grant: `log index << 16 | ordinal`. Strictly increases in log order.
-    FencingToken, "token", "t"
+    FencingToken,
+    "token",
+    "t"
 );
 
 impl FencingToken {
@@ -229,16 +238,25 @@ macro_rules! hex_bytes {
 
 hex_bytes!(
     /// Identifies a cluster. Generated once, when the cluster is created.
-    ClusterId, 16, "cluster id", "32 hexadecimal digits"
+    ClusterId,
+    16,
+    "cluster id",
+    "32 hexadecimal digits"
 );
 hex_bytes!(
     /// The BLAKE3 hash of some bytes: the name of a replay segment, a checkpoint or a model.
-    BlobHash, 32, "blob hash", "64 hexadecimal digits"
+    BlobHash,
+    32,
+    "blob hash",
+    "64 hexadecimal digits"
 );
 
 hex_bytes!(
     /// Connects the log lines of one request on all nodes, as in W3C Trace Context.
-    TraceId, 16, "trace id", "32 hexadecimal digits"
+    TraceId,
+    16,
+    "trace id",
+    "32 hexadecimal digits"
 );
 
 impl BlobHash {

@@ -92,7 +92,7 @@ impl ServerChain {
         let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).ok();
         let key =
             key.with_context(|| format!("{key_path} holds no unencrypted PEM private key"))?;
-        let provider = rustls::crypto::ring::default_provider().key_provider;
+        let provider = riftmesh_transport::crypto_provider().key_provider;
         let Ok(signer) = provider.load_private_key(key.clone_key()) else {
             bail!(
                 "the key in {key_path} is damaged or of an unsupported kind; make a certificate for a key that is \

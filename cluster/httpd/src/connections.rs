@@ -5,7 +5,6 @@ mod unread_body;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -215,7 +214,7 @@ async fn serve_connection(
                 unread.discard().await;
             }
             let answering = Answering::begin(&usage);
-            Ok::<_, Infallible>(response.map(|body| AnswerBody { body, answering }))
+            Ok::<_, !>(response.map(|body| AnswerBody { body, answering }))
         }
     });
     let connection = http1::Builder::new()
@@ -291,7 +290,7 @@ mod tests {
         let endless = || async {
             let ticks = stream::unfold((), |()| async {
                 sleep(Duration::from_millis(10)).await;
-                Some((Ok::<_, Infallible>("tick\n"), ()))
+                Some((Ok::<_, !>("tick\n"), ()))
             });
             Body::from_stream(ticks.boxed())
         };

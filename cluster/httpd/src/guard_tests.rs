@@ -1,7 +1,5 @@
 //! Each limit refuses its offender and serves the others. The clock is virtual.
 
-use std::convert::Infallible;
-
 use axum::Router;
 use bytes::Bytes;
 use hyper::service::Service;
@@ -32,8 +30,7 @@ impl Server {
     fn new() -> Self {
         let [(offender, first), (other, second)] = [Scope::Read; 2].map(test_keys::key);
         let (ring, source) = test_keys::ring(true, vec![first, second]);
-        let endless =
-            || async { Body::from_stream(stream::pending::<Result<Bytes, Infallible>>()) };
+        let endless = || async { Body::from_stream(stream::pending::<Result<Bytes, !>>()) };
         let routes = vec![
             Route::post("/echo", Scope::Read, "", |body: Bytes| async { body }, ())
                 .body_limit(BODY_BYTES_MAX),
@@ -120,7 +117,7 @@ async fn a_trickling_body_is_refused_and_a_steady_one_is_not() {
     let for_a_minute = |bytes_per_second: usize| {
         Body::from_stream(stream::iter(0..60).then(move |_| async move {
             sleep(Duration::from_secs(1)).await;
-            Ok::<_, Infallible>(vec![0_u8; bytes_per_second])
+            Ok::<_, !>(vec![0_u8; bytes_per_second])
         }))
     };
     let slow = server.status(&server.offender, for_a_minute(1));

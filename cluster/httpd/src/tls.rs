@@ -152,7 +152,7 @@ fn load(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Reload {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = riftmesh_transport::crypto_provider();
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()

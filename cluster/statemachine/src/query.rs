@@ -395,7 +395,7 @@ impl State {
     /// Returns all training data ever accepted for a configuration.
     pub fn ledger(&self, name: &ConfigurationName) -> LedgerTotals {
         let known = self.configurations.get(name);
-        known.map(|known| known.ledger.totals()).unwrap_or_default()
+        known.map_or_default(|known| known.ledger.totals())
     }
 
     /// Returns the listed segments of a configuration, newest first.

@@ -39,5 +39,5 @@ pub use memory::{MemoryLink, MemoryNetwork};
 pub use quic::{BindError, OversizeCounts, QuicLink, QuicSettings, RelayCounts, request_join};
 pub use rejected_peers::RejectedPeers;
 pub use riftmesh_base::traffic::PeerTraffic;
-pub use tls::PROTOCOL_VERSION;
+pub use tls::{PROTOCOL_VERSION, crypto_provider};
 pub use token::{JoinToken, TokenError, TokenSecret};

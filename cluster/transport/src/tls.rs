@@ -28,7 +28,7 @@ const JOIN_PROTOCOL: &[u8] = b"riftmesh-join/1";
 /// Builds the server configuration, which requires a client certificate of this cluster. Session tickets, and therefore
 /// 0-RTT, are disabled.
 pub(crate) fn server(credential: &NodeCredential) -> Result<ServerConfig, CredentialError> {
-    let mut config = ServerConfig::builder_with_provider(provider())
+    let mut config = ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(crypto)?
         .with_client_cert_verifier(client_verifier(credential)?)
@@ -47,7 +47,7 @@ pub(crate) fn join_server(
     credentials: &[&NodeCredential],
 ) -> Result<ServerConfig, CredentialError> {
     let keys: Result<Vec<_>, _> = credentials.iter().map(|one| join_key(one)).collect();
-    let mut config = ServerConfig::builder_with_provider(provider())
+    let mut config = ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(crypto)?
         .with_no_client_auth()
@@ -74,7 +74,8 @@ impl ResolvesServerCert for JoinKeys {
 
 fn join_key(credential: &NodeCredential) -> Result<(String, Arc<CertifiedKey>), CredentialError> {
     let chain = vec![credential.certificate.clone(), credential.authority.clone()];
-    let key = CertifiedKey::from_der(chain, credential.key(), &provider()).map_err(crypto)?;
+    let key =
+        CertifiedKey::from_der(chain, credential.key(), &crypto_provider()).map_err(crypto)?;
     let name = NodeName::join_server(credential.authority(), credential.cluster());
     Ok((name, Arc::new(key)))
 }
@@ -90,9 +91,9 @@ pub(crate) fn join_client(
     let verifier = PinnedAuthority {
         fingerprint: authority,
         voter,
-        provider: provider(),
+        provider: crypto_provider(),
     };
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(crypto)?
         .dangerous()
@@ -104,7 +105,7 @@ pub(crate) fn join_client(
 }
 
 pub(crate) fn client(credential: &NodeCredential) -> Result<ClientConfig, CredentialError> {
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(crypto)?
         .with_root_certificates(roots(credential)?)
@@ -146,7 +147,7 @@ fn classify(error: &rustls::Error, name: &str) -> CredentialError {
 fn client_verifier(
     credential: &NodeCredential,
 ) -> Result<Arc<dyn ClientCertVerifier>, CredentialError> {
-    WebPkiClientVerifier::builder_with_provider(Arc::new(roots(credential)?), provider())
+    WebPkiClientVerifier::builder_with_provider(Arc::new(roots(credential)?), crypto_provider())
         .build()
         .map_err(|e| CredentialError::Crypto(e.to_string()))
 }
@@ -159,7 +160,12 @@ fn roots(credential: &NodeCredential) -> Result<RootCertStore, CredentialError> 
     Ok(roots)
 }
 
-fn provider() -> Arc<CryptoProvider> {
+/// Returns the algorithms of every TLS connection that a node accepts or opens to another.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but aws-lc is a large build in C"
+)]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

@@ -141,7 +141,7 @@ mod cases {
     }
 
     fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-        Arc::new(rustls::crypto::ring::default_provider())
+        riftmesh_transport::crypto_provider()
     }
 
     fn authority() -> ClusterAuthority {

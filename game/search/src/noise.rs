@@ -46,7 +46,10 @@ mod tests {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let draws = gumbel(20_000, 1.0, &mut rng);
         let mean = draws.iter().sum::<f64>() / draws.len() as f64;
-        assert!((mean - 0.577_2).abs() < 0.03, "{mean}");
+        assert!(
+            (mean - std::f64::consts::EULER_GAMMA).abs() < 0.03,
+            "{mean}"
+        );
         assert_eq!(gumbel(3, 0.0, &mut rng), [0.0; 3]);
     }
 

@@ -137,7 +137,7 @@ impl<'a> DiskRequest<'a> {
                 empty
             }
             Verb::ForgetMany => {
-                for one in body.get(8..).unwrap_or_default().chunks_exact(16) {
+                for one in body.get(8..).unwrap_or_default().as_chunks::<16>().0 {
                     volume.forget(u64_at(one, 0)?, u64_at(one, 8)?);
                 }
                 empty

@@ -139,8 +139,8 @@ impl<'a> Datagram<'a> {
         self.frame[self.udp + 6..self.udp + 8].fill(0);
         self.frame[24..26].fill(0);
         let mut sum: u32 = 0;
-        for pair in self.frame[HEADER..self.udp].chunks_exact(2) {
-            sum += u32::from(u16::from_be_bytes([pair[0], pair[1]]));
+        for pair in self.frame[HEADER..self.udp].as_chunks().0 {
+            sum += u32::from(u16::from_be_bytes(*pair));
         }
         while sum > 0xffff {
             sum = (sum & 0xffff) + (sum >> 16);
@@ -185,10 +185,8 @@ pub(super) mod tests {
         datagram.set_destination((Ipv4Addr::new(10, 0, 0, 3), 9));
         assert_eq!(datagram.source(), to);
         assert_eq!(datagram.payload(), b"payload");
-        let pairs = frame[14..34].chunks_exact(2);
-        let sum: u32 = pairs
-            .map(|p| u32::from(u16::from_be_bytes([p[0], p[1]])))
-            .sum();
+        let pairs = frame[14..34].as_chunks().0.iter();
+        let sum: u32 = pairs.map(|p| u32::from(u16::from_be_bytes(*p))).sum();
         assert_eq!((sum & 0xffff) + (sum >> 16), 0xffff);
         assert_eq!(frame[40..42], [0, 0]);
         for cut in 0..42 {

@@ -3,7 +3,6 @@
 //! The kernel removes all processes, mounts and devices in the sandbox when its first process exits, even after `kill
 //! -9`, so the harness needs no cleanup.
 
-use std::convert::Infallible;
 use std::ffi::CStr;
 use std::process::{Command, exit};
 
@@ -21,7 +20,7 @@ pub const INSIDE: &str = "--in-room";
     clippy::disallowed_methods,
     reason = "the sandboxed process has done the work, so this acts like `exec`"
 )]
-pub fn enter() -> anyhow::Result<Infallible> {
+pub fn enter() -> anyhow::Result<!> {
     let program = std::env::current_exe()?;
     // `unshare` and the sandbox's PID 1 ignore termination signals. This process does not, and `--pdeathsig` kills them
     // when it exits.

@@ -135,8 +135,7 @@ impl Process<'_> {
         let printed = self.operation(f, node.name.as_str().into(), |_| {
             let output = node.within(|| command.output()).flatten();
             let output = output.map_err(|error| RequestFailure::Refused(error.to_string()))?;
-            let printed =
-                String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            let printed = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
             if output.status.success() {
                 Ok(Edn::Str(printed))
             } else {

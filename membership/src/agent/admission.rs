@@ -9,12 +9,13 @@ use riftmesh_base::{Millis, NodeId};
 use super::Agent;
 use super::refute::max_plausible_generation;
 use crate::identity::NodeIdentity;
+use crate::member_changes::CodecError;
 use crate::metadata::NODES_MAX;
 
 #[derive(Debug, thiserror::Error)]
 enum DatagramError {
     #[error("it cannot be read: {0}")]
-    Malformed(#[from] postcard::Error),
+    Malformed(#[from] CodecError),
     #[error("it claims to be from {0}")]
     Forged(NodeId),
     #[error("the generation of {0} is implausibly high")]

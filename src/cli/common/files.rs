@@ -142,11 +142,11 @@ pub fn make_folder(path: &Path) -> anyhow::Result<()> {
 /// Appends `lines` to a file that is open for reading too. A crash or a full disk may have cut its last line, which
 /// must not swallow the next one.
 pub fn append_lines(mut file: &fs::File, lines: &str) -> std::io::Result<()> {
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if let Some(end) = file.metadata()?.len().checked_sub(1) {
         file.read_at(&mut last, end)?;
     }
-    let start = if last == [b'\n'] { "" } else { "\n" };
+    let start = if last == *b"\n" { "" } else { "\n" };
     file.write_all(format!("{start}{lines}").as_bytes())
 }
 

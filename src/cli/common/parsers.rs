@@ -31,7 +31,7 @@ fn with_value_parser(arg: Arg) -> Arg {
 }
 
 fn parse_listen_address(text: &str, default_port: u16) -> Result<SocketAddr, String> {
-    if let Ok(port) = text.strip_prefix(':').unwrap_or(text).parse::<u16>() {
+    if let Ok(port) = text.trim_prefix(':').parse::<u16>() {
         return Err(format!(
             "write 127.0.0.1:{port} for this machine alone, or 0.0.0.0:{port} for all"
         ));

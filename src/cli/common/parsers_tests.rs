@@ -34,7 +34,7 @@ fn kind_of(arg: &Arg) -> Option<Kind> {
         let mut parts = words.iter().flat_map(|word| word.split(['-', '_', ':']));
         parts.any(|part| names.split(' ').any(|name| name == part))
     };
-    let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+    let help = arg.get_help().map_or_default(ToString::to_string);
     let kinds = [
         (Kind::AtFile, help.contains("@FILE")),
         (

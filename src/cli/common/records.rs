@@ -236,7 +236,7 @@ fn not_text(error: &FromUtf8Error, line: usize) -> JsonTextError {
 /// True if the file has a record file's extension or contains a record's field names.
 pub fn is_record_file(path: &Path) -> bool {
     let name = path.to_string_lossy().to_lowercase();
-    let name = name.strip_suffix(".gz").unwrap_or(&name);
+    let name = name.trim_suffix(".gz");
     if ENDINGS.iter().any(|ending| name.ends_with(ending)) {
         return true;
     }
@@ -246,7 +246,7 @@ pub fn is_record_file(path: &Path) -> bool {
         Ok::<_, std::io::Error>(start)
     };
     // A file that cannot be read as text has no records.
-    let start = String::from_utf8_lossy(&start().unwrap_or_default()).into_owned();
+    let start = String::from_utf8_lossy_owned(start().unwrap_or_default());
     let is_json = start.trim_start().starts_with(['{', '[']);
     is_json
         && ["\"plies\"", "\"vectors\""]

@@ -142,7 +142,7 @@ fn print(event: &StoredEvent, as_json: bool) {
     }
     let (time, kind) = (local_date(event.unix_ms), event.kind.name());
     let runner = event.name.as_ref().filter(|_| event.kind == EventKind::Job);
-    let runner = runner.map(|name| format!("{name}: ")).unwrap_or_default();
+    let runner = runner.map_or_default(|name| format!("{name}: "));
     let line = format!("{time}  {kind:<7}  {runner}{}", event.text);
     print_line(&printable(&line));
 }

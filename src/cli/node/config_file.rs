@@ -259,12 +259,12 @@ fn first_part(text: &str) -> String {
     let part = text.split("\n\n").next().unwrap_or(text);
     let lines: Vec<_> = part.lines().map(str::trim).collect();
     let line = lines.join(" ");
-    line.strip_prefix("error: ").unwrap_or(&line).to_owned()
+    line.trim_prefix("error: ").to_owned()
 }
 
 fn help(option: &Arg) -> String {
     let help = option.get_help();
-    help.map(ToString::to_string).unwrap_or_default()
+    help.map_or_default(ToString::to_string)
 }
 
 #[cfg(test)]

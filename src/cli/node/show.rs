@@ -36,7 +36,7 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     let taken_back = member
         .drained_in_ms
         .map(|ms| format!(", its jobs are taken back in {}", Millis(ms)));
-    let labels = Some(member.labels.join(" ")).filter(|_| !member.labels.is_empty());
+    let labels = (!member.labels.is_empty()).then(|| member.labels.join(" "));
     let addresses = [vec![format_address(member)], member.advertised.clone()].concat();
     let record = member.work.as_ref();
     let work = match member.session {

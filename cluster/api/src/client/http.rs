@@ -261,7 +261,7 @@ impl ApiClient {
     pub fn new_id(&self, order: &Order) -> OrderId {
         // A stale read is enough, because any index that it returns precedes the order.
         let response = self.get_within::<OrderMark>("/v1/orders?read=stale", MARK_TIMEOUT);
-        let mark = response.map(|envelope| envelope.answer).unwrap_or_default();
+        let mark = response.map_or_default(|envelope| envelope.answer);
         OrderId::new(rand::random(), order).marked(mark)
     }
 

@@ -146,7 +146,7 @@ fn schemas(generator: &mut SchemaGenerator, names: &[ConfigurationName]) -> Map<
 }
 
 fn tag(spec: &RouteSpec) -> &'static str {
-    let path = spec.path.strip_prefix("/v1").unwrap_or(spec.path);
+    let path = spec.path.trim_prefix("/v1");
     let word = path.split('/').nth(1).unwrap_or_default();
     let listed = TAGS.iter().find(|(_, words)| words.contains(&word));
     listed.map_or(word, |(tag, _)| tag)
@@ -191,7 +191,7 @@ fn operation(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Value {
 
 /// Returns the name of the route's method in generated clients, such as `get_jobs_by_id`.
 fn operation_id(spec: &RouteSpec) -> String {
-    let path = spec.path.strip_prefix("/v1").unwrap_or(spec.path);
+    let path = spec.path.trim_prefix("/v1");
     let path = if path == "/" {
         "index".to_owned()
     } else {

@@ -2,7 +2,6 @@
 //! workers and outlives any voter. It reads the next page only when its client has taken the last.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -159,7 +158,7 @@ async fn open(
     let rest = stream::unfold(poller, |mut poller| async move {
         Some((poller.next_text().await?, poller))
     });
-    let texts = stream::iter([first]).chain(rest).map(Ok::<_, Infallible>);
+    let texts = stream::iter([first]).chain(rest).map(Ok::<_, !>);
     Ok(live_stream(EVENT_STREAM, Body::from_stream(texts)))
 }
 
@@ -224,7 +223,7 @@ impl Poller {
 }
 
 fn id_line(id: Option<EventId>) -> String {
-    id.map(|id| format!("id: {id}\n")).unwrap_or_default()
+    id.map_or_default(|id| format!("id: {id}\n"))
 }
 
 /// Formats an event. JSON escapes line breaks, so the data is one line.

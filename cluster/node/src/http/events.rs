@@ -1,6 +1,5 @@
 //! Streams changes of a voter's state as JSON lines.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,7 +18,7 @@ use riftmesh_httpd::answer::AnswerError;
 const WATCHERS_MAX: usize = 64;
 
 /// A stream of newline-terminated JSON values.
-pub type Lines = BoxStream<'static, Result<Bytes, Infallible>>;
+pub type Lines = BoxStream<'static, Result<Bytes, !>>;
 
 /// A line of `/v1/events`: a change to the state of the responding voter.
 #[derive(Serialize, JsonSchema)]
@@ -68,7 +67,7 @@ impl Watchers {
 
 fn lines(
     changes: impl Stream<Item = Change> + Send,
-) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
+) -> impl Stream<Item = Result<Bytes, !>> + Send {
     changes.filter_map(|change| async move {
         let line = match change {
             Change::Applied {
@@ -88,7 +87,7 @@ fn lines(
     })
 }
 
-pub fn as_line<T: Serialize>(value: &T) -> Option<Result<Bytes, Infallible>> {
+pub fn as_line<T: Serialize>(value: &T) -> Option<Result<Bytes, !>> {
     match serde_json::to_string(value) {
         Ok(line) => Some(Ok(Bytes::from(line + "\n"))),
         Err(error) => {

@@ -103,9 +103,7 @@ impl Inspector {
             Inspection::Diagnosis => self.build(&self.reads, Self::diagnosis).await,
             Inspection::TaskLog { job, from } => {
                 let part = self.task_logs.read(job, from, TASK_LOG_WAIT).await;
-                self.wrap(
-                    part.map(|part| (String::from_utf8_lossy(&part.bytes).into_owned(), part.next)),
-                )
+                self.wrap(part.map(|part| (String::from_utf8_lossy_owned(part.bytes), part.next)))
             }
             Inspection::Restart(order) => {
                 if let Some(order) = order {

@@ -1,5 +1,10 @@
 //! A voter's handlers for requests on the client lane.
 
+#![expect(
+    clippy::result_large_err,
+    reason = "the error is a response too, and is sent like one"
+)]
+
 mod admission;
 mod authorize;
 mod exchange;

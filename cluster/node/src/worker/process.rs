@@ -361,5 +361,5 @@ async fn tail(mut stderr: tokio::process::ChildStderr) -> String {
         let excess = kept.len().saturating_sub(STDERR_KEPT);
         kept.drain(..excess);
     }
-    String::from_utf8_lossy(&kept).into_owned()
+    String::from_utf8_lossy_owned(kept)
 }

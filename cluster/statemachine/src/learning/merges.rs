@@ -18,7 +18,7 @@ impl Ledger {
             hash: merge.hash,
             bytes: merge.bytes,
             owner: FileOwner::Merge(name.clone()),
-            made: newest.map(|part| part.accepted).unwrap_or_default(),
+            made: newest.map_or_default(|part| part.accepted),
         }
     }
 }

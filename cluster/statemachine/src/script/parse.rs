@@ -118,7 +118,7 @@ pub(super) fn parse_time(text: &str) -> Result<Millis, String> {
     match text.strip_suffix("ms") {
         Some(millis) => parse(millis, "a time").map(Millis),
         None => {
-            let seconds = text.strip_suffix('s').unwrap_or(text);
+            let seconds = text.trim_suffix('s');
             parse(seconds, "a time").map(Millis::from_secs)
         }
     }

@@ -67,7 +67,7 @@ impl PlainRotation {
         }
         if let Some((present, next, _)) = &self.under_way {
             let same = (present, next) == (&change.present, &change.next);
-            return same.then_some(()).ok_or("conflict");
+            return same.ok_or("conflict");
         }
         if self
             .present

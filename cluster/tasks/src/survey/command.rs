@@ -249,6 +249,6 @@ fn folders_on_the_way(path: &Path) -> Vec<PathBuf> {
 fn start_of(path: &Path) -> String {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes));
-    read.map(|_| String::from_utf8_lossy(&bytes).into_owned())
+    read.map(|_| String::from_utf8_lossy_owned(bytes))
         .unwrap_or_default()
 }

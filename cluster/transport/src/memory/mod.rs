@@ -378,7 +378,7 @@ impl MemoryLink {
         loop {
             let arrival = async {
                 self.back(&reached).await;
-                endpoint.is_running().then_some(()).ok_or_else(lost)
+                endpoint.is_running().ok_or_else(lost)
             };
             self.bounded(fetch.silence, arrival).await?;
             match file.read(&mut chunk).await.map_err(|_| missing())? {

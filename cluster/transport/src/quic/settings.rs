@@ -242,7 +242,7 @@ impl HmacKey for ResetKey {
         // Hashes compare in constant time.
         let given = <[u8; 32]>::try_from(signature).map_err(|_| CryptoError)?;
         let valid = blake3::keyed_hash(&self.0, data) == blake3::Hash::from_bytes(given);
-        valid.then_some(()).ok_or(CryptoError)
+        valid.ok_or(CryptoError)
     }
 }
 

@@ -381,7 +381,7 @@ async fn clients_without_a_certificate_cannot_call() {
     let stranger = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     let name = NodeName::any_with_role(Role::Voter, pair.bob.cluster);
     let dial = async |protocol: &[u8], marked: bool| {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::crypto_provider();
         let mut tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()

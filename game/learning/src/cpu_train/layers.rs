@@ -68,7 +68,7 @@ impl GradientMapping {
                 let mut matrices = sums[from.clone()].chunks_exact(rows * GROUP);
                 for first in (0..*out).step_by(GROUP) {
                     for (tap, matrix) in live.iter().zip(&mut matrices) {
-                        for (input, row) in (0..*inputs).zip(matrix.chunks_exact(GROUP)) {
+                        for (input, row) in (0..*inputs).zip(matrix.as_chunks::<GROUP>().0) {
                             for (channel, sum) in (first..*out).zip(row) {
                                 gradient[(channel * inputs + input) * taps + tap] = *sum;
                             }

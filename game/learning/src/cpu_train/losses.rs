@@ -52,7 +52,7 @@ pub(super) fn losses(
 
 fn rank(logits: &mut [f32], row: &TrainingRow, factor: f32) -> f32 {
     let mut loss = 0.0;
-    for (logits, rank) in logits.chunks_exact_mut(SEATS).zip(row.rank) {
+    for (logits, rank) in logits.as_chunks_mut::<SEATS>().0.iter_mut().zip(row.rank) {
         let mut target = [0.0; SEATS];
         if rank != ABSENT {
             target[usize::from(rank)] = 1.0 / row.players as f32;

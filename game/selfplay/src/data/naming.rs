@@ -17,7 +17,7 @@ pub fn named<'a>(models: &'a [ModelAnswer], wanted: &str) -> Result<&'a ModelAns
             && fits(model, name)
     });
     let first = found.next().ok_or_else(|| {
-        let of = configuration.map(|name| format!(" of {name}")).unwrap_or_default();
+        let of = configuration.map_or_default(|name| format!(" of {name}"));
         AnswerError::NotFound(match name {
             "champion" | "latest" => format!("no model{of} is the {name} yet; `model list` shows all models"),
             _ => format!("no model{of} has the number {name}, or a hash that begins with it (six digits or more)"),

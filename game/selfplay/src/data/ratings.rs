@@ -244,7 +244,7 @@ fn score_of(pair: &PairView) -> MatchScore {
 pub fn score(pairs: &[PairView], player: &Player, opponent: &Player) -> MatchScore {
     let wanted = (player.min(opponent), player.max(opponent));
     let found = pairs.binary_search_by(|pair| (&pair.first, &pair.second).cmp(&wanted));
-    let mut score = found.map(|at| score_of(&pairs[at])).unwrap_or_default();
+    let mut score = found.map_or_default(|at| score_of(&pairs[at]));
     if player > opponent {
         (score.wins, score.losses) = (score.losses, score.wins);
         score.openings.reverse();

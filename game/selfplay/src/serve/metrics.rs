@@ -70,7 +70,7 @@ pub fn gather(state: &ServeState, http: &HttpMetrics, guard: &Guard) -> Expositi
         "The model that plays each configuration.",
     );
     for model in state.ready_models().unwrap_or_default().labels() {
-        let hash = model.hash.map(|hash| hash.to_string()).unwrap_or_default();
+        let hash = model.hash.map_or_default(|hash| hash.to_string());
         info.sample(
             &[
                 ("configuration", &model.configuration.to_string()),

@@ -7,7 +7,7 @@ use anyhow::Context;
 use crate::shell;
 
 pub const TARGET: &str = "wasm32-unknown-unknown";
-/// The oldest Rust from `rust-version` on for which conda-forge has [`TARGET`].
+/// The newest Rust for which conda-forge has [`TARGET`], and so the `rust-version` of the site's crates.
 const CONDA_VERSION: &str = "1.96.0";
 /// `tests/interop/test_site.py` looks for the first words.
 pub const MISSING: &str = "no Rust toolchain for WebAssembly: run `rustup target add wasm32-unknown-unknown`, or install \

@@ -83,7 +83,7 @@ impl Layers {
     fn check(&self, tree: &SourceTree) -> Vec<Finding> {
         let root = format!("{}lib.rs", self.source);
         let lib = tree.rust().find(|file| file.path == root);
-        let exports = lib.map(|lib| exports(&lib.tokens)).unwrap_or_default();
+        let exports = lib.map_or_default(|lib| exports(&lib.tokens));
         let modules = self.product_modules(tree);
         let mut findings = self.check_row(&root, &modules);
         if let Some(module) = exports.get("*") {

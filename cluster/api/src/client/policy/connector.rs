@@ -1,5 +1,5 @@
-//! Opens connections for the HTTP library. Its own connector takes no certificate verifier, tunnels plain HTTP, and
-//! does not tell a failed handshake from a lost response.
+//! Opens connections for the HTTP library. Its own connector takes no certificate verifier, and does not tell
+//! a failed handshake from a lost response.
 
 use std::io::{Read, Write};
 use std::sync::{Arc, OnceLock};
@@ -44,22 +44,19 @@ impl Resolver for PolicyResolver {
     }
 }
 
-/// Connects directly or through a tunnel, and adds TLS.
+/// Connects directly or through a proxy, and adds TLS.
 #[derive(Debug)]
 pub(super) struct PolicyConnector {
     roots: Option<TrustRoots>,
     /// It is loaded for the first HTTPS request, because most commands make none.
     trust: OnceLock<Result<ClientTrust, rustls::Error>>,
-    /// The scheme and host of the real receiver, if the connection leads to a proxy that forwards the request.
-    forward_to: Option<String>,
 }
 
 impl PolicyConnector {
-    pub fn new(roots: Option<TrustRoots>, forward_to: Option<String>) -> Self {
+    pub fn new(roots: Option<TrustRoots>) -> Self {
         Self {
             roots,
             trust: OnceLock::new(),
-            forward_to,
         }
     }
 
@@ -98,11 +95,7 @@ impl Connector for PolicyConnector {
         details: &ConnectionDetails<'_>,
         _: Option<()>,
     ) -> Result<Option<Connection>, Error> {
-        let inner = self.open(details).map_err(HttpFailure::wrapped)?;
-        Ok(Some(match self.forward_to.clone() {
-            None => inner,
-            origin => Box::new(Forwarded { inner, origin }),
-        }))
+        self.open(details).map(Some).map_err(HttpFailure::wrapped)
     }
 }
 
@@ -164,44 +157,5 @@ impl Transport for Encrypted {
 
     fn is_tls(&self) -> bool {
         true
-    }
-}
-
-/// A connection to a proxy for one request, whose first line gets the whole address in place of the path.
-#[derive(Debug)]
-struct Forwarded {
-    inner: Connection,
-    origin: Option<String>,
-}
-
-impl Transport for Forwarded {
-    fn buffers(&mut self) -> &mut dyn Buffers {
-        self.inner.buffers()
-    }
-
-    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
-        let Some(origin) = self.origin.take() else {
-            return self.inner.transmit_output(amount, timeout);
-        };
-        let output = self.inner.buffers().output();
-        let path = output[..amount].iter().position(|byte| *byte == b'/');
-        let length = amount + origin.len();
-        let path = path.filter(|_| length <= output.len());
-        let path = path.ok_or_else(|| HttpFailure::unsent(HttpCause::BadAddress).wrapped())?;
-        output.copy_within(path..amount, path + origin.len());
-        output[path..][..origin.len()].copy_from_slice(origin.as_bytes());
-        self.inner.transmit_output(length, timeout)
-    }
-
-    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
-        self.inner.await_input(timeout)
-    }
-
-    fn is_open(&mut self) -> bool {
-        self.inner.is_open()
-    }
-
-    fn is_tls(&self) -> bool {
-        self.inner.is_tls()
     }
 }

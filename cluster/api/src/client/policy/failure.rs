@@ -30,7 +30,7 @@ pub enum HttpCause {
     #[error("the TLS handshake failed: {0}")]
     Handshake(String),
     /// No trusted authority has signed the certificate. The text says why some authorities could not be read.
-    #[error("its certificate is not from a trusted authority{}", .0.as_ref().map(|why| format!(" ({why})")).unwrap_or_default())]
+    #[error("its certificate is not from a trusted authority{}", .0.as_ref().map_or_default(|why| format!(" ({why})")))]
     Untrusted(Option<String>),
     /// The certificate does not list the name in the address.
     #[error("its certificate does not list this host name or address")]

@@ -49,7 +49,7 @@ fn config() -> ConfigBuilder<AgentScope> {
 pub(super) fn direct_agent(roots: Option<&TrustRoots>) -> ureq::Agent {
     ureq::Agent::with_parts(
         config().build(),
-        PolicyConnector::new(roots.cloned(), None),
+        PolicyConnector::new(roots.cloned()),
         PolicyResolver,
     )
 }
@@ -66,45 +66,31 @@ pub fn post(
     deadline: Duration,
 ) -> Result<PostReceipt, HttpFailure> {
     let proxy = ChosenProxy::for_url(url, |name| std::env::var(name).ok())?;
-    let (origin, path) = (
-        origin(url),
-        url.path_and_query().map_or("/", |path| path.as_str()),
-    );
-    let path = format!("/{}", path.strip_prefix('/').unwrap_or(path));
-    // Proxies usually open tunnels only to port 443, so plain HTTP is handed to the proxy itself.
-    let forwarder = proxy.as_ref().filter(|_| url.scheme_str() == Some("http"));
-    let tunnel = proxy.as_ref().filter(|_| forwarder.is_none());
+    let variable = proxy.as_ref().map(|proxy| proxy.variable);
     let config = config()
         .timeout_global(Some(deadline))
         .max_redirects(0)
-        .proxy(tunnel.map(|proxy| proxy.server.clone()));
-    let connector = PolicyConnector::new(None, forwarder.map(|_| origin.clone()));
-    let agent = ureq::Agent::with_parts(config.build(), connector, PolicyResolver);
-    let mut request = match forwarder {
-        None => agent.post(format!("{origin}{path}")),
-        Some(proxy) => agent
-            .post(format!("{}{path}", self::origin(proxy.server.uri())))
-            .header(header::HOST, host_and_port(url)),
-    };
-    if let Some(credentials) = forwarder.and_then(|proxy| basic_credentials(proxy.server.uri())) {
-        request = request.header(header::PROXY_AUTHORIZATION, credentials);
-    }
+        .proxy(proxy.map(|proxy| proxy.server));
+    let agent = ureq::Agent::with_parts(config.build(), PolicyConnector::new(None), PolicyResolver);
+    let path = url.path_and_query().map_or("/", |path| path.as_str());
+    let path = path.trim_prefix('/');
+    let scheme = url.scheme_str().unwrap_or("http");
+    let mut request = agent.post(format!("{scheme}://{}/{path}", split_authority(url).1));
     if let Some(credentials) = basic_credentials(url) {
         request = request.header(header::AUTHORIZATION, credentials);
     }
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
-    let response = request.send(body).map_err(|error| {
-        let mut failure = HttpFailure::from(error);
-        failure.is_at_proxy |= forwarder.is_some() && !failure.may_have_arrived();
-        failure.proxy = proxy.as_ref().map(|proxy| proxy.variable);
-        failure
+    let response = request.send(body).map_err(|error| HttpFailure {
+        proxy: variable,
+        ..error.into()
     })?;
     Ok(PostReceipt {
         status: response.status(),
         retry_after: retry_after(&response),
-        proxy: forwarder.map(|proxy| proxy.variable),
+        // HTTPS goes through a tunnel, in which only the server answers.
+        proxy: variable.filter(|_| scheme == "http"),
     })
 }
 
@@ -130,18 +116,6 @@ fn split_authority(url: &Uri) -> (Option<&str>, &str) {
     authority
         .rsplit_once('@')
         .map_or((None, authority), |(user, rest)| (Some(user), rest))
-}
-
-fn host_and_port(url: &Uri) -> &str {
-    split_authority(url).1
-}
-
-fn origin(url: &Uri) -> String {
-    format!(
-        "{}://{}",
-        url.scheme_str().unwrap_or("http"),
-        host_and_port(url)
-    )
 }
 
 fn basic_credentials(url: &Uri) -> Option<String> {

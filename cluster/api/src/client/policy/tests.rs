@@ -132,7 +132,12 @@ fn identity(name: &str, years: [i32; 2], is_self_signed: bool) -> Identity {
 /// Sends a request to a server with this identity, and trusts only `trusted`.
 fn visit((certificate, key): &Identity, trusted: &Identity) -> Result<(), HttpCause> {
     let key = PrivatePkcs8KeyDer::from(key.serialize_der());
-    let config = ServerConfig::builder().with_no_client_auth();
+    let client = super::trust::ClientTrust::load(None).unwrap().config;
+    let config = ServerConfig::builder_with_provider(Arc::clone(client.crypto_provider()));
+    let config = config
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let config = config
         .with_single_cert(vec![certificate.clone()], key.into())
         .unwrap();

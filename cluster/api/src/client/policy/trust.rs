@@ -34,6 +34,10 @@ impl ClientTrust {
             }
         };
         roots.add_parsable_certificates(listed.iter().cloned());
+        #[expect(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but aws-lc is a large build in C"
+        )]
         let provider = rustls::crypto::ring::default_provider();
         let algorithms = provider.signature_verification_algorithms;
         let config = ClientConfig::builder_with_provider(provider.into())

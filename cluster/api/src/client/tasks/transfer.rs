@@ -198,7 +198,7 @@ impl TaskClient {
                     }
                 };
                 // Any progress renews the patience.
-                (have > before).then_some(()).ok_or_else(|| {
+                (have > before).ok_or_else(|| {
                     CallFailure::Unavailable(format!("cannot fetch {}: {broken}", file.name))
                 })
             })?;

@@ -149,7 +149,7 @@ impl TaskHandler {
             None => {}
         }
         let part = log.read(from);
-        Ok((String::from_utf8_lossy(&part.bytes).into_owned(), part.next))
+        Ok((String::from_utf8_lossy_owned(part.bytes), part.next))
     }
 }
 

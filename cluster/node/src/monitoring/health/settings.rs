@@ -77,9 +77,7 @@ impl RecordKind {
                 author: String::new(),
                 changed: Millis(0),
             };
-            (self.is_valid)(&record)
-                .then_some(())
-                .ok_or_else(|| self.error.to_owned())
+            (self.is_valid)(&record).ok_or_else(|| self.error.to_owned())
         };
         SettingSpec::new(self.prefix, "JSON", help, check).with(SettingRole::Recorded, None)
     }

@@ -50,7 +50,8 @@ impl MetadataBody {
 
     /// Decodes the output of [`MetadataBody::to_bytes`], checking the version first.
     pub fn from_bytes(bytes: &[u8]) -> anyhow::Result<Self> {
-        let (version, rest) = postcard::take_from_bytes::<u16>(bytes).context("no version")?;
+        let (version, rest) =
+            riftmesh_base::codec::decode_first::<u16>(bytes).context("no version")?;
         let body = match version {
             BODY_VERSION => riftmesh_base::decode(rest)?,
             COOLDOWN_VERSION => {
@@ -204,7 +205,7 @@ mod tests {
             cooldown_reason: None,
             ..body.clone()
         };
-        let (version, _) = postcard::take_from_bytes::<u16>(&at_work.to_bytes()).unwrap();
+        let (version, _) = riftmesh_base::codec::decode_first::<u16>(&at_work.to_bytes()).unwrap();
         assert_eq!(version, 1);
         let mut long = body.clone();
         long.zone = Some("x".repeat(ZONE_BYTES_MAX + 1));

@@ -352,7 +352,7 @@ impl JoinRequest {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
         let malformed = |error: &dyn std::fmt::Display| format!("malformed request: {error}");
         let (version, rest) =
-            postcard::take_from_bytes::<u16>(bytes).map_err(|error| malformed(&error))?;
+            riftmesh_base::codec::decode_first::<u16>(bytes).map_err(|error| malformed(&error))?;
         if version != JOIN_VERSION {
             return Err(format!(
                 "request of version {version}: this build answers version {JOIN_VERSION}; upgrade the older one"

@@ -28,9 +28,9 @@ impl RotatedFile {
             let mut file = self.open_newest()?;
             let length = file.metadata()?.len();
             // A crash or a full disk may have cut the last line, which must not swallow the next one.
-            let mut last = [b'\n'];
+            let mut last = *b"\n";
             file.read_at(&mut last, length.saturating_sub(1))?;
-            if last != [b'\n'] {
+            if last != *b"\n" {
                 file.write_all(b"\n")?;
             }
             let room = self.file_bytes.saturating_sub(length) as usize;

@@ -217,7 +217,7 @@ mod tests {
             let calls = Cell::new(0);
             let call = || {
                 calls.set(calls.get() + 1);
-                std::future::ready((calls.get() == 100).then_some(()).ok_or_else(failure))
+                std::future::ready((calls.get() == 100).ok_or_else(failure))
             };
             assert_eq!(persist(is_done, |_| (), call).await.is_ok(), is_stored);
             assert_eq!(calls.get(), if is_stored { 100 } else { 1 });

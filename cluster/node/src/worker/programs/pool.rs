@@ -190,7 +190,7 @@ impl SlotPool {
         let gpu = device.and_then(|device| device.strip_prefix("cuda:")?.split(':').next());
         if gpu.is_some() || device.is_none() {
             let visible = env.entry("CUDA_VISIBLE_DEVICES".to_owned());
-            visible.or_insert_with(|| gpu.map(visible_gpu).unwrap_or_default());
+            visible.or_insert_with(|| gpu.map_or_default(visible_gpu));
         }
         // The GPU's number names the same card only in the same order.
         if let (Some(_), Ok(order)) = (gpu, std::env::var("CUDA_DEVICE_ORDER")) {

@@ -306,7 +306,7 @@ impl fmt::Display for MatchRecord {
 pub(super) fn check_outputs(task: &Task, outputs: &[Output]) -> Result<(), Cause> {
     Quantity::Outputs.check(outputs.len())?;
     let Task::BuiltIn(kind, _) = *task else {
-        return outputs.is_empty().then_some(()).ok_or(Cause::OutputOfTask);
+        return outputs.is_empty().ok_or(Cause::OutputOfTask);
     };
     outputs
         .iter()
