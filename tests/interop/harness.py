@@ -14,7 +14,7 @@ import pytest
 from playwright.sync_api import Page
 
 ROOT = Path(__file__).resolve().parents[2]
-AXE = Path(os.environ.get("RIFTMESH_AXE", ROOT / "target/tools/lib/node_modules/axe-core/axe.min.js"))
+AXE = Path(os.environ.get("RIFTMESH_AXE", ROOT / "target/tools/node_modules/axe-core/axe.min.js"))
 
 
 def program(name: str) -> str:

@@ -108,7 +108,7 @@ export class Entry {
     if (movesStack(choice)) {
       return { heading: "Land on the marker?", text: "That removes it and your top ring. The ring scores for you." };
     }
-    if (!this.isPlacing) return { heading: QUESTIONS[/** @type {keyof QUESTIONS} */ (choice.move[0])], text };
+    if (!this.isPlacing) return { heading: QUESTIONS[/** @type {keyof typeof QUESTIONS} */ (choice.move[0])], text };
     if (choice.move === SKIP_PLACEMENT) {
       return { heading: "Move this stack?", text: "You can move it as it is. A higher stack has to move further." };
     }

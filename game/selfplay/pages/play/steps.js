@@ -5,7 +5,7 @@
 /** The places of fields in a position's text. */
 const FIELDS = { phase: 5, scores: 10, stacks: 11, marker: 12, territory: 13 };
 
-/** @type {(position: string, name: keyof FIELDS) => string} */
+/** @type {(position: string, name: keyof typeof FIELDS) => string} */
 const field = (position, name) => position.split(";")[FIELDS[name]];
 
 /** @param {string} position */

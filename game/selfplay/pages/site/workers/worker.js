@@ -117,7 +117,7 @@ async function reply(id, route, body) {
     reply = ask();
   }
   const began = performance.now();
-  for (let turnEnd = began + TURN_MS; !reply; ) {
+  for (let turnEnd = began + TURN_MS; !reply;) {
     const now = performance.now();
     reply = engine("continue_move", [], id, now - began);
     if (!reply && now > turnEnd) {
