@@ -210,6 +210,8 @@ fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use BootstrapDecision::{Error, Initialise, Join, Wait};
 
@@ -312,8 +314,8 @@ mod tests {
                 world.step(1, &[3]),
                 Wait("2 of 3 nodes have answered".to_owned())
             );
-            assert!(matches!(world.step(2, &[3]), Wait(_)));
-            assert!(matches!(world.step(3, &[1, 2]), Wait(_)));
+            assert_matches!(world.step(2, &[3]), Wait(_));
+            assert_matches!(world.step(3, &[1, 2]), Wait(_));
         }
         for _ in 0..3 {
             (1..=3).for_each(|i| drop(world.step(i, &[])));
@@ -343,10 +345,10 @@ mod tests {
         }
         assert_eq!(world.initialised, [1]);
         world.up.remove(&1);
-        assert!(matches!(world.step(2, &[]), Wait(_)));
+        assert_matches!(world.step(2, &[]), Wait(_));
         world.up.insert(1);
         assert_eq!(world.step(1, &[]), Join);
-        assert!(matches!(world.step(2, &[]), Wait(_)));
+        assert_matches!(world.step(2, &[]), Wait(_));
         world.facts.get_mut(&2).unwrap().has_data = true;
         assert_eq!(world.step(2, &[]), Join);
     }
@@ -374,7 +376,7 @@ mod tests {
     fn one_voter_starts_alone() {
         let mut world = World::new(1);
         world.up.insert(1);
-        assert!(matches!(world.step(1, &[]), Initialise(voters) if voters.len() == 1));
+        assert_matches!(world.step(1, &[]), Initialise(voters) if voters.len() == 1);
     }
 
     fn error(change: impl FnOnce(&mut World)) -> String {
@@ -485,7 +487,7 @@ mod tests {
                     expect: None,
                     ..own
                 };
-                assert!(matches!(decide_bootstrap(&waits, heard), Wait(_)));
+                assert_matches!(decide_bootstrap(&waits, heard), Wait(_));
             }
         }
     }
@@ -495,6 +497,6 @@ mod tests {
         let mut world = World::new(1);
         world.facts.get_mut(&1).unwrap().expect = None;
         world.up.insert(1);
-        assert!(matches!(world.step(1, &[]), Wait(_)));
+        assert_matches!(world.step(1, &[]), Wait(_));
     }
 }

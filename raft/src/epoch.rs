@@ -99,6 +99,8 @@ pub(crate) fn admit(own: u64, theirs: u64, has_data: bool) -> Admission {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -114,10 +116,7 @@ mod tests {
         let mut bytes = std::fs::read(&file).unwrap();
         bytes[10] ^= 1;
         std::fs::write(&file, bytes).unwrap();
-        assert!(matches!(
-            Epoch::open(dir.path()),
-            Err(StorageError::Damaged { .. })
-        ));
+        assert_matches!(Epoch::open(dir.path()), Err(StorageError::Damaged { .. }));
     }
 
     #[test]
@@ -139,10 +138,7 @@ mod tests {
         for (own, theirs) in [(one, other), (other, one), (1, one), (one, 1)] {
             for has_data in [false, true] {
                 let refused = admit(own, theirs, has_data);
-                assert!(
-                    matches!(&refused, Admission::Refuse(why) if why.contains("two recoveries")),
-                    "{refused:?}"
-                );
+                assert_matches!(&refused, Admission::Refuse(why) if why.contains("two recoveries"));
             }
         }
         assert_eq!(admit(other, next(one, 0), false), Admission::Adopt);
@@ -152,8 +148,8 @@ mod tests {
     fn only_an_empty_node_adopts_another_epoch() {
         assert_eq!(admit(2, 2, true), Admission::Answer);
         assert_eq!(admit(0, 2, false), Admission::Adopt);
-        assert!(matches!(admit(1, 2, true), Admission::Refuse(_)));
-        assert!(matches!(admit(2, 1, true), Admission::Refuse(_)));
-        assert!(matches!(admit(2, 1, false), Admission::Refuse(_)));
+        assert_matches!(admit(1, 2, true), Admission::Refuse(_));
+        assert_matches!(admit(2, 1, true), Admission::Refuse(_));
+        assert_matches!(admit(2, 1, false), Admission::Refuse(_));
     }
 }

@@ -170,6 +170,8 @@ pub(crate) fn replay(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use riftmesh_base::{JobId, encode};
     use riftmesh_statemachine::{Body, Command};
     use riftmesh_storage::{LogEngine, LogOp, MemoryLog};
@@ -204,10 +206,8 @@ mod tests {
         log.write(&ops).unwrap();
         let view = entry(2, &cancel(2)).unwrap();
         assert_eq!((view.term, view.leader), (Term(3), NodeId(7)));
-        assert!(
-            matches!(&view.content, EntryContent::Commands { commands, .. } if commands[0].contains("j2")),
-            "{view:?}"
-        );
+        assert_matches!(&view.content, EntryContent::Commands { commands, .. } if commands[0].contains("j2"),
+            "{view:?}");
         let entries = log.head().unwrap().entries;
         let replayed = state(None, entries, |from, to, max| log.read(from, to, max)).unwrap();
         assert_eq!(replayed.last, Some((Term(3), LogIndex(4))));

@@ -327,6 +327,7 @@ pub(crate) fn transfer_target(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use riftmesh_base::LogIndex;
@@ -400,15 +401,12 @@ mod tests {
             judge(&add(4), status, catch_up_timers, STEADY, at(secs)).unwrap()
         };
         let stranger = judge(&status(trio(50)), &catch_up_timers, 0);
-        assert!(
-            matches!(
-                stranger,
-                Verdict::Change {
-                    then: Then::Wait,
-                    ..
-                }
-            ),
-            "{stranger:?}"
+        assert_matches!(
+            stranger,
+            Verdict::Change {
+                then: Then::Wait,
+                ..
+            }
         );
         catch_up_timers.note(&with(4_000, 50), at(1));
         let Verdict::Wait(message) = judge(&with(4_000, 50), &catch_up_timers, 1) else {
@@ -425,39 +423,27 @@ mod tests {
         // The learner falls behind briefly.
         catch_up_timers.note(&with(2_000, 50), at(11));
         catch_up_timers.note(&with(3, 50), at(12));
-        assert!(matches!(
-            judge(&with(3, 50), &catch_up_timers, 21),
-            Verdict::Wait(_)
-        ));
+        assert_matches!(judge(&with(3, 50), &catch_up_timers, 21), Verdict::Wait(_));
         let ready = judge(&with(3, 50), &catch_up_timers, 22);
-        assert!(
-            matches!(
-                ready,
-                Verdict::Change {
-                    then: Then::Done,
-                    ..
-                }
-            ),
-            "{ready:?}"
+        assert_matches!(
+            ready,
+            Verdict::Change {
+                then: Then::Done,
+                ..
+            }
         );
         // An unresponsive learner is not promoted, however long it was caught up before.
-        assert!(matches!(
+        assert_matches!(
             judge(&with(3, 10_000), &catch_up_timers, 22),
             Verdict::Wait(_)
-        ));
+        );
         let mut later = with(3, 50);
         later.term = Term(4);
         catch_up_timers.note(&later, at(22));
-        assert!(matches!(
-            judge(&later, &catch_up_timers, 23),
-            Verdict::Wait(_)
-        ));
+        assert_matches!(judge(&later, &catch_up_timers, 23), Verdict::Wait(_));
         let mut voter = with(0, 50);
         voter.members[3].voter = true;
-        assert!(matches!(
-            judge(&voter, &catch_up_timers, 0),
-            Verdict::Done(_)
-        ));
+        assert_matches!(judge(&voter, &catch_up_timers, 0), Verdict::Done(_));
     }
 
     /// A voter is not removed if the rest would lack a quorum, and the error names the unresponsive voters.
@@ -473,13 +459,13 @@ mod tests {
                 Instant::now(),
             )
         };
-        assert!(matches!(
+        assert_matches!(
             judge(&status(trio(50)), 2),
             Ok(Verdict::Change {
                 then: Then::Wait,
                 ..
             })
-        ));
+        );
         assert_eq!(judge(&status(trio(50)), 1), Ok(Verdict::HandOver));
         let error = judge(&status(trio(60_000)), 2).unwrap_err().to_string();
         assert!(
@@ -488,17 +474,14 @@ mod tests {
         );
         // The very next commit would need the voter that has just gone silent.
         let shaky = judge(&status(trio(5_000)), 2);
-        assert!(matches!(shaky, Ok(Verdict::Wait(_))), "{shaky:?}");
+        assert_matches!(shaky, Ok(Verdict::Wait(_)));
         assert!(transfer_target(&status(trio(5_000)), Some(NodeId(3))).is_err());
         assert_eq!(transfer_target(&status(trio(5_000)), None), Ok(NodeId(2)));
         // A new leader that has had no responses yet waits instead of refusing.
         let mut young = trio(50);
         (young[1].contact_age, young[2].contact_age) = (None, None);
-        assert!(matches!(judge(&status(young), 1), Ok(Verdict::Wait(_))));
-        assert!(matches!(
-            judge(&status(trio(60_000)), 3),
-            Ok(Verdict::Change { .. })
-        ));
+        assert_matches!(judge(&status(young), 1), Ok(Verdict::Wait(_)));
+        assert_matches!(judge(&status(trio(60_000)), 3), Ok(Verdict::Change { .. }));
         let alone = status(vec![member(1, true, 0, 0)]);
         assert!(
             judge(&alone, 1)
@@ -506,7 +489,7 @@ mod tests {
                 .to_string()
                 .contains("last voter")
         );
-        assert!(matches!(judge(&alone, 7), Ok(Verdict::Done(_))));
+        assert_matches!(judge(&alone, 7), Ok(Verdict::Done(_)));
     }
 
     /// A demoted voter receives its demotion before it is removed, unless it is unresponsive or far behind.
@@ -530,7 +513,7 @@ mod tests {
                 }
             )
         };
-        assert!(matches!(judge(11, 50), Verdict::Wait(_)));
+        assert_matches!(judge(11, 50), Verdict::Wait(_));
         assert!(leaves(judge(10, 50)));
         assert!(leaves(judge(11, 3_000)), "it is silent");
         assert!(leaves(judge(4_000, 50)), "it never caught up");

@@ -330,6 +330,7 @@ fn check(path: &Path, expected: &BlobHash, found: BlobHash) -> Result<(), Storag
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
 
     use super::*;
@@ -404,13 +405,7 @@ mod tests {
         let store = BlobStore::open(dir.path()).unwrap();
         let hash = store.put(b"weights").unwrap();
         fs::write(store.path(&hash), b"weightz").unwrap();
-        assert!(matches!(
-            store.verify(&hash),
-            Err(StorageError::Damaged { .. })
-        ));
-        assert!(matches!(
-            store.read(&hash),
-            Err(StorageError::Damaged { .. })
-        ));
+        assert_matches!(store.verify(&hash), Err(StorageError::Damaged { .. }));
+        assert_matches!(store.read(&hash), Err(StorageError::Damaged { .. }));
     }
 }

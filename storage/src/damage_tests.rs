@@ -1,6 +1,7 @@
 //! Corrupts a closed log of each engine on a real disk. The engine must either fail with an error that locates the
 //! damage or return everything that was acknowledged. It must never lose data silently.
 
+use std::assert_matches;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -205,8 +206,8 @@ fn engines_do_not_share_a_directory() {
     stopped_log(&one, sled);
     stopped_log(&other, segments);
     let error = segments(&one).map(drop).unwrap_err();
-    assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
+    assert_matches!(error, StorageError::Foreign { .. }, "{error}");
     let error = sled(&other).map(drop).unwrap_err();
-    assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
+    assert_matches!(error, StorageError::Foreign { .. }, "{error}");
     assert!(!other.join("db").exists());
 }

@@ -303,6 +303,8 @@ fn write_marker(path: &Path, marker: &Marker) -> Result<(), StorageError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// The node id is created once and persists. A second open fails while the first holds the lock.
@@ -312,7 +314,7 @@ mod tests {
         let path = dir.path().join("data");
         let first = DataDir::open(&path, || NodeId(7)).unwrap();
         let second = DataDir::open(&path, || NodeId(8));
-        assert!(matches!(second, Err(StorageError::InUse { .. })));
+        assert_matches!(second, Err(StorageError::InUse { .. }));
         drop(first);
         assert_eq!(
             DataDir::open(&path, || NodeId(8)).unwrap().node(),
@@ -379,7 +381,7 @@ mod tests {
         assert!(error.to_string().contains("format version is 2"), "{error}");
         fs::write(&marker, &good[..good.len() - 1]).unwrap();
         let error = DataDir::open(dir.path(), || NodeId(7)).unwrap_err();
-        assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
+        assert_matches!(error, StorageError::Damaged { .. }, "{error}");
     }
 
     #[test]

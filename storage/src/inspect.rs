@@ -270,6 +270,8 @@ fn with_original_path(error: StorageError, copy: &Path, original: &Path) -> Stor
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::format::DataDir;
     use crate::log::{LogOp, PurgePoint};
@@ -368,17 +370,17 @@ mod tests {
     fn inspection_and_running_node_exclude_each_other() {
         let dir = tempfile::tempdir().unwrap();
         let running = DataDir::open(dir.path(), || NodeId(7)).unwrap();
-        assert!(matches!(
+        assert_matches!(
             StoppedNode::open(dir.path()),
             Err(StorageError::InUse { .. })
-        ));
+        );
         drop(running);
         let one = StoppedNode::open(dir.path()).unwrap();
         let two = StoppedNode::open(dir.path()).unwrap();
-        assert!(matches!(
+        assert_matches!(
             DataDir::open(dir.path(), || NodeId(8)),
             Err(StorageError::InUse { .. })
-        ));
+        );
         assert!(one.log().unwrap().is_none() && two.snapshot().unwrap().is_none());
     }
 

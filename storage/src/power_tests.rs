@@ -1,6 +1,7 @@
 //! Tests the segmented log, the snapshot and the blob store on a simulated disk with power cuts, torn writes, full
 //! disks, failed fsyncs and flipped bits. A failure message includes the seed of its case.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -215,7 +216,7 @@ fn the_log_refuses_missing_and_cut_files() {
         let mut damaged = image.clone();
         damaged.files.remove(*path);
         match open(&FaultyDisk::of(&damaged)) {
-            Err(error) => assert!(matches!(error, StorageError::Damaged { .. }), "{error}"),
+            Err(error) => assert_matches!(error, StorageError::Damaged { .. }, "{error}"),
             // The oldest file may have been waiting to be removed.
             Ok(log) => assert_eq!(
                 (at, Model::of(&log)),
@@ -227,7 +228,7 @@ fn the_log_refuses_missing_and_cut_files() {
             damaged.files.get_mut(*path).unwrap().truncate(cut);
             let error = open(&FaultyDisk::of(&damaged)).map(drop).unwrap_err();
             // A truncation between two batches is detected in the next file.
-            assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
+            assert_matches!(error, StorageError::Damaged { .. }, "{error}");
         }
     }
 }
@@ -239,10 +240,8 @@ fn the_log_refuses_other_files() {
         .files
         .insert(PathBuf::from("/node/log/thesis.tex"), Vec::new());
     let error = open(&FaultyDisk::of(&image)).map(drop).unwrap_err();
-    assert!(
-        matches!(&error, StorageError::Foreign { reason, .. } if reason.contains("thesis.tex")),
-        "{error}"
-    );
+    assert_matches!(&error, StorageError::Foreign { reason, .. } if reason.contains("thesis.tex"),
+        "{error}");
 }
 
 /// After any failed write the engine rejects further writes, even if the disk recovers. A new process finds all
@@ -269,16 +268,10 @@ fn write_error_stops_the_engine() {
                         break error;
                     }
                 };
-                assert!(
-                    matches!(failed, StorageError::Io { .. }),
-                    "{context}: {failed}"
-                );
+                assert_matches!(failed, StorageError::Io { .. }, "{context}: {failed}");
                 assert!(disk.repair(), "{context} did not happen");
                 let refused = log.write(&[LogOp::Vote(vec![1])]).unwrap_err();
-                assert!(
-                    matches!(refused, StorageError::Stopped(_)),
-                    "{context}: {refused}"
-                );
+                assert_matches!(refused, StorageError::Stopped(_), "{context}: {refused}");
             }
             disk.repair();
             let log = open(&disk).unwrap_or_else(|e| panic!("{context}: {e}"));
@@ -366,14 +359,14 @@ fn save_error_stops_the_snapshot_slot() {
                 );
                 continue;
             };
-            assert!(matches!(error, StorageError::Io { .. }), "{error}");
+            assert_matches!(error, StorageError::Io { .. }, "{error}");
             // A leftover temporary file would keep a full disk full.
             let mut left = disk.list(Path::new(SNAPSHOTS)).unwrap();
             left.retain(|name| name.ends_with(".tmp"));
             assert_eq!(left, [""; 0]);
             disk.repair();
             let refused = failing.save(b"meta", &image_of(3)).unwrap_err();
-            assert!(matches!(refused, StorageError::Stopped(_)), "{refused}");
+            assert_matches!(refused, StorageError::Stopped(_), "{refused}");
             let found = slot(&disk).unwrap().load().unwrap().unwrap().image;
             assert!(found == image_of(1) || found == image_of(2));
         }
@@ -440,7 +433,7 @@ fn stop_at(begin: usize, step: usize) -> FaultyDisk {
     // Only a directory that could not be synced stops the store. A temporary file is simply given up.
     if outcome.is_err() && store.contains(&riftmesh_base::BlobHash::of(b"weights")) {
         let refused = store.put(b"weights").unwrap_err();
-        assert!(matches!(refused, StorageError::Stopped(_)), "{refused}");
+        assert_matches!(refused, StorageError::Stopped(_), "{refused}");
     }
     disk.repair();
     disk

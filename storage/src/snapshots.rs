@@ -150,6 +150,7 @@ impl SnapshotSlot for MemorySnapshots {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
 
     use super::*;
@@ -194,15 +195,9 @@ mod tests {
             let mut bytes = whole.clone();
             bytes[i] ^= 0x10;
             fs::write(&file, &bytes).unwrap();
-            assert!(
-                matches!(slot.load(), Err(StorageError::Damaged { .. })),
-                "byte {i}"
-            );
+            assert_matches!(slot.load(), Err(StorageError::Damaged { .. }), "byte {i}");
             fs::write(&file, &whole[..i]).unwrap();
-            assert!(
-                matches!(slot.load(), Err(StorageError::Damaged { .. })),
-                "cut at {i}"
-            );
+            assert_matches!(slot.load(), Err(StorageError::Damaged { .. }), "cut at {i}");
         }
     }
 }

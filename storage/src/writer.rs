@@ -174,6 +174,8 @@ fn record_latency(times: &Mutex<Times>, took: Duration, requests: usize) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::log::LogHead;
     use std::sync::mpsc::channel;
@@ -251,9 +253,7 @@ mod tests {
                 Box::new(move |result| acked.send(result).unwrap()),
             );
         }
-        assert!(
-            matches!(acks.recv().unwrap(), Err(StorageError::Stopped(reason)) if reason.contains("waiting"))
-        );
+        assert_matches!(acks.recv().unwrap(), Err(StorageError::Stopped(reason)) if reason.contains("waiting"));
         for _ in 0..4 {
             permit.send(false).unwrap();
         }

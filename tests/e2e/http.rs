@@ -1,5 +1,6 @@
 //! Tests of a voter's HTTP server with very large requests and with idle connections.
 
+use std::assert_matches;
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ fn voter_handles_idle_connections_and_large_bodies() {
                 Err(_) => None,
             }
         });
-        assert!(matches!(reply, Reply::Submitted { jobs } if jobs.len() == SUBMIT_JOBS_MAX));
+        assert_matches!(reply, Reply::Submitted { jobs } if jobs.len() == SUBMIT_JOBS_MAX);
     }
     let jobs: Vec<JobRecord> = wait("the full job list", &[&voter], || {
         let listed = client.get_within("/v1/jobs?limit=1000", Duration::from_secs(30));

@@ -272,6 +272,7 @@ impl HttpBody for AnswerBody {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::net::SocketAddr;
 
     use axum::routing::get;
@@ -327,7 +328,7 @@ mod tests {
         let mut first = silent.remove(0);
         let closed = timeout(MOMENT, first.read(&mut [0; 8])).await.unwrap();
         // A connection that is dropped ends with or without a reset.
-        assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
+        assert_matches!(closed, Ok(0) | Err(_));
         let mut more = [0; 512];
         for _ in 0..3 {
             let read = timeout(MOMENT, watching.read(&mut more)).await;
@@ -399,7 +400,7 @@ mod tests {
             let closed = timeout(3 * HANDSHAKE_WITHIN, slow.read(&mut [0; 8]))
                 .await
                 .unwrap();
-            assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
+            assert_matches!(closed, Ok(0) | Err(_));
         }
     }
 }

@@ -214,6 +214,8 @@ pub fn certify_server(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     use axum::Router;
@@ -284,9 +286,7 @@ mod tests {
             .unwrap();
         assert_eq!(get(&new).await.unwrap(), b"hi");
         let untrusted = get(&old).await.unwrap_err();
-        assert!(
-            matches!(&untrusted, CallFailure::Unavailable(why) if why.contains("--ca")),
-            "{untrusted}"
-        );
+        assert_matches!(&untrusted, CallFailure::Unavailable(why) if why.contains("--ca"),
+            "{untrusted}");
     }
 }

@@ -5,6 +5,7 @@
     reason = "a test that cannot be set up has failed"
 )]
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
@@ -299,10 +300,10 @@ fn files_stay_for_as_long_as_a_job_names_them() {
             ..TaskSetup::default()
         })
     };
-    assert!(matches!(
+    assert_matches!(
         cluster.submit(reading(Some(file("theirs")), None)),
         Reply::Refused(_)
-    ));
+    );
     let mut named = reading(None, None);
     named.spec.unique_key = Some("name".to_owned());
     cluster.submit(named.clone());

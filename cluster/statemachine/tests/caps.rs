@@ -5,6 +5,8 @@
     reason = "a test that cannot be set up has failed"
 )]
 
+use std::assert_matches;
+
 use riftmesh_base::limits::CLAIM_JOBS_MAX;
 use riftmesh_base::{LogIndex, Millis, NodeId, Role, SessionId};
 use riftmesh_statemachine::bounds::{
@@ -193,7 +195,7 @@ fn duplicate_kinds_in_a_claim_are_ignored() {
         apply(&mut state, claim)
     });
     assert_eq!(once, often);
-    assert!(matches!(once, Reply::Granted { grants } if grants.len() == CLAIM_JOBS_MAX));
+    assert_matches!(once, Reply::Granted { grants } if grants.len() == CLAIM_JOBS_MAX);
 }
 
 #[test]

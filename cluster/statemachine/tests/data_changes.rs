@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
+use std::assert_matches;
+
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role, SessionId};
 use riftmesh_statemachine::curves::{CURVE_POINTS_MAX, CurveSample, GameTally};
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
@@ -100,15 +102,9 @@ fn files(state: &State) -> Vec<(u8, u32)> {
 #[test]
 fn an_import_needs_level_8_and_a_known_holder_and_counts_once() {
     let mut state = cluster(7);
-    assert!(matches!(
-        apply(&mut state, import(1, NODES[0])),
-        Reply::Refused(_)
-    ));
+    assert_matches!(apply(&mut state, import(1, NODES[0])), Reply::Refused(_));
     upgrade(&mut state, 8);
-    assert!(matches!(
-        apply(&mut state, import(1, NodeId(7))),
-        Reply::Refused(_)
-    ));
+    assert_matches!(apply(&mut state, import(1, NodeId(7))), Reply::Refused(_));
     for holder in NODES {
         assert_eq!(apply(&mut state, import(1, holder)), Reply::Done);
     }
@@ -123,8 +119,9 @@ fn a_node_merges_only_its_own_files_and_no_row_is_lost() {
         apply(&mut state, import(file, NODES[holder]));
     }
     for wrong in [&[][..], &[1, 2], &[1, 1], &[3, 1], &[1, 4]] {
-        assert!(
-            matches!(apply(&mut state, merge(wrong)), Reply::Refused(_)),
+        assert_matches!(
+            apply(&mut state, merge(wrong)),
+            Reply::Refused(_),
             "{wrong:?}"
         );
         assert_eq!(files(&state), [(3, 30), (2, 30), (1, 30)]);
@@ -319,10 +316,7 @@ fn all_labels_are_the_operators_from_level_9_on() {
         true,
         &labels.join(" "),
     );
-    assert!(matches!(
-        apply(&mut cluster(8), body.clone()),
-        Reply::Refused(_)
-    ));
+    assert_matches!(apply(&mut cluster(8), body.clone()), Reply::Refused(_));
     let mut state = cluster(9);
     apply(&mut state, body);
     let session = state.sessions().next().unwrap();

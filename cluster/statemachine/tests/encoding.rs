@@ -11,6 +11,7 @@
 #[path = "encoding/entries.rs"]
 mod entries;
 
+use std::assert_matches;
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
@@ -607,7 +608,7 @@ fn unknown_levels_stop_this_build() {
     );
     assert_eq!(state.check(&upgrade(LEVEL + 2)), Ok(()));
     let (replies, _) = state.apply(LogIndex(90), &upgrade(LEVEL + 2));
-    assert!(matches!(replies[0], Reply::Refused(Refusal::Conflict(_))));
+    assert_matches!(replies[0], Reply::Refused(Refusal::Conflict(_)));
 }
 
 /// Pins the state's hash after every kind of command, to detect accidental changes to replicated data.

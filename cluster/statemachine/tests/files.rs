@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role};
 use riftmesh_statemachine::bounds::{FILES_NAMED_MAX, GAME_FILES_MAX, HOLDERS_MAX};
@@ -217,7 +219,7 @@ fn the_lists_of_level_8_become_the_table() {
         node: NodeId(1),
         verb: FileVerb::Offer(None),
     };
-    assert!(matches!(cluster.reply(offer), Reply::Refused(_)));
+    assert_matches!(cluster.reply(offer), Reply::Refused(_));
     let before = cluster.0.file_table();
     cluster.upgrade(9);
     assert!(cluster.0.file_table().iter().eq(before.iter()));
@@ -282,7 +284,7 @@ fn many_caches_do_not_push_out_a_store() {
             lost: Vec::new(),
         },
     };
-    assert!(matches!(cluster.reply(long), Reply::Refused(_)));
+    assert_matches!(cluster.reply(long), Reply::Refused(_));
 }
 
 #[test]

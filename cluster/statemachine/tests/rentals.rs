@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
+use std::assert_matches;
+
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, JoinTokenId, LogIndex, Millis, NodeId, Role, Seed};
 use riftmesh_statemachine::bounds::{CERTIFICATES_MAX, TOKEN_USES_MAX};
@@ -193,10 +195,7 @@ fn a_late_command_of_a_forgotten_worker_is_not_applied_again() {
     let (origin, open) = cluster.visit(0, 0);
     cluster.apply(admission(rental(0), Role::Worker));
     let reply = cluster.reply(Some(origin), open);
-    assert!(
-        matches!(reply, Reply::Refused(Refusal::Forgotten { .. })),
-        "{reply:?}"
-    );
+    assert_matches!(reply, Reply::Refused(Refusal::Forgotten { .. }));
 }
 
 #[test]

@@ -5,6 +5,7 @@
     reason = "a test that cannot be set up has failed"
 )]
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use riftmesh_base::{
@@ -202,10 +203,10 @@ fn showing_the_token_again_brings_back_no_right() {
 fn an_earlier_worker_runs_tasks_until_the_upgrade_and_again_once_it_is_allowed() {
     let mut cluster = Cluster::new(9, NodeRights::default());
     assert_eq!(cluster.granted_tasks(), "ab");
-    assert!(matches!(
+    assert_matches!(
         cluster.apply(Body::Trust(allow(rights(&["a"], false)))),
         Reply::Refused(_)
-    ));
+    );
     cluster.upgrade(10);
     assert_eq!(cluster.granted_tasks(), "");
     cluster.trust(allow(rights(&["a"], false)));

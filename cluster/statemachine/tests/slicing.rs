@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
+use std::assert_matches;
+
 use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, SessionId, encode};
 use riftmesh_statemachine::bounds::REPORTED_ATTEMPTS_MAX;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
@@ -130,10 +132,7 @@ fn early_oversized_and_orphaned_commands_are_refused() {
         (8, report(3, vec![])),
         (8, report(1, flood)),
     ] {
-        assert!(matches!(
-            apply(&mut cluster(level), body),
-            Reply::Refused(_)
-        ));
+        assert_matches!(apply(&mut cluster(level), body), Reply::Refused(_));
     }
 }
 
@@ -143,7 +142,7 @@ fn only_the_scheduler_submits_guests_and_they_pass_jobs_that_wait_for_a_slot() {
     let mut spec = JobSpec::plain(JobKind::Selfplay, name(), "{}");
     (spec.needs.slots, spec.priority) = (0, 0);
     let mut guest = Body::submit(vec![spec]);
-    assert!(matches!(apply(state, guest.clone()), Reply::Refused(_)));
+    assert_matches!(apply(state, guest.clone()), Reply::Refused(_));
     if let Body::Submit(submission) = &mut guest {
         submission.jobs[0].purpose = Some(JobPurpose::Selfplay);
     }

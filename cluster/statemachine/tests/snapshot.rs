@@ -5,6 +5,7 @@
     reason = "a test that cannot be set up has failed"
 )]
 
+use std::assert_matches;
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -200,7 +201,7 @@ fn unknown_versions_are_refused() {
         let mut foreign = snapshot.clone();
         foreign[4] = version;
         let refused = State::restore(&foreign);
-        assert!(matches!(refused, Err(RestoreError::Header(_))), "{version}");
+        assert_matches!(refused, Err(RestoreError::Header(_)), "{version}");
     }
 }
 

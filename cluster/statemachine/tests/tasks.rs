@@ -5,6 +5,8 @@
     reason = "a test that cannot be set up has failed"
 )]
 
+use std::assert_matches;
+
 use riftmesh_base::{Engine, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
 use riftmesh_statemachine::job::{
     GrantedJob, JobKind, JobOwner, JobSpec, JobState, MatchRecord, Openings, Output, Player, Task,
@@ -99,7 +101,7 @@ fn bad_names_and_earlier_levels_are_refused() {
     ] {
         for body in [submit(task), open(task)] {
             let reply = apply(&mut cluster(level), body);
-            assert!(matches!(reply, Reply::Refused(_)), "{task}: {reply}");
+            assert_matches!(reply, Reply::Refused(_), "{task}: {reply}");
         }
     }
 }

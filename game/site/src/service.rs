@@ -223,6 +223,8 @@ impl SiteService {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use riftmesh_base::Seed;
     use riftmesh_base::game::requests::MoveAnswer;
     use riftmesh_learning::NetShape;
@@ -252,7 +254,7 @@ mod tests {
         service.offer_networks(list.to_string().as_bytes());
 
         let damaged = service.load_network(&manifest, &weights[1..]);
-        assert!(matches!(damaged, SiteReply::Error(_)), "{damaged:?}");
+        assert_matches!(damaged, SiteReply::Error(_));
         let reply = service.start_move(1, REQUEST, 0);
         assert_eq!(reply, SiteReply::NeedsNetwork(hash));
 

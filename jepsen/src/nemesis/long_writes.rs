@@ -50,6 +50,8 @@ impl LongWrites {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -65,7 +67,7 @@ mod tests {
             };
             writes.outcome(&tally)
         };
-        assert!(matches!(outcome(0, 9), FaultOutcome::Indeterminate(_)));
+        assert_matches!(outcome(0, 9), FaultOutcome::Indeterminate(_));
         let detail_of = |outcome| match outcome {
             FaultOutcome::Installed(detail) => detail,
             FaultOutcome::Indeterminate(why) => panic!("{why}"),

@@ -96,6 +96,8 @@ impl Rule {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use rand::SeedableRng as _;
 
@@ -131,7 +133,7 @@ mod tests {
         };
         let (mut rng, mut backlog) = (StdRng::seed_from_u64(1), Duration::ZERO);
         let mut fate = |length| rule.decide(length, &mut backlog, &mut rng);
-        assert!(matches!(fate(1_300 + HEADER_BYTES), Fate::Passes { .. }));
+        assert_matches!(fate(1_300 + HEADER_BYTES), Fate::Passes { .. });
         assert_eq!(fate(1_301 + HEADER_BYTES), Fate::TooLong);
     }
 

@@ -1,5 +1,7 @@
 //! Tests that full views are sent only when digests differ.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use riftmesh_base::{Millis, NodeId, decode, encode};
 use riftmesh_transport::Target;
@@ -39,12 +41,10 @@ fn views_are_exchanged_only_if_digests_differ() {
         body: body.into(),
     };
     let answer = answered(&mut two, &one, &[comparison]);
-    assert!(
-        matches!(decode(&answer), Ok(MeshReply::Different(identity)) if identity == two.identity())
-    );
+    assert_matches!(decode(&answer), Ok(MeshReply::Different(identity)) if identity == two.identity());
     let effects = one.step(Millis(2), Input::Exchanged { body: answer });
     let view = answered(&mut two, &one, &effects);
-    assert!(matches!(decode(&view), Ok(MeshReply::View(_))));
+    assert_matches!(decode(&view), Ok(MeshReply::View(_)));
     one.step(Millis(3), Input::Exchanged { body: view });
     assert_eq!(one.digest(), two.digest());
     let body = encode(&MeshRequest::Compare {

@@ -1,5 +1,6 @@
 //! Tests pipelined appends.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +49,7 @@ async fn append_without_predecessor_is_rejected() {
     let send = async |request| answer(&node, NodeId(1), message(4, request)).await;
     let early = send(Request::AppendNext(append(9..11))).await;
     let response = decode(&early.unwrap()).unwrap();
-    assert!(matches!(response, Response::Append(Appended::Conflict)));
+    assert_matches!(response, Response::Append(Appended::Conflict));
     assert!(is_success(&send(Request::Append(append(7..9))).await));
     assert!(is_success(&send(Request::AppendNext(append(9..11))).await));
 }
@@ -114,8 +115,8 @@ async fn the_next_append_does_not_wait_for_an_answer() {
 #[tokio::test]
 async fn early_append_is_retried() {
     let answers = leader_results(Appended::Conflict).await;
-    assert!(matches!(&answers[0], Ok(Ok(matching)) if *matching == Some(id(8))));
-    assert!(matches!(&answers[1..], [Err(RPCError::Network(_))]));
+    assert_matches!(&answers[0], Ok(Ok(matching)) if *matching == Some(id(8)));
+    assert_matches!(&answers[1..], [Err(RPCError::Network(_))]);
 }
 
 #[tokio::test(start_paused = true)]

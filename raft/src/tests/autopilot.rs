@@ -1,5 +1,6 @@
 //! Tests autopilot's decisions in specific scenarios and on random groups.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -276,9 +277,9 @@ fn one_change_at_a_time() {
         change(&mut status);
         world.step_of(&POLICY, &status, &world.facts())
     };
-    assert!(matches!(step(|s| s.joint = true), AutopilotStep::Wait(_)));
+    assert_matches!(step(|s| s.joint = true), AutopilotStep::Wait(_));
     let uncommitted = step(|s| s.members_index = Some(LogIndex(101)));
-    assert!(matches!(uncommitted, AutopilotStep::Wait(_)));
+    assert_matches!(uncommitted, AutopilotStep::Wait(_));
     let AutopilotStep::Wait(words) = step(|s| s.members[3].lag = Some(5_000)) else {
         panic!()
     };

@@ -1,5 +1,6 @@
 //! Tests of how commands are packed into entries.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,8 +106,5 @@ async fn a_deposed_leader_redirects_although_its_entry_is_undecided() {
     };
 
     let (outcome, ()) = tokio::join!(waiting, fall);
-    assert!(
-        matches!(outcome, Err(ProposeError::NotLeader { .. })),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(ProposeError::NotLeader { .. }));
 }

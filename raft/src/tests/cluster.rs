@@ -1,5 +1,6 @@
 //! Whole groups of voters in one process, over the in-memory network, in real time.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -250,7 +251,7 @@ async fn three_voters_elect_a_leader_and_agree() {
     let mut last = LogIndex(0);
     for n in 1..=20 {
         let (index, reply) = group.propose(submit(n, 10)).await;
-        assert!(matches!(reply, Reply::Submitted { jobs } if jobs.len() == n));
+        assert_matches!(reply, Reply::Submitted { jobs } if jobs.len() == n);
         assert!(index > last);
         last = index;
     }
@@ -377,22 +378,18 @@ async fn reads_are_linearizable_or_refused() {
     })
     .await;
     let refused = node.linearizable(Duration::from_secs(2)).await.unwrap_err();
-    assert!(
-        matches!(
-            refused,
-            ReadError::NoQuorum(_) | ReadError::NoLeader | ReadError::Late(_)
-        ),
+    assert_matches!(
+        refused,
+        ReadError::NoQuorum(_) | ReadError::NoLeader | ReadError::Late(_),
         "{refused}"
     );
     let refused = node
         .propose(submit(1, 1), Duration::from_millis(500))
         .await
         .unwrap_err();
-    assert!(
-        matches!(
-            refused,
-            ProposeError::NotLeader { hint: None } | ProposeError::Unknown(_)
-        ),
+    assert_matches!(
+        refused,
+        ProposeError::NotLeader { hint: None } | ProposeError::Unknown(_),
         "{refused}"
     );
     assert_eq!(node.hint(), None);
@@ -524,7 +521,7 @@ async fn leadership_is_handed_over() {
         .propose(submit(1, 1), SOON)
         .await
         .unwrap_err();
-    assert!(matches!(stopped, ProposeError::Stopped(_)), "{stopped}");
+    assert_matches!(stopped, ProposeError::Stopped(_), "{stopped}");
 }
 
 /// A leader connected to only one follower (a bridge) does not block the majority, thanks to pre-vote and the
@@ -588,7 +585,7 @@ async fn disk_error_stops_the_node_with_a_reason() {
     group.propose(submit(1, 1)).await;
     disk.bad.store(true, Ordering::Relaxed);
     let outcome = node.propose(submit(1, 1), SOON).await.unwrap_err();
-    assert!(matches!(outcome, ProposeError::Unknown(_)), "{outcome}");
+    assert_matches!(outcome, ProposeError::Unknown(_), "{outcome}");
     let reason = tokio::time::timeout(SOON, node.death())
         .await
         .expect("the failure is reported");
@@ -648,5 +645,5 @@ async fn watchers_see_effects_in_order_or_a_gap() {
         node.propose(submit(1, 1), SOON).await.unwrap();
     }
     assert_eq!(slow.next().await, Some(Change::Gap));
-    assert!(matches!(slow.next().await, Some(Change::Applied { .. })));
+    assert_matches!(slow.next().await, Some(Change::Applied { .. }));
 }

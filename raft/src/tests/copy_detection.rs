@@ -1,5 +1,6 @@
 //! Tests voters that are restarted or restored from a backup.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use riftmesh_base::NodeId;
@@ -36,7 +37,7 @@ async fn a_directory_from_a_backup_does_not_vote() {
     group.propose(submit(1, 10)).await;
     group.crash(victim).await;
     let again = group.try_start(victim).await;
-    assert!(matches!(again, Err(OpenError::Copied(_))), "{again:?}");
+    assert_matches!(again, Err(OpenError::Copied(_)));
 }
 
 /// With one other voter in reach, a copy cannot know whether the original has a quorum with the third.

@@ -1,5 +1,7 @@
 //! Tests two races that a change of leader opens.
 
+use std::assert_matches;
+
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::{LogIndex, NodeId};
 
@@ -74,10 +76,7 @@ async fn a_new_leader_changes_members_only_after_committing_an_entry_of_its_term
     };
     let outcome = leader.change_members(order.clone(), None, SOON).await;
     assert_eq!(leader.status().members_index, members);
-    assert!(
-        matches!(outcome, Ok(MemberProgress::Waiting(_))),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Ok(MemberProgress::Waiting(_)));
 
     group.lose_entries(false);
     group.propose(submit(1, 10)).await;

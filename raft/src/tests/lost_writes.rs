@@ -1,5 +1,7 @@
 //! Tests with a disk that loses acknowledged writes.
 
+use std::assert_matches;
+
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_storage::{LogHead, LogOp};
 use tokio::time::timeout;
@@ -61,5 +63,5 @@ async fn voter_that_lost_acked_entries_stops_permanently() {
     assert_eq!((status.term, status.dead), (term, None));
     group.crash(victim).await;
     let again = group.try_start(victim).await;
-    assert!(matches!(again, Err(OpenError::Forgotten(_))), "{again:?}");
+    assert_matches!(again, Err(OpenError::Forgotten(_)));
 }

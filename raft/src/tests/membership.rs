@@ -1,5 +1,6 @@
 //! Tests membership changes and forced recovery on a running group.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ async fn three_of_four() -> Group {
         .collect();
     group.node(1).initialize(voters.clone()).await.unwrap();
     let again = group.node(1).initialize(voters).await.unwrap_err();
-    assert!(matches!(again, MemberError::Refused(reason) if reason.contains("has data")));
+    assert_matches!(again, MemberError::Refused(reason) if reason.contains("has data"));
     group.leader_among(&[1, 2, 3]).await;
     group
 }
@@ -116,10 +117,7 @@ async fn a_node_joins_a_live_group_and_the_leader_leaves_it() {
     group.all_agree_at(index).await;
     let refused = group.node(group.followers(next)[0]);
     let refused = refused.change_members(remove(next), None, SOON).await;
-    assert!(
-        matches!(refused, Err(MemberError::NotLeader { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(MemberError::NotLeader { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -134,21 +132,18 @@ async fn order_with_stale_membership_index_is_rejected() {
     let wrong = leader
         .change_members(learner.clone(), Some(LogIndex(77)), SOON)
         .await;
-    assert!(
-        matches!(&wrong, Err(MemberError::Refused(reason)) if reason.contains("not 77")),
-        "{wrong:?}"
-    );
+    assert_matches!(&wrong, Err(MemberError::Refused(reason)) if reason.contains("not 77"));
     let done = leader.change_members(learner.clone(), seen, SOON).await;
-    assert!(matches!(done, Ok(MemberProgress::Done(_))), "{done:?}");
+    assert_matches!(done, Ok(MemberProgress::Done(_)));
     until("the members have changed", || {
         (leader.status().members_index > seen).then_some(())
     })
     .await;
     let late = leader.change_members(remove(4), seen, SOON).await;
-    assert!(matches!(late, Err(MemberError::Refused(_))), "{late:?}");
+    assert_matches!(late, Err(MemberError::Refused(_)));
     // An order that is already satisfied succeeds even with an outdated membership index.
     let again = leader.change_members(learner, seen, SOON).await;
-    assert!(matches!(again, Ok(MemberProgress::Done(_))), "{again:?}");
+    assert_matches!(again, Ok(MemberProgress::Done(_)));
 }
 
 /// An isolated leader does not know that it was removed. If ordered to add itself as a voter, it must not report
@@ -163,10 +158,7 @@ async fn deposed_leader_does_not_report_an_order_done() {
     assert!(voters_of(&group, old).contains(&old), "it has not heard");
     let result = group.node(old).change_members(add_voter(old), None, SOON);
     let result = result.await;
-    assert!(
-        matches!(result, Err(MemberError::NotLeader { .. })),
-        "{result:?}"
-    );
+    assert_matches!(result, Err(MemberError::NotLeader { .. }));
 }
 
 /// A leader that dies between the two halves of a change leaves a joint configuration; the next one finishes it.
@@ -241,12 +233,9 @@ async fn forced_recovery_fences_off_the_lost_voters() {
     })
     .await;
     let refused = group.node(other).propose(submit(7, 1), SOON).await;
-    assert!(
-        matches!(refused, Err(ProposeError::NotLeader { hint: None })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ProposeError::NotLeader { hint: None }));
     let read = group.node(other).linearizable(SOON).await;
-    assert!(matches!(read, Err(ReadError::NoLeader)), "{read:?}");
+    assert_matches!(read, Err(ReadError::NoLeader));
     let follower = 5 - other;
     let read = group.node(follower).linearizable(SOON).await;
     assert!(read.is_err(), "{read:?}");
@@ -300,7 +289,7 @@ async fn two_recoveries_of_one_cluster_do_not_mix() {
     let state = group.node(2).read(|_, state| state.hash());
 
     let added = group.node(1).change_members(add_voter(2), None, SOON).await;
-    assert!(matches!(added, Ok(MemberProgress::Waiting(_))), "{added:?}");
+    assert_matches!(added, Ok(MemberProgress::Waiting(_)));
     for (from, to) in [(1, 2), (2, 1)] {
         let request = Request::ReadIndex.within(group.node(from).status().epoch);
         let request = riftmesh_base::encode(&Envelope { to, request });

@@ -1,5 +1,6 @@
 //! Tests interrupted, late and oversized snapshots.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
@@ -141,15 +142,12 @@ async fn late_snapshot_keeps_newer_entries() {
     };
     send(Request::Append(append(7..11))).await;
     let image = send(request("snapshot")).await;
-    assert!(matches!(image, Response::Installed(_)), "{image:?}");
+    assert_matches!(image, Response::Installed(_));
     let mut applied = node.applied();
     let covered = applied.wait_for(|applied| *applied >= LogIndex(9));
     tokio::time::timeout(SOON, covered).await.unwrap().unwrap();
     let more = send(Request::Append(append(11..12))).await;
-    assert!(
-        matches!(more, Response::Append(Appended::Success)),
-        "{more:?}"
-    );
+    assert_matches!(more, Response::Append(Appended::Success));
 }
 
 /// A snapshot slot whose saves wait until the channel closes.

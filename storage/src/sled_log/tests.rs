@@ -1,5 +1,6 @@
 //! Tests specific to sled. `log_suite` has the tests for all engines.
 
+use std::assert_matches;
 use std::fs;
 
 use super::*;
@@ -97,7 +98,7 @@ fn prerelease_layout_is_rejected_and_left_intact() {
     sled.close().unwrap();
 
     let error = SledLog::open(&path).unwrap_err();
-    assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
+    assert_matches!(error, StorageError::Foreign { .. }, "{error}");
     assert!(error.to_string().contains("pre-release layout"), "{error}");
     assert_eq!(OpenSled::open(&path).unwrap().tree.len(), 2);
 }

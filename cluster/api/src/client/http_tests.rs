@@ -1,5 +1,6 @@
 //! Tests how the client classifies error responses and missing responses.
 
+use std::assert_matches;
 use std::net::TcpListener;
 
 use serde_json::Value;
@@ -90,10 +91,8 @@ fn a_wrong_address_is_refused() {
     let client = ApiClient::new(&["::1:7900".to_owned()]);
     let refused = client.get::<Value>("/v1/status").unwrap_err();
     let right = |why: &String| why.contains("write [::1]:7900");
-    assert!(
-        matches!(&refused, CallFailure::Refused(why) if right(why)),
-        "{refused}"
-    );
+    assert_matches!(&refused, CallFailure::Refused(why) if right(why),
+        "{refused}");
 }
 
 /// The handshake fails before the request is sent, so a write is definitely not applied.
@@ -101,10 +100,7 @@ fn a_wrong_address_is_refused() {
 fn https_at_a_plain_port_is_named_and_changes_nothing() {
     let plain = format!("https://{}", node(Some("400 Bad Request")));
     let posted = ApiClient::new(&[plain]).post::<Value>("/v1/orders", &());
-    assert!(
-        matches!(&posted, Err(CallFailure::Unavailable(why)) if why.contains("leave out https://")),
-        "{posted:?}"
-    );
+    assert_matches!(&posted, Err(CallFailure::Unavailable(why)) if why.contains("leave out https://"));
 }
 
 #[test]

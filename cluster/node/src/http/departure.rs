@@ -31,6 +31,8 @@ async fn unless_departed<T>(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[tokio::test]
@@ -41,8 +43,8 @@ mod tests {
             departure.cancel();
             std::future::pending::<()>().await;
         });
-        assert!(matches!(begun.await, Err(AnswerError::Unknown(_))));
+        assert_matches!(begun.await, Err(AnswerError::Unknown(_)));
         let late = unless_departed(&departure, async {}).await;
-        assert!(matches!(late, Err(AnswerError::Unavailable(_))));
+        assert_matches!(late, Err(AnswerError::Unavailable(_)));
     }
 }

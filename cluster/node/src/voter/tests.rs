@@ -6,6 +6,7 @@ mod exchanges;
 mod keep_alives;
 mod old_levels;
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -389,8 +390,9 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
         };
         let answer = link.call(target, Lane::Client, call::encode(&request), SOON);
         let answer = call::decode_response(&answer.await.unwrap()).unwrap();
-        assert!(
-            matches!(answer, Response::NotLeader { hint: None, .. }),
+        assert_matches!(
+            answer,
+            Response::NotLeader { hint: None, .. },
             "{request:?}: {answer:?}"
         );
     }

@@ -109,6 +109,8 @@ impl Endings {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn with_jobs(count: u64) -> Endings {
@@ -136,10 +138,7 @@ mod tests {
         let mut endings = with_jobs(1);
         endings.send();
         endings.answered(vec![(0, Refusal::Unknown("upload".to_owned()))]);
-        assert!(matches!(
-            endings.send()[..],
-            [Body::Fail { retry: true, .. }]
-        ));
+        assert_matches!(endings.send()[..], [Body::Fail { retry: true, .. }]);
     }
 
     #[test]

@@ -368,6 +368,8 @@ pub struct Beat {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use riftmesh_statemachine::bounds::FAULTS_BEFORE_COOLDOWN;
     use riftmesh_statemachine::job::{Grant, JobKind, JobOwner, Task, TaskSpec};
     use riftmesh_statemachine::roster::abilities::Abilities;
@@ -514,10 +516,10 @@ mod tests {
         session.exchanged(answer(&[member(2, 0)]));
         assert_eq!(run_member(&mut session, GrantSignal::Preempt).await, []);
         let endings = session.exchange(None).endings;
-        assert!(matches!(
+        assert_matches!(
             endings[..],
             [Body::Release { job: JobId(2), .. }, Body::Complete { .. }]
-        ));
+        );
     }
 
     #[tokio::test]

@@ -85,6 +85,8 @@ impl ProgressWatch {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const MINUTE: u64 = 60;
@@ -145,7 +147,7 @@ mod tests {
         let mut job = Watched::new(None);
         assert_eq!(job.pass(25 * MINUTE, Some(5 * MINUTE)), JobPace::Working);
         assert_eq!(job.pass(50 * MINUTE - 1, None), JobPace::Working);
-        assert!(matches!(job.pass(1, None), JobPace::Stalled { .. }));
+        assert_matches!(job.pass(1, None), JobPace::Stalled { .. });
     }
 
     /// Suspended time counts towards neither the stall timeout nor the time limit.
@@ -155,7 +157,7 @@ mod tests {
         assert_eq!(job.pass(10 * MINUTE, Some(1)), JobPace::Working);
         job.now += 8 * 60 * MINUTE;
         assert_eq!(job.pass(14 * MINUTE, None), JobPace::Working);
-        assert!(matches!(job.pass(MINUTE, None), JobPace::Stalled { .. }));
+        assert_matches!(job.pass(MINUTE, None), JobPace::Stalled { .. });
     }
 
     #[test]

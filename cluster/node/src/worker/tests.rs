@@ -1,5 +1,6 @@
 //! Tests of whole grants, with a fake leader and shell scripts as job processes.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -367,10 +368,7 @@ async fn an_invalid_job_is_not_retried() {
     let proposed = Fixture::new(Leader::default())
         .run_with(Refusing, None)
         .await;
-    assert!(
-        matches!(&proposed, Body::Fail { error, retry: false, .. } if error == "no such game"),
-        "{proposed:?}"
-    );
+    assert_matches!(&proposed, Body::Fail { error, retry: false, .. } if error == "no such game");
 }
 
 /// A suspended process cannot react to a request to stop.
@@ -541,5 +539,5 @@ async fn closes_its_session_if_stopped_at(leader: Leader, is_the_moment: fn(&Bod
     agent.await.unwrap().unwrap();
     assert!(begin.elapsed() <= LEAVE_MAX, "{:?}", begin.elapsed());
     let last = fixture.leader.proposed().pop().unwrap();
-    assert!(matches!(last, Body::ExpireSession { .. }), "{last:?}");
+    assert_matches!(last, Body::ExpireSession { .. });
 }

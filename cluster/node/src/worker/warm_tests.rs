@@ -1,5 +1,6 @@
 //! Tests of a warm runner's supervision, with shell scripts as runners.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ async fn a_job_that_does_not_stop_costs_the_process_and_the_next_job_starts_anot
     one.next_line().await.unwrap();
     one.abandon(Duration::from_millis(50)).await;
     let ended = end(&mut two).await;
-    assert!(matches!(ended, ChildEnd::LostWithOthers(_)), "{ended:?}");
+    assert_matches!(ended, ChildEnd::LostWithOthers(_));
     let mut three = start(&runner, 3).await;
     assert_ne!(three.runner().pid(), two.runner().pid());
     drop((one, two));

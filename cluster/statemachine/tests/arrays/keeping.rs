@@ -1,5 +1,7 @@
 //! What was accepted stays: results until their `keep` is over, and uploads until their job names them.
 
+use std::assert_matches;
+
 use riftmesh_statemachine::bounds::{
     LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX, TASK_ROOM_BYTES, UPLOAD_LEASE,
 };
@@ -210,7 +212,7 @@ fn a_renewed_piece_stays_for_a_day() {
     cluster.after(Millis(UPLOAD_LEASE.0 - 1), Body::Tick);
     assert!(cluster.state.upload("", file("piece")).is_some());
     cluster.after(Millis(1), Body::Tick);
-    assert!(matches!(cluster.renew("piece"), Reply::Refused(_)));
+    assert_matches!(cluster.renew("piece"), Reply::Refused(_));
 }
 
 #[test]
@@ -361,7 +363,7 @@ fn a_tenant_beyond_its_quota_waits_and_is_refused_until_there_is_room() {
         cluster.submit(task_of("other"));
         cluster.apply(set_quota("0"));
         let admitted = cluster.state.check_admission(&submission(task_of("lab")));
-        assert!(matches!(admitted, Err(Cause::OverQuota { .. })));
+        assert_matches!(admitted, Err(Cause::OverQuota { .. }));
         cluster.drain(|_| done());
         assert_eq!(cluster.phase(FIRST) == Some(JobPhase::Ready), is_held);
         assert_eq!(cluster.phase(SECOND), Some(JobPhase::Done));

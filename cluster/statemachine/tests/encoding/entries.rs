@@ -1,5 +1,6 @@
 //! The bytes of entries.
 
+use std::assert_matches;
 use std::fmt::Write;
 
 use riftmesh_base::{BlobHash, Millis};
@@ -226,7 +227,7 @@ fn unknown_versions_and_truncated_entries_are_refused() {
         }
         for cut in 0..bytes.len() {
             let read = Batch::from_bytes(&bytes[..cut]);
-            assert!(matches!(read, Err(BatchError::Decode(_))), "{cut}");
+            assert_matches!(read, Err(BatchError::Decode(_)), "{cut}");
             let mut flipped = bytes.clone();
             flipped[cut] ^= 0xff;
             drop(Batch::from_bytes(&flipped));

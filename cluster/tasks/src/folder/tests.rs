@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -74,7 +75,7 @@ fn a_folder_survives_packing_and_damage_is_refused() {
 
     fs::write(store.join(manifest.pieces()[0].hash.to_string()), "other").unwrap();
     let damaged = copy_file(&manifest, &manifest.files()[0], open, &mut io::sink());
-    assert!(matches!(damaged, Err(FolderError::Damaged(_))));
+    assert_matches!(damaged, Err(FolderError::Damaged(_)));
 }
 
 fn with_links(links: &[(&str, &str)]) -> Result<FolderManifest, FolderError> {

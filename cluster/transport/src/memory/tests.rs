@@ -1,5 +1,6 @@
 //! Tests of the in-memory network's fault injection: cuts, loss and crashes.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -70,7 +71,7 @@ async fn cuts_have_a_direction() {
     pair.network.cut(NODES[0], NODES[1]);
     for (from, arrivals) in [(0, 0), (1, 1)] {
         let error = call(&pair, from).await;
-        assert!(matches!(error, Err(CallError::Unknown(_))), "{error:?}");
+        assert_matches!(error, Err(CallError::Unknown(_)));
         assert_eq!(pair.arrived.0.load(Ordering::SeqCst), arrivals);
     }
     pair.network.heal(NODES[0], NODES[1]);
@@ -108,10 +109,7 @@ async fn restart_stops_the_previous_endpoint() {
     let link = pair.network.link(NODES[1], elsewhere);
     link.serve(pair.arrived.clone());
     let error = call(&pair, 0).await;
-    assert!(
-        matches!(error, Err(CallError::Unreachable { .. })),
-        "{error:?}"
-    );
+    assert_matches!(error, Err(CallError::Unreachable { .. }));
     let to = Target {
         address: elsewhere,
         ..target(1)

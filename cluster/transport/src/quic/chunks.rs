@@ -151,6 +151,8 @@ fn take_chunk(unread: &mut BytesMut) -> Result<Option<Chunk>, FrameError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn message(number: u32, length: usize) -> Message {
@@ -194,9 +196,6 @@ mod tests {
         unread.put_u8(2);
         unread.put_u32(1);
         unread.put_u32(CHUNK_BYTES_MAX as u32 + 1);
-        assert!(matches!(
-            take_chunk(&mut unread),
-            Err(FrameError::TooLarge(_))
-        ));
+        assert_matches!(take_chunk(&mut unread), Err(FrameError::TooLarge(_)));
     }
 }

@@ -6,6 +6,7 @@ mod fairness;
 mod gossip;
 mod restart;
 
+use std::assert_matches;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
@@ -203,7 +204,7 @@ async fn calls_share_a_stream() {
         "x".into(),
         Duration::from_millis(50),
     );
-    assert!(matches!(given_up.await, Err(CallError::Unknown(_))));
+    assert_matches!(given_up.await, Err(CallError::Unknown(_)));
     assert_eq!(first.waiting(), 0);
     pair.handler.permits.add_permits(100);
     // The last requests exceed the chunk size and use dedicated streams.

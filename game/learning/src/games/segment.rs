@@ -311,6 +311,8 @@ fn read_games(bytes: &[u8], start: usize, end: usize) -> (Vec<(usize, GameRecord
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
     use riftmesh_base::{JobId, Seed};
     use riftmesh_rules::Action;
@@ -391,10 +393,7 @@ mod tests {
                     let whole = segment.games.len() as u64;
                     assert_eq!(segment.games, (0..whole).map(game).collect::<Vec<_>>());
                 }
-                Err(error) => assert!(
-                    matches!(error, SegmentError::Foreign(_)),
-                    "{length}: {error}"
-                ),
+                Err(error) => assert_matches!(error, SegmentError::Foreign(_), "{length}: {error}"),
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Checkpoints round-trip, and invalid files are rejected.
 
+use std::assert_matches;
 use std::path::Path;
 
 use riftmesh_base::{BlobHash, Seed};
@@ -105,13 +106,10 @@ fn wrong_hash_or_version_is_rejected() {
     let mut other = weights.clone();
     *other.last_mut().unwrap() ^= 1;
     let error = Checkpoint::from_bytes(&manifest, &other).unwrap_err();
-    assert!(matches!(error, CheckpointError::Hash { .. }), "{error}");
+    assert_matches!(error, CheckpointError::Hash { .. }, "{error}");
     checkpoint.manifest.version = 99;
     let error = Checkpoint::from_bytes(&checkpoint.manifest_bytes(), &weights).unwrap_err();
-    assert!(
-        matches!(error, CheckpointError::Version { found: 99 }),
-        "{error}"
-    );
+    assert_matches!(error, CheckpointError::Version { found: 99 }, "{error}");
 }
 
 #[test]
@@ -133,7 +131,7 @@ fn optimiser_state_round_trips_only_for_its_model() {
     assert_eq!(read.unwrap(), state);
     assert!(optimizer_from_bytes(&bytes, &larger, checkpoint.manifest.weights).is_err());
     let other = optimizer_from_bytes(&bytes, layout, BlobHash([1; 32]));
-    assert!(matches!(other, Err(CheckpointError::Hash { .. })));
+    assert_matches!(other, Err(CheckpointError::Hash { .. }));
 }
 
 /// Old builds find no unknown field in a new manifest, so they refuse it by its version.
@@ -147,7 +145,7 @@ fn golden_bytes_of_version_2() {
     let mut mislabelled = model.clone();
     mislabelled.manifest.version = 1;
     let error = Checkpoint::from_bytes(&mislabelled.manifest_bytes(), &model.weights_bytes());
-    assert!(matches!(error, Err(CheckpointError::UnknownTensor(_))));
+    assert_matches!(error, Err(CheckpointError::UnknownTensor(_)));
 }
 
 #[test]

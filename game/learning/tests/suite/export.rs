@@ -1,5 +1,6 @@
 //! Exported archives match the games when read from Rust and from Python.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Read;
@@ -172,10 +173,7 @@ fn only_valid_games_are_exported() {
 
     let nothing = folder.path().join("nothing.npz");
     let error = write(&[damaged], &nothing).unwrap_err();
-    assert!(
-        matches!(error, ExportError::NoGames { segments: 1, .. }),
-        "{error}"
-    );
+    assert_matches!(error, ExportError::NoGames { segments: 1, .. }, "{error}");
     let stopped = export(
         &[out],
         None,

@@ -1,5 +1,6 @@
 //! Tests self-play, game records, game validation and matches.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -282,10 +283,10 @@ fn invalid_records_get_specific_reasons() {
         assert!(replayed.decisions.len() > 2);
         game.decisions.pop();
     };
-    assert!(matches!(
+    assert_matches!(
         verdict(&cut),
         Some(GameDefect::MovesDiffer | GameDefect::Unfinished)
-    ));
+    );
 }
 
 #[test]

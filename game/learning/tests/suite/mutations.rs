@@ -1,6 +1,7 @@
 //! Reads a thousand corrupted segments and models. Each is either rejected with a specific error or read correctly.
 //! None causes a panic, and rejected data is never trained on.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
@@ -239,7 +240,7 @@ fn manifest_with_inflated_dimensions_is_rejected() {
     model.manifest.dims.blocks = 128;
     let error =
         Checkpoint::from_bytes(&model.manifest_bytes(), &model.weights_bytes()).unwrap_err();
-    assert!(matches!(error, CheckpointError::Shape { .. }), "{error}");
+    assert_matches!(error, CheckpointError::Shape { .. }, "{error}");
 }
 
 #[test]

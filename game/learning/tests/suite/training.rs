@@ -1,5 +1,6 @@
 //! Training fits its data, is reproducible, and can resume.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -163,10 +164,7 @@ fn resumed_run_matches_uninterrupted_run() {
 
     spec.segments
         .push(segment(&job(hex8(), 1, 2, 5), folder.path(), "t"));
-    assert!(matches!(
-        resume(&spec),
-        Err(TrainError::ResumeMismatch("data"))
-    ));
+    assert_matches!(resume(&spec), Err(TrainError::ResumeMismatch("data")));
     for cut in [0, 7, bytes.len() / 2, bytes.len() - 1] {
         assert!(TrainResumeState::from_bytes(&bytes[..cut], layout).is_err());
     }
@@ -205,7 +203,7 @@ fn a_window_beyond_the_memory_is_read_in_samples_and_resumes_in_any() {
     spec.settings.steps_max = 30;
     let mut remove = |_| drop(std::fs::remove_file(&path));
     let cut = train_until(&spec, &mut remove, &AtomicBool::new(false));
-    assert!(matches!(cut, Err(TrainError::Segment(_))));
+    assert_matches!(cut, Err(TrainError::Segment(_)));
 }
 
 #[test]
@@ -307,7 +305,7 @@ fn a_parent_of_a_larger_shape_is_refused() {
     let mut spec = training(segments, 1);
     spec.parent = Some(untrained(hex8(), NetShape::Small, Seed(1), "test"));
     let refused = train(&spec);
-    assert!(matches!(refused, Err(TrainError::LargerParent(_))));
+    assert_matches!(refused, Err(TrainError::LargerParent(_)));
 }
 
 /// The worker may still have the parent's optimiser, which does not fit.
@@ -352,6 +350,6 @@ fn training_without_valid_rows_fails() {
     std::fs::write(&path, bytes).unwrap();
     let job = training(vec![path], 1);
     let error = train(&job).unwrap_err();
-    assert!(matches!(error, TrainError::NoRows { .. }), "{error}");
+    assert_matches!(error, TrainError::NoRows { .. }, "{error}");
     assert!(error.to_string().contains("Damaged"), "{error}");
 }

@@ -1,5 +1,7 @@
 //! Tests transferring networks to another board or number of players.
 
+use std::assert_matches;
+
 use riftmesh_base::Seed;
 use riftmesh_learning::decision::Decision;
 use riftmesh_learning::net::compatibility::check_compatible;
@@ -127,7 +129,7 @@ fn a_network_returns_from_the_large_board_without_the_taps_that_it_lacks() {
 #[test]
 fn hexagons_do_not_become_squares() {
     let error = transfer(&parent(), configuration(Board::Square8, 2), "test").unwrap_err();
-    assert!(matches!(error, TransferError::OtherBoard { .. }));
+    assert_matches!(error, TransferError::OtherBoard { .. });
     assert_eq!(
         error.to_string(),
         "a network for hex8_2p cannot play square8_2p: both boards must be square, or both hexagonal"

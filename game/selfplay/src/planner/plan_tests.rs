@@ -1,5 +1,7 @@
 //! Tests of the planner on constructed facts.
 
+use std::assert_matches;
+
 use riftmesh_base::Seed;
 use riftmesh_learning::NetShape;
 use riftmesh_statemachine::job::DeviceNeed;
@@ -190,16 +192,13 @@ fn the_first_candidate_plays_the_untrained_network() {
     facts.models = vec![model(1, true)];
     let jobs = plan(&facts, &settings());
     let payload = Payload::from_json(&jobs[0].spec.payload).unwrap();
-    assert!(
-        matches!(
-            payload,
-            Payload::Evaluate {
-                opponent: Player::Untrained { simulations: 16 },
-                games: 40,
-                ..
-            }
-        ),
-        "{payload:?}"
+    assert_matches!(
+        payload,
+        Payload::Evaluate {
+            opponent: Player::Untrained { simulations: 16 },
+            games: 40,
+            ..
+        }
     );
 }
 
@@ -410,10 +409,10 @@ fn regressed_candidate_is_rejected() {
         ..model(2, true)
     };
     facts.models = vec![model(1, false), winner.clone()];
-    assert!(matches!(
+    assert_matches!(
         gate(&facts, &settings(), &winner),
         PromotionGate::Closed(ModelReason::CandidateRegressed(_))
-    ));
+    );
 }
 
 #[test]

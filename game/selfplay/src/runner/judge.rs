@@ -196,6 +196,7 @@ impl JobContext<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::{BTreeMap, BTreeSet};
 
     use riftmesh_base::JobId;
@@ -254,7 +255,7 @@ mod tests {
         let JobOutput::Match(score) = &outcome.made else {
             panic!("{outcome:?}");
         };
-        assert!(matches!(outcome.left, RemainingWork::Nothing));
+        assert_matches!(outcome.left, RemainingWork::Nothing);
         let wins = (0..).zip(&score.openings).map(|(wins, count)| wins * count);
         assert_eq!(wins.sum::<u32>(), score.wins, "all openings are counted");
         reports.push((score.games().into(), score.wins.into()));

@@ -1,5 +1,6 @@
 //! Tests of eviction from the deduplication table, which holds only two clients here.
 
+use std::assert_matches;
 use std::future::ready;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Mutex as Shared;
@@ -122,7 +123,7 @@ async fn evicted_client_can_propose_new_commands() {
     let client = cluster.client();
     for jobs in 1..4 {
         let reply = client.propose(submission(), deadlines::COMMAND).await;
-        assert!(matches!(reply, Ok(Reply::Submitted { .. })), "{reply:?}");
+        assert_matches!(reply, Ok(Reply::Submitted { .. }));
         assert_eq!(cluster.jobs(), jobs);
         cluster.others_write();
     }
@@ -147,9 +148,6 @@ async fn retry_after_eviction_has_an_unknown_outcome() {
     assert_eq!(known, Ok(Reply::Done));
     *cluster.lose.lock().unwrap() = true;
     let outcome = client.propose(submission(), deadlines::COMMAND).await;
-    assert!(
-        matches!(outcome, Err(CallFailure::Unknown(_))),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(CallFailure::Unknown(_)));
     assert_eq!(cluster.jobs(), 1);
 }

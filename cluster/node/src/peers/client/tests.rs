@@ -1,6 +1,7 @@
 //! Tests of retries against scripted voters that are unresponsive, slow, overloaded or in disagreement. Tokio's time is
 //! paused.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::Mutex as StdMutex;
 
@@ -160,21 +161,15 @@ async fn any_answer_to_a_lookup_beats_a_voter_that_cannot_tell() {
         world.client.ask_any(lookup, LONG).await
     };
     let unknown = ask(cannot_tell).await;
-    assert!(
-        matches!(unknown, Ok(Response::Unknown { .. })),
-        "{unknown:?}"
-    );
+    assert_matches!(unknown, Ok(Response::Unknown { .. }));
     let missing = ask(|_| objects()).await;
-    assert!(
-        matches!(missing, Err(CallFailure::Refused(_))),
-        "{missing:?}"
-    );
+    assert_matches!(missing, Err(CallFailure::Refused(_)));
     let stale = ask(|_| {
         let json = r#"{"mode":"stale"}"#.to_owned();
         Some((0, Response::Answer { json }))
     });
     let stale = stale.await;
-    assert!(matches!(stale, Ok(Response::Answer { .. })), "{stale:?}");
+    assert_matches!(stale, Ok(Response::Answer { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -264,7 +259,7 @@ async fn client_backs_off_from_an_overloaded_leader() {
 async fn timeout_is_not_reported_as_a_refusal() {
     let world = World::new([|_| None, |_| None, |_| None]);
     let order = world.client.propose(Body::Tick, ORDER).await;
-    assert!(matches!(order, Err(CallFailure::Unknown(_))), "{order:?}");
+    assert_matches!(order, Err(CallFailure::Unknown(_)));
     assert_eq!(world.begin.elapsed().as_millis(), ORDER.as_millis());
     let question = world.client.ask_any(Request::Level, ORDER).await;
     let Err(CallFailure::Unavailable(why)) = &question else {

@@ -1,5 +1,6 @@
 //! Tests of the exchange between workers and real voters.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,10 +151,7 @@ async fn an_exchange_is_one_entry_and_waiting_is_none() {
 
     worker.seen = FencingToken(u64::MAX);
     let ahead_of_the_log = worker.exchange(Vec::new()).await;
-    assert!(matches!(
-        ahead_of_the_log,
-        Err(ExchangeError::SessionLost(_))
-    ));
+    assert_matches!(ahead_of_the_log, Err(ExchangeError::SessionLost(_)));
 }
 
 /// One job must not wake all idle workers, because every claim is written to the log.
