@@ -65,6 +65,7 @@ pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Dec
         DecodeError::Malformed(match error {
             // postcard calls this "Pop".
             DeserializerError::Decode(postcard::DecodeError::Pop(_)) => "it ends early".to_owned(),
+            DeserializerError::Custom(error) => error.message().unwrap_or_default().to_owned(),
             error => error.to_string(),
         })
     })
@@ -171,6 +172,13 @@ mod tests {
             let cut = cut.index(bytes.len());
             prop_assert!(open(MAGIC, 3, &bytes[..cut]).is_err());
         }
+    }
+
+    #[test]
+    fn errors_name_their_cause() {
+        let message = |bytes| decode::<Result<u8, u8>>(bytes).unwrap_err().to_string();
+        assert_eq!(message(&[0]), "malformed value: it ends early");
+        assert!(message(&[2, 0]).contains("integer `2`"));
     }
 
     #[test]
