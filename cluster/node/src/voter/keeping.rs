@@ -10,7 +10,7 @@ use riftmesh_statemachine::bounds::GAME_FILES_MAX;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::files::{FileClass, FileVerb};
-use riftmesh_statemachine::task::{TaskVerb, Uploader};
+use riftmesh_statemachine::task::{NewUpload, TaskVerb, Uploader};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 
@@ -71,13 +71,20 @@ impl VoterService {
         Ok(turn)
     }
 
-    /// Returns the limit for an upload that has `bytes` in all.
-    pub(super) async fn quota_for(&self, by: &Uploader, bytes: u64) -> Result<u64, Response> {
-        let limit = self.raft.read(|_, state| match by {
-            Uploader::Tenant(_) => Some(state.task_quota()),
-            Uploader::Attempt { job, token } => state.attempt_quota(*job, *token, bytes),
-        });
-        if let Some(limit) = limit {
+    /// Returns the limit for the `next` files of an upload that has `bytes` in all.
+    pub(super) async fn quota_for(
+        &self,
+        by: &Uploader,
+        next: &[NewUpload],
+        bytes: u64,
+    ) -> Result<u64, Response> {
+        let limit = || {
+            self.raft.read(|_, state| match by {
+                Uploader::Tenant(_) => Some(state.task_quota()),
+                Uploader::Attempt { job, token } => state.attempt_quota(*job, *token, next, bytes),
+            })
+        };
+        if let Some(limit) = limit() {
             return Ok(limit);
         }
         // This refusal ends the job, so only a leader with the present state may give it.
@@ -87,7 +94,7 @@ impl VoterService {
             bytes.div_ceil(1 << 20),
             self.raft.read(|_, state| state.full_task_quota()) >> 20
         );
-        Err(Response::Invalid { reason })
+        limit().ok_or(Response::Invalid { reason })
     }
 
     async fn check_room(&self, class: FileClass, bytes: u64) -> Result<(), Response> {

@@ -158,13 +158,16 @@ impl VoterService {
         }
         command.body = command.body.ordered_at(self.node_of(caller));
         if let Body::Task(TaskVerb::Upload {
-            by, holder, quota, ..
+            by,
+            files,
+            holder,
+            quota,
         }) = &mut command.body
         {
             *holder = self.node_of(caller);
             // Only the leader's own pages of results are exempt, because an array cannot go on without them.
             if (caller, *quota) != (Caller::Own, u64::MAX) {
-                *quota = self.quota_for(by, *quota).await?;
+                *quota = self.quota_for(by, files, *quota).await?;
             }
         }
         crate::peers::protocol::trace::attach(&mut command.body);

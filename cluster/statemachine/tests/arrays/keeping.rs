@@ -293,7 +293,10 @@ fn finished_jobs_wait_for_the_stores_but_not_for_each_other() {
     let granted = [cluster.claim(1, 0), cluster.claim(2, 0)].concat();
     let upload_half = |cluster: &mut Cluster, attempt: usize, name: &str| {
         let (job, token) = (granted[attempt].grant.job, granted[attempt].grant.token);
-        assert_eq!(cluster.state.attempt_quota(job, token, 101 << 30), None);
+        assert_eq!(
+            cluster.state.attempt_quota(job, token, &[], 101 << 30),
+            None
+        );
         let files = vec![NewUpload {
             hash: file(name),
             bytes: 10,
@@ -302,18 +305,22 @@ fn finished_jobs_wait_for_the_stores_but_not_for_each_other() {
         }];
         let upload = TaskVerb::Upload {
             by: Uploader::Attempt { job, token },
+            quota: cluster.state.attempt_quota(job, token, &files, 20).unwrap(),
             files,
             holder: node,
-            quota: cluster.state.attempt_quota(job, token, 20).unwrap(),
         };
         cluster.apply(Body::Task(upload)) == Reply::Done
     };
     assert!(!upload_half(&mut cluster, 0, "a"));
     cluster.apply(offer(40));
     assert_eq!(cluster.state.task_quota(), 20);
-    for (turn, name) in ["a", "b", "c", "d", "e", "f"].into_iter().enumerate() {
-        assert!(upload_half(&mut cluster, turn % 3, name), "{name}");
+    for (attempt, name) in [(0, "a"), (1, "b"), (0, "c")] {
+        assert!(upload_half(&mut cluster, attempt, name), "{name}");
     }
+    // Its first half would fit into twice the quota, but not both.
+    assert!(!upload_half(&mut cluster, 2, "d"));
+    cluster.apply(offer(20));
+    assert!(upload_half(&mut cluster, 1, "e"));
 }
 
 #[test]

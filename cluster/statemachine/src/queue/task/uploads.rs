@@ -427,20 +427,29 @@ impl State {
         quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
     }
 
-    /// Returns the limit for the next files of an attempt that has `bytes` in all, or `None` if they can never be kept.
+    /// Returns the limit for the `next` files of an attempt that has `bytes` in all, or `None` if they can never be kept.
     ///
-    /// Finished work is worth more than an exact quota, so it may begin up to twice the quota. What has begun may finish,
-    /// or several attempts would wait for each other's room.
-    pub fn attempt_quota(&self, job: JobId, token: FencingToken, bytes: u64) -> Option<u64> {
+    /// Finished work is worth more than an exact quota, so it may begin if all of it fits into twice the quota. What has
+    /// begun may finish, or several attempts would wait for each other's room.
+    pub fn attempt_quota(
+        &self,
+        job: JobId,
+        token: FencingToken,
+        next: &[NewUpload],
+        bytes: u64,
+    ) -> Option<u64> {
         let entered = self.tasks.uploads.attempts.get(&(job, token));
         let entered: Option<u64> = entered.map(|(tenant, files)| {
             let uploads = files.iter().filter_map(|file| self.upload(tenant, *file));
             uploads.map(|upload| upload.bytes).sum()
         });
         let quota = self.task_quota();
+        let later = next
+            .iter()
+            .fold(bytes, |left, file| left.saturating_sub(file.bytes));
         (bytes.max(entered.unwrap_or(0)) <= self.full_task_quota()).then(|| match entered {
             Some(_) => u64::MAX - 1,
-            None if bytes <= quota => 2 * quota,
+            None if bytes <= quota => 2 * quota - later,
             // The stores are too small for now. Filling them with a part would hold up every other tenant.
             None => 0,
         })
