@@ -110,14 +110,12 @@ fn join_outcome(seed: SocketAddr, answer: Result<Bytes, CallError>) -> JoinOutco
 
 #[cfg(test)]
 mod tests {
-    use std::assert_matches;
-
     use super::*;
 
     #[test]
     fn a_silent_seed_points_to_the_firewall() {
         let silence = Err(CallError::Unknown("no answer".to_owned()));
         let outcome = join_outcome(([127, 0, 0, 1], 7_701).into(), silence);
-        assert_matches!(outcome, JoinOutcome::Retry(reason) if reason.ends_with("UDP port 7701"));
+        assert!(matches!(outcome, JoinOutcome::Retry(reason) if reason.ends_with("UDP port 7701")));
     }
 }
