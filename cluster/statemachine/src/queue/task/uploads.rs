@@ -427,10 +427,10 @@ impl State {
         quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
     }
 
-    /// Returns the limit for the `next` files of an attempt that has `bytes` in all, or `None` if they can never be kept.
+    /// Returns the limit for the `next` files of an attempt with `bytes` in all, or `None` if they can never be kept.
     ///
-    /// Finished work is worth more than an exact quota, so it may begin if all of it fits into twice the quota. What has
-    /// begun may finish, or several attempts would wait for each other's room.
+    /// Finished work is worth more than an exact quota, so it may begin if all of it fits into twice the quota. What
+    /// has begun may finish, or several attempts would wait for each other's room.
     pub fn attempt_quota(
         &self,
         job: JobId,
