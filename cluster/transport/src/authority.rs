@@ -42,7 +42,7 @@ impl fmt::Debug for ClusterAuthority {
 impl ClusterAuthority {
     /// `now` is wall-clock time.
     pub fn create(cluster: ClusterId, now: Millis) -> Result<Self, CredentialError> {
-        let key = KeyPair::generate().map_err(crypto)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(crypto)?;
         let mut params = authority_params(cluster);
         set_validity(&mut params, now, AUTHORITY_LIFETIME);
         let certificate = params.self_signed(&key).map_err(crypto)?.der().clone();

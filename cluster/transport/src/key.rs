@@ -31,7 +31,9 @@ impl fmt::Debug for NodeKey {
 
 impl NodeKey {
     pub fn generate() -> Result<Self, CredentialError> {
-        KeyPair::generate().map(Self).map_err(crypto)
+        KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+            .map(Self)
+            .map_err(crypto)
     }
 
     pub(crate) fn from_der(der: &PrivatePkcs8KeyDer<'_>) -> Result<Self, CredentialError> {
