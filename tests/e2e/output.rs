@@ -82,7 +82,11 @@ pub fn node_with(answers: BTreeMap<String, Value>) -> String {
 
 #[test]
 fn query_output_matches_snapshot() {
-    let address = node();
+    let mut answers = recorded();
+    // The recording is older than this route.
+    let champion = answers["/v1/models/1"].clone();
+    answers.insert("/v1/models/champion".to_owned(), champion);
+    let address = node_with(answers);
     let mut text = String::new();
     for line in COMMANDS {
         let output = command(&format!("{line} --addr {address}"))
