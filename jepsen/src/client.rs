@@ -179,6 +179,9 @@ pub(crate) mod tests {
             let mut request = [0; 4_096];
             assert!(stream.read(&mut request).unwrap() > 0);
             stream.write_all(answer.as_bytes()).unwrap();
+            // Closing before the request's body is read would reset the connection, and lose the response.
+            stream.shutdown(std::net::Shutdown::Write).ok();
+            std::io::copy(&mut stream, &mut std::io::sink()).ok();
         });
         address
     }

@@ -24,6 +24,8 @@ pub fn fake_node_with(answer: Option<&'static str>, body: String) -> String {
                     body.len()
                 );
                 stream.write_all(text.as_bytes()).unwrap();
+                // Closing before the request's body is read would reset the connection, and lose the response.
+                std::io::copy(&mut stream, &mut std::io::sink()).ok();
             }
         }
     });

@@ -12,8 +12,9 @@ mod fake_node;
 use fake_node::fake_node as node;
 
 /// Returns a local address whose port is closed.
+/// Its host differs from that of the fake nodes, one of which may get the same port.
 fn closed_port() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind("127.0.0.2:0").unwrap();
     listener.local_addr().unwrap().to_string()
 }
 
