@@ -129,7 +129,7 @@ pub struct TaskSurvey {
     code: Stamps,
     /// The folders from whose entries the list was made.
     folders: Stamps,
-    /// The secrets, and the files directly in those that are folders.
+    /// The secrets, and the files directly in those that are folders which others may enter.
     secrets: Vec<PathBuf>,
 }
 
@@ -164,7 +164,10 @@ impl TaskSurvey {
             }
             let hidden = real_paths(secrets.iter().chain(&task.hide));
             survey.allow(task, &needs, &hidden, &key_folders);
-            let inner = secrets.iter().flat_map(|folder| entries(folder));
+            // Each job pays for this list. A private folder guards its files, and crashes leave keys there.
+            let is_shared =
+                |path: &&PathBuf| path.metadata().is_ok_and(|it| it.mode() & 0o077 != 0);
+            let inner = secrets.iter().filter(is_shared).flat_map(|it| entries(it));
             survey.secrets = Vec::from_iter(inner.filter(|path| path.is_file()).chain(hidden));
         }
         survey.folders.0.append(&mut needs.folders.0);

@@ -239,10 +239,19 @@ fn only_code_counts_as_a_change_of_the_program() {
 #[test]
 fn the_modes_of_secrets_are_restored() {
     let machine = Machine::with(&["lab/data/key"]);
+    machine.set_mode("lab/data", 0o755);
     machine.set_mode("lab/data/key", 0o600);
     let modes = machine.survey("command = ['/bin/sh']").secret_modes();
     machine.set_mode("lab/data/key", 0o666);
     assert_eq!(modes.restore().len(), 1);
     let restored = machine.home.join("lab/data/key").metadata().unwrap();
     assert_eq!(restored.mode() & 0o777, 0o600);
+}
+
+#[test]
+fn a_private_folder_of_secrets_costs_one_check_however_many_it_holds() {
+    let machine = Machine::with(&["lab/data/one", "lab/data/two"]);
+    machine.set_mode("lab/data", 0o700);
+    let survey = machine.survey("command = ['/bin/sh']");
+    assert_eq!(survey.secrets, [machine.home.join("lab/data")]);
 }
