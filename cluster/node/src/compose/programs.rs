@@ -35,7 +35,7 @@ impl Parts {
             .chain(api_key)
             .chain(&config.join_file)
             .chain(&owner_keys);
-        let secrets = secrets.map(PathBuf::as_path).chain([self.data.path()]);
+        let secrets = secrets.map(PathBuf::as_path);
         let config = ProgramConfig {
             offers: config.tasks.clone(),
             dir: absolute(self.data.path())?,

@@ -129,7 +129,7 @@ pub struct TaskSurvey {
     code: Stamps,
     /// The folders from whose entries the list was made.
     folders: Stamps,
-    /// The secrets, and the files directly in those that are folders which others may enter.
+    /// The secrets, and the files directly in the node's folder and in those that others may enter.
     secrets: Vec<PathBuf>,
 }
 
@@ -140,12 +140,18 @@ enum Right {
 }
 
 impl TaskSurvey {
-    /// Looks at a task's command. `secrets` stay closed wherever they lie, as does the table's `hide`.
-    pub fn of(task: &TaskSettings, secrets: &[PathBuf]) -> Self {
-        Self::with_home(task, secrets, std::env::home_dir())
+    /// Looks at a task's command. The node's folder `data` and its other `secrets` stay closed wherever they lie, as
+    /// does the table's `hide`.
+    pub fn of(task: &TaskSettings, data: &Path, secrets: &[PathBuf]) -> Self {
+        Self::with_home(task, data, secrets, std::env::home_dir())
     }
 
-    fn with_home(task: &TaskSettings, secrets: &[PathBuf], home: Option<PathBuf>) -> Self {
+    fn with_home(
+        task: &TaskSettings,
+        data: &Path,
+        secrets: &[PathBuf],
+        home: Option<PathBuf>,
+    ) -> Self {
         let key_folders = real_paths(key_folders(home.as_deref()));
         let mut needs = Needs::of(task, home, &key_folders);
         let mut survey = Self::default();
@@ -162,12 +168,13 @@ impl TaskSurvey {
             for folder in SYSTEM_WITH_SECRETS {
                 needs.without_secrets(Path::new(folder));
             }
-            let hidden = real_paths(secrets.iter().chain(&task.hide));
+            let secrets = secrets.iter().map(PathBuf::as_path);
+            let hide = task.hide.iter().map(PathBuf::as_path);
+            let hidden = real_paths(secrets.clone().chain([data]).chain(hide));
             survey.allow(task, &needs, &hidden, &key_folders);
-            // Each job pays for this list. A private folder guards its files, and crashes leave keys there.
-            let is_shared =
-                |path: &&PathBuf| path.metadata().is_ok_and(|it| it.mode() & 0o077 != 0);
-            let inner = secrets.iter().filter(is_shared).flat_map(|it| entries(it));
+            // Each job pays for this list, and crashes leave keys in the owner's folders. A private one guards them.
+            let is_shared = |path: &&Path| path.metadata().is_ok_and(|it| it.mode() & 0o077 != 0);
+            let inner = secrets.filter(is_shared).chain([data]).flat_map(entries);
             survey.secrets = Vec::from_iter(inner.filter(|path| path.is_file()).chain(hidden));
         }
         survey.folders.0.append(&mut needs.folders.0);

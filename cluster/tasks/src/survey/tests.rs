@@ -50,7 +50,8 @@ impl Machine {
         let task = toml::from_str(&self.expand(table)).unwrap();
         TaskSurvey::with_home(
             &task,
-            &[self.home.join("lab/data")],
+            &self.home.join("lab/data"),
+            &[self.home.join("keys")],
             Some(self.home.clone()),
         )
     }
@@ -239,7 +240,7 @@ fn only_code_counts_as_a_change_of_the_program() {
 #[test]
 fn the_modes_of_secrets_are_restored() {
     let machine = Machine::with(&["lab/data/key"]);
-    machine.set_mode("lab/data", 0o755);
+    machine.set_mode("lab/data", 0o700);
     machine.set_mode("lab/data/key", 0o600);
     let modes = machine.survey("command = ['/bin/sh']").secret_modes();
     machine.set_mode("lab/data/key", 0o666);
@@ -250,8 +251,8 @@ fn the_modes_of_secrets_are_restored() {
 
 #[test]
 fn a_private_folder_of_secrets_costs_one_check_however_many_it_holds() {
-    let machine = Machine::with(&["lab/data/one", "lab/data/two"]);
-    machine.set_mode("lab/data", 0o700);
+    let machine = Machine::with(&["keys/one", "keys/two"]);
+    machine.set_mode("keys", 0o700);
     let survey = machine.survey("command = ['/bin/sh']");
-    assert_eq!(survey.secrets, [machine.home.join("lab/data")]);
+    assert_eq!(survey.secrets, [machine.home.join("keys")]);
 }

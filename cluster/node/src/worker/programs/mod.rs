@@ -36,7 +36,7 @@ pub struct ProgramConfig {
     pub offers: TaskOffers,
     /// The node's data directory, as an absolute path.
     pub dir: PathBuf,
-    /// That directory, and the node's secrets outside it.
+    /// The node's secrets outside that directory.
     pub secrets: Vec<PathBuf>,
     /// The settings with the disk's reserve.
     pub policy: watch::Receiver<Option<FilePolicy>>,

@@ -145,7 +145,8 @@ impl SlotPool {
 
     async fn survey(&self, settings: &TaskSettings) -> anyhow::Result<Arc<TaskSurvey>> {
         let (settings, secrets) = (settings.clone(), self.config.secrets.clone());
-        Ok(spawn_blocking(move || Arc::new(TaskSurvey::of(&settings, &secrets))).await?)
+        let data = self.config.dir.clone();
+        Ok(spawn_blocking(move || Arc::new(TaskSurvey::of(&settings, &data, &secrets))).await?)
     }
 
     /// Keeps a slot whose job has ended, unless it has run its number of jobs.
