@@ -69,11 +69,6 @@ impl Recipe {
         (FIRST_PERCENT * HALVING_GAMES / HALVING_GAMES.saturating_add(games)) as u32
     }
 
-    /// Returns the weight at which the network's part of a value counts as much as it would without material.
-    pub fn value_weight_beside_material(&self) -> u32 {
-        self.value_weight * 100 / 100_u32.saturating_sub(self.material_percent).max(1)
-    }
-
     /// Checks that every field is in its range.
     pub fn check(&self) -> Result<(), String> {
         let mut fields = [

@@ -109,7 +109,6 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
     {
         // There is no ledger here, so the model's window stands for the run's games.
         recipe.material_percent = Recipe::material_percent_after(runner.manifest(path)?.data.games);
-        recipe.value_weight = recipe.value_weight_beside_material();
     }
     if args.temperature.is_some() {
         recipe.opening = 0;

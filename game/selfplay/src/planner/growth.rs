@@ -4,7 +4,7 @@
 
 use std::fmt::Display;
 
-use riftmesh_api::answers::{LearningValue, ValueSource};
+use riftmesh_api::answers::ValueSource;
 use riftmesh_base::{NetShape, Recipe};
 use riftmesh_learning::train::growth_steps;
 use riftmesh_statemachine::State;
@@ -43,15 +43,6 @@ pub fn grow_with_games(entry: &mut ListEntry, games: u64, rows: u64) {
         // The network's values are only as good as the outcomes that it is still trained on.
         let in_window = games.saturating_mul(entry.settings.window(rows)) / rows.max(1);
         entry.settings.recipe.material_percent = Recipe::material_percent_after(in_window);
-        let weight = entry.settings.recipe.value_weight_beside_material();
-        if let Some(shown) = entry
-            .values
-            .iter_mut()
-            .find(|it| is_unset(it, "value-weight"))
-        {
-            shown.chosen = Some(format!("{weight}; beside material"));
-            entry.settings.recipe.value_weight = weight;
-        }
     }
     let doublings = growth_steps(games, FIRST_DOUBLING_GAMES).min(DOUBLINGS_MAX);
     let Some(last) = doublings.checked_sub(1) else {
@@ -86,12 +77,11 @@ pub fn grow_with_games(entry: &mut ListEntry, games: u64, rows: u64) {
 
 /// True if the loop may choose the value of `key`.
 pub fn is_free(entry: &ListEntry, key: &str) -> bool {
-    entry.settings.grows && entry.values.iter().any(|shown| is_unset(shown, key))
-}
-
-/// True if `shown` is the value of `key`, and no person has set it.
-fn is_unset(shown: &LearningValue, key: &str) -> bool {
-    shown.key == key && matches!(shown.source, ValueSource::Preset | ValueSource::Board)
+    let mut values = entry.values.iter();
+    entry.settings.grows
+        && values.any(|shown| {
+            shown.key == key && matches!(shown.source, ValueSource::Preset | ValueSource::Board)
+        })
 }
 
 /// Notes `value` as the choice for `key` and returns it, if that key is free.

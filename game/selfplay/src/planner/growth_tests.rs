@@ -146,17 +146,6 @@ fn jobs_carry_a_share_of_material_that_falls_unless_it_is_set() {
 }
 
 #[test]
-fn values_weigh_more_beside_material_unless_their_weight_is_set() {
-    let weight = |it: &VirtualCluster| it.input().loops[0].settings().recipe.value_weight;
-    let mut cluster = after(500);
-    assert_eq!(weight(&cluster), 3);
-    cluster.set("material-percent", "auto");
-    assert_eq!(weight(&cluster), 6);
-    cluster.set("value-weight", "3");
-    assert_eq!(weight(&cluster), 3);
-}
-
-#[test]
 fn the_budget_rises_on_any_device_unless_jobs_cannot_shrink() {
     assert_eq!(sizes(&after(40_000).worker(1, 1.0, 1, &JobKind::ALL)).0, 64);
     let mut cluster = after(40_000);
