@@ -250,9 +250,12 @@ fn the_modes_of_secrets_are_restored() {
 }
 
 #[test]
-fn a_private_folder_of_secrets_costs_one_check_however_many_it_holds() {
+fn the_files_of_a_key_folder_are_checked_only_if_others_may_enter_it() {
     let machine = Machine::with(&["keys/one", "keys/two"]);
     machine.set_mode("keys", 0o700);
     let survey = machine.survey("command = ['/bin/sh']");
     assert_eq!(survey.secrets, [machine.home.join("keys")]);
+    machine.set_mode("keys", 0o750);
+    let survey = machine.survey("command = ['/bin/sh']");
+    assert!(survey.secrets.contains(&machine.home.join("keys/one")));
 }
