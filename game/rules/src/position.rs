@@ -16,7 +16,7 @@ use crate::text::{Fields, TextError};
 use crate::turn::{Flags, Phase, Score, Tracker};
 use crate::validate::Inconsistency;
 use crate::victory::Outcome;
-use crate::{Action, Cell, Geometry};
+use crate::{Action, Cell, Geometry, WinFinder};
 
 /// Boards of up to 64 cells.
 type Small = State<1, 64, 72>;
@@ -324,6 +324,10 @@ impl Position {
     /// True if `seat` could place a ring, move or capture if it were its turn.
     pub fn has_real_action(&self, seat: Seat) -> bool {
         on_state!(&self.0, state => state.has_real_action(seat))
+    }
+
+    pub(crate) fn has_win(&self, finder: &mut WinFinder) -> bool {
+        on_state!(&self.0, state => state.has_win(finder))
     }
 
     /// Processes arbitrary cells as a region, as contract cases require.

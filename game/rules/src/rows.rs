@@ -1,8 +1,8 @@
 //! A set of cells as rows of bits, so that properties of a cell and its neighbours are computed for a whole row at a
 //! time.
 
-use crate::Geometry;
 use crate::cells::BitSet;
+use crate::{Cell, Geometry};
 
 /// The 25 rows of the largest board, rounded up to whole vector registers.
 const ROWS_MAX: usize = 28;
@@ -70,17 +70,117 @@ impl Rows {
         starts
     }
 
+    #[inline]
+    pub(crate) fn contains(&self, cell: Cell, geometry: &Geometry) -> bool {
+        let (row, column) = place(cell, geometry);
+        self.0[row] >> column & 1 != 0
+    }
+
+    #[inline]
+    pub(crate) fn remove(&mut self, cell: Cell, geometry: &Geometry) {
+        let (row, column) = place(cell, geometry);
+        self.0[row] &= !(1 << column);
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.iter().fold(0, |all, columns| all | columns) == 0
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.iter().map(|row| row.count_ones()).sum::<u32>() as usize
+    }
+
+    #[inline]
+    pub(crate) fn minus(&self, other: &Self) -> Self {
+        Self(std::array::from_fn(|i| self.0[i] & !other.0[i]))
+    }
+
+    #[inline]
+    pub(crate) fn and(&self, other: &Self) -> Self {
+        Self(std::array::from_fn(|i| self.0[i] & other.0[i]))
+    }
+
+    /// Calls `combine` for each row with the squares whose neighbour is in this set, for the eight directions from east
+    /// over south-east to north-east.
+    #[inline]
+    fn around(&self, geometry: &Geometry, combine: impl Fn([u32; 8]) -> u32) -> Self {
+        let mut result = Self::EMPTY;
+        for i in MARGIN..MARGIN + geometry.size().next_multiple_of(4) {
+            let (above, here, below) = (self.0[i - 1], self.0[i], self.0[i + 1]);
+            result.0[i] = combine([
+                here >> 1,
+                below >> 1,
+                below,
+                below << 1,
+                here << 1,
+                above << 1,
+                above,
+                above >> 1,
+            ]);
+        }
+        result
+    }
+
+    /// Returns the squares that have at least `COUNT`, 1 or 2, of their neighbours for regions in this set. They may
+    /// lie off the board.
+    #[inline]
+    pub(crate) fn beside<const COUNT: usize>(&self, geometry: &Geometry) -> Self {
+        if geometry.board().is_hex() {
+            self.around(geometry, |[e, _, s, sw, w, _, n, ne]| {
+                at_least::<COUNT>(&[e, s, sw, w, n, ne])
+            })
+        } else {
+            self.around(geometry, |[e, _, s, _, w, _, n, _]| {
+                at_least::<COUNT>(&[e, s, w, n])
+            })
+        }
+    }
+
+    /// Returns the cells of this set whose neighbours in it do not hang together around them. Removing any other cell
+    /// cuts nothing off.
+    #[inline]
+    pub(crate) fn narrows(&self, geometry: &Geometry) -> Self {
+        // Each arc of neighbours has one end.
+        self.and(&if geometry.board().is_hex() {
+            self.around(geometry, |[e, _, s, sw, w, _, n, ne]| {
+                at_least::<2>(&[e & !s, s & !sw, sw & !w, w & !n, n & !ne, ne & !e])
+            })
+        } else {
+            self.around(geometry, |[e, se, s, sw, w, nw, n, ne]| {
+                at_least::<2>(&[e & !(se & s), s & !(sw & w), w & !(nw & n), n & !(ne & e)])
+            })
+        })
+    }
+
     /// True if the set is connected under territory adjacency (six neighbours on hexagons, four on squares).
-    ///
-    /// Flood-fills from the first cell, sweeping down and up until the set is covered or a round adds nothing. One
-    /// round is enough unless a path winds.
     pub(crate) fn is_connected(&self, geometry: &Geometry) -> bool {
+        self.first_part(geometry).0 == self.0
+    }
+
+    pub(crate) fn largest_part(&self, geometry: &Geometry) -> Self {
+        let mut largest = self.first_part(geometry);
+        let mut rest = self.minus(&largest);
+        while !rest.is_empty() && rest.len() > largest.len() {
+            let part = rest.first_part(geometry);
+            rest = rest.minus(&part);
+            largest = std::cmp::max_by_key(part, largest, Self::len);
+        }
+        largest
+    }
+
+    /// Returns the cells that are connected to the first one.
+    ///
+    /// Flood-fills by sweeping down and up until the set is covered or a round adds nothing. One round is enough unless
+    /// a path winds.
+    #[inline]
+    fn first_part(&self, geometry: &Geometry) -> Self {
         let hex = u32::from(geometry.board().is_hex());
         let end = MARGIN + geometry.size();
-        let Some(first) = self.0.iter().position(|&columns| columns != 0) else {
-            return true;
-        };
         let mut flooded = Self::EMPTY;
+        let Some(first) = self.0.iter().position(|&columns| columns != 0) else {
+            return flooded;
+        };
         flooded.0[first] = self.0[first] & self.0[first].wrapping_neg();
         loop {
             let mut added = 0;
@@ -96,11 +196,8 @@ impl Rows {
                 let below = flooded.0[i + 1];
                 added |= flooded.spread(i, self.0[i], below | below << hex);
             }
-            if flooded.0 == self.0 {
-                return true;
-            }
-            if added == 0 {
-                return false;
+            if added == 0 || flooded.0 == self.0 {
+                return flooded;
             }
         }
     }
@@ -123,12 +220,26 @@ impl Rows {
     }
 }
 
+/// Returns the bits that are set in at least `COUNT`, 1 or 2, of the `masks`.
+#[inline]
+fn at_least<const COUNT: usize>(masks: &[u32]) -> u32 {
+    let add = |[one, two]: [u32; 2], mask: &u32| [one | mask, two | one & mask];
+    masks.iter().fold([0; 2], add)[COUNT - 1]
+}
+
+/// Returns the index of the row of `cell`, and its column.
+#[inline]
+fn place(cell: Cell, geometry: &Geometry) -> (usize, u32) {
+    let ((x, y), offset) = (geometry.coordinates(cell), geometry.offset());
+    (MARGIN + (y + offset) as usize, (x + offset) as u32)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Board;
     use crate::cells::CellSet;
     use crate::hash::mix;
-    use crate::{Board, Cell};
 
     /// Returns deterministic sample sets of varying density on every board.
     fn samples() -> impl Iterator<Item = (&'static Geometry, CellSet)> {
@@ -223,11 +334,19 @@ mod tests {
         assert!((500..2_000).contains(&found), "{found} samples have a run");
     }
 
-    impl Rows {
-        fn contains(&self, cell: Cell, geometry: &Geometry) -> bool {
-            let (x, y) = geometry.coordinates(cell);
-            let (x, y) = (x + geometry.offset(), y + geometry.offset());
-            self.row(y as usize) >> x & 1 != 0
+    #[test]
+    fn only_a_narrow_cuts_something_off() {
+        let mut counts = [0; 2];
+        for (geometry, closed) in samples().step_by(20) {
+            let part = Rows::without(&closed, geometry).largest_part(geometry);
+            let narrows = part.narrows(geometry);
+            for cell in (0..geometry.cells() as Cell).filter(|it| part.contains(*it, geometry)) {
+                let (mut rest, is_narrow) = (part, narrows.contains(cell, geometry));
+                rest.remove(cell, geometry);
+                assert!(is_narrow || rest.is_connected(geometry), "{cell}");
+                counts[usize::from(!is_narrow)] += 1;
+            }
         }
+        assert!(counts[1] > counts[0] && counts[0] > 1_000, "{counts:?}");
     }
 }
