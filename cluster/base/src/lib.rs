@@ -31,7 +31,7 @@ pub use ids::{
     ApiKeyId, BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex,
     NodeId, ParseIdError, SessionId, Term, TraceId,
 };
-pub use recipe::{OptimizerKind, Recipe};
+pub use recipe::{OptimizerKind, Recipe, Tactics};
 pub use role::Role;
 pub use scope::Scope;
 pub use seed::Seed;

@@ -17,6 +17,8 @@ pub struct Recipe {
     pub root_visits: u32,
     /// The weight of values against the policy in Gumbel search.
     pub value_weight: u32,
+    /// The care with which Gumbel search takes wins in one turn, and avoids allowing them.
+    pub tactics: Tactics,
     /// The percentage of the budget for a decision that becomes no row.
     pub quick_percent: u32,
     /// The percentage of a position's value that self-play takes from a count of material.
@@ -27,6 +29,24 @@ pub struct Recipe {
     pub side_heads_percent: u32,
     /// The optimiser.
     pub optimizer: OptimizerKind,
+}
+
+/// How far a search relies on what the rules can prove.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Tactics {
+    /// Only finished games are certain.
+    Off,
+    /// The rules look for short winning turns, at the root and in the tree.
+    Quick,
+    /// They also check the final choice against turns with chains of captures.
+    Thorough,
+}
+
+impl fmt::Display for Tactics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
 }
 
 /// The rule that turns gradients into steps.
@@ -51,6 +71,7 @@ impl Default for Recipe {
             opening: 15,
             root_visits: 4,
             value_weight: 3,
+            tactics: Tactics::Quick,
             quick_percent: 25,
             material_percent: 0,
             search_target_percent: 85,

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use rand::Rng;
 use riftmesh_base::Engine;
 use riftmesh_rules::{Action, Cell, Configuration, Position, RuleOptions, Seat};
-use riftmesh_search::{Game, SeatValues, fixed_action};
+use riftmesh_search::{Game, SeatValues, Sifted, Tactics, fixed_action, tactics};
 
 /// An option available to the decider (the player to move).
 ///
@@ -162,6 +162,23 @@ impl Decision {
         self.choice_toward(action)
     }
 
+    /// Returns the position after an action, or after each action that completes a slide.
+    fn positions_after(&self, choice: Choice) -> Vec<Position> {
+        let mut actions = Vec::new();
+        if let Choice::Act(action) = choice {
+            actions.push(action);
+        } else {
+            self.position.legal(&mut actions);
+            actions.retain(|action| first_step(*action) == choice);
+        }
+        let mut positions = vec![self.position.clone(); actions.len()];
+        positions
+            .iter_mut()
+            .zip(actions)
+            .for_each(|(it, action)| it.apply(action));
+        positions
+    }
+
     /// Returns the position. Between the two steps of a slide, this is the position before the slide.
     pub fn position(&self) -> &Position {
         &self.position
@@ -217,6 +234,17 @@ impl Game for Decision {
 
     fn exchanges_seats(&self, action: Choice) -> bool {
         action == Choice::Act(Action::Swap)
+    }
+
+    fn sure_winner(&self) -> Option<usize> {
+        // The position does not show a chosen slide, and another one may be the one that wins.
+        let position = self.prefix.is_none().then_some(&self.position);
+        position.and_then(tactics::sure_winner).map(Seat::index)
+    }
+
+    fn sift(&self, order: &[usize], wanted: usize, tactics: Tactics) -> Sifted {
+        let after = |index: usize| self.positions_after(self.choices[index]);
+        tactics::sift(&self.position, after, order, wanted, tactics)
     }
 
     fn follow(&mut self, parent: &Self, action: Choice) {

@@ -2,6 +2,8 @@
 
 use std::fmt::Debug;
 
+use riftmesh_base::Tactics;
+
 use crate::values::SeatValues;
 
 /// A deterministic game of perfect information for up to [`SEATS_MAX`](crate::SEATS_MAX) seats.
@@ -31,7 +33,29 @@ pub trait Game: Clone {
         false
     }
 
+    /// Returns the seat that is sure to win this unfinished game, if the rules show that faster than an evaluator
+    /// answers.
+    fn sure_winner(&self) -> Option<usize> {
+        None
+    }
+
+    /// Examines moves, given as indices in the `order` of preference, until `wanted` of them win or else are safe.
+    fn sift(&self, order: &[usize], wanted: usize, tactics: Tactics) -> Sifted {
+        let _ = (order, wanted, tactics);
+        Sifted::Nothing
+    }
+
     /// Overwrites this position with the one after `action` in `parent`, reusing its memory where possible. `action` is
     /// one of the parent's [`actions`](Self::actions). Anything else is a bug of the caller and may panic.
     fn follow(&mut self, parent: &Self, action: Self::Action);
+}
+
+/// The moves that the rules show to be better than the others.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Sifted {
+    /// The preferred moves are safe, or all moves lose.
+    Nothing,
+    /// A preferred move loses, and these were not found to.
+    Safe(Vec<usize>),
+    Winning(Vec<usize>),
 }

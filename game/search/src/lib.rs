@@ -18,6 +18,7 @@ mod rivals;
 pub mod search;
 pub mod settings;
 mod shortlist;
+pub mod tactics;
 pub mod temperature;
 pub mod transform;
 mod tree;
@@ -25,8 +26,9 @@ pub mod turns;
 pub mod values;
 
 pub use evaluator::{Evaluation, Evaluator, Leaf, ScriptedEvaluator, UniformEvaluator, run};
-pub use game::Game;
+pub use game::{Game, Sifted};
 pub use heuristic::{HEURISTIC_VERSION, heuristic_action, heuristic_values, random_action};
+pub use riftmesh_base::Tactics;
 pub use riftmesh_base::game::SIMULATIONS_MAX;
 pub use rivals::fixed_action;
 pub use search::{Search, SearchOutcome, Step};
@@ -36,4 +38,5 @@ pub use settings::{
 };
 pub use temperature::{TemperatureContext, TemperatureSchedule};
 pub use transform::ValueTransform;
+pub use tree::FORBIDDEN;
 pub use values::{SEATS_MAX, SeatValues};

@@ -1,24 +1,22 @@
 //! The search as a state machine.
 
-use std::cell::Cell;
+mod gumbel;
 
 use rand::Rng;
+use riftmesh_base::Tactics;
 
+use self::gumbel::Halving;
 use crate::evaluator::{Evaluation, Leaf};
 use crate::game::Game;
-use crate::halving::considered_visits;
 use crate::minimax::{self, Expansion};
 use crate::noise;
-use crate::settings::{Algorithm, GumbelSettings, PuctSettings, RootBatching, SearchSettings};
-use crate::shortlist::Shortlist;
-use crate::transform::{TreeNodeView, ValueTransform, argmax, highest, puct_scores, softmax};
-use crate::tree::{EdgeStatistics, NodeIndex, ROOT, Tree};
+use crate::settings::{Algorithm, PuctSettings, SearchSettings};
+use crate::transform::{TreeNodeView, ValueTransform, argmax, puct_scores, softmax};
+use crate::tree::{EdgeStatistics, NodeIndex, ROOT, Tree, is_open};
 use crate::values::SeatValues;
 
-thread_local! {
-    /// All searches of a thread share this memory, so it stays in the processor's cache.
-    static SHORTLIST: Cell<Shortlist> = Cell::default();
-}
+/// A search that only time ends has a huge budget, of which it uses little.
+const RESERVED_SIMULATIONS_MAX: u32 = 4_096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
@@ -44,8 +42,7 @@ pub struct Search<G: Game> {
     tree: Tree<G>,
     /// The root noise: one Gumbel sample per move, or PUCT's Dirichlet sample (empty if disabled). Unused by minimax.
     noise: Vec<f64>,
-    /// Gumbel: the visit count the next root move must have, per simulation. Others: empty.
-    schedule: Vec<u32>,
+    halving: Halving,
     /// The leaf reached by each simulation so far.
     leaves: Vec<NodeIndex>,
     /// Nodes waiting for their evaluation.
@@ -109,7 +106,8 @@ impl<G: Game> Search<G> {
     }
 
     fn start(mut tree: Tree<G>, root: G, settings: SearchSettings, noise: Vec<f64>) -> Self {
-        tree.restart(root, settings.simulations as usize + 1);
+        let expected = settings.simulations.min(RESERVED_SIMULATIONS_MAX) as usize;
+        tree.restart(root, expected + 1);
         let moves = tree.game(ROOT).actions().len();
         assert!(moves > 0, "a search needs a decision, not a finished game");
         assert!(
@@ -117,13 +115,6 @@ impl<G: Game> Search<G> {
             "{} noise numbers for {moves} moves",
             noise.len()
         );
-        let schedule = match settings.algorithm {
-            Algorithm::Gumbel(gumbel) => {
-                let considered = gumbel.considered_max.min(moves as u32);
-                considered_visits(considered, settings.simulations)
-            }
-            Algorithm::Puct(_) | Algorithm::FixedDepth(_) | Algorithm::BestFirst(_) => Vec::new(),
-        };
         let noise = match settings.algorithm {
             Algorithm::Gumbel(_) if noise.is_empty() => vec![0.0; moves],
             _ => noise,
@@ -134,8 +125,8 @@ impl<G: Game> Search<G> {
             players: tree.game(ROOT).players(),
             tree,
             noise,
-            schedule,
-            leaves: Vec::with_capacity(settings.simulations as usize),
+            halving: Halving::default(),
+            leaves: Vec::with_capacity(expected),
             pending: vec![ROOT],
         }
     }
@@ -146,10 +137,16 @@ impl<G: Game> Search<G> {
         while self.pending.is_empty() {
             let left = self.simulations as usize - self.leaves.len();
             if left == 0 || !self.start_simulations(left) {
+                self.check_choice();
                 return Step::Done;
             }
         }
         Step::Evaluate
+    }
+
+    /// Starts no further simulation.
+    pub fn stop(&mut self) {
+        self.simulations = self.leaves.len() as u32;
     }
 
     /// Begins the next simulations, at most `left`. False when there is nothing to search.
@@ -157,24 +154,12 @@ impl<G: Game> Search<G> {
         let mut room = EdgeStatistics::default();
         let expansion = match self.algorithm {
             Algorithm::Gumbel(settings) => {
-                let mut list = SHORTLIST.take();
-                for edge in self.gumbel_root_edges(&settings, &mut list) {
-                    self.simulate(edge, |tree, at| {
-                        tree.shortlist(at, &mut list);
-                        list.interior_choice(&settings.transform)
-                            .unwrap_or_else(|| {
-                                argmax(
-                                    &settings.transform.interior_scores(tree.view(at, &mut room)),
-                                )
-                            })
-                    });
-                }
-                SHORTLIST.set(list);
+                self.start_gumbel_simulations(&settings);
                 return true;
             }
             Algorithm::Puct(settings) => {
                 let edge = self.puct_root_edge(&settings, &mut room);
-                self.simulate(edge, |tree, at| {
+                self.simulate(edge, Tactics::Off, |tree, at| {
                     let view = tree.view(at, &mut room);
                     argmax(&puct_scores(&settings, view, &softmax(view.logits)))
                 });
@@ -262,6 +247,9 @@ impl<G: Game> Search<G> {
         for (child, branch) in self.tree.children(ROOT) {
             move_values[branch.edge as usize] = self.tree.edge_values(child);
         }
+        if let Some(mover) = root.mover.filter(|_| self.halving.is_won) {
+            move_values[chosen] = Some(SeatValues::winner(mover));
+        }
         SearchOutcome {
             actions: self.tree.game(ROOT).actions().to_vec(),
             chosen,
@@ -288,9 +276,10 @@ impl<G: Game> Search<G> {
         while let Some(at) = next {
             let node = self.tree.view(at, &mut room);
             // Finished games and positions that await their evaluation have no logits.
+            let rank = |edge: &usize| (is_open(node.logits[*edge]), node.visits[*edge]);
             let best = (0..node.logits.len()).max_by(|a, b| {
-                node.visits[*a]
-                    .cmp(&node.visits[*b])
+                rank(a)
+                    .cmp(&rank(b))
                     .then(node.logits[*a].total_cmp(&node.logits[*b]))
             });
             line.extend(best.map(|edge| self.tree.game(at).actions()[edge]));
@@ -317,45 +306,6 @@ impl<G: Game> Search<G> {
         );
     }
 
-    /// Returns the best root moves that have the scheduled visit count: one move, or the rest of the pass when
-    /// batching.
-    fn gumbel_root_edges(&self, settings: &GumbelSettings, list: &mut Shortlist) -> Vec<usize> {
-        let rest = &self.schedule[self.leaves.len()..];
-        let count = match settings.batching {
-            RootBatching::Single => 1,
-            RootBatching::Round => rest
-                .iter()
-                .take_while(|required| **required == rest[0])
-                .count(),
-        };
-        let best = |view: TreeNodeView<'_>, noise: &[f64]| {
-            let scores = settings.transform.root_scores(view, noise, rest[0]);
-            let mut due = Vec::with_capacity(scores.len());
-            due.extend((0..scores.len()).filter(|i| view.visits[*i] == rest[0]));
-            highest(&scores, due, count)
-        };
-        if rest[0] == 0 {
-            return best(
-                self.tree.view(ROOT, &mut EdgeStatistics::default()),
-                &self.noise,
-            );
-        }
-        self.tree.shortlist(ROOT, list);
-        let noise: Vec<f64> = list.edges().iter().map(|edge| self.noise[*edge]).collect();
-        let places = best(list.view(), &noise).into_iter();
-        places.map(|place| list.edges()[place]).collect()
-    }
-
-    fn gumbel_result(
-        &self,
-        settings: &GumbelSettings,
-        view: TreeNodeView<'_>,
-    ) -> (usize, Vec<f64>) {
-        let most = view.visits.iter().copied().max().unwrap_or(0);
-        let scores = settings.transform.root_scores(view, &self.noise, most);
-        (argmax(&scores), settings.transform.improved_policy(view))
-    }
-
     fn puct_root_edge(&self, settings: &PuctSettings, room: &mut EdgeStatistics) -> usize {
         let view = self.tree.view(ROOT, room);
         argmax(&puct_scores(settings, view, &self.root_priors(settings)))
@@ -369,15 +319,28 @@ impl<G: Game> Search<G> {
         priors
     }
 
-    /// Descends from the root through `edge` to a new position, which is queued for evaluation, or to a finished game,
+    /// Descends from the root through `edge` to a new position, which is queued for evaluation, or to a certain result,
     /// which is backed up immediately. `choose` selects the moves below the root.
-    fn simulate(&mut self, edge: usize, mut choose: impl FnMut(&Tree<G>, NodeIndex) -> usize) {
+    fn simulate(
+        &mut self,
+        edge: usize,
+        tactics: Tactics,
+        mut choose: impl FnMut(&Tree<G>, NodeIndex) -> usize,
+    ) {
         let (mut at, mut edge) = (ROOT, edge);
         let leaf = loop {
             match self.tree.child(at, edge) {
-                None => break self.tree.add_child(at, edge),
-                Some(child) if self.tree.node(child).mover.is_none() => break child,
                 Some(child) => at = child,
+                None if tactics == Tactics::Off => break self.tree.add_child(at, edge),
+                // A refuted move costs no evaluation, so the simulation goes on with another.
+                None => {
+                    if let Some(child) = self.tree.add_proven_child(at, edge) {
+                        break child;
+                    }
+                }
+            }
+            if self.tree.node(at).mover.is_none() {
+                break at;
             }
             self.tree.prefetch_node(at);
             edge = choose(&self.tree, at);

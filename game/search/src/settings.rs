@@ -1,9 +1,13 @@
 //! The settings of searches.
 
 use riftmesh_base::game::SIMULATIONS_MAX;
+use riftmesh_base::{Recipe, Tactics};
 use serde::{Deserialize, Serialize};
 
 use crate::transform::ValueTransform;
+
+/// Thorough tactics would take several times as long as a smaller search, such as those of the loop's verdicts.
+const THOROUGH_SIMULATIONS_MIN: u32 = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -15,10 +19,15 @@ pub struct SearchSettings {
 }
 
 impl SearchSettings {
+    /// Returns the search of a match.
     pub fn gumbel(simulations: u32) -> Self {
+        let mut settings = GumbelSettings::default();
+        if simulations < THOROUGH_SIMULATIONS_MIN {
+            settings.tactics = Tactics::Quick;
+        }
         Self {
             simulations,
-            algorithm: Algorithm::Gumbel(GumbelSettings::default()),
+            algorithm: Algorithm::Gumbel(settings),
         }
     }
 
@@ -83,20 +92,44 @@ pub enum Algorithm {
 #[serde(deny_unknown_fields, default)]
 pub struct GumbelSettings {
     pub considered_max: u32,
+    /// The root considers only one move for this many simulations, but at least two; 0 sets no such limit. A turn has
+    /// several decisions, so a move that is visited only once or twice never meets the reply.
+    pub root_visits: u32,
     pub transform: ValueTransform,
     /// The scale of the root's Gumbel noise: 1 is the published algorithm, and 0 is deterministic (for matches).
     pub noise_scale: f64,
     pub batching: RootBatching,
+    pub tactics: Tactics,
+    /// Halves the root's moves again and again with doubling budgets, in one tree, so that the search can be stopped at
+    /// any time.
+    pub deepens: bool,
 }
 
-impl Default for GumbelSettings {
-    fn default() -> Self {
+impl GumbelSettings {
+    /// Returns the search of self-play with `recipe`.
+    pub fn of(recipe: &Recipe) -> Self {
         Self {
             considered_max: 16,
-            transform: ValueTransform::default(),
+            root_visits: recipe.root_visits,
+            transform: ValueTransform {
+                scale: recipe.value_weight.into(),
+                ..ValueTransform::default()
+            },
             noise_scale: 1.0,
             batching: RootBatching::Round,
+            tactics: recipe.tactics,
+            deepens: false,
         }
+    }
+}
+
+/// The search of people's games: that of the usual recipe, with thorough tactics.
+impl Default for GumbelSettings {
+    fn default() -> Self {
+        Self::of(&Recipe {
+            tactics: Tactics::Thorough,
+            ..Recipe::default()
+        })
     }
 }
 

@@ -196,8 +196,8 @@ mod tests {
                 prop_assert_eq!(choice, argmax(&transform.interior_scores(all)));
             }
             let noise = vec![0.0; moves.len()];
-            let expected = transform.root_scores(all, &noise, 1);
-            for (score, edge) in transform.root_scores(list.view(), &noise, 1).iter().zip(list.edges()) {
+            let expected = transform.root_scores(all, &noise);
+            for (score, edge) in transform.root_scores(list.view(), &noise).iter().zip(list.edges()) {
                 prop_assert_eq!(*score, expected[*edge]);
             }
         }

@@ -131,17 +131,14 @@ impl ValueTransform {
         scores
     }
 
-    /// Scores at the root: noise + logit (relative to the largest) + scaled value, and minus infinity for moves
-    /// that do not have `required` visits, whose noise is not read.
-    pub fn root_scores(&self, node: TreeNodeView<'_>, noise: &[f64], required: u32) -> Vec<f64> {
+    /// Scores at the root: noise + logit (relative to the largest) + scaled value. Moves beyond the end of `noise` are
+    /// left out.
+    pub fn root_scores(&self, node: TreeNodeView<'_>, noise: &[f64]) -> Vec<f64> {
         let max = maximum(node.logits);
         let mut scores = self.scaled_q(node);
+        scores.truncate(noise.len());
         for (i, score) in scores.iter_mut().enumerate() {
-            *score = if node.visits[i] == required {
-                *score + noise[i] + (node.logits[i] - max)
-            } else {
-                f64::NEG_INFINITY
-            };
+            *score = *score + noise[i] + (node.logits[i] - max);
         }
         scores
     }

@@ -19,9 +19,20 @@ pub(crate) const ROOT: NodeIndex = 0;
 /// The root is never a child, so its index can mark the end of a list of children.
 const NO_CHILD: NodeIndex = ROOT;
 
+/// The logit with which an evaluator forbids a move. No difference in value, and no proof, outweighs it.
+pub const FORBIDDEN: f64 = -1e9;
+
+/// The amount by which the logit of a refuted move is lowered. If all moves are refuted, they so keep their order.
+const REFUTED: f64 = 1e4;
+
+/// True if a move with this logit is neither refuted nor forbidden.
+pub(crate) fn is_open(logit: f64) -> bool {
+    logit > -REFUTED / 2.0
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
-    /// The seat to move, or `None` if the game is over.
+    /// The seat to move, or `None` if the result is certain.
     pub mover: Option<usize>,
     pub moves: usize,
     /// Its part of [`Tree::logits`], one per move; empty until evaluated.
@@ -89,7 +100,7 @@ impl<G: Game> Tree<G> {
     pub fn restart(&mut self, root: G, nodes_max: usize) {
         self.nodes.clear();
         self.nodes.reserve(nodes_max);
-        self.nodes.push(Node::new(&root, ROOT, false));
+        self.nodes.push(Node::new(&root, ROOT, false, None));
         self.branches.clear();
         self.branches.reserve(nodes_max);
         self.branches.push(Branch::default());
@@ -164,6 +175,64 @@ impl<G: Game> Tree<G> {
 
     /// Plays a move that was not played before and adds the position it leads to.
     pub fn add_child(&mut self, index: NodeIndex, edge: usize) -> NodeIndex {
+        let node = self.play(index, edge, |_| None);
+        self.link(node, edge)
+    }
+
+    /// Like [`Self::add_child`], but with proofs. A move below the root that is sure to lose is refuted instead of
+    /// added, and then the result is `None`.
+    pub fn add_proven_child(&mut self, index: NodeIndex, edge: usize) -> Option<NodeIndex> {
+        let node = self.play(index, edge, G::sure_winner);
+        let result = (node.mover.is_none()).then(|| node.raw.seats_exchanged(node.exchanged));
+        let is_lost =
+            |result: SeatValues| self.node(index).mover.is_some_and(|it| result[it] <= 0.0);
+        let child = (index == ROOT || !result.is_some_and(is_lost)).then(|| self.link(node, edge));
+        if let Some(result) = result {
+            self.prove(index, edge, result);
+        }
+        child
+    }
+
+    /// Notes that a move is sure to lead to `result`. That decides its position if it wins, or if it was the last one
+    /// that did not lose. The root stays undecided, because it needs a move.
+    fn prove(&mut self, index: NodeIndex, edge: usize, result: SeatValues) {
+        let Some(mover) = self.node(index).mover else {
+            return;
+        };
+        let is_decided = if result[mover] <= 0.0 {
+            self.set_open(index, edge, false);
+            !self.logits(index).iter().copied().any(is_open)
+        } else {
+            result[mover] >= 1.0
+        };
+        if is_decided && index != ROOT {
+            if result[mover] >= 1.0 {
+                (0..self.node(index).moves).for_each(|it| self.set_open(index, it, it == edge));
+            }
+            let Branch { visits, edge, .. } = self.branches[index as usize];
+            let node = self.node_mut(index);
+            (node.mover, node.raw, node.sum) = (None, result, result.scaled(visits.into()));
+            let (parent, result) = (node.parent, result.seats_exchanged(node.exchanged));
+            self.prove(parent, edge as usize, result);
+        }
+    }
+
+    /// Refutes a move, or takes that back. A forbidden move stays so.
+    pub fn set_open(&mut self, index: NodeIndex, edge: usize, open: bool) {
+        let place = self.node(index).logits.start + edge;
+        let logit = &mut self.logits[place];
+        if open != is_open(*logit) {
+            *logit += if open { REFUTED } else { -REFUTED };
+        }
+    }
+
+    /// Plays a move into the first spare position, and returns the node for it.
+    fn play(
+        &mut self,
+        index: NodeIndex,
+        edge: usize,
+        sure_winner: impl FnOnce(&G) -> Option<usize>,
+    ) -> Node {
         let child = self.nodes.len() as NodeIndex;
         if self.games.len() == self.nodes.len() {
             self.games.push(self.game(index).clone());
@@ -174,8 +243,14 @@ impl<G: Game> Tree<G> {
         let action = parent.actions()[edge];
         let exchanged = parent.exchanges_seats(action);
         spare[0].follow(parent, action);
-        self.nodes
-            .push(Node::new(self.game(child), index, exchanged));
+        let winner = spare[0].mover().and_then(|_| sure_winner(&spare[0]));
+        Node::new(&spare[0], index, exchanged, winner)
+    }
+
+    fn link(&mut self, node: Node, edge: usize) -> NodeIndex {
+        let (child, index, exchanged) =
+            (self.nodes.len() as NodeIndex, node.parent, node.exchanged);
+        self.nodes.push(node);
         self.prefetch_spare();
         let seat = match self.node(index).mover.unwrap_or(0) {
             mover @ (0 | 1) if exchanged => 1 - mover,
@@ -331,11 +406,12 @@ impl<G: Game> Tree<G> {
 }
 
 impl Node {
-    fn new(game: &impl Game, parent: NodeIndex, exchanged: bool) -> Self {
-        let mover = game.mover();
-        let raw = match mover {
-            Some(_) => SeatValues::default(),
-            None => game.terminal_values(),
+    fn new(game: &impl Game, parent: NodeIndex, exchanged: bool, winner: Option<usize>) -> Self {
+        let mover = game.mover().filter(|_| winner.is_none());
+        let raw = match (winner, mover) {
+            (Some(winner), _) => SeatValues::winner(winner),
+            (None, Some(_)) => SeatValues::default(),
+            (None, None) => game.terminal_values(),
         };
         Self {
             mover,

@@ -9,7 +9,7 @@ use riftmesh_search::halving::considered_visits;
 use riftmesh_search::transform::{TreeNodeView, argmax};
 use riftmesh_search::{
     Algorithm, GumbelSettings, PuctSettings, RootBatching, Search, SearchOutcome, SearchSettings,
-    ValueTransform, run,
+    Tactics, ValueTransform, run,
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -169,7 +169,12 @@ fn node_arithmetic_matches_mctx() {
         let interior = transform.interior_scores(view);
         assert_close(id, "interior", &interior, &expect.interior_scores);
         assert_eq!(argmax(&interior), expect.interior_action, "{id}");
-        let root = transform.root_scores(view, &case.gumbel, case.considered_visit);
+        let mut root = transform.root_scores(view, &case.gumbel);
+        for (score, visits) in root.iter_mut().zip(view.visits) {
+            if *visits != case.considered_visit {
+                *score = f64::NEG_INFINITY;
+            }
+        }
         let expected: Vec<f64> = expect
             .root_scores
             .iter()
@@ -203,6 +208,9 @@ fn check_gumbel(case: SearchCase<GumbelConfig, GumbelExpect>) {
         transform: transform(&case.config.transform),
         noise_scale: 1.0,
         batching: RootBatching::Single,
+        root_visits: 0,
+        tactics: Tactics::Off,
+        deepens: false,
     };
     let root = case.states[0].clone();
     let game = GraphGame::new(case.states, case.players);

@@ -11,19 +11,23 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::SeedableRng;
 use riftmesh_search::{
     Algorithm, Evaluation, GumbelSettings, Leaf, PuctSettings, RootBatching, ScriptedEvaluator,
-    Search, SearchSettings, SeatValues, UniformEvaluator, run,
+    Search, SearchSettings, SeatValues, Tactics, UniformEvaluator, run,
 };
 
 fn algorithms() -> impl Strategy<Value = Algorithm> {
     prop_oneof![
         (
             1u32..8,
-            prop_oneof![Just(RootBatching::Single), Just(RootBatching::Round)]
+            prop_oneof![Just(RootBatching::Single), Just(RootBatching::Round)],
+            prop_oneof![Just(Tactics::Off), Just(Tactics::Thorough)],
+            any::<bool>(),
         )
             .prop_map(
-                |(considered_max, batching)| Algorithm::Gumbel(GumbelSettings {
+                |(considered_max, batching, tactics, deepens)| Algorithm::Gumbel(GumbelSettings {
                     considered_max,
                     batching,
+                    tactics,
+                    deepens,
                     ..GumbelSettings::default()
                 })
             ),
@@ -85,7 +89,7 @@ proptest! {
     /// With round batching, the first round has one leaf under each considered root move.
     #[test]
     fn rounds_visit_each_considered_move_equally((players, states) in graphs(), seed: u64) {
-        let gumbel = GumbelSettings { considered_max: 4, batching: RootBatching::Round, ..GumbelSettings::default() };
+        let gumbel = GumbelSettings { considered_max: 4, batching: RootBatching::Round, tactics: Tactics::Off, ..GumbelSettings::default() };
         let settings = SearchSettings { simulations: 16, algorithm: Algorithm::Gumbel(gumbel) };
         let (outcome, paths) = search(GraphGame::new(states, players), settings, seed);
         let considered = outcome.visits.len().min(4);
@@ -148,6 +152,22 @@ fn proven_win_in_one_is_played() {
             }
         }
     }
+}
+
+/// The evaluator likes the first move, but the reply to it wins by force, two decisions later.
+#[test]
+fn a_move_that_is_proven_to_lose_gets_no_share() {
+    let states = vec![
+        choice(0, [0.5, 0.5], &[1, 4]),
+        choice(1, [0.99, 0.01], &[2]),
+        choice(0, [0.99, 0.01], &[3; 30]),
+        result([0.0, 1.0]),
+        choice(1, [0.01, 0.99], &[5]),
+        choice(0, [0.01, 0.99], &[4]),
+    ];
+    let (outcome, _) = search(GraphGame::new(states, 2), SearchSettings::gumbel(6), 1);
+    assert_eq!((outcome.action(), outcome.policy[0]), (1, 0.0));
+    assert_eq!(outcome.move_values[0].unwrap()[0], 0.0);
 }
 
 #[test]

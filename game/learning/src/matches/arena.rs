@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use riftmesh_base::{Engine, Recipe, Seed};
+use riftmesh_base::{Engine, Seed};
 use riftmesh_rules::{Action, Board, Configuration, RuleOptions};
 use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, Search, Step};
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use super::stats::MatchScore;
 use crate::decision::{Choice, Decision};
 use crate::device::choice::Backend;
 use crate::net::weights::Weights;
-use crate::players::engine::{Play, Turn, narrowed, without_noise};
+use crate::players::engine::{Play, Turn, without_noise};
 use crate::players::evaluator::NetEvaluator;
 use crate::players::game_threads;
 
@@ -360,9 +360,7 @@ impl MatchGame {
         if self.search.is_none() {
             let settings = match play.turn(&self.decision, &mut self.rng) {
                 Turn::Made(choice) => return Some(choice),
-                Turn::Search(settings) => {
-                    without_noise(narrowed(settings, Recipe::default().root_visits))
-                }
+                Turn::Search(settings) => without_noise(settings),
             };
             self.search = Some(Search::new(self.decision.clone(), settings, &mut self.rng));
         }

@@ -101,16 +101,6 @@ pub fn without_noise(mut settings: SearchSettings) -> SearchSettings {
     settings
 }
 
-/// Limits a Gumbel search to one root move for every `visits` simulations. A turn has several decisions, so a move that
-/// is visited only once or twice never meets the reply.
-pub(crate) fn narrowed(mut settings: SearchSettings, visits: u32) -> SearchSettings {
-    if let Algorithm::Gumbel(gumbel) = &mut settings.algorithm {
-        let moves = (settings.simulations / visits.max(1)).max(2);
-        gumbel.considered_max = gumbel.considered_max.min(moves);
-    }
-    settings
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,16 +1,14 @@
 //! Judges a position by counting eliminated rings, territory and rings in hand.
 //!
 //! A ring in hand is almost a point, because its owner can place it and eliminate it on a marker in one turn. Networks
-//! that begin with games of the heuristic seldom find that out. Nor do they find the threat of a
-//! [walled corner](super::corners), so that counts too (ADR 0068).
+//! that begin with games of the heuristic seldom find that out (ADR 0068).
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use riftmesh_rules::{Action, Cell, Phase, Position, Seat};
+use riftmesh_rules::{Action, Phase, Position, Seat};
 use riftmesh_search::transform::softmax;
 use riftmesh_search::{Evaluation, Leaf, SeatValues};
 
-use super::corners::CornerWall;
 use crate::decision::{Choice, Decision};
 
 /// The worth of a ring in hand, in eliminated rings. A ring on the board counts nothing.
@@ -19,11 +17,6 @@ const HAND: f64 = 0.8;
 const OPEN_REGION: f64 = 0.9;
 /// The rings that taking a region usually costs.
 const REGION_PRICE: f64 = 1.0;
-/// The worth of a corner's wall that lacks one marker, in eliminated rings.
-const WALL_THREAT: f64 = 1.0;
-/// The gains, in rings, that make a search try the placement that extends or closes such a wall among hundreds.
-const EXTENDING_WALL: f64 = 2.0;
-const CLOSING_WALL: f64 = 8.0;
 /// The log-odds of winning for a lead of the square root of the rings that win, because luck grows with that root.
 const VALUE_SCALE: f64 = 1.6;
 /// The prior logit for gaining one ring.
@@ -61,9 +54,6 @@ fn gain(decision: &Decision, choice: Choice) -> f64 {
     let before = || lead(decision.position(), decider);
     match choice {
         // Most choices are placements, and playing them all would take most of the time.
-        Choice::Act(Action::Place { to, count: 1 }) => {
-            wall_gain(decision.position(), decider, to) - HAND
-        }
         Choice::Act(Action::Place { count, .. }) => -HAND * f64::from(count),
         Choice::Act(Action::Swap) => -2.0 * before(),
         _ => {
@@ -71,19 +61,6 @@ fn gain(decision: &Decision, choice: Choice) -> f64 {
             after.choose(choice, &mut |_| {});
             lead(after.position(), decider) - before()
         }
-    }
-}
-
-/// Returns the gain from the marker that a ring placed on `cell` leaves when it moves.
-fn wall_gain(position: &Position, seat: Seat, cell: Cell) -> f64 {
-    let mut walls = CornerWall::all(position.configuration().board()).iter();
-    let Some(wall) = walls.find(|wall| wall.cells.contains(&cell)) else {
-        return 0.0;
-    };
-    match wall.gaps(&position.markers_of(seat)) {
-        1 => CLOSING_WALL,
-        gaps if gaps < wall.cells.len() => EXTENDING_WALL,
-        _ => 0.0,
     }
 }
 
@@ -107,13 +84,9 @@ fn material(position: &Position, seat: Seat) -> f64 {
     let cell =
         configuration.elimination_threshold() as f64 / configuration.territory_threshold() as f64;
     let region = OPEN_REGION * cell * largest_region(position, seat) as f64 - REGION_PRICE;
-    let markers = position.markers_of(seat);
-    let walls = CornerWall::all(configuration.board()).iter();
-    let threats = walls.filter(|wall| wall.gaps(&markers) == 1).count();
     f64::from(score.eliminated)
         + cell * f64::from(score.territory)
         + HAND * f64::from(score.hand)
-        + WALL_THREAT * threats as f64
         + region.max(0.0)
 }
 
@@ -132,20 +105,30 @@ fn largest_region(position: &Position, seat: Seat) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_rules::{Board, RuleOptions};
-    use riftmesh_search::{Search, SearchSettings};
+    use riftmesh_base::Recipe;
+    use riftmesh_rules::RuleOptions;
+    use riftmesh_search::{Algorithm, GumbelSettings, Search, SearchSettings};
 
     use super::*;
-    use crate::players::engine::without_noise;
     use crate::players::heuristic_evaluator::HeuristicEvaluator;
 
     /// Returns the mean number of rings per placement in a few games.
     fn rings_per_placement(mut evaluator: HeuristicEvaluator) -> f64 {
         let (mut counts, rng) = (Vec::new(), &mut Xoshiro256PlusPlus::seed_from_u64(1));
+        // The beginner searches with a wide root.
+        let wide = GumbelSettings::of(&Recipe {
+            root_visits: 1,
+            value_weight: 1,
+            ..Recipe::default()
+        });
+        let settings = SearchSettings {
+            simulations: 8,
+            algorithm: Algorithm::Gumbel(wide),
+        };
         for name in ["hex8_2p", "square8_2p", "hex8_4p"] {
             let mut decision = Decision::start(name.parse().unwrap(), RuleOptions::default());
             while decision.decider().is_some() {
-                let mut search = Search::new(decision.clone(), SearchSettings::gumbel(8), rng);
+                let mut search = Search::new(decision.clone(), settings, rng);
                 let choice = riftmesh_search::run(&mut search, &mut evaluator).action();
                 if let Choice::Act(Action::Place { count, .. }) = choice {
                     counts.push(f64::from(count));
@@ -154,56 +137,6 @@ mod tests {
             }
         }
         counts.iter().sum::<f64>() / counts.len() as f64
-    }
-
-    /// Plays the first player's turn with the cheap search of self-play. `pieces` has the stacks and the markers.
-    fn after_turn(board: Board, phase: &str, pieces: &str) -> Position {
-        let text = format!("RR1;{board};2;A;1;{phase};-;-;0::0:0;0;5,0,0/5,0,0;{pieces};/");
-        let position = Position::parse_partial(&text, RuleOptions::default()).unwrap();
-        let mut decision = Decision::after(position, &mut |_| {});
-        while decision.decider() == Some(Seat(0)) {
-            let settings = without_noise(SearchSettings::gumbel(8));
-            let mut search = Search::with_noise(decision.clone(), settings, Vec::new());
-            let outcome = riftmesh_search::run(&mut search, &mut HeuristicEvaluator::material());
-            decision.choose(outcome.action(), &mut |_| {});
-        }
-        decision.position().clone()
-    }
-
-    /// The rival's stack is in line with no corner, where the choice of a capture would hide the region from the prior.
-    #[test]
-    fn a_wall_that_lacks_one_marker_wins_in_every_corner() {
-        let mut corners = 0;
-        for board in Board::ALL {
-            for wall in CornerWall::all(board) {
-                let mut cells = wall.cells.to_vec();
-                cells.sort_unstable();
-                let markers = match cells[..] {
-                    [first, _, last] => format!("{first},{last}"),
-                    _ => cells[0].to_string(),
-                };
-                let end = after_turn(board, "RP", &format!("44:2;{markers}/"));
-                let winner = end.outcome().map(|outcome| outcome.winner);
-                assert_eq!(winner, Some(Seat(0)), "{end}");
-                corners += 1;
-            }
-        }
-        assert_eq!(corners, 4 + 4 + 6 + 6);
-    }
-
-    /// The stack on 25 scores on any of the markers, but only that on 1 stands beside a corner.
-    #[test]
-    fn the_marker_of_a_rivals_wall_is_taken_first() {
-        let end = after_turn(Board::Square8, "MV", "25:1;/1,11,27,41,43");
-        assert!(!end.markers_of(Seat(1)).contains(1), "{end}");
-    }
-
-    #[test]
-    fn a_wall_that_is_begun_is_extended() {
-        let end = after_turn(Board::Hexagonal, "RP", "30:2;1/");
-        let wall = &CornerWall::all(Board::Hexagonal)[0];
-        let is_new = |cell: &Cell| *cell != 1 && end.markers_of(Seat(0)).contains(*cell);
-        assert!(wall.cells.iter().any(is_new), "{end}");
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! A player consists of an engine and an evaluator, which may have a network.
 
-mod corners;
 pub mod engine;
 mod evaluation_cache;
 pub mod evaluator;

@@ -4,14 +4,16 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_rules::{Action, Position, RuleOptions};
 use riftmesh_search::temperature::{relative_entropy, sample};
-use riftmesh_search::{Algorithm, Evaluation, Search, SearchOutcome, Step, TemperatureContext};
+use riftmesh_search::{
+    Algorithm, Evaluation, GumbelSettings, Search, SearchOutcome, Step, TemperatureContext,
+};
 
 use crate::decision::{Choice, Decision};
 use crate::encode::codec::Codec;
 use crate::games::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord, PROBABILITY_MIN};
 use crate::games::values::{mixed, under_policy};
 use crate::net::weights::SEATS;
-use crate::players::engine::{Turn, narrowed, without_noise};
+use crate::players::engine::{Turn, without_noise};
 use crate::players::evaluator::{BatchAnswers, CountingEvaluator};
 use crate::players::material;
 use crate::selfplay::{SelfPlayJob, SelfPlaySettings};
@@ -147,6 +149,9 @@ impl RunningGame {
             }
         };
         let recipe = &settings.recipe;
+        if let Algorithm::Gumbel(gumbel) = &mut search.algorithm {
+            *gumbel = GumbelSettings::of(recipe);
+        }
         let full_share = settings.full_share;
         self.full =
             search.simulations > 0 && (full_share >= 1.0 || self.rng.random::<f64>() < full_share);
@@ -156,10 +161,6 @@ impl RunningGame {
             search = without_noise(search);
             search.simulations = (search.simulations * recipe.quick_percent).div_ceil(100);
         }
-        if let Algorithm::Gumbel(gumbel) = &mut search.algorithm {
-            gumbel.transform.scale *= f64::from(recipe.value_weight);
-        }
-        let search = narrowed(search, recipe.root_visits);
         let root = self.decision.clone();
         self.search = Some(match self.spent.take() {
             Some(spent) => spent.restart(root, search, &mut self.rng),

@@ -11,5 +11,6 @@ mod merged;
 mod mutations;
 mod networks;
 mod rows;
+mod tactics;
 mod training;
 mod transfer;

@@ -9,9 +9,11 @@ use std::str::FromStr;
 use clap::ValueEnum;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::size::parse_mebibytes;
-use riftmesh_base::{ConfigurationName, EngineMix, Millis, OptimizerKind, Seed};
+use riftmesh_base::{ConfigurationName, EngineMix, Millis, Seed};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::roster::abilities::NETWORK_VERSION_KEY;
+use serde::Deserialize;
+use serde::de::value::{Error, StrDeserializer};
 
 use super::list::LearningList;
 use super::settings::{LoopSettings, Preset};
@@ -161,6 +163,13 @@ pub const KEYS: &[LearningKey] = &[
         1,
         "The weight of values against the policy in a search."
     ),
+    LearningKey {
+        name: "tactics",
+        takes: "off, quick or thorough",
+        help: "The care with which self-play takes wins in one turn, and avoids allowing them.",
+        read: |of| of.recipe.tactics.to_string(),
+        write: |to, text| store(&mut to.recipe.tactics, variant(text)),
+    },
     recipe_key!(
         "quick-percent",
         quick_percent,
@@ -201,14 +210,7 @@ pub const KEYS: &[LearningKey] = &[
         takes: "soap or adamw",
         help: "The optimiser. A GPU has only adamw.",
         read: |of| of.recipe.optimizer.to_string(),
-        write: |to, text| {
-            to.recipe.optimizer = match text {
-                "soap" => OptimizerKind::Soap,
-                "adamw" => OptimizerKind::Adamw,
-                _ => return Err(format!("`{text}` is neither soap nor adamw")),
-            };
-            Ok(())
-        },
+        write: |to, text| store(&mut to.recipe.optimizer, variant(text)),
     },
     LearningKey {
         name: "games",
@@ -466,6 +468,11 @@ fn store<T>(field: &mut T, value: Result<T, String>) -> Result<(), String> {
 
 fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
     text.parse::<T>().map_err(|error| error.to_string())
+}
+
+/// Parses the name that a variant has in JSON.
+fn variant<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, String> {
+    T::deserialize(StrDeserializer::<Error>::new(text)).map_err(|error| error.to_string())
 }
 
 fn within<T: FromStr + PartialOrd + Display>(

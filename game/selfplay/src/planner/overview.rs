@@ -65,6 +65,7 @@ fn chosen(value: &LearningValue, sizing: &Sizing<'_>) -> Option<String> {
             | "material-percent"
             | "search-target-percent"
             | "side-heads-percent"
+            | "tactics"
             | "optimizer",
             _,
         ) if !settings.sends_recipe => Some("counts from level 10 on".to_owned()),

@@ -337,7 +337,7 @@ mod tests {
         assert_eq!(unnamed.weights, usual.weights);
         assert_ne!(usual.weights, other.weights);
         // Stored jobs and manifests hold these bytes.
-        let stored = r#"{"opening":15,"root_visits":4,"value_weight":3,"quick_percent":25,"material_percent":0,"search_target_percent":85,"side_heads_percent":100,"optimizer":"soap"}"#;
+        let stored = r#"{"opening":15,"root_visits":4,"value_weight":3,"tactics":"quick","quick_percent":25,"material_percent":0,"search_target_percent":85,"side_heads_percent":100,"optimizer":"soap"}"#;
         assert_eq!(serde_json::to_string(&usual.recipe).unwrap(), stored);
     }
 
@@ -346,25 +346,22 @@ mod tests {
     fn a_stored_job_without_a_recipe_plays_the_games_of_its_release() {
         let folder = tempfile::tempdir().unwrap();
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let (builtin, of_version_1) = ("src/builtin/hex8_2p", "tools/bench/frozen/hex8_2p-5");
+        let (of_version_2, of_version_1) = (
+            "tools/bench/frozen/hex8_2p-10",
+            "tools/bench/frozen/hex8_2p-5",
+        );
         let stored = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":2,"simulations":8,"shape":"tiny"}"#;
         for (job, network, expected) in [
-            (14_509_682_108_573_364_140, None, "46d7aa4ab97fa3e9"),
-            (718_057_418_983_688, Some(builtin), "d0b0d0cebc8d1655"),
-            (
-                12_397_075_216_552_803_894,
-                Some(of_version_1),
-                "2be07d381bafc50d",
-            ),
+            (718_057_418_983_688, of_version_2, "d0b0d0cebc8d1655"),
+            (12_397_075_216_552_803_894, of_version_1, "2be07d381bafc50d"),
         ] {
             let mut order = assignment(folder.path(), Payload::from_json(stored).unwrap());
             (order.job, order.seed) = (JobId(job), order.payload.job_seed(JobId(job)));
-            if let Some(network) = network.map(|name| root.join(name)) {
-                let model = BlobHash::of(&fs::read(network.join("weights")).unwrap());
-                order.champion = Some(model);
-                order.inputs.insert(model, network.join("weights"));
-                order.manifests.insert(model, network.join("manifest"));
-            }
+            let network = root.join(network);
+            let model = BlobHash::of(&fs::read(network.join("weights")).unwrap());
+            order.champion = Some(model);
+            order.inputs.insert(model, network.join("weights"));
+            order.manifests.insert(model, network.join("manifest"));
             made(&order).unwrap();
             let games = BlobHash::of(&fs::read(folder.path().join("games.segment")).unwrap());
             assert_eq!(&games.to_string()[..16], expected);

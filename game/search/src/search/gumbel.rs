@@ -1,0 +1,156 @@
+//! The root of a Gumbel search: sequential halving among the moves that the rules have not refuted.
+
+use std::cell::Cell;
+use std::cmp::Ordering;
+
+use riftmesh_base::Tactics;
+
+use super::Search;
+use crate::game::{Game, Sifted};
+use crate::halving::considered_visits;
+use crate::settings::{Algorithm, GumbelSettings, RootBatching};
+use crate::shortlist::Shortlist;
+use crate::transform::{TreeNodeView, argmax, highest};
+use crate::tree::{EdgeStatistics, FORBIDDEN, ROOT, is_open};
+
+/// The budget of the first halving of a search that deepens. Each further one doubles the tree.
+const FIRST_BUDGET: u32 = 16;
+
+thread_local! {
+    /// All searches of a thread share this memory, so it stays in the processor's cache.
+    static SHORTLIST: Cell<Shortlist> = Cell::default();
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Halving {
+    /// For each simulation of the search, the visits that its root move must have had in its halving.
+    schedule: Vec<u32>,
+    /// The visits of each root move before the present halving.
+    earlier_visits: Vec<u32>,
+    is_checked: bool,
+    /// True if the rules have shown that the best move wins.
+    pub(super) is_won: bool,
+}
+
+impl<G: Game> Search<G> {
+    pub(super) fn start_gumbel_simulations(&mut self, settings: &GumbelSettings) {
+        if self.halving.schedule.len() == self.leaves.len() {
+            self.plan_halving(settings);
+        }
+        let (mut list, mut room) = (SHORTLIST.take(), EdgeStatistics::default());
+        let transform = &settings.transform;
+        for edge in self.due_moves(settings, &mut list) {
+            self.simulate(edge, settings.tactics, |tree, at| {
+                tree.shortlist(at, &mut list);
+                list.interior_choice(transform)
+                    .unwrap_or_else(|| argmax(&transform.interior_scores(tree.view(at, &mut room))))
+            });
+        }
+        SHORTLIST.set(list);
+    }
+
+    fn plan_halving(&mut self, settings: &GumbelSettings) {
+        let done = self.leaves.len() as u32;
+        let mut budget = self.simulations - done;
+        if settings.deepens {
+            budget = budget.min(done.max(FIRST_BUDGET));
+        }
+        let width = budget.checked_div(settings.root_visits).unwrap_or(u32::MAX);
+        let width = settings.considered_max.min(width.max(2));
+        if settings.tactics != Tactics::Off && !self.halving.is_won {
+            self.sift(settings, width as usize, Tactics::Quick);
+        }
+        let mut room = EdgeStatistics::default();
+        let root = self.tree.view(ROOT, &mut room);
+        let open = root.logits.iter().filter(|logit| is_open(**logit)).count();
+        let schedule = considered_visits(width.min(open as u32), budget);
+        self.halving.schedule.extend(schedule);
+        root.visits.clone_into(&mut self.halving.earlier_visits);
+    }
+
+    /// Returns the best root moves that have the scheduled visit count: one move, or the rest of the pass when
+    /// batching.
+    fn due_moves(&self, settings: &GumbelSettings, list: &mut Shortlist) -> Vec<usize> {
+        let rest = &self.halving.schedule[self.leaves.len()..];
+        let count = match settings.batching {
+            RootBatching::Single => 1,
+            RootBatching::Round => rest.iter().take_while(|it| **it == rest[0]).count(),
+        };
+        let best = |view: TreeNodeView<'_>, edge: &dyn Fn(usize) -> usize, noise: &[f64]| {
+            let scores = settings.transform.root_scores(view, noise);
+            let is_due =
+                |i: &usize| view.visits[*i] == self.halving.earlier_visits[edge(*i)] + rest[0];
+            let due = (0..scores.len()).filter(is_due).collect();
+            highest(&scores, due, count).into_iter().map(edge).collect()
+        };
+        if rest[0] == 0 {
+            let mut room = EdgeStatistics::default();
+            return best(self.tree.view(ROOT, &mut room), &|edge| edge, &self.noise);
+        }
+        self.tree.shortlist(ROOT, list);
+        let noise: Vec<f64> = list.edges().iter().map(|edge| self.noise[*edge]).collect();
+        best(list.view(), &|place| list.edges()[place], &noise)
+    }
+
+    /// Returns the best move and the improved policy.
+    pub(super) fn gumbel_result(
+        &self,
+        settings: &GumbelSettings,
+        root: TreeNodeView<'_>,
+    ) -> (usize, Vec<f64>) {
+        let best = (0..root.logits.len()).min_by(self.best_first(settings, root));
+        (best.unwrap_or(0), settings.transform.improved_policy(root))
+    }
+
+    /// Returns the order of the root's moves. The finalists of the halving come first, unless they are refuted.
+    fn best_first<'a>(
+        &self,
+        settings: &GumbelSettings,
+        root: TreeNodeView<'a>,
+    ) -> impl Fn(&usize, &usize) -> Ordering + use<'a, G> {
+        let scores = settings.transform.root_scores(root, &self.noise);
+        let open = (0..scores.len()).filter(|i| is_open(root.logits[*i]));
+        let most = open.map(|i| root.visits[i]).max().unwrap_or(0);
+        // The finalists of a later halving have had unequal shares of the earlier ones.
+        let least = if settings.deepens {
+            most.div_ceil(2)
+        } else {
+            most
+        };
+        let is_finalist = move |i: usize| is_open(root.logits[i]) && root.visits[i] >= least;
+        move |&a, &b| {
+            let by_rank = is_finalist(b).cmp(&is_finalist(a));
+            by_rank
+                .then(scores[b].total_cmp(&scores[a]))
+                .then(a.cmp(&b))
+        }
+    }
+
+    /// Has the rules check the final choice of a thorough search, once.
+    pub(super) fn check_choice(&mut self) {
+        if let Algorithm::Gumbel(settings) = self.algorithm
+            && settings.tactics == Tactics::Thorough
+            && !(self.leaves.is_empty() || self.halving.is_won || self.halving.is_checked)
+        {
+            self.halving.is_checked = true;
+            self.sift(&settings, 1, Tactics::Thorough);
+        }
+    }
+
+    /// Lets the rules examine the best root moves. If they tell some apart, all others count as refuted.
+    fn sift(&mut self, settings: &GumbelSettings, wanted: usize, tactics: Tactics) {
+        let mut room = EdgeStatistics::default();
+        let root = self.tree.view(ROOT, &mut room);
+        let moves = 0..root.logits.len();
+        let is_allowed = |edge: &usize| root.logits[*edge] > FORBIDDEN / 2.0;
+        let mut order: Vec<_> = moves.clone().filter(is_allowed).collect();
+        order.sort_unstable_by(self.best_first(settings, root));
+        let sifted = self.tree.game(ROOT).sift(&order, wanted, tactics);
+        self.halving.is_won = matches!(sifted, Sifted::Winning(_));
+        if let Sifted::Safe(kept) | Sifted::Winning(kept) = sifted {
+            moves.for_each(|edge| self.tree.set_open(ROOT, edge, false));
+            kept.iter()
+                .for_each(|edge| self.tree.set_open(ROOT, *edge, true));
+        }
+    }
+}
