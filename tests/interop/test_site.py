@@ -172,7 +172,9 @@ def test_answers_equal_those_of_the_binary(page: Page, host: FileServer, serve: 
         for seed, count in enumerate((len(moves) // 4, len(moves) * 3 // 4)):
             game = {"configuration": configuration, "moves": moves[:count]}
             assert ask(page, "board", game) == serve.request("/v1/board", game)
-            search = {**game, "level": 7, "seed": seed, "territory": is_small or seed == 1}
+            # The binary searches a network in 8 bits, so networks are compared at a level without a search.
+            level = 4 if configuration in TRAINED else 7
+            search = {**game, "level": level, "seed": seed, "territory": is_small or seed == 1}
             ours, theirs = ask(page, "move", search), serve.request("/v1/move", search)
             assert bool(ours["model"]["hash"]) == (configuration in TRAINED)
             assert len(ours.get("territory", [])) == len(board["cells"]) * search["territory"]

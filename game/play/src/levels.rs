@@ -11,12 +11,12 @@ pub const LEVELS: RangeInclusive<u8> = 1..=10;
 
 /// Each level's simulations and share of deliberate mistakes.
 const TABLE: [(u32, f64); 10] = [
-    (0, 1.0),
-    (0, 0.89),
+    (0, 0.85),
     (0, 0.7),
-    (0, 0.47),
-    (2, 0.28),
-    (6, 0.15),
+    (0, 0.55),
+    (0, 0.35),
+    (2, 0.25),
+    (6, 0.1),
     (12, 0.0),
     (64, 0.0),
     (400, 0.0),
@@ -31,6 +31,7 @@ pub fn effort_of(level: u8) -> Result<SearchEffort, String> {
         simulations,
         mistakes,
         varies: true,
+        is_gentle: simulations == 0,
         ..SearchEffort::default()
     })
 }

@@ -7,7 +7,7 @@ use riftmesh_base::game::requests::ServedModel;
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
-use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, Weights};
+use riftmesh_learning::{Backend, Checkpoint, CpuPrecision, NetEvaluator, Weights};
 use riftmesh_rules::Configuration;
 
 /// A network in memory, or the heuristic.
@@ -45,12 +45,17 @@ impl LoadedModel {
     }
 
     /// Creates an evaluator for the calling thread.
-    pub fn evaluator(&self, backend: Backend) -> Box<dyn CountingEvaluator> {
+    pub fn evaluator(
+        &self,
+        backend: Backend,
+        precision: CpuPrecision,
+    ) -> Box<dyn CountingEvaluator> {
         match &self.weights {
-            Some(weights) => Box::new(NetEvaluator::in_f32(
+            Some(weights) => Box::new(NetEvaluator::with_precision(
                 weights,
                 self.label.configuration,
                 backend,
+                precision,
             )),
             None => Box::new(HeuristicEvaluator::default()),
         }

@@ -10,7 +10,7 @@ use riftmesh_base::game::requests::{
 };
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask, SearchEffort};
 use riftmesh_learning::players::evaluator::CountingEvaluator;
-use riftmesh_learning::{Backend, Checkpoint};
+use riftmesh_learning::{Backend, Checkpoint, CpuPrecision};
 use riftmesh_play::game::{play_forced, position_of, shorten};
 use riftmesh_play::json::parse;
 use riftmesh_play::models::{LoadedModel, ModelSet};
@@ -213,7 +213,9 @@ impl SiteService {
         let step = analysis.step(elapsed);
         if step == Step::Evaluate {
             let evaluator = self.evaluators.entry(model.label.configuration);
-            let evaluator = evaluator.or_insert_with(|| model.evaluator(Backend::Cpu));
+            // Only 32 bits have a kernel for WebAssembly.
+            let evaluator =
+                evaluator.or_insert_with(|| model.evaluator(Backend::Cpu, CpuPrecision::F32));
             let evaluations = evaluator.evaluate(&analysis.leaves().collect::<Vec<_>>());
             analysis.resume(evaluations);
         }

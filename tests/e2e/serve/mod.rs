@@ -60,8 +60,12 @@ fn plays_a_game_and_predicts_what_the_network_computes() {
         .post("/v1/predict", json!({ "positions": texts }))
         .json(200);
     assert_eq!(answer["predictions"][1_023]["model"]["name"], "heuristic");
-    let mut evaluator =
-        NetEvaluator::in_f32(&network.weights, position.configuration(), Backend::Cpu);
+    let mut evaluator = NetEvaluator::with_precision(
+        &network.weights,
+        position.configuration(),
+        Backend::Cpu,
+        riftmesh_learning::CpuPrecision::F32,
+    );
     for (game, found) in decisions
         .iter()
         .zip(answer["predictions"].as_array().unwrap())

@@ -4,24 +4,20 @@
 
 use std::time::Duration;
 
-use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use riftmesh_base::Engine;
 use riftmesh_rules::{Action, Position, notation};
-use riftmesh_search::{Evaluation, Game, Leaf, Search, SearchSettings, SeatValues, Step, noise};
+use riftmesh_search::{
+    Algorithm, Evaluation, FORBIDDEN, Game, GumbelSettings, Leaf, Search, SearchSettings,
+    SeatValues, Sifted, Step, Tactics, noise,
+};
 
 use super::restrictions::{MoveRestrictions, narrow};
 use crate::decision::{Choice, Decision};
-use crate::players::heuristic_evaluator::log_odds;
+use crate::net::cpu::CpuPrecision;
 
-const FIRST_BUDGET: u32 = 16;
-/// The number of random moves of which a mistake is the worst. Merely random moves are too strong for ten levels.
-const MISTAKE_DRAWS: usize = 8;
 /// The scale of the noise of [`SearchEffort::varies`]. Self-play's scale of 1 would cost much strength.
 const NOISE_SCALE: f64 = 0.2;
-/// The logit of an excluded move. No difference in value outweighs it.
-const EXCLUDED: f64 = -1e9;
 
 /// The limits and the handicap of an analysis. The default plays the network's most probable move.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -29,12 +25,15 @@ pub struct SearchEffort {
     pub simulations: u32,
     /// The time after which the best move so far is played.
     pub time: Option<Duration>,
-    /// Searches with doubling budgets. Sequential halving must know its budget, which a time limit does not tell.
+    /// Grows the tree in doubling steps. Sequential halving must know its budget, which a time limit does not tell.
     pub deepens: bool,
     /// Adds Gumbel noise, so that the seed chooses among moves of similar value.
     pub varies: bool,
-    /// The probability, from 0 to 1, of a deliberate mistake: the worst of a few random moves, by the heuristic.
+    /// The probability, from 0 to 1, of a deliberate mistake: a move that chance takes from the policy, unchecked.
     pub mistakes: f64,
+    /// Takes no region that is most of the board while most of its rings are in hand. That would end a beginner's game
+    /// before it has begun.
+    pub is_gentle: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -70,7 +69,6 @@ pub struct AnalysisResult {
     pub probabilities: Vec<(Action, f32)>,
     /// Each seat's probability of winning with best play.
     pub values: Vec<f32>,
-    /// The simulations of the search that gave this result.
     pub simulations: u32,
 }
 
@@ -95,10 +93,7 @@ pub struct Analysis {
     root: Decision,
     /// `None` if the forced moves end the game.
     search: Option<Search<Decision>>,
-    budget: u32,
     is_root_evaluated: bool,
-    /// The result of the last search that used its whole budget, while deepening.
-    completed: Option<AnalysisResult>,
     /// The index of the choice that the handicap plays in place of the best.
     mistake: Option<usize>,
     rng: Xoshiro256PlusPlus,
@@ -113,53 +108,45 @@ impl Analysis {
             task.effort = SearchEffort::default();
             task.candidates.clear();
         }
-        let effort = task.effort;
         let mut analysis = Self {
             rng: Xoshiro256PlusPlus::seed_from_u64(task.seed ^ task.position.key()),
             task,
             forced,
             root,
             search: None,
-            budget: 0,
             is_root_evaluated: false,
-            completed: None,
             mistake: None,
         };
         if analysis.root.decider().is_some() {
-            analysis.mistake = analysis.draw_mistake();
-            analysis.start_search(if effort.deepens {
-                FIRST_BUDGET
-            } else {
-                effort.simulations
-            });
+            analysis.start_search();
         }
         analysis
     }
 
-    fn draw_mistake(&mut self) -> Option<usize> {
-        if self.rng.random::<f64>() >= self.task.effort.mistakes {
+    /// Perhaps draws a choice from the root's policy, flattened by the share of mistakes. So a strong level errs with a
+    /// plausible move, and one that always errs plays at random.
+    fn draw_mistake(&mut self, logits: &[f64]) -> Option<usize> {
+        let share = self.task.effort.mistakes;
+        if self.rng.random::<f64>() >= share {
             return None;
         }
-        let choices = self.root.choices();
-        let is_allowed = self.allowed(&self.root);
-        let allowed: Vec<_> = (0..choices.len())
-            .filter(|index| is_allowed[*index])
-            .collect();
-        let drawn = (0..MISTAKE_DRAWS).filter_map(|_| allowed.choose(&mut self.rng));
-        let rated = drawn.map(|index| (*index, log_odds(&self.root, choices[*index])));
-        rated
-            .min_by(|a, b| a.1.total_cmp(&b.1))
-            .map(|(index, _)| index)
+        let noise = noise::gumbel(logits.len(), 1.0, &mut self.rng);
+        let score = |index: &usize| (1.0 - share) * logits[*index] + noise[*index];
+        let allowed = (0..logits.len()).filter(|index| logits[*index] > FORBIDDEN);
+        allowed.max_by(|a, b| score(a).total_cmp(&score(b)))
     }
 
-    fn start_search(&mut self, budget: u32) {
-        self.budget = budget.min(self.task.effort.simulations);
-        self.is_root_evaluated = false;
-        let (root, settings) = (self.root.clone(), SearchSettings::gumbel(self.budget));
-        let noise = match self.task.effort.varies {
-            true => noise::gumbel(root.choices().len(), NOISE_SCALE, &mut self.rng),
-            false => Vec::new(),
+    fn start_search(&mut self) {
+        let (root, effort) = (self.root.clone(), self.task.effort);
+        let settings = SearchSettings {
+            simulations: effort.simulations,
+            algorithm: Algorithm::Gumbel(GumbelSettings {
+                deepens: effort.deepens,
+                ..GumbelSettings::default()
+            }),
         };
+        let scale = if effort.varies { NOISE_SCALE } else { 0.0 };
+        let noise = noise::gumbel(root.choices().len(), scale, &mut self.rng);
         self.search = Some(Search::with_noise(root, settings, noise));
     }
 
@@ -172,6 +159,9 @@ impl Analysis {
             true => task.restrictions.allowed(decision, is_root),
             false => vec![true; decision.choices().len()],
         };
+        if is_root && task.effort.is_gentle {
+            narrow(&mut allowed, |index| !is_ambush(decision, index));
+        }
         if is_root {
             narrow(&mut allowed, |index| {
                 let mut candidates = task.candidates.iter();
@@ -182,6 +172,16 @@ impl Analysis {
         allowed
     }
 
+    /// The numbers in which a CPU should evaluate. A search gains more from the speed of 8 bits than it loses. Without
+    /// one, the answer shows the network's outputs, which people compare with those of another runtime.
+    pub fn precision(&self) -> CpuPrecision {
+        if self.task.effort.simulations > 0 {
+            CpuPrecision::Int8
+        } else {
+            CpuPrecision::F32
+        }
+    }
+
     /// Makes the analysis end as soon as it has a move.
     pub fn stop(&mut self) {
         self.task.effort.time = Some(Duration::ZERO);
@@ -189,22 +189,13 @@ impl Analysis {
 
     /// Runs until evaluations are needed or a limit is reached. `elapsed` is the time since the move was asked for.
     pub fn step(&mut self, elapsed: Duration) -> Step {
-        if self.is_root_evaluated && self.task.effort.time.is_some_and(|time| elapsed >= time) {
-            return Step::Done;
-        }
         let Some(search) = &mut self.search else {
             return Step::Done;
         };
-        if search.step() == Step::Evaluate {
-            return Step::Evaluate;
+        if self.task.effort.time.is_some_and(|time| elapsed >= time) {
+            search.stop();
         }
-        self.completed = None;
-        if self.budget == self.task.effort.simulations {
-            return Step::Done;
-        }
-        self.completed = Some(self.result());
-        self.start_search(self.budget.saturating_mul(2));
-        Step::Evaluate
+        search.step()
     }
 
     pub fn leaves(&self) -> impl Iterator<Item = Leaf<'_, Decision>> {
@@ -217,9 +208,12 @@ impl Analysis {
         for (leaf, evaluation) in self.leaves().zip(&mut evaluations) {
             for (logit, is_allowed) in evaluation.logits.iter_mut().zip(self.allowed(leaf.game)) {
                 if !is_allowed {
-                    *logit = EXCLUDED;
+                    *logit = FORBIDDEN;
                 }
             }
+        }
+        if let (false, Some(root)) = (self.is_root_evaluated, evaluations.first()) {
+            self.mistake = self.draw_mistake(&root.logits);
         }
         if let Some(search) = &mut self.search {
             search.resume(evaluations);
@@ -230,9 +224,6 @@ impl Analysis {
     /// Returns the best result so far. Panics if called before both the first [`resume`](Self::resume) and
     /// [`Step::Done`].
     pub fn result(&self) -> AnalysisResult {
-        if let Some(completed) = &self.completed {
-            return completed.clone();
-        }
         let by_seat = |values: SeatValues| {
             values
                 .seats(self.root.players())
@@ -265,7 +256,11 @@ impl Analysis {
         }
         if line.is_empty() {
             // A recovery slide that no simulation entered lacks its second step, the stack that pays.
-            let choice = decision.fixed_choice(Engine::Heuristic, &mut self.rng.clone());
+            let order: Vec<_> = (0..decision.choices().len()).collect();
+            let choice = match decision.sift(&order, 1, Tactics::Thorough) {
+                Sifted::Safe(kept) | Sifted::Winning(kept) => decision.choices()[kept[0]],
+                Sifted::Nothing => decision.choices()[0],
+            };
             decision.choose(choice, &mut |action| line.push(action));
         }
         line
@@ -288,4 +283,16 @@ impl Analysis {
             })
             .collect()
     }
+}
+
+/// True if the choice takes most of the board, and the player still holds most of its rings.
+fn is_ambush(decision: &Decision, choice: usize) -> bool {
+    let (position, board) = (decision.position(), decision.position().geometry().board());
+    let (Some(seat), Choice::Act(Action::Territory { wall, low })) =
+        (decision.decider(), decision.choices()[choice])
+    else {
+        return false;
+    };
+    2 * usize::from(position.score(seat).hand) > board.rings_per_player()
+        && 2 * position.region_cells(wall, low).len() > board.cells()
 }

@@ -9,7 +9,7 @@ use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, SEATS_MAX, SeatValues};
 use super::evaluation_cache::EvaluationCache;
 use crate::decision::Decision;
 use crate::device::choice::Backend;
-use crate::device::{load_network, load_network_with};
+use crate::device::load_network_with;
 use crate::encode::frame::Frame;
 use crate::net::batch::{NetEvaluations, PositionBatch};
 use crate::net::checkpoint::{Checkpoint, CheckpointError};
@@ -79,22 +79,17 @@ pub struct NetEvaluator {
 
 impl NetEvaluator {
     pub fn new(weights: &Weights, configuration: Configuration, backend: Backend) -> Self {
-        Self::with_inference(load_network(
-            weights,
-            Frame::of(configuration.board()),
-            backend,
-        ))
+        Self::with_precision(weights, configuration, backend, CpuPrecision::Int8)
     }
 
-    /// Like [`Self::new`], but the CPU computes in `f32`, for figures that people compare with another runtime's.
-    pub fn in_f32(weights: &Weights, configuration: Configuration, backend: Backend) -> Self {
+    pub fn with_precision(
+        weights: &Weights,
+        configuration: Configuration,
+        backend: Backend,
+        precision: CpuPrecision,
+    ) -> Self {
         let frame = Frame::of(configuration.board());
-        Self::with_inference(load_network_with(
-            weights,
-            frame,
-            backend,
-            CpuPrecision::F32,
-        ))
+        Self::with_inference(load_network_with(weights, frame, backend, precision))
     }
 
     pub fn with_inference(inference: Box<dyn Inference>) -> Self {

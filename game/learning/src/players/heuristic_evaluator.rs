@@ -77,7 +77,7 @@ fn evaluate_leaf(leaf: &Leaf<'_, Decision>) -> Evaluation {
 }
 
 /// The log-odds that the decider wins after `choice`.
-pub(crate) fn log_odds(decision: &Decision, choice: Choice) -> f64 {
+fn log_odds(decision: &Decision, choice: Choice) -> f64 {
     let Some(decider) = decision.decider() else {
         return 0.0;
     };

@@ -25,7 +25,12 @@ fn parent() -> Checkpoint {
 /// Evaluates the first decisions of a game.
 fn evaluations(checkpoint: &Checkpoint, configuration: Configuration) -> Vec<Evaluation> {
     check_compatible(checkpoint, configuration).unwrap();
-    let mut evaluator = NetEvaluator::in_f32(&checkpoint.weights, configuration, Backend::Cpu);
+    let mut evaluator = NetEvaluator::with_precision(
+        &checkpoint.weights,
+        configuration,
+        Backend::Cpu,
+        riftmesh_learning::CpuPrecision::F32,
+    );
     let mut game = Decision::start(configuration, RuleOptions::default());
     let mut all = Vec::new();
     for turn in 0..12 {

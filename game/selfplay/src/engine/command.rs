@@ -179,6 +179,7 @@ impl GoLimits {
             deepens,
             varies: level.varies,
             mistakes: self.mistakes.unwrap_or(level.mistakes),
+            is_gentle: level.is_gentle,
         }
     }
 }

@@ -4,9 +4,9 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use riftmesh_api::play::MoveRequest;
-use riftmesh_learning::Backend;
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisTask};
 use riftmesh_learning::players::evaluator::CountingEvaluator;
+use riftmesh_learning::{Backend, CpuPrecision};
 use riftmesh_rules::diagram::{ColourMode, Diagram};
 use riftmesh_rules::{Configuration, Position, notation};
 use riftmesh_search::Step;
@@ -131,7 +131,9 @@ impl<'a> EngineSession<'a> {
         if self.game.is_none() {
             self.game = Some((
                 configuration,
-                self.models.get(configuration)?.evaluator(self.backend),
+                self.models
+                    .get(configuration)?
+                    .evaluator(self.backend, CpuPrecision::Int8),
             ));
         }
         Ok(())

@@ -116,20 +116,37 @@ fn excluded_moves_are_never_played() {
     assert!(captures > 10);
 }
 
+/// The only region is the whole board but for the corner, in which the stack stands.
 #[test]
-fn a_time_limit_keeps_the_last_complete_search() {
+fn the_lowest_levels_do_not_wall_a_beginner_off() {
+    let text = "RR1;square8;2;A;1;TP;-;a;0::0:0;0;16,1,0/17,0,0;0:1,44:2;1,8/;/";
+    let position = Position::parse_partial(text, RuleOptions::default()).unwrap();
+    let takes = |level, seed| {
+        let task = AnalysisTask::new(position.clone(), effort_of(level).unwrap(), seed);
+        analyse(task).line[0] != Action::SkipTerritory
+    };
+    assert!((1..=4).all(|level| (0..20).all(|seed| !takes(level, seed))));
+    assert!(takes(7, 0));
+}
+
+#[test]
+fn a_time_limit_keeps_every_simulation() {
     let (start, _) = random_game("hex8_2p", 1).remove(0);
-    for (ms, expected) in [(0, 0), (80, 32), (150, 64), (9_000, 200)] {
+    // The root takes the first millisecond, and a batch of up to 16 that has begun is finished.
+    for (ms, expected) in [
+        (0, 0..=0),
+        (80, 79..=95),
+        (150, 149..=165),
+        (9_000, 200..=200),
+    ] {
         let effort = SearchEffort {
             simulations: 200,
             time: Some(Duration::from_millis(ms)),
             deepens: true,
             ..SearchEffort::default()
         };
-        assert_eq!(
-            analyse(AnalysisTask::new(start.clone(), effort, 1)).simulations,
-            expected
-        );
+        let simulations = analyse(AnalysisTask::new(start.clone(), effort, 1)).simulations;
+        assert!(expected.contains(&simulations), "{simulations} in {ms} ms");
     }
 }
 
@@ -326,9 +343,9 @@ fn a_stop_does_not_end_a_later_search() {
 #[test]
 fn a_limit_replaces_only_its_own_option() {
     for (options, go, expected) in [
-        ("level=1", "go movetime 100", (0, Some(100), 1.0)),
-        ("level=1", "go simulations 8", (8, None, 1.0)),
-        ("level=1 movetime=5", "go infinite", (999, None, 1.0)),
+        ("level=1", "go movetime 100", (0, Some(100), 0.85)),
+        ("level=1", "go simulations 8", (8, None, 0.85)),
+        ("level=1 movetime=5", "go infinite", (999, None, 0.85)),
         ("simulations=5 level=9", "go", (400, None, 0.0)),
         ("level=9 simulations=5", "go", (5, None, 0.0)),
         ("simulations=5 mistakes=50", "go level 9", (400, None, 0.5)),

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Weak};
 
-use riftmesh_learning::Backend;
 use riftmesh_learning::device::choice::panic_text;
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask};
 use riftmesh_learning::players::evaluator::CountingEvaluator;
+use riftmesh_learning::{Backend, CpuPrecision};
 use riftmesh_play::models::LoadedModel;
 use riftmesh_search::Step;
 
@@ -31,7 +31,7 @@ struct SearchThread<'a> {
     counters: &'a PoolCounters,
     /// The analysis that has waited longest comes first.
     running: VecDeque<Running>,
-    evaluators: Vec<(Weak<LoadedModel>, Box<dyn CountingEvaluator>)>,
+    evaluators: Vec<(Weak<LoadedModel>, CpuPrecision, Box<dyn CountingEvaluator>)>,
 }
 
 /// Answers tasks until the channel closes.
@@ -86,7 +86,7 @@ impl SearchThread<'_> {
         self.running.push_back(Running { analysis, context });
     }
 
-    /// Takes the analysis whose turn it is, and others of the same model until the batch is full.
+    /// Takes the analysis whose turn it is, and others of the same model and precision until the batch is full.
     fn next_batch(&mut self) -> Vec<Running> {
         let mut room = match self.backend {
             Backend::Cpu => CPU_BATCH_CELLS,
@@ -95,9 +95,10 @@ impl SearchThread<'_> {
         let mut batch: Vec<Running> = Vec::new();
         while room > 0 {
             let fits = |one: &Running| {
-                batch
-                    .first()
-                    .is_none_or(|first| Arc::ptr_eq(&first.context.model, &one.context.model))
+                batch.first().is_none_or(|first| {
+                    Arc::ptr_eq(&first.context.model, &one.context.model)
+                        && first.analysis.precision() == one.analysis.precision()
+                })
             };
             let index = self.running.iter().position(fits);
             let Some(next) = index.and_then(|index| self.running.remove(index)) else {
@@ -112,7 +113,7 @@ impl SearchThread<'_> {
 
     fn evaluate(&mut self, batch: &mut [Running]) {
         let Some(first) = batch.first() else { return };
-        let evaluator = self.evaluator(&first.context.model);
+        let evaluator = self.evaluator(&first.context.model, first.analysis.precision());
         let leaves: Vec<_> = batch.iter().flat_map(|one| one.analysis.leaves()).collect();
         let before = evaluator.counts();
         let mut evaluations = evaluator.evaluate(&leaves).into_iter();
@@ -137,19 +138,26 @@ impl SearchThread<'_> {
     }
 
     /// Returns the evaluator of `model`, and frees those of models that have been replaced.
-    fn evaluator(&mut self, model: &Arc<LoadedModel>) -> &mut dyn CountingEvaluator {
+    fn evaluator(
+        &mut self,
+        model: &Arc<LoadedModel>,
+        precision: CpuPrecision,
+    ) -> &mut dyn CountingEvaluator {
         self.evaluators
-            .retain(|(model, _)| model.strong_count() > 0);
+            .retain(|(model, ..)| model.strong_count() > 0);
         let known = self
             .evaluators
             .iter()
-            .position(|(known, _)| known.as_ptr() == Arc::as_ptr(model));
+            .position(|(known, its, _)| known.as_ptr() == Arc::as_ptr(model) && *its == precision);
         let index = known.unwrap_or_else(|| {
-            self.evaluators
-                .push((Arc::downgrade(model), model.evaluator(self.backend)));
+            self.evaluators.push((
+                Arc::downgrade(model),
+                precision,
+                model.evaluator(self.backend, precision),
+            ));
             self.evaluators.len() - 1
         });
-        self.evaluators[index].1.as_mut()
+        self.evaluators[index].2.as_mut()
     }
 
     /// Answers the analyses that are done, and drops those whose client has left.
