@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use riftmesh_api::answers::ClusterStatus;
+use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::orders::Order;
 use riftmesh_api::problem::{ProblemKind, Silence};
 use riftmesh_base::Millis;
@@ -109,7 +109,7 @@ pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
 }
 
 fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut envelope = ask.client().get::<ClusterStatus>("/v1/status")?;
+    let mut envelope = ask.client().get::<StatusAnswer>("/v1/status")?;
     let silences = std::mem::take(&mut envelope.answer.silences);
     print_envelope(ask, &envelope.with(silences), |silences| {
         Table::of(silences)

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use riftmesh_api::answers::{ClusterStatus, Envelope, Health};
+use riftmesh_api::answers::{Envelope, Health, StatusAnswer};
 use riftmesh_api::client::{AskError, CallFailure};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
@@ -63,7 +63,7 @@ struct Particulars {
 }
 
 impl Particulars {
-    fn fetch(ask: &AskArgs, status: &ClusterStatus) -> Self {
+    fn fetch(ask: &AskArgs, status: &StatusAnswer) -> Self {
         if status.health == Health::NoQuorum {
             return Self::default();
         }
@@ -108,14 +108,14 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
 }
 
 /// Asks once, or with `--wait` until the answer is the awaited one or the time is up.
-fn fetch(args: &StatusArgs) -> Result<Envelope<ClusterStatus>, AskError> {
+fn fetch(args: &StatusArgs) -> Result<Envelope<StatusAnswer>, AskError> {
     let (mut client, began, mut shown) = (args.ask.client(), Instant::now(), String::new());
     if args.wait.is_some() {
         // This loop does the waiting at a rate limit, so that --timeout holds.
         client = client.with_patience(None);
     }
     loop {
-        let outcome = client.get::<ClusterStatus>("/v1/status");
+        let outcome = client.get::<StatusAnswer>("/v1/status");
         let obstacle = match &outcome {
             _ if args.wait.is_none() => return outcome,
             Err(CallFailure::Refused(_)) => return outcome,
@@ -136,7 +136,7 @@ fn fetch(args: &StatusArgs) -> Result<Envelope<ClusterStatus>, AskError> {
     }
 }
 
-fn obstacle(status: &ClusterStatus) -> String {
+fn obstacle(status: &StatusAnswer) -> String {
     let worst = status
         .problem_details
         .iter()
@@ -149,7 +149,7 @@ fn obstacle(status: &ClusterStatus) -> String {
 
 /// Formats the status. On a `screen`, the problems get the rows that the rest leaves, unless `all` is set.
 fn lines(
-    envelope: &Envelope<ClusterStatus>,
+    envelope: &Envelope<StatusAnswer>,
     more: &Particulars,
     all: bool,
     screen: Option<TerminalSize>,
@@ -190,7 +190,7 @@ fn lines(
     [head, problems, tail].concat()
 }
 
-fn headline(status: &ClusterStatus, name: Option<&str>) -> String {
+fn headline(status: &StatusAnswer, name: Option<&str>) -> String {
     let colour = match status.health {
         Health::Healthy => Colour::Green,
         Health::Degraded => Colour::Yellow,
@@ -203,7 +203,7 @@ fn headline(status: &ClusterStatus, name: Option<&str>) -> String {
     format!("cluster {cluster}: {health}")
 }
 
-fn cluster_lines(status: &ClusterStatus) -> [String; 4] {
+fn cluster_lines(status: &StatusAnswer) -> [String; 4] {
     let jobs = &status.jobs;
     [
         leader_line(&status.leader),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use riftmesh_api::answers::{ClusterStatus, ProgressAnswer, VerdictAnswer};
+use riftmesh_api::answers::{ProgressAnswer, StatusAnswer, VerdictAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::owner_key::OwnerKey;
 use riftmesh_base::{ConfigurationName, Millis};
@@ -53,7 +53,7 @@ impl View {
     }
 
     /// Shows the cluster's status, or the error from fetching it.
-    pub fn show(&mut self, elapsed: Duration, status: &Result<ClusterStatus, AskError>) {
+    pub fn show(&mut self, elapsed: Duration, status: &Result<StatusAnswer, AskError>) {
         if let Ok(status) = status {
             self.answered = true;
             self.had_leader |= status.leader.confirmed;
@@ -129,7 +129,7 @@ impl View {
     }
 
     /// Returns the problems to show, hiding the transient problems of a cluster that is still forming.
-    fn problems<'a>(&self, elapsed: Duration, status: &'a ClusterStatus) -> &'a [String] {
+    fn problems<'a>(&self, elapsed: Duration, status: &'a StatusAnswer) -> &'a [String] {
         match self.had_leader || elapsed >= STARTUP_GRACE {
             true => &status.problems,
             false => &[],
@@ -137,7 +137,7 @@ impl View {
     }
 
     /// Formats the status for a terminal.
-    fn lines(&self, elapsed: Duration, status: &ClusterStatus) -> Vec<String> {
+    fn lines(&self, elapsed: Duration, status: &StatusAnswer) -> Vec<String> {
         let clock = Millis::from(elapsed);
         let (leader, quorum) = match (self.had_leader, status.quorum.confirmed) {
             (false, _) => ("waiting for a leader".to_owned(), ""),
@@ -192,7 +192,7 @@ impl View {
     }
 
     /// Formats the status as one line for a pipe.
-    fn line(&self, elapsed: Duration, status: &ClusterStatus) -> String {
+    fn line(&self, elapsed: Duration, status: &StatusAnswer) -> String {
         let clock = Millis::from(elapsed);
         let leader = match (&status.leader.name, status.leader.confirmed) {
             (Some(name), true) => format!("leader {name}"),
@@ -237,7 +237,7 @@ impl View {
     }
 }
 
-pub fn fetch_status(client: &ApiClient) -> Result<ClusterStatus, AskError> {
+pub fn fetch_status(client: &ApiClient) -> Result<StatusAnswer, AskError> {
     Ok(client.get("/v1/status")?.answer)
 }
 
@@ -302,8 +302,8 @@ mod tests {
 
     use super::*;
 
-    fn status(confirmed: bool) -> ClusterStatus {
-        ClusterStatus {
+    fn status(confirmed: bool) -> StatusAnswer {
+        StatusAnswer {
             health: if confirmed {
                 Health::Healthy
             } else {

@@ -5,7 +5,6 @@
 #![warn(missing_docs)]
 
 pub mod answers;
-pub mod certificate;
 pub mod client;
 pub mod data;
 pub mod dates;

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use riftmesh_api::answers::ClusterStatus;
+use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::client::ApiClient;
 use riftmesh_base::{JobId, Millis, Role};
 use riftmesh_node::cluster::scheduler::{Planner, Proposer};
@@ -124,10 +124,10 @@ fn start(folder: &Path, place: &Place) -> Child {
         .unwrap()
 }
 
-fn status_when(cluster: &ApiClient, holds: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
+fn status_when(cluster: &ApiClient, holds: impl Fn(&StatusAnswer) -> bool) -> StatusAnswer {
     let end = Instant::now() + Duration::from_secs(120);
     loop {
-        match cluster.get::<ClusterStatus>("/v1/status") {
+        match cluster.get::<StatusAnswer>("/v1/status") {
             Ok(status) if status.answer.leader.confirmed && holds(&status.answer) => {
                 return status.answer;
             }

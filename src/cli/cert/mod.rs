@@ -3,8 +3,7 @@
 mod rotate_ca;
 
 use clap::Subcommand;
-use riftmesh_api::answers::CertificatesAnswer;
-use riftmesh_api::certificate::NodeCertificates;
+use riftmesh_api::answers::{CertificateAnswer, CertificatesAnswer};
 use riftmesh_api::orders::Order;
 use riftmesh_base::NodeId;
 use riftmesh_base::time::wall_clock;
@@ -107,8 +106,8 @@ fn print_known(known: &CertificatesAnswer) {
         .print();
 }
 
-fn print_own(certificates: &NodeCertificates) {
-    let (certificate, now) = (&certificates.node, wall_clock());
+fn print_own(certificate: &CertificateAnswer) {
+    let now = wall_clock();
     print_text(&format!(
         "{} of cluster {}, certified by authority {}",
         certificate.role,
@@ -141,7 +140,7 @@ fn print_own(certificates: &NodeCertificates) {
         ));
     }
     print_text(&format!("key {}", certificate.key.short()));
-    if let Some(end) = certificates.api_expires {
+    if let Some(end) = certificate.api_expires {
         let verb = if end <= now { "expired" } else { "expires" };
         print_text(&format!(
             "the certificate of --api-cert {verb} {}; riftmesh does not renew it",

@@ -10,7 +10,7 @@ use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
-use crate::output::{eprint_line, is_open, print_line};
+use crate::output::{eprint_line, is_open, joined, print_line};
 
 /// Prints at most `left` lines of the live stream.
 pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -42,7 +42,7 @@ pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<E
         if ask.json {
             print_line(&line);
         } else {
-            print(event?)?;
+            print(serde_json::from_value(event?)?);
         }
         left -= 1;
         if left == 0 || !is_open() {
@@ -60,17 +60,17 @@ pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<E
     Ok(Exit::Failed)
 }
 
-fn print(line: serde_json::Value) -> serde_json::Result<()> {
-    // Older nodes, and entries below level 8, have no date.
-    let date = line["applied"]["date"].as_str();
-    let date = date.map(|date| format_date(Some(date), Millis(0)) + "  ");
-    match serde_json::from_value(line)? {
-        EventLine::Applied { index, effects } => {
-            let effects: Vec<_> = effects.iter().map(ToString::to_string).collect();
-            let date = date.unwrap_or_default();
-            print_line(&format!("{index} {date}{}", effects.join("; ")));
+fn print(line: EventLine) {
+    match line {
+        EventLine::Applied {
+            index,
+            effects,
+            date,
+            ..
+        } => {
+            let date = date.map_or_default(|date| format_date(Some(&date), Millis(0)) + "  ");
+            print_line(&format!("{index} {date}{}", joined(effects, "; ")));
         }
         EventLine::Gap => print_line("gap: some events were missed"),
     }
-    Ok(())
 }

@@ -192,13 +192,9 @@ impl std::fmt::Display for Health {
     }
 }
 
-/// The response to `/v1/status`.
-pub type StatusAnswer = ClusterStatus;
-
 /// The response to `status`: an overview of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "StatusAnswer")]
-pub struct ClusterStatus {
+pub struct StatusAnswer {
     /// The overall health.
     pub health: Health,
     /// The summary of each problem that needs attention. Empty if the cluster is healthy.

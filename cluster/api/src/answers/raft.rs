@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::LogIndex;
 use riftmesh_base::consensus::{AutopilotReport, MemberOrder, RaftStatus};
+use riftmesh_base::{LogIndex, Millis};
 use riftmesh_statemachine::Effect;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,7 @@ pub struct SnapshotAnswer {
 /// A line of `GET /v1/events`: a change to the responding voter's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(rename = "DatedLine")]
 pub enum EventLine {
     /// An entry was applied.
     Applied {
@@ -58,6 +59,10 @@ pub enum EventLine {
         index: LogIndex,
         /// The effects of applying the entry.
         effects: Vec<Effect>,
+        /// The entry's cluster time.
+        at: Millis,
+        /// The entry's time, as RFC 3339.
+        date: Option<String>,
     },
     /// Some lines are missing here: the watcher was slow or away for too long, or a snapshot was installed.
     Gap,

@@ -9,8 +9,9 @@ use riftmesh_statemachine::trust::{CertificateRecord, Revocation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The certificate of the responding node.
+/// The certificate of the responding node, and that of its HTTPS listener.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NodeCertificates")]
 pub struct CertificateAnswer {
     /// The cluster that the certificate is valid for.
     pub cluster: ClusterId,
@@ -37,6 +38,9 @@ pub struct CertificateAnswer {
     pub holds_authority: bool,
     /// The number of times that this node has rejected a peer since it started, by reason.
     pub refused: BTreeMap<String, u64>,
+    /// The expiry time of the certificate from `--api-cert`, if there is one, in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub api_expires: Option<Millis>,
 }
 
 /// The certificates that were issued for join tokens, and the revocations.

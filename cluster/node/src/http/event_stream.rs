@@ -10,7 +10,7 @@ use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use futures::stream::{self, StreamExt};
-use riftmesh_api::answers::{Envelope, Query, ReadConsistency};
+use riftmesh_api::answers::{Envelope, EventLine, Query, ReadConsistency};
 use riftmesh_api::events::{EventId, EventPage, EventPageQuery, JobStatus, StreamEvent};
 use riftmesh_api::filter::ListFilter;
 use riftmesh_base::{ConfigurationName, JobId, Millis, Scope};
@@ -21,7 +21,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::HttpHandlers;
-use super::events::{DatedLine, Watchers};
+use super::events::Watchers;
 use super::lists::Since;
 use crate::peers::answer::{invalid, unavailable, unconfirmed};
 use crate::queries::QueryService;
@@ -47,7 +47,7 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
             .summary("Streams changes and progress.")
             .query::<StreamParameters>()
             .streams::<StreamEvent>(EVENT_STREAM)
-            .streams::<DatedLine>(LINES),
+            .streams::<EventLine>(LINES),
         api.get("/v1/jobs/{id}/events", Scope::Read, job_events)
             .summary("Follows a job until it ends.")
             .query::<JobStreamParameters>()

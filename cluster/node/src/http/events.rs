@@ -5,11 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::Stream;
 use futures::stream::{self, BoxStream, StreamExt};
+use riftmesh_api::answers::EventLine;
 use riftmesh_api::dates::rfc3339;
-use riftmesh_base::{LogIndex, Millis};
+use riftmesh_base::LogIndex;
 use riftmesh_raft::{Change, RaftNode};
-use riftmesh_statemachine::Effect;
-use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -19,21 +18,6 @@ const WATCHERS_MAX: usize = 64;
 
 /// A stream of newline-terminated JSON values.
 pub type Lines = BoxStream<'static, Result<Bytes, !>>;
-
-/// A line of `/v1/events`: a change to the state of the responding voter.
-#[derive(Serialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum DatedLine {
-    /// An entry was applied, at this cluster time and RFC 3339 date.
-    Applied {
-        index: LogIndex,
-        effects: Vec<Effect>,
-        at: Millis,
-        date: Option<String>,
-    },
-    /// Some lines are missing here.
-    Gap,
-}
 
 #[derive(Clone)]
 pub struct Watchers(Arc<Semaphore>);
@@ -75,13 +59,13 @@ fn lines(
                 at,
                 date,
                 effects,
-            } => DatedLine::Applied {
+            } => EventLine::Applied {
                 index,
                 effects: effects.to_vec(),
                 at,
                 date: date.and_then(rfc3339),
             },
-            Change::Gap => DatedLine::Gap,
+            Change::Gap => EventLine::Gap,
         };
         as_line(&line)
     })
@@ -99,8 +83,8 @@ pub fn as_line<T: Serialize>(value: &T) -> Option<Result<Bytes, !>> {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_api::answers::EventLine;
-    use riftmesh_base::JobId;
+    use riftmesh_base::{JobId, Millis};
+    use riftmesh_statemachine::Effect;
 
     use super::*;
 
@@ -127,6 +111,8 @@ mod tests {
         let first = EventLine::Applied {
             index: LogIndex(7),
             effects: vec![effect],
+            at: Millis(9),
+            date: None,
         };
         assert_eq!(streamed, [first, EventLine::Gap]);
     }

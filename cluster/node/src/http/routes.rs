@@ -4,10 +4,9 @@ use axum::Json;
 use axum::extract::{Query as UrlQuery, State};
 use axum::response::Response;
 use riftmesh_api::answers::{
-    AuthorityAnswer, CertificatesAnswer, ClusterStatus, Envelope, LeaderAnswer, LockAnswer,
-    MemberAnswer, Query, QuorumAnswer, SettingAnswer, SettingChangeAnswer,
+    AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope, LeaderAnswer, LockAnswer,
+    MemberAnswer, Query, QuorumAnswer, SettingAnswer, SettingChangeAnswer, StatusAnswer,
 };
-use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::Scope::{self, Admin, Read, Submit};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
@@ -43,7 +42,7 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
 fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {
     let api = RouteMaker(node.clone());
     vec![
-        node.route::<ClusterStatus>("/v1/status", Read, Query::Status)
+        node.route::<StatusAnswer>("/v1/status", Read, Query::Status)
             .summary("Returns health, problems and progress."),
         node.route::<LeaderAnswer>("/v1/leader", Read, Query::Leader)
             .summary("Returns the leader."),
@@ -88,17 +87,17 @@ fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
             .summary("Lists issued and revoked certificates."),
         api.get("/v1/certificate", Read, own_certificate)
             .summary("Returns this node's certificate.")
-            .answers::<Envelope<NodeCertificates>>(),
+            .answers::<Envelope<CertificateAnswer>>(),
         api.post("/v1/certificate/renew", Admin, renew_certificate)
             .summary("Renews this node's certificate.")
             .body::<()>()
-            .answers::<Envelope<NodeCertificates>>(),
+            .answers::<Envelope<CertificateAnswer>>(),
         node.route::<AuthorityAnswer>("/v1/authority", Read, Query::Authority)
             .summary("Returns the certificate authority."),
         api.post("/v1/authority/rotate", Admin, rotate_authority)
             .summary("Rotates the certificate authority.")
             .body::<()>()
-            .answers::<Envelope<NodeCertificates>>(),
+            .answers::<Envelope<CertificateAnswer>>(),
     ]
 }
 

@@ -12,7 +12,7 @@ use riftmesh_statemachine::query::{RosterRow, StateSummary};
 use crate::monitoring::health::{HealthReport, no_voter_answers};
 use crate::peers::gossip::{MemberMetadata, MeshMember, MeshState};
 use riftmesh_api::answers::{
-    ClusterStatus, Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer,
+    Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer, StatusAnswer,
     VoterAnswer,
 };
 
@@ -186,7 +186,7 @@ pub struct ClusterView<'a> {
 }
 
 impl ClusterView<'_> {
-    pub fn status(self) -> ClusterStatus {
+    pub fn status(self) -> StatusAnswer {
         let status = self.status;
         let quorum = quorum(&self.roster, status, self.confirmed, self.mesh);
         let mut members = members(&self.roster, self.mesh, self.now);
@@ -202,7 +202,7 @@ impl ClusterView<'_> {
             (true, false) => Health::Degraded,
             (true, true) => Health::Healthy,
         };
-        ClusterStatus {
+        StatusAnswer {
             health,
             problems,
             problem_details: self.report.problems,
@@ -235,7 +235,7 @@ fn counts(summary: &StateSummary) -> JobCounts {
 }
 
 /// Returns the status according to a node that no voter answers.
-pub fn status_by_gossip(mesh: &[MeshMember], why: &str) -> ClusterStatus {
+pub fn status_by_gossip(mesh: &[MeshMember], why: &str) -> StatusAnswer {
     let voters = mesh
         .iter()
         .filter(|member| member.role == Some(Role::Voter));
@@ -249,7 +249,7 @@ pub fn status_by_gossip(mesh: &[MeshMember], why: &str) -> ClusterStatus {
         contact_ms: None,
     }));
     let problem = no_voter_answers(why);
-    ClusterStatus {
+    StatusAnswer {
         health: Health::NoQuorum,
         problems: vec![problem.summary.clone()],
         problem_details: vec![problem],

@@ -18,7 +18,6 @@ use super::ring::AuthorityRing;
 use crate::peers::client::NodeClient;
 use crate::peers::protocol::{Request, Response};
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
-use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::client::CallFailure;
 use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_httpd::certificate_files::ChainValidity;
@@ -252,9 +251,8 @@ impl CertificateKeeper {
             authority_expires: Some(self.expires.borrow().authority),
             holds_authority: matches!(self.renewal, Renewal::Own(_)),
             refused: self.refused(),
+            api_expires: self.api_certificate().map(|validity| validity.expires),
         };
-        let api_expires = self.api_certificate().map(|validity| validity.expires);
-        let answer = NodeCertificates::new(answer, api_expires);
         let (node, mode) = (facts.name.node, ReadMode::Stale);
         to_json(&Envelope::without_state(node, &self.name, mode, answer))
     }
