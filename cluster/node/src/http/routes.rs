@@ -112,16 +112,6 @@ impl HttpHandlers {
     }
 }
 
-pub fn query_route<A: JsonSchema>(
-    node: &HttpHandlers,
-    path: &'static str,
-    scope: Scope,
-    summary: &'static str,
-    query: Query,
-) -> Route {
-    node.route::<A>(path, scope, query).summary(summary)
-}
-
 /// Query string of `/v1/settings/changes`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

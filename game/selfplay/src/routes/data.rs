@@ -29,7 +29,7 @@ use super::models::ModelHandler;
 use crate::data::curves;
 use crate::data::latest_game::{GameAnswer, latest_game};
 use riftmesh_httpd::answer::{AnswerError, FILE, json};
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_node::files::BorrowedBlob;
 use riftmesh_node::files::routes::file_response;
 use riftmesh_node::http::HttpHandlers;
@@ -45,75 +45,42 @@ type Answer = Result<Response, AnswerError>;
 type Decoder = State<(Arc<ModelHandler>, Arc<Semaphore>)>;
 
 pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
+    let api = RouteMaker(node.clone());
     let queries = [
-        Route::get(
-            "/v1/data",
-            Read,
-            "Counts the games of each configuration.",
-            summary,
-            node.clone(),
-        )
-        .answers::<Envelope<Vec<DataSummary>>>(),
-        Route::get(
-            "/v1/data/{configuration}",
-            Read,
-            "Lists the newest files of games, oldest first.",
-            files,
-            node.clone(),
-        )
-        .query::<NewestRows>()
-        .answers::<Envelope<Vec<GameFile>>>(),
-        Route::get(
-            "/v1/ratings/{configuration}",
-            Read,
-            "Lists the rated players, best first.",
-            ratings,
-            node.clone(),
-        )
-        .answers::<Envelope<RatingsAnswer>>(),
-        Route::get(
-            "/v1/curves",
-            Read,
-            "Returns the learning curves.",
-            curves,
-            node.clone(),
-        )
-        .query::<CurvesOf>()
-        .answers::<Envelope<Vec<CurveAnswer>>>(),
+        api.get("/v1/data", Read, summary)
+            .summary("Counts the games of each configuration.")
+            .answers::<Envelope<Vec<DataSummary>>>(),
+        api.get("/v1/data/{configuration}", Read, files)
+            .summary("Lists the newest files of games, oldest first.")
+            .query::<NewestRows>()
+            .answers::<Envelope<Vec<GameFile>>>(),
+        api.get("/v1/ratings/{configuration}", Read, ratings)
+            .summary("Lists the rated players, best first.")
+            .answers::<Envelope<RatingsAnswer>>(),
+        api.get("/v1/curves", Read, curves)
+            .summary("Returns the learning curves.")
+            .query::<CurvesOf>()
+            .answers::<Envelope<Vec<CurveAnswer>>>(),
     ];
     let queries = queries.map(Route::query::<ReadParameter>);
     queries.into_iter().chain(file_routes(models)).collect()
 }
 
 fn file_routes(models: &Arc<ModelHandler>) -> [Route; 3] {
-    let decoder = (Arc::clone(models), Arc::new(Semaphore::new(DECODERS_MAX)));
+    let decoders = Arc::new(Semaphore::new(DECODERS_MAX));
+    let api = RouteMaker((Arc::clone(models), decoders));
     [
-        Route::get(
-            "/v1/data/{configuration}/{hash}",
-            Read,
-            "Downloads a file of games.",
-            download,
-            Arc::clone(models),
-        )
-        .answers_with(FILE),
-        Route::get(
-            "/v1/data/{configuration}/{hash}/game",
-            Read,
-            "Returns the moves of a file's newest game.",
-            game,
-            decoder.clone(),
-        )
-        .answers::<Envelope<GameAnswer>>(),
-        Route::post(
-            "/v1/data",
-            Admin,
-            "Checks a segment against the rules and imports it.",
-            import,
-            decoder,
-        )
-        .body_with(FILE)
-        .body_limit(PUSH_BYTES_MAX)
-        .answers::<Envelope<PushAnswer>>(),
+        api.get("/v1/data/{configuration}/{hash}", Read, download)
+            .summary("Downloads a file of games.")
+            .answers_with(FILE),
+        api.get("/v1/data/{configuration}/{hash}/game", Read, game)
+            .summary("Returns the moves of a file's newest game.")
+            .answers::<Envelope<GameAnswer>>(),
+        api.post("/v1/data", Admin, import)
+            .summary("Checks a segment against the rules and imports it.")
+            .body_with(FILE)
+            .body_limit(PUSH_BYTES_MAX)
+            .answers::<Envelope<PushAnswer>>(),
     ]
 }
 
@@ -192,10 +159,7 @@ async fn locate(
         .filter(|place| place.manifest.is_none() && !place.holders.is_empty()))
 }
 
-async fn download(
-    State(node): State<Arc<ModelHandler>>,
-    Path((name, hash)): Path<(String, String)>,
-) -> Answer {
+async fn download(State((node, _)): Decoder, Path((name, hash)): Path<(String, String)>) -> Answer {
     file_response(borrow(&node, &name, &hash).await?).await
 }
 

@@ -27,7 +27,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 
 /// The header with which a node passes on a key's limit on simulations. It can only lower a limit.
 pub const SIMULATIONS_HEADER: &str = "riftmesh-simulations-max";
@@ -52,35 +52,21 @@ pub fn routes_with<A: 'static, B: 'static, C: 'static, S: Clone + Send + Sync + 
     players: impl Handler<C, S>,
     state: S,
 ) -> Vec<Route> {
+    let api = RouteMaker(state);
     vec![
-        Route::post(
-            "/v1/move",
-            Scope::Play,
-            "Chooses a move.",
-            choose_move,
-            state.clone(),
-        )
-        .body::<AnalysisRequest>()
-        .body_limit(MOVE_BYTES_MAX)
-        .answers::<AnalysisAnswer>(),
-        Route::post(
-            "/v1/predict",
-            Scope::Play,
-            "Evaluates positions without a search.",
-            predict,
-            state.clone(),
-        )
-        .body::<PredictRequest>()
-        .body_limit(PREDICT_BYTES_MAX)
-        .answers::<PredictAnswer>(),
-        Route::get(
-            "/v1/players",
-            Scope::Play,
-            "Lists the model that plays each configuration.",
-            players,
-            state,
-        )
-        .answers::<PlayersAnswer>(),
+        api.post("/v1/move", Scope::Play, choose_move)
+            .summary("Chooses a move.")
+            .body::<AnalysisRequest>()
+            .body_limit(MOVE_BYTES_MAX)
+            .answers::<AnalysisAnswer>(),
+        api.post("/v1/predict", Scope::Play, predict)
+            .summary("Evaluates positions without a search.")
+            .body::<PredictRequest>()
+            .body_limit(PREDICT_BYTES_MAX)
+            .answers::<PredictAnswer>(),
+        api.get("/v1/players", Scope::Play, players)
+            .summary("Lists the model that plays each configuration.")
+            .answers::<PlayersAnswer>(),
     ]
 }
 

@@ -20,76 +20,44 @@ use serde::Deserialize;
 
 use super::models::ModelHandler;
 use riftmesh_httpd::answer::{Answer, AnswerError, FILE, file, from_json, json, to_json};
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_node::http::HttpHandlers;
 use riftmesh_node::http::consistency::{ReadParameter, Reader};
 use riftmesh_node::http::lists::Since;
-use riftmesh_node::http::routes::query_route;
 
 pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
+    let (api, files) = (RouteMaker(node.clone()), RouteMaker(Arc::clone(models)));
     vec![
-        query_route::<Vec<ProgressDetails>>(
-            node,
-            "/v1/progress",
-            Read,
-            "Returns the progress of learning.",
-            Query::Progress,
-        ),
-        Route::post(
-            "/v1/models",
-            Admin,
-            "Imports a network.",
-            import_model,
-            Arc::clone(models),
-        )
-        .body_with(FILE)
-        .body_limit(BUNDLE_BYTES_MAX)
-        .answers::<Envelope<ModelEnteredAnswer>>(),
-        Route::get(
-            "/v1/models/{model}",
-            Read,
-            "Returns a model.",
-            model,
-            node.clone(),
-        )
-        .query::<ReadParameter>()
-        .answers::<Envelope<ModelAnswer>>(),
-        Route::get(
-            "/v1/models/{model}/parcel",
-            Read,
-            "Downloads a network.",
-            bundle,
-            Arc::clone(models),
-        )
-        .answers_with(FILE),
-        Route::get(
-            "/v1/models/{model}/lineage",
-            Read,
-            "Lists a model and its ancestors.",
-            lineage,
-            node.clone(),
-        )
-        .query::<ReadParameter>()
-        .answers::<Envelope<Vec<ModelAnswer>>>(),
-        Route::get(
-            "/v1/models",
-            Read,
-            "Lists models, newest first.",
-            list,
-            node.clone(),
-        )
-        .query::<ModelParameters>()
-        .query::<ReadParameter>()
-        .answers::<Envelope<Vec<ModelAnswer>>>(),
-        Route::post(
-            "/v1/matches",
-            Submit,
-            "Submits a match.",
-            matches,
-            Arc::clone(models),
-        )
-        .body::<MatchRequest>()
-        .answers::<Envelope<Vec<JobId>>>(),
+        node.route::<Vec<ProgressDetails>>("/v1/progress", Read, Query::Progress)
+            .summary("Returns the progress of learning."),
+        files
+            .post("/v1/models", Admin, import_model)
+            .summary("Imports a network.")
+            .body_with(FILE)
+            .body_limit(BUNDLE_BYTES_MAX)
+            .answers::<Envelope<ModelEnteredAnswer>>(),
+        api.get("/v1/models/{model}", Read, model)
+            .summary("Returns a model.")
+            .query::<ReadParameter>()
+            .answers::<Envelope<ModelAnswer>>(),
+        files
+            .get("/v1/models/{model}/parcel", Read, bundle)
+            .summary("Downloads a network.")
+            .answers_with(FILE),
+        api.get("/v1/models/{model}/lineage", Read, lineage)
+            .summary("Lists a model and its ancestors.")
+            .query::<ReadParameter>()
+            .answers::<Envelope<Vec<ModelAnswer>>>(),
+        api.get("/v1/models", Read, list)
+            .summary("Lists models, newest first.")
+            .query::<ModelParameters>()
+            .query::<ReadParameter>()
+            .answers::<Envelope<Vec<ModelAnswer>>>(),
+        files
+            .post("/v1/matches", Submit, matches)
+            .summary("Submits a match.")
+            .body::<MatchRequest>()
+            .answers::<Envelope<Vec<JobId>>>(),
     ]
 }
 
