@@ -174,11 +174,6 @@ fn lines(
         room.unwrap_or(TerminalSize::STANDARD.columns),
     );
     let problems = match screen {
-        // A node of an older build sends only sentences.
-        _ if details.is_empty() => {
-            let line = |problem: &String| format!("  {}", paint(Colour::Yellow, problem));
-            status.problems.iter().map(line).flat_map(wrapped).collect()
-        }
         Some(size) if !all => {
             // The shell's next prompt takes a row too.
             let used = height(&head, columns) + height(&tail, columns) + 1;

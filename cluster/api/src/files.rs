@@ -26,7 +26,7 @@ pub struct RiskAnswer {
     pub needed_copies: u64,
     /// The files of these nodes that no other store has yet, and that one is about to copy.
     pub copying: u64,
-    /// Always true.
+    /// Always true. Below level 9 an earlier release answers false, by which `rollout` refuses such a cluster.
     pub copies_games: bool,
     /// The nodes that store copies.
     pub stores: Vec<StoreAnswer>,

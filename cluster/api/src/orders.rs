@@ -47,7 +47,6 @@ pub struct OrderRequest {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OrderMark {
     /// The index of an entry that was in the log before the order was first sent. Retries must use the same index.
-    /// `None` if the cluster's feature level does not support marks.
     pub after: Option<LogIndex>,
 }
 

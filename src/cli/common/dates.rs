@@ -5,7 +5,7 @@ use riftmesh_api::dates::rfc3339;
 use riftmesh_base::Millis;
 
 /// Formats an RFC 3339 `date` in local time, such as `2026-12-24 21:30:57`. Falls back to the cluster time `at` if the
-/// date is missing, because none was recorded or the responding node runs an older build.
+/// date is missing, because none was recorded.
 pub fn format_date(date: Option<&str>, at: Millis) -> String {
     let date = date.and_then(|date| DateTime::parse_from_rfc3339(date).ok());
     match date {

@@ -41,7 +41,7 @@ pub fn lose_last_copies(ask: &AskArgs, node: NodeId) -> Result<(), AskError> {
     loop {
         let risk: RiskAnswer = ask.client().get(&risk_path(&[node]))?.answer;
         // The node may report its files again, and the removal is then refused.
-        if risk.losses.is_empty() || risk.losses == before || !risk.copies_games {
+        if risk.losses.is_empty() || risk.losses == before {
             return Ok(());
         }
         for loss in &risk.losses {
@@ -113,9 +113,6 @@ fn print_stores(risk: &RiskAnswer) {
         .whole("SIZE", |it| megabytes(it.bytes))
         .whole("BUDGET", |it| or_dash(it.budget.map(gigabytes)))
         .print();
-    if !risk.copies_games {
-        print_line("only networks are copied until `riftmesh cluster upgrade`");
-    }
 }
 
 fn print_losses(risk: &RiskAnswer) {

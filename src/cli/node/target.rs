@@ -40,7 +40,7 @@ pub fn member_of(ask: &AskArgs, node: NodeId) -> Result<Option<MemberAnswer>, As
 pub struct DrainProgress {
     #[serde(flatten)]
     pub member: MemberAnswer,
-    /// The risk of losing the node. `None` if the cluster cannot tell, for example because it runs an older build.
+    /// The risk of losing the node. `None` if the cluster cannot tell.
     pub risk: Option<RiskAnswer>,
     #[serde(skip)]
     pub risk_error: Option<AskError>,
@@ -83,10 +83,8 @@ impl DrainProgress {
 
     /// True if the cluster has another store, which could take the node's files.
     pub fn could_be_replaced(&self) -> bool {
-        self.risk.as_ref().is_some_and(|risk| {
-            let mut stores = risk.stores.iter();
-            risk.copies_games && stores.any(|store| store.node != self.member.node)
-        })
+        let mut stores = self.risk.iter().flat_map(|risk| &risk.stores);
+        stores.any(|store| store.node != self.member.node)
     }
 
     /// Says what could be lost with the node.

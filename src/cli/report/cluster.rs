@@ -33,7 +33,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
     configurations.retain(|curve| !curve.points.is_empty());
     anyhow::ensure!(
         !configurations.is_empty(),
-        "there are no curves yet: they begin with the first games, or in an older cluster after `riftmesh cluster upgrade`"
+        "there are no curves yet: they begin with the first games"
     );
     let out = args.out.as_deref().unwrap_or(Path::new("report"));
     make_folder(out)?;

@@ -66,8 +66,7 @@ pub struct MemberAnswer {
     /// Its attempts, counted by outcome.
     #[serde(default)]
     pub work: Option<WorkAnswer>,
-    /// The reason that the member gives for not claiming jobs at the moment. `None` if it claims jobs, or if the
-    /// responding node is too old to send this field.
+    /// The reason that the member gives for not claiming jobs at the moment. `None` if it claims jobs.
     #[serde(default)]
     pub resting: Option<String>,
     /// What it may do beyond the learning loop. `None` if no token limits it.

@@ -22,7 +22,7 @@ const watchRisk = () => watch("v1/files/risk", RARELY);
 const fileProblems = (status) => problemsOf(status).filter(({ code }) => /^(data|backup)-/.test(code ?? ""));
 
 /** @type {(risk: Risk, status: Context["status"]) => HTMLElement} */
-function verdict({ configurations, checkpoints, copies_games, stores }, status) {
+function verdict({ configurations, checkpoints, stores }, status) {
   const losses = configurations.map(({ configuration, lost_window_rows, lost_old_rows, lost_networks }) => {
     const rows = lost_window_rows + lost_old_rows;
     const lost = [rows && counted(rows, "row"), lost_networks.length && counted(lost_networks.length, "network")];
@@ -34,7 +34,6 @@ function verdict({ configurations, checkpoints, copies_games, stores }, status) 
     "No file is lost.",
     fileProblems(status).some(({ code }) => code === "data-at-risk") && "Some have too few copies.",
     stores.filter(({ is_up }) => is_up).length === 1 && "Only one store is up.",
-    !copies_games && "Games are copied only after a cluster upgrade.",
   ];
   return html("p", { class: "lead" }, remarks.filter(Boolean).join(" "));
 }

@@ -213,7 +213,6 @@ export interface EventPage {
 export interface Risk {
   configurations: { configuration: string; lost_window_rows: number; lost_old_rows: number; lost_networks: number[] }[];
   checkpoints: number;
-  copies_games: boolean;
   stores: {
     node: string;
     name: string;
