@@ -1,7 +1,5 @@
 //! `login` and `logout`: keep the way into each cluster, so that other commands need no options.
 
-use std::io::{IsTerminal, stderr, stdin};
-
 use anyhow::{Context, ensure};
 use clap::Args;
 use riftmesh_api::answers::LeaderAnswer;
@@ -13,6 +11,7 @@ use crate::cli::Exit;
 use crate::cli::common::access::AccessArgs;
 use crate::cli::common::cluster_name::cluster_name;
 use crate::cli::common::logins::{LOCAL, Login, Logins};
+use crate::cli::common::secret::ask_secret;
 use crate::output::{Table, eprint_line, json, print_line};
 
 /// Options of `login`.
@@ -90,20 +89,17 @@ pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
         eprint_line("RIFTMESH_ADDR is set, and goes first");
     }
     if args.json {
-        list(&logins, true)
-    } else {
-        Ok(Exit::Ok)
+        return list(&logins, true);
     }
+    Ok(Exit::Ok)
 }
 
 /// Asks a person for the key, which then stays out of the shell's history.
 fn with_key(mut login: Login) -> anyhow::Result<Login> {
     let needs_key =
         login.key.is_none() && login.addresses.iter().any(|it| it.starts_with("https://"));
-    if needs_key && stdin().is_terminal() && stderr().is_terminal() {
-        let terminal = console::Term::stderr();
-        terminal.write_str("API key: ")?;
-        login.key = Some(terminal.read_secure_line()?.trim().to_owned());
+    if needs_key {
+        login.key = ask_secret("API key: ")?;
     }
     Ok(login)
 }

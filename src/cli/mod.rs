@@ -54,8 +54,8 @@ use riftmesh_base::build::BuildFacts;
 use riftmesh_learning::device::catch_fault;
 use riftmesh_storage::panic_guard::is_panic_caught;
 
+use self::common::order::report_failure;
 use self::common::query::AskArgs;
-use self::common::remote::with_request_exit;
 use crate::output::eprint_line;
 use crate::up;
 
@@ -63,6 +63,7 @@ pub(crate) use common::address::asks_this_machine;
 pub(crate) use common::model_files::read_model;
 pub(crate) use common::values::check_job_folder;
 pub use exit::Exit;
+pub(crate) use node::cores;
 
 const BUILD: BuildFacts = BuildFacts {
     version: env!("RIFTMESH_VERSION"),
@@ -235,10 +236,7 @@ pub fn main() -> Exit {
 fn parse_and_run() -> Exit {
     let typed = match hidden::arguments() {
         Ok(typed) => typed,
-        Err(error) => {
-            eprint_line(&format!("error: {}", format_error_chain(&error)));
-            return Exit::Failed;
-        }
+        Err(error) => return fail(&error, Exit::Failed),
     };
     if typed.len() < 2 {
         return help::welcome();
@@ -248,10 +246,7 @@ fn parse_and_run() -> Exit {
     }
     let complete = match node::config_file::complete(Cli::command(), typed) {
         Ok(complete) => complete,
-        Err(error) => {
-            eprint_line(&format!("error: {}", format_error_chain(&error)));
-            return Exit::Usage;
-        }
+        Err(error) => return fail(&error, Exit::Usage),
     };
     match parse(complete) {
         Ok(cli) => run_to_exit(cli.command),
@@ -269,17 +264,16 @@ fn run_to_exit(command: Command) -> Exit {
             | Command::Serve(_)
             | Command::Backup(backup::BackupCommand::Verify(_))
     );
-    let mut outcome = catch_fault(|| run(command)).unwrap_or_else(|fault| Err(fault.into()));
-    if !starts_servers {
-        outcome = with_request_exit(outcome);
-    }
-    match outcome {
-        Ok(exit) => exit,
-        Err(error) => {
-            eprint_line(&format!("error: {}", format_error_chain(&error)));
-            Exit::Failed
-        }
-    }
+    let outcome = catch_fault(|| run(command)).unwrap_or_else(|fault| Err(fault.into()));
+    outcome.unwrap_or_else(|error| match error.downcast_ref() {
+        Some(failure) if !starts_servers => report_failure(failure),
+        _ => fail(&error, Exit::Failed),
+    })
+}
+
+fn fail(error: &anyhow::Error, exit: Exit) -> Exit {
+    eprint_line(&format!("error: {}", format_error_chain(error)));
+    exit
 }
 
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {

@@ -160,11 +160,8 @@ pub fn staleness<T>(envelope: &Envelope<T>) -> Option<String> {
             .map(|age| format!("leader heard {age} ms ago")),
     ];
     let source = format!("{} answer of {}", envelope.mode, envelope.name);
-    let parts: Vec<_> = [source]
-        .into_iter()
-        .chain(known.into_iter().flatten())
-        .collect();
-    Some(paint(Colour::Yellow, &parts.join(", ")))
+    let parts = [source].into_iter().chain(known.into_iter().flatten());
+    Some(paint(Colour::Yellow, &joined(parts, ", ")))
 }
 
 /// Describes a match in games and in openings. `chance` is the win rate of equal players.

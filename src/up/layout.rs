@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::first_networks::FirstNetworks;
 use super::{UpArgs, ports};
+use crate::cli::cores;
 
 const FREE_BYTES_MIN: u64 = 512 << 20;
 
@@ -214,14 +215,11 @@ fn lock(dir: &Path) -> anyhow::Result<File> {
         .append(true)
         .open(&path)
         .with_context(|| unwritable(dir))?;
-    rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(
-        |_| {
-            anyhow::anyhow!(
-                "another `riftmesh up` is running in {}; stop it or use another --dir",
-                dir.display()
-            )
-        },
-    )?;
+    ensure!(
+        file.try_lock().is_ok(),
+        "another `riftmesh up` is running in {}; stop it or use another --dir",
+        dir.display()
+    );
     Ok(file)
 }
 
@@ -237,10 +235,6 @@ fn check_disk(dir: &Path) -> anyhow::Result<()> {
         FREE_BYTES_MIN >> 20
     );
     Ok(())
-}
-
-fn cores() -> u16 {
-    std::thread::available_parallelism().map_or(1, |n| n.get() as u16)
 }
 
 /// Merges options, saved settings and defaults, in that order of precedence. A directory's number of voters cannot

@@ -4,14 +4,15 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
+use riftmesh_node::runtime::mutex::Mutex;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 
@@ -79,7 +80,7 @@ impl Supervised {
         if self.wake.try_send(()).is_err() {
             tracing::debug!(node = self.name, "the supervisor is gone already");
         }
-        lock(&self.process.lifeline).take();
+        self.process.lifeline.lock().take();
     }
 
     /// Waits for the node to exit, and kills it after a timeout. Returns true if it exited by itself.
@@ -88,7 +89,7 @@ impl Supervised {
             std::thread::park_timeout(Duration::from_millis(20));
         }
         let left = self.thread.is_finished();
-        if let Some(pid) = lock(&self.process.pid).filter(|_| !left)
+        if let Some(pid) = self.process.pid.lock().filter(|_| !left)
             && let Err(error) = rustix::process::kill_process(pid, rustix::process::Signal::KILL)
         {
             tracing::debug!(%error, node = self.name, "already gone");
@@ -139,18 +140,18 @@ impl SupervisorThread {
 
     fn run_once(&self) -> anyhow::Result<ExitStatus> {
         let mut child = spawn(&self.command)?;
-        *lock(&self.process.pid) = i32::try_from(child.id())
+        *self.process.pid.lock() = i32::try_from(child.id())
             .ok()
             .and_then(rustix::process::Pid::from_raw);
-        *lock(&self.process.lifeline) = child.stdin.take();
+        *self.process.lifeline.lock() = child.stdin.take();
         if self.stopping() {
             // The stop request arrived during the spawn, before there was a stdin to close.
-            lock(&self.process.lifeline).take();
+            self.process.lifeline.lock().take();
         }
         let status = child.wait();
         // Clear the pid so that it is not signalled after the system has reused it.
-        *lock(&self.process.pid) = None;
-        lock(&self.process.lifeline).take();
+        *self.process.pid.lock() = None;
+        self.process.lifeline.lock().take();
         status.context("cannot wait for the process")
     }
 
@@ -220,10 +221,6 @@ fn last_error(log: &Path) -> Option<String> {
         .rsplit(|byte| *byte == b'\n')
         .next()?;
     Some(String::from_utf8_lossy(line.strip_prefix(b"error: ")?).into_owned())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use riftmesh_base::{ConfigurationName, Millis};
 use super::block::Block;
 use crate::output::status::{leader_line, progress_table, rating};
 use crate::output::terminal::TerminalSize;
-use crate::output::{make_stdout_private, print_line, write};
+use crate::output::{joined, make_stdout_private, print_line, write};
 
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
@@ -191,6 +191,18 @@ impl View {
         lines
     }
 
+    fn progress_line(&self, progress: &ProgressAnswer) -> String {
+        let (phase, games, rows) = (&progress.phase, progress.games, progress.rows);
+        let (rate, champion) = (self.rate(), champion(progress));
+        let mut text =
+            format!(" | {phase} {games} games ({rate:.2}/s) {rows} rows | champion {champion}");
+        if !progress.losses.is_empty() {
+            text += &format!(" | training loss: {}", losses(progress));
+        }
+        text.extend(progress.last_match.iter().map(|last| format!(" | {last}")));
+        text
+    }
+
     /// Formats the status as one line for a pipe.
     fn line(&self, elapsed: Duration, status: &StatusAnswer) -> String {
         let clock = Millis::from(elapsed);
@@ -199,33 +211,14 @@ impl View {
             _ if self.had_leader => "no confirmed leader".to_owned(),
             _ => "waiting for a leader".to_owned(),
         };
-        let progress = status
-            .progress
-            .first()
-            .map_or_else(String::new, |progress| {
-                if status.progress.len() > 1 {
-                    let each = status
-                        .progress
-                        .iter()
-                        .map(|one| format!(" | {} {} games", one.configuration, one.games));
-                    return each.collect::<Vec<_>>().concat();
-                }
-                let mut text = format!(
-                    " | {} {} games ({:.2}/s) {} rows | champion {}",
-                    progress.phase,
-                    progress.games,
-                    self.rate(),
-                    progress.rows,
-                    champion(progress)
-                );
-                if !progress.losses.is_empty() {
-                    text.push_str(&format!(" | training loss: {}", losses(progress)));
-                }
-                if let Some(last) = &progress.last_match {
-                    text.push_str(&format!(" | {last}"));
-                }
-                text
-            });
+        let progress = match &status.progress[..] {
+            [only] => self.progress_line(only),
+            several => {
+                let part =
+                    |it: &ProgressAnswer| format!(" | {} {} games", it.configuration, it.games);
+                several.iter().map(part).collect()
+            }
+        };
         let problems = match self.problems(elapsed, status) {
             [] => String::new(),
             problems => format!(" | ! {}", problems.join("; ")),
@@ -252,31 +245,20 @@ pub fn verdict_text(verdict: &VerdictAnswer) -> String {
 }
 
 fn champion(progress: &ProgressAnswer) -> String {
-    progress.champion.as_ref().map_or_else(
-        || "untrained".to_owned(),
-        |champion| {
-            format!(
-                "#{} {} ({})",
-                champion.number,
-                champion.model.short(),
-                rating(champion.rating_milli_elo)
-            )
-        },
-    )
+    let Some(champion) = &progress.champion else {
+        return "untrained".to_owned();
+    };
+    let (model, rating) = (champion.model.short(), rating(champion.rating_milli_elo));
+    format!("#{} {model} ({rating})", champion.number)
 }
 
 /// The losses shown. The policy loss is only meaningful next to its target's entropy.
 const HEADS: [&str; 3] = ["policy", "policy_entropy", "value"];
 
 fn losses(progress: &ProgressAnswer) -> String {
-    let shown = progress
-        .losses
-        .iter()
-        .filter(|(head, _)| HEADS.contains(&head.as_str()));
-    shown
-        .map(|(head, loss)| format!("{head} {loss:.3}"))
-        .collect::<Vec<_>>()
-        .join(" ")
+    let losses = progress.losses.iter();
+    let shown = losses.filter(|(head, _)| HEADS.contains(&head.as_str()));
+    joined(shown.map(|(head, loss)| format!("{head} {loss:.3}")), " ")
 }
 
 /// The link that was shown last.

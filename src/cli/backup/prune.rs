@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::folder::{BackupFolder, Use};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
-use crate::output::{count, json, print_line};
+use crate::output::{count, print_answer, print_line};
 
 /// Options of `backup prune`.
 #[derive(Debug, Args)]
@@ -79,21 +79,15 @@ pub fn run(args: &PruneArgs) -> anyhow::Result<Exit> {
         answer.deleted_files += 1;
         remove(&path)?;
     }
-    if args.json {
-        json(&answer)?;
+    let verb = if args.dry_run {
+        "would delete"
     } else {
-        print_line(&format!(
-            "{} {} and {} ({}); {} left",
-            if args.dry_run {
-                "would delete"
-            } else {
-                "deleted"
-            },
-            count(answer.deleted.len(), "backup"),
-            count(answer.deleted_files, "file"),
-            megabytes(answer.deleted_bytes),
-            count(answer.kept.len(), "backup")
-        ));
-    }
+        "deleted"
+    };
+    let [deleted, kept] = [&answer.deleted, &answer.kept].map(|it| count(it.len(), "backup"));
+    let files = count(answer.deleted_files, "file");
+    let size = megabytes(answer.deleted_bytes);
+    let line = format!("{verb} {deleted} and {files} ({size}); {kept} left");
+    print_answer(args.json, &answer, || print_line(&line))?;
     Ok(Exit::Ok)
 }

@@ -15,7 +15,7 @@ use crate::cli::Exit;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::units::megabytes;
 use crate::cli::snapshot::SavedState;
-use crate::output::{count, eprint_line, json, print_line};
+use crate::output::{count, eprint_line, print_answer, print_line};
 
 /// Options of `backup verify`.
 #[derive(Debug, Args)]
@@ -91,11 +91,9 @@ pub fn run(args: &VerifyArgs) -> anyhow::Result<Exit> {
             }
         }
     }
-    if args.json {
-        json(&answer)?;
-    } else {
-        print(&answer, args.drill, has_damage);
-    }
+    print_answer(args.json, &answer, || {
+        print(&answer, args.drill, has_damage)
+    })?;
     Ok(Exit::of(answer.faults.is_empty()))
 }
 
@@ -126,14 +124,9 @@ fn print(answer: &VerifyAnswer, is_drill: bool, has_damage: bool) {
         ));
     }
     for game in &answer.games {
-        let ChampionGame {
-            configuration,
-            champion,
-            games,
-            wins,
-        } = game;
         print_line(&format!(
-            "{configuration}: network {champion} won {wins} of {games} games against random play"
+            "{}: network {} won {} of {} games against random play",
+            game.configuration, game.champion, game.wins, game.games
         ));
     }
     for fault in &answer.faults {

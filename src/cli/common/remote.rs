@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use riftmesh_api::client::{AskError, RatePatience};
+use riftmesh_api::client::RatePatience;
 use riftmesh_base::Millis;
 
-use super::order::report_failure;
-use crate::cli::Exit;
 use crate::output::eprint_line;
 
 /// The wait at a rate limit that a command accepts before it has done anything.
@@ -28,11 +26,6 @@ impl Default for CommandPatience {
             ));
         }))
     }
-}
-
-/// Gives a failed request its own exit code, and passes other errors on.
-pub fn with_request_exit(outcome: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
-    outcome.or_else(|error| Ok(report_failure(&error.downcast::<AskError>()?)))
 }
 
 /// Returns a progress bar with the time left. It disappears when it is dropped.

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fmt;
+use std::io::{IsTerminal, stderr, stdin};
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -55,6 +56,16 @@ impl SecretOrFile {
             }
         }
     }
+}
+
+/// Asks a person for a secret without showing it. Returns `None` if there is no terminal.
+pub fn ask_secret(prompt: &str) -> std::io::Result<Option<String>> {
+    if !(stdin().is_terminal() && stderr().is_terminal()) {
+        return Ok(None);
+    }
+    let terminal = console::Term::stderr();
+    terminal.write_str(prompt)?;
+    Ok(Some(terminal.read_secure_line()?.trim().to_owned()))
 }
 
 /// Parses the option with this name without quoting its value in errors, as clap's own parsers would.

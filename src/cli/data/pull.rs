@@ -17,10 +17,10 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::files::make_folder;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{count, eprint_line, print_answer, print_line};
+use crate::output::{count, eprint_line};
 
 /// The number of times that the files are listed, because some may be merged during the download.
 const LISTINGS_MAX: usize = 5;
@@ -131,16 +131,11 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
             None => bail!("no game of {} can be downloaded now", args.configuration),
         };
     }
-    print_answer(args.ask.json, &pulled, || {
-        let (games, segments) = (
-            count(pulled.games, "game"),
-            count(pulled.segments, "segment"),
-        );
-        let (name, rows, folder) = (pulled.configuration, pulled.rows, pulled.folder.display());
-        print_line(&format!(
-            "{games} of {name}, {rows} rows, {segments} in {folder}"
-        ));
-    })?;
+    let games = count(pulled.games, "game");
+    let segments = count(pulled.segments, "segment");
+    let (name, folder) = (pulled.configuration, pulled.folder.display());
+    let line = format!("{games} of {name}, {rows} rows, {segments} in {folder}");
+    print_done(&args.ask, &pulled, &line)?;
     let is_unlisted = |part: &LeftOutRows| matches!(part.cause, LeftOutCause::Unlisted);
     Ok(Exit::of(pulled.left_out.iter().all(is_unlisted)))
 }

@@ -12,9 +12,9 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::files::segments;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::common::remote::progress_bar;
-use crate::output::{count, eprint_line, print_answer, print_line};
+use crate::output::{count, eprint_line};
 
 /// The mean size of the pieces of a large file. It leaves room for pieces with longer games.
 const PIECE_BYTES: usize = PUSH_BYTES_MAX / 4;
@@ -79,16 +79,11 @@ pub fn run(args: &PushArgs) -> anyhow::Result<Exit> {
         bar.inc(1);
     }
     drop(bar);
-    print_answer(args.ask.json, &pushed, || {
-        let (games, refused) = (
-            count(pushed.games, "game"),
-            count(pushed.refused.len(), "file"),
-        );
-        let (rows, known) = (pushed.rows, pushed.games_known);
-        print_line(&format!(
-            "{games} added with {rows} rows, {known} already there, {refused} refused"
-        ));
-    })?;
+    let games = count(pushed.games, "game");
+    let refused = count(pushed.refused.len(), "file");
+    let (rows, known) = (pushed.rows, pushed.games_known);
+    let line = format!("{games} added with {rows} rows, {known} already there, {refused} refused");
+    print_done(&args.ask, &pushed, &line)?;
     Ok(Exit::of(pushed.refused.is_empty()))
 }
 

@@ -180,16 +180,9 @@ struct WrittenOff {
 }
 
 pub fn write_off(WriteOffArgs { ask }: &WriteOffArgs) -> anyhow::Result<Exit> {
-    let losses = || {
-        anyhow::Ok(
-            ask.client()
-                .get::<RiskAnswer>(&risk_path(&[]))?
-                .answer
-                .losses,
-        )
-    };
+    let risk = || ask.client().get::<RiskAnswer>(&risk_path(&[]));
     let files = |losses: &[OwnerLoss]| losses.iter().map(|loss| loss.files).sum::<u64>();
-    let mut still_lost = losses()?;
+    let mut still_lost = risk()?.answer.losses;
     let at_first = files(&still_lost);
     // An answer names only the first files of each loss.
     loop {
@@ -204,7 +197,7 @@ pub fn write_off(WriteOffArgs { ask }: &WriteOffArgs) -> anyhow::Result<Exit> {
                 send_order(ask, order)?;
             }
         }
-        still_lost = losses()?;
+        still_lost = risk()?.answer.losses;
         if files(&still_lost) >= before {
             break;
         }

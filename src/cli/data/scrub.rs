@@ -7,10 +7,10 @@ use riftmesh_api::answers::Envelope;
 use riftmesh_api::files::ScrubAnswer;
 
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::units::megabytes;
-use crate::output::{count, print_answer, print_line};
+use crate::output::count;
 
 const PATH: &str = "/v1/files/scrub";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -44,23 +44,12 @@ pub fn run(args: &ScrubArgs) -> anyhow::Result<Exit> {
         !scrub.answer.has_failed,
         "the scrub failed; `riftmesh node logs {name}` says why"
     );
-    let ScrubAnswer {
-        checked,
-        bytes,
-        damaged,
-        ..
-    } = scrub.answer;
-    print_answer(args.ask.json, &scrub, || {
-        let read = format!(
-            "{} read {} ({})",
-            scrub.name,
-            count(checked as usize, "file"),
-            megabytes(bytes)
-        );
-        print_line(&match damaged {
-            0 => format!("{read}; none is damaged"),
-            _ => format!("{read} and set {damaged} aside; see `riftmesh data risk`"),
-        });
-    })?;
-    Ok(Exit::of(damaged == 0))
+    let files = count(scrub.answer.checked as usize, "file");
+    let read = format!("{name} read {files} ({})", megabytes(scrub.answer.bytes));
+    let line = match scrub.answer.damaged {
+        0 => format!("{read}; none is damaged"),
+        damaged => format!("{read} and set {damaged} aside; see `riftmesh data risk`"),
+    };
+    print_done(&args.ask, &scrub, &line)?;
+    Ok(Exit::of(scrub.answer.damaged == 0))
 }

@@ -149,10 +149,8 @@ pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
         .position
         .clone()
         .unwrap_or_else(|| format!("riftmesh-{}.position", named.short()).into());
-    let (client, mut filter) = (
-        TaskClient::new(args.ask.client()),
-        TaskEventFilter::default(),
-    );
+    let client = TaskClient::new(args.ask.client());
+    let mut filter = TaskEventFilter::default();
     filter.after = read_position(&path)?.or(args.all.then_some(LogIndex(0).into()));
     filter.task.clone_from(&args.task);
     let mut is_first = true;

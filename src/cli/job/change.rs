@@ -172,11 +172,8 @@ pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
 /// Checks that an order for a member changes that member alone. Its own id could otherwise be any job's, and a retry
 /// goes to its whole array.
 fn check_member(change: JobChange, member: TaskRef, ask: &AskArgs) -> anyhow::Result<()> {
-    let (job, array, verb) = (
-        JobRow::from(&find(ask, member)?.answer),
-        member.id,
-        change.verb().0,
-    );
+    let job = JobRow::from(&find(ask, member)?.answer);
+    let (array, verb) = (member.id, change.verb().0);
     let state = job_state(job.phase);
     ensure!(
         change.phases().contains(&job.phase),

@@ -1,6 +1,7 @@
 //! `learn list` and `learn show`: the configurations, their shares, and their values with the source of each.
 
 use anyhow::ensure;
+use indicatif::HumanCount;
 use riftmesh_api::answers::{
     Envelope, LearningAnswer, LearningState, ProgressAnswer, ProgressDetails, ValueSource,
 };
@@ -103,15 +104,12 @@ fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> 
     let used = learning
         .used
         .map_or_else(String::new, |used| format!(" (used {})", percent(used)));
-    let share = match learning.state == LearningState::Learning {
-        true => format!(
-            "{} of the time{used}: {}",
-            percent(learning.share),
-            learning.reason
-        ),
-        false => learning.reason.clone(),
+    let (share, reason) = (percent(learning.share), &learning.reason);
+    let share = match learning.state {
+        LearningState::Learning => format!("{share} of the time{used}: {reason}"),
+        _ => reason.clone(),
     };
-    let mut facts = vec![format!("{} games", grouped(progress.games))];
+    let mut facts = vec![format!("{} games", HumanCount(progress.games))];
     facts.extend(
         progress
             .champion
@@ -120,7 +118,7 @@ fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> 
     );
     facts.extend(learning.rows_to_training.map(|rows| match rows {
         0 => "a training is due or running".to_owned(),
-        rows => format!("{} rows until the next training", grouped(rows)),
+        rows => format!("{} rows until the next training", HumanCount(rows)),
     }));
     let origin = learning
         .transferred_from
@@ -132,12 +130,4 @@ fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> 
         .zip(lines)
         .map(|(name, line)| format!("{name:<14}{line}"))
         .collect()
-}
-
-/// Formats a number with commas between thousands.
-fn grouped(number: u64) -> String {
-    match number / 1_000 {
-        0 => number.to_string(),
-        thousands => format!("{},{:03}", grouped(thousands), number % 1_000),
-    }
 }

@@ -3,14 +3,9 @@
 use riftmesh_api::answers::{CertificateAnswer, Envelope, QuorumAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::{NodeId, Role};
-use serde::{Deserialize, Serialize};
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, print_done};
-
-/// The response to a leave request: the node's id.
-#[derive(Debug, Serialize, Deserialize)]
-struct Leaving(NodeId);
 
 pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
     let envelope = leave(&ask.client(), force)?;
@@ -18,7 +13,7 @@ pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 /// Asks the first node that responds to leave. Never falls back to another address, which would stop an unchecked node.
-fn leave(client: &ApiClient, force: bool) -> Result<Envelope<Leaving>, AskError> {
+fn leave(client: &ApiClient, force: bool) -> Result<Envelope<NodeId>, AskError> {
     let (own, node) = client.get_and_pin("/v1/certificate")?;
     may_leave(&node, &own, force)?;
     node.post("/v1/mesh/leave", &())

@@ -97,10 +97,8 @@ pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
 
 fn print_timing(timing: &TimingAnswer) {
     let frozen = Millis(timing.pause_tolerance_ms);
-    let (closed, unheard) = (
-        Millis(timing.closed_port_ms),
-        Millis(timing.unheard_jobs_ms),
-    );
+    let closed = Millis(timing.closed_port_ms);
+    let unheard = Millis(timing.unheard_jobs_ms);
     let (down, ready) = (Millis(timing.silent_down_ms), Millis(timing.silent_jobs_ms));
     let text = format!(
         "a machine may be frozen for {frozen} without being declared down\n\

@@ -18,7 +18,7 @@ use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{is_open, print_answer, print_line};
 
-const PING_TIMEOUT: Duration = Duration::from_millis(1_000);
+const PING_TIMEOUT_MS: u64 = 1_000;
 
 const PINGS_MAX: u32 = 10_000;
 
@@ -87,10 +87,8 @@ impl PingReport {
 }
 
 fn format_traffic(traffic: &PeerTraffic) -> String {
-    let (sent, received) = (
-        HumanBytes(traffic.bytes_sent),
-        HumanBytes(traffic.bytes_received),
-    );
+    let sent = HumanBytes(traffic.bytes_sent);
+    let received = HumanBytes(traffic.bytes_received);
     format!(
         "so far {sent} sent, {received} received; calls {} made, {} answered; datagrams {} sent, {} received",
         traffic.calls_made,
@@ -107,7 +105,7 @@ pub fn run(args: &PingArgs) -> anyhow::Result<Exit> {
     let node = find(&args.node, members).map_err(AskError::Refused)?.node;
     let request = PingRequest {
         node,
-        timeout_ms: u64::try_from(PING_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
+        timeout_ms: PING_TIMEOUT_MS,
     };
     let once = || client.post::<PingAnswer>("/v1/mesh/ping", &request);
     let first = once()?;

@@ -203,10 +203,8 @@ fn words(option: &Arg, key: &str, value: &DeValue<'_>) -> Result<Vec<String>, St
     };
     let (words, expected) = match (option.get_action(), value) {
         (ArgAction::SetTrue, value) => {
-            let words = value.as_bool().map(|is_set| match is_set {
-                true => vec![format!("--{key}")],
-                false => Vec::new(),
-            });
+            let flag = |is_set: bool| Vec::from_iter(is_set.then(|| format!("--{key}")));
+            let words = value.as_bool().map(flag);
             (words, "true or false")
         }
         (ArgAction::Append, DeValue::Array(items)) => {

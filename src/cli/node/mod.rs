@@ -26,7 +26,7 @@ use crate::cli::common::query::{percent_encode, print_done};
 use crate::cli::common::values::RightsArgs;
 use crate::output::{print_answer, print_line};
 
-pub use self::run::{RunArgs, is_founded};
+pub use self::run::{RunArgs, cores, is_founded};
 
 /// The `node` family.
 #[derive(Debug, Subcommand)]

@@ -325,11 +325,10 @@ impl RunArgs {
     }
 }
 
-fn cores() -> u16 {
-    let cores = std::thread::available_parallelism();
-    cores.map_or(1, |n| {
-        u16::try_from(n.get()).unwrap_or(SLOTS_MAX).min(SLOTS_MAX)
-    })
+/// Returns the number of slots that this machine's cores allow.
+pub fn cores() -> u16 {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    cores.min(SLOTS_MAX.into()) as u16
 }
 
 /// Returns the tasks of the configuration file, if the node may run them.

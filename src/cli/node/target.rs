@@ -30,11 +30,6 @@ pub fn target(args: &NamedNode) -> Result<MemberAnswer, AskError> {
     fetch_named_member(&args.ask, &args.node)
 }
 
-pub fn member_of(ask: &AskArgs, node: NodeId) -> Result<Option<MemberAnswer>, AskError> {
-    let members = fetch_members(ask)?.answer;
-    Ok(members.into_iter().find(|member| member.node == node))
-}
-
 /// The jobs and files that a draining node still has.
 #[derive(Serialize)]
 pub struct DrainProgress {
@@ -48,9 +43,9 @@ pub struct DrainProgress {
 
 impl DrainProgress {
     fn fetch(ask: &AskArgs, node: NodeId) -> Result<Self, AskError> {
-        let member = member_of(ask, node)?;
-        let member = member
-            .ok_or_else(|| AskError::Refused(format!("node {node} was removed in the meantime")))?;
+        let mut members = fetch_members(ask)?.answer.into_iter();
+        let removed = || AskError::Refused(format!("node {node} was removed in the meantime"));
+        let member = members.find(|it| it.node == node).ok_or_else(removed)?;
         let (risk, risk_error) = match ask.client().get(&risk_path(&[node])) {
             Ok(envelope) => (Some(envelope.answer), None),
             Err(error) => (None, Some(error)),
@@ -133,10 +128,8 @@ pub fn wait_until_idle(
         if progress.is_settled() || Instant::now() >= end {
             return Ok(progress);
         }
-        let (jobs, files) = (
-            count(progress.member.jobs, "job"),
-            count(progress.copying() as usize, "file"),
-        );
+        let jobs = count(progress.member.jobs, "job");
+        let files = count(progress.copying() as usize, "file");
         line.set_message(format!("waiting for {jobs}, and for copies of {files}"));
         std::thread::park_timeout(POLL_INTERVAL);
     }

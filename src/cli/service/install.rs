@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
-use std::io::{IsTerminal, Write, stderr, stdin};
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -21,6 +21,7 @@ use riftmesh_userio::text::read_text;
 use super::options::ServiceFiles;
 use super::{SETTINGS, UNIT_FOLDER, UNITS, require_systemd, system};
 use crate::cli::common::credential::SERVICE_DIR;
+use crate::cli::common::secret::ask_secret;
 use crate::cli::node::{config_file, is_founded};
 use crate::cli::token::{Invitation, invite};
 use crate::output::eprint_line;
@@ -212,13 +213,8 @@ fn with_token(options: &[OsString], has_token: bool) -> anyhow::Result<Vec<OsStr
 
 /// Returns `--join` with the token that a person types, if there is a terminal.
 fn ask_for_token() -> anyhow::Result<Option<[OsString; 2]>> {
-    if !(stdin().is_terminal() && stderr().is_terminal()) {
-        return Ok(None);
-    }
-    let terminal = console::Term::stderr();
-    terminal.write_str("Join token (not shown): ")?;
-    let token = terminal.read_secure_line()?;
-    Ok((!token.trim().is_empty()).then(|| ["--join".into(), token.trim().into()]))
+    let token = ask_secret("Join token (not shown): ")?.filter(|token| !token.is_empty());
+    Ok(token.map(|token| ["--join".into(), token.into()]))
 }
 
 fn is_serving() -> bool {

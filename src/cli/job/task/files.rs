@@ -16,8 +16,8 @@ use riftmesh_userio::path::if_present;
 use super::results::last_line;
 use super::{byte_bar, client, wait_for_end};
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
-use crate::output::{Table, count, eprint_line, json, print_line};
+use crate::cli::common::query::{AskArgs, print_done};
+use crate::output::{Table, count, eprint_line, json};
 
 pub const LIST_EXAMPLES: &str = "\
 Examples:
@@ -223,16 +223,11 @@ pub fn fetch(args: &FetchArgs) -> anyhow::Result<Exit> {
     }
     wanted.retain(|(_, _, file)| !file.folder);
     bar.finish_and_clear();
-    match args.job.ask.json {
-        true => json(&Vec::from_iter(wanted.iter().map(|(_, folder, file)| {
-            folder.join(&file.name).display().to_string()
-        })))?,
-        false => print_line(&format!(
-            "{}, {}, in {}",
-            count(wanted.len(), "file"),
-            HumanBytes(bytes),
-            args.out.display()
-        )),
-    }
+    let paths = wanted
+        .iter()
+        .map(|(_, folder, file)| folder.join(&file.name).display().to_string());
+    let (files, size) = (count(wanted.len(), "file"), HumanBytes(bytes));
+    let line = format!("{files}, {size}, in {}", args.out.display());
+    print_done(&args.job.ask, &Vec::from_iter(paths), &line)?;
     Ok(Exit::of(failed.is_none()))
 }

@@ -16,9 +16,9 @@ use riftmesh_api::tasks::{TaskJob, TaskRef, WAIT_MAX};
 use riftmesh_base::JobId;
 
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::common::remote::counting_bar;
-use crate::output::{job_state, json, print_line};
+use crate::output::job_state;
 
 /// Options of the commands about one whole job or array.
 #[derive(Debug, Args)]
@@ -47,11 +47,8 @@ pub fn delete(DeleteArgs { ids, ask }: &DeleteArgs) -> anyhow::Result<Exit> {
     let client = client(ask);
     for id in ids {
         client.delete(*id)?;
-        if ask.json {
-            json(&serde_json::json!({"deleted": id}))?;
-        } else {
-            print_line(&format!("{id} is deleted"));
-        }
+        let deleted = serde_json::json!({"deleted": id});
+        print_done(ask, &deleted, &format!("{id} is deleted"))?;
     }
     Ok(Exit::Ok)
 }

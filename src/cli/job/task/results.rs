@@ -14,11 +14,8 @@ const WAIT: Duration = Duration::from_secs(5);
 
 pub fn run(JobArgs { id, ask }: &JobArgs) -> anyhow::Result<Exit> {
     let client = client(ask);
-    print(
-        &client,
-        &client.show((*id).into(), Duration::ZERO)?,
-        ask.json,
-    )
+    let job = client.show((*id).into(), Duration::ZERO)?;
+    print(&client, &job, ask.json)
 }
 
 pub fn print(client: &TaskClient, job: &TaskJob, as_json: bool) -> anyhow::Result<Exit> {

@@ -19,8 +19,8 @@ use serde_json::Value;
 
 use super::{byte_bar, client, items, results};
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
-use crate::output::{eprint_line, json, print_line};
+use crate::cli::common::query::{AskArgs, print_done};
+use crate::output::eprint_line;
 
 /// The options that only built-in jobs have.
 const BUILT_IN: [&str; 6] = [
@@ -161,10 +161,8 @@ impl TaskArgs {
             );
             return Ok(Exit::Usage);
         }
-        let (client, mut text) = (
-            client(ask).for_tenant(job.tenant.clone()),
-            TaskText::default(),
-        );
+        let client = client(ask).for_tenant(job.tenant.clone());
+        let mut text = TaskText::default();
         text.tenant = job.tenant;
         text.task = self.task.unwrap_or_default();
         let pairs = self
@@ -210,11 +208,7 @@ impl TaskArgs {
             eprint_line(&format!("submitted {}", job.id));
             return results::print(&client, &job, ask.json);
         }
-        match ask.json {
-            true => json(&job)?,
-            false => print_line(&job.id.to_string()),
-        }
-        Ok(Exit::Ok)
+        print_done(ask, &job, &job.id.to_string())
     }
 }
 
