@@ -207,13 +207,8 @@ impl Payload {
                 }
                 for (field, player) in [("candidate", candidate), ("opponent", opponent)] {
                     // With zero simulations, a player uses its network's policy without search.
-                    let simulations = player.simulations().into();
-                    within(
-                        &format!("{field}.simulations"),
-                        simulations,
-                        0,
-                        SIMULATIONS_MAX.into(),
-                    )?;
+                    let (field, most) = (format!("{field}.simulations"), SIMULATIONS_MAX.into());
+                    within(&field, player.simulations().into(), 0, most)?;
                 }
                 Ok(())
             }

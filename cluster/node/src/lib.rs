@@ -23,7 +23,7 @@ mod voter;
 pub mod worker;
 pub mod workload;
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
@@ -214,8 +214,8 @@ async fn stdin_closed() {
     let reader = std::thread::Builder::new()
         .name("lifeline".to_owned())
         .spawn(move || {
-            let mut rest = [0; 64];
-            while let Ok(1..) = std::io::stdin().lock().read(&mut rest) {}
+            // An error, like the end of the input, means that the parent is gone.
+            std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).ok();
             if closed.send(()).is_err() {
                 tracing::debug!("the node is stopping already");
             }

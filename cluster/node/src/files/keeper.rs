@@ -165,13 +165,8 @@ impl FileKeeper {
             self.swept = None;
             // A worker with slots registers when it opens a session, and a voter when it starts.
             if self.config.store.is_some() && self.config.record.role == Role::Worker {
-                self.table
-                    .client
-                    .propose(
-                        Body::AdmitNode(self.config.record.clone()),
-                        deadlines::COMMAND,
-                    )
-                    .await?;
+                let body = Body::AdmitNode(self.config.record.clone());
+                self.table.client.propose(body, deadlines::COMMAND).await?;
             }
             return Ok(());
         }

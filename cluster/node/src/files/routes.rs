@@ -23,7 +23,6 @@ use super::scrub::Scrubber;
 use super::table_client::TableClient;
 use super::{BlobAccess, BorrowedBlob};
 use crate::peers::answer::{invalid, unavailable};
-use crate::peers::client::deadlines;
 use crate::peers::protocol::BlobRight;
 use crate::runtime::fault::MissingBlob;
 use crate::trust::RightsSource;
@@ -107,12 +106,8 @@ async fn download(State(node): Handler, Path(hash): Path<String>) -> Result<Resp
     let mut holders = Vec::new();
     // A backup must not fail on a copy that another node can replace.
     if node.blobs.local(&hash).is_none() || node.blobs.set_damaged_aside(vec![hash]).await > 0 {
-        let places = node
-            .table
-            .client
-            .locate(None, vec![hash], deadlines::COMMAND);
-        let places = places.await.map_err(unavailable)?;
-        holders.extend(places.into_iter().flat_map(|place| place.holders));
+        let listed = node.table.client.holders(None, hash).await;
+        holders = listed.map_err(unavailable)?;
     }
     // This node may be listed for a file that has just vanished from its disk.
     let is_listed = holders.iter().any(|holder| holder.node != node.table.node);

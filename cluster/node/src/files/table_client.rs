@@ -104,15 +104,9 @@ impl TableClient {
     }
 
     pub(super) async fn change(&self, verb: FileVerb) -> anyhow::Result<()> {
-        self.client
-            .propose(
-                Body::Files {
-                    node: self.node,
-                    verb,
-                },
-                deadlines::COMMAND,
-            )
-            .await?;
+        let node = self.node;
+        let body = Body::Files { node, verb };
+        self.client.propose(body, deadlines::COMMAND).await?;
         Ok(())
     }
 

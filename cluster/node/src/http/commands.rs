@@ -34,26 +34,11 @@ impl CommandHandler {
         mark: OrderMark,
     ) -> Result<Envelope<OrderAnswer>, AnswerError> {
         let is_upgrade = matches!(request.order, Order::RaiseLevel);
-        let levels = match &request.order {
-            Order::RaiseLevel => self.client.levels().await,
-            Order::SubmitJobs { jobs, .. } => {
-                self.jobs
-                    .check(&Vec::from_iter(jobs))
-                    .map_err(AnswerError::Invalid)?;
-                Levels::default()
-            }
-            Order::SubmitJobsWith { jobs, .. } => {
-                let requests: Vec<_> = jobs.iter().map(|job| &job.request).collect();
-                self.jobs.check(&requests).map_err(AnswerError::Invalid)?;
-                Levels::default()
-            }
-            Order::WriteSetting(write) => {
-                self.settings
-                    .check_write(write)
-                    .map_err(AnswerError::Invalid)?;
-                Levels::default()
-            }
-            _ => Levels::default(),
+        self.check(&request.order).map_err(AnswerError::Invalid)?;
+        let levels = if is_upgrade {
+            self.client.levels().await
+        } else {
+            Levels::default()
         };
         let command = Request::Propose(request.command(mark, &levels));
         match self.client.ask_leader(command, DEADLINE).await? {
@@ -75,6 +60,18 @@ impl CommandHandler {
                 Ok(self.responder.linearizable(OrderAnswer { said, reply }).0)
             }
             other => Err(unexpected(&other)),
+        }
+    }
+
+    fn check(&self, order: &Order) -> Result<(), String> {
+        match order {
+            Order::SubmitJobs { jobs, .. } => self.jobs.check(&Vec::from_iter(jobs)),
+            Order::SubmitJobsWith { jobs, .. } => {
+                let requests = jobs.iter().map(|job| &job.request);
+                self.jobs.check(&Vec::from_iter(requests))
+            }
+            Order::WriteSetting(write) => self.settings.check_write(write),
+            _ => Ok(()),
         }
     }
 

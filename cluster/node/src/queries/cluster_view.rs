@@ -6,9 +6,11 @@ use riftmesh_api::answers::ProgressAnswer;
 use riftmesh_base::text::printable;
 use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_raft::RaftStatus;
+use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::query::{RosterRow, StateSummary};
 
+use crate::jobs::records::node_name;
 use crate::monitoring::health::{HealthReport, no_voter_answers};
 use crate::peers::gossip::{MemberMetadata, MeshMember, MeshState};
 use riftmesh_api::answers::{
@@ -38,20 +40,14 @@ pub fn completed(
     status
 }
 
-/// Returns the name of a node, or its id if the roster lacks it.
-fn name_of(roster: &[RosterRow], node: NodeId) -> String {
-    let row = roster.iter().find(|row| row.node.record.id == node);
-    row.map_or_else(|| node.to_string(), |row| row.node.record.name.clone())
-}
-
-pub fn leader(roster: &[RosterRow], status: &RaftStatus, confirmed: bool) -> LeaderAnswer {
+pub fn leader(state: &State, status: &RaftStatus, confirmed: bool) -> LeaderAnswer {
     let confirmed = confirmed && status.leader.is_some();
     let member = status
         .leader
         .and_then(|leader| status.members.iter().find(|member| member.node == leader));
     LeaderAnswer {
         node: status.leader,
-        name: status.leader.map(|node| name_of(roster, node)),
+        name: status.leader.map(|node| node_name(state, node)),
         address: member.map(|member| member.address.clone()),
         term: status.term.0,
         quorum_ack_ms: status.quorum_ack_age.map(|age| age.0),
@@ -60,7 +56,7 @@ pub fn leader(roster: &[RosterRow], status: &RaftStatus, confirmed: bool) -> Lea
 }
 
 pub fn quorum(
-    roster: &[RosterRow],
+    state: &State,
     status: &RaftStatus,
     confirmed: bool,
     mesh: &[MeshMember],
@@ -71,7 +67,7 @@ pub fn quorum(
         .filter(|member| member.voter)
         .map(|member| VoterAnswer {
             node: member.node,
-            name: name_of(roster, member.node),
+            name: node_name(state, member.node),
             address: member.address.clone(),
             leader: status.leader == Some(member.node),
             up: mesh
@@ -174,8 +170,7 @@ pub fn add_metadata(members: &mut [MemberAnswer], mut bodies: BTreeMap<NodeId, M
 }
 
 pub struct ClusterView<'a> {
-    pub summary: StateSummary,
-    pub roster: Vec<RosterRow>,
+    pub state: &'a State,
     /// Cluster time, including the time since the last entry.
     pub now: Millis,
     pub status: &'a RaftStatus,
@@ -187,9 +182,9 @@ pub struct ClusterView<'a> {
 
 impl ClusterView<'_> {
     pub fn status(self) -> StatusAnswer {
-        let status = self.status;
-        let quorum = quorum(&self.roster, status, self.confirmed, self.mesh);
-        let mut members = members(&self.roster, self.mesh, self.now);
+        let (status, summary) = (self.status, self.state.summary());
+        let quorum = quorum(self.state, status, self.confirmed, self.mesh);
+        let mut members = members(&self.state.roster(), self.mesh, self.now);
         members.retain(|member| !self.report.forgotten.contains(&member.node));
         let urgent = self
             .report
@@ -207,17 +202,17 @@ impl ClusterView<'_> {
             problems,
             problem_details: self.report.problems,
             silences: self.report.silences,
-            cluster: self.summary.cluster.map(|cluster| cluster.to_string()),
-            leader: leader(&self.roster, status, self.confirmed),
+            cluster: summary.cluster.map(|cluster| cluster.to_string()),
+            leader: leader(self.state, status, self.confirmed),
             quorum,
             members_up: members
                 .iter()
                 .filter(|member| member.state == MeshState::Up.name())
                 .count(),
             members: members.len(),
-            sessions: self.summary.sessions,
-            slots: self.summary.slots.try_into().unwrap_or(u32::MAX),
-            jobs: counts(&self.summary),
+            sessions: summary.sessions,
+            slots: summary.slots.try_into().unwrap_or(u32::MAX),
+            jobs: counts(&summary),
             progress: self.progress,
         }
     }

@@ -274,8 +274,7 @@ impl QueryHandler {
         match query {
             Query::Status => {
                 let view = ClusterView {
-                    summary: state.summary(),
-                    roster: state.roster(),
+                    state,
                     now: state.now() + self.time_since_entry(),
                     status: &status(),
                     confirmed,
@@ -285,15 +284,10 @@ impl QueryHandler {
                 };
                 raw(view.status())
             }
-            Query::Leader => raw(cluster_view::leader(&state.roster(), &status(), confirmed)),
+            Query::Leader => raw(cluster_view::leader(state, &status(), confirmed)),
             Query::Quorum => {
-                let (roster, members) = (state.roster(), mesh.members());
-                raw(cluster_view::quorum(
-                    &roster,
-                    &status(),
-                    confirmed,
-                    &members,
-                ))
+                let members = mesh.members();
+                raw(cluster_view::quorum(state, &status(), confirmed, &members))
             }
             Query::Raft => raw(self.raft(state, status())),
             Query::Members => raw(self.members(state)),

@@ -22,7 +22,7 @@ pub use self::beneath::create_link;
 pub use self::layout::{FolderLayout, link_target};
 use self::layout::{below, join};
 pub use self::listing::FolderListing;
-pub use self::pack::{FolderPacker, copy_file, piece_buffer, sha256_of, unpack};
+pub use self::pack::{FolderPacker, copy_file, piece_buffer, unpack};
 
 pub const PIECE_BYTES_MAX: u64 = 16 << 20;
 /// The most pieces in a folder, which is 64 GiB.

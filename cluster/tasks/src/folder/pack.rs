@@ -161,13 +161,6 @@ impl<W: Write> Write for Hashing<W> {
     }
 }
 
-/// Returns the SHA-256 of `content` in lower-case hexadecimal.
-pub fn sha256_of(content: impl Read) -> io::Result<String> {
-    let mut hashing = Hashing::new(io::sink());
-    hashing.copy(content)?;
-    Ok(hashing.hex())
-}
-
 /// Writes one file's content to `to`. `open` gives a piece's content. A mismatch with the file's SHA-256 is an error
 /// that comes after the writing.
 pub fn copy_file(

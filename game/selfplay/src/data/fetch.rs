@@ -1,9 +1,11 @@
-//! Asks voters for the files of a segment list, and finds the holders of files.
+//! A node's calls about the cluster's games: queries, changes, and the holders of files.
 
 use riftmesh_api::answers::{Envelope, Query};
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::data::{DataQuery, GameFile, SegmentList};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::data::DataVerb;
 use serde::de::DeserializeOwned;
 
 use riftmesh_node::peers::client::{NodeClient, deadlines};
@@ -27,6 +29,18 @@ pub(super) async fn ask<T: DeserializeOwned>(
             "unexpected answer {other:?}"
         ))),
     }
+}
+
+pub async fn change(
+    client: &NodeClient,
+    configuration: ConfigurationName,
+    verb: DataVerb,
+) -> Result<(), CallFailure> {
+    let body = Body::Data {
+        configuration,
+        verb,
+    };
+    client.propose(body, deadlines::COMMAND).await.map(drop)
 }
 
 /// Returns the addresses of those `nodes` that are up.

@@ -10,16 +10,16 @@ use std::time::Duration;
 use riftmesh_api::data::{DataQuery, GameFile};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::games::segment::merge;
+use riftmesh_statemachine::State;
 use riftmesh_statemachine::bounds::MERGES_MAX;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
-use riftmesh_statemachine::{Body, State};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::fetch::ask;
+use super::fetch::{ask, change};
 use super::window::UsableFiles;
 use riftmesh_node::files::BlobAccess;
-use riftmesh_node::peers::client::{NodeClient, deadlines};
+use riftmesh_node::peers::client::NodeClient;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The newest files stay as they are, because waiting jobs may name them by hash.
@@ -131,16 +131,7 @@ impl SegmentMerger {
             bytes,
             holder: self.node,
         });
-        self.client
-            .propose(
-                Body::Data {
-                    configuration,
-                    verb,
-                },
-                deadlines::COMMAND,
-            )
-            .await?;
-        Ok(())
+        Ok(change(&self.client, configuration, verb).await?)
     }
 }
 

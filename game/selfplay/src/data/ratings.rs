@@ -4,12 +4,13 @@
 //! oldest champion that is left, at the rating that the curves have recorded for it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use riftmesh_api::data::{RatingRow, RatingsAnswer, WinCount};
 use riftmesh_base::{BlobHash, ConfigurationName, Engine};
 use riftmesh_learning::matches::ratings::{Pairing, best_measured, rate};
 use riftmesh_learning::matches::stats::MatchScore;
+use riftmesh_node::runtime::mutex::Mutex;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::Player;
@@ -216,7 +217,7 @@ pub struct RatingCache(Mutex<BTreeMap<ConfigurationName, Arc<Ratings>>>);
 impl RatingCache {
     /// Returns the present ratings. Concurrent callers wait for the same fit.
     pub fn get(&self, raft: &RaftNode, name: &ConfigurationName) -> Arc<Ratings> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let input = raft.read(|_, state| RatingInput::of(state, name));
         if let Some(ratings) = known.get(name).filter(|ratings| ratings.input == input) {
             return Arc::clone(ratings);

@@ -13,17 +13,17 @@ use riftmesh_learning::games::segment::SegmentIndex;
 use riftmesh_learning::net::checkpoint::{Manifest, read_manifest_bytes};
 use riftmesh_raft::RaftNode;
 use riftmesh_rules::{Configuration, RuleOptions, VictoryRule};
+use riftmesh_statemachine::State;
 use riftmesh_statemachine::curves::{CURVE_LOSSES, CurveSample, GameTally};
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::models::StoredModel;
-use riftmesh_statemachine::{Body, State};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fetch::reachable;
+use super::fetch::{change, reachable};
 use super::ratings::{RatingInput, Ratings};
 use riftmesh_node::files::BlobAccess;
-use riftmesh_node::peers::client::{NodeClient, deadlines};
+use riftmesh_node::peers::client::NodeClient;
 use riftmesh_node::peers::gossip::SharedMesh;
 use riftmesh_node::runtime::background::leadership::Leadership;
 
@@ -120,16 +120,7 @@ impl CurveRecorder {
         sample.losses = if_available("losses", self.losses(latest.as_ref())).await;
         sample.recent = if_available("game statistics", self.recent_games(name)).await;
         let verb = DataVerb::Record(Box::new(sample));
-        self.client
-            .propose(
-                Body::Data {
-                    configuration,
-                    verb,
-                },
-                deadlines::COMMAND,
-            )
-            .await?;
-        Ok(())
+        Ok(change(&self.client, configuration, verb).await?)
     }
 
     async fn losses(&self, latest: Option<&StoredModel>) -> anyhow::Result<[Option<u32>; 4]> {

@@ -5,11 +5,12 @@ mod metrics;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, ProgressDetails, Query};
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
+use riftmesh_node::runtime::mutex::Mutex;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::models::ModelState;
 use riftmesh_statemachine::{Body, State};
@@ -66,7 +67,7 @@ impl LearningView {
 
     fn all_progress(&self) -> Vec<ProgressDetails> {
         let facts = StateFacts::gather(&self.raft, &self.progress, &self.ratings);
-        progress::with_learning(progress::all(&facts, &self.blobs), &self.raft)
+        progress::all(&facts, &self.blobs, &self.raft)
     }
 
     fn models(&self) -> Vec<ModelAnswer> {
@@ -181,10 +182,7 @@ impl WorkloadView for LearningView {
 
 impl WorkloadRules for LearningView {
     fn findings(&self, state: &State, facts: &HealthFacts) -> Vec<RuleFinding> {
-        let due = self
-            .trainings_due
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let due = self.trainings_due.lock();
         let learning = efforts(state)
             .into_iter()
             .filter(|effort| effort.state == LearningState::Learning);
@@ -203,9 +201,6 @@ impl WorkloadRules for LearningView {
         let due = overview(&round)
             .into_iter()
             .filter(|(_, one)| one.rows_to_training == Some(0));
-        *self
-            .trainings_due
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = due.map(|(name, _)| name).collect();
+        *self.trainings_due.lock() = due.map(|(name, _)| name).collect();
     }
 }

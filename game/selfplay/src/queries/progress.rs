@@ -21,16 +21,10 @@ use riftmesh_node::files::BlobAccess;
 /// The prefix of the manifest metrics to show: each head's mean loss over the last training steps.
 const LOSS_PREFIX: &str = "training_";
 
-pub fn all(facts: &StateFacts, blobs: &BlobAccess) -> Vec<ProgressAnswer> {
-    facts
-        .configurations
-        .iter()
-        .map(|view| one(facts, view, blobs))
-        .collect()
-}
-
-/// Adds the scheduler's view to `answers`, and an answer for each listed configuration that has had no job yet.
-pub fn with_learning(mut answers: Vec<ProgressAnswer>, raft: &RaftNode) -> Vec<ProgressDetails> {
+/// Describes each configuration with the scheduler's view of it, also a listed one that has had no job yet.
+pub fn all(facts: &StateFacts, blobs: &BlobAccess, raft: &RaftNode) -> Vec<ProgressDetails> {
+    let views = facts.configurations.iter();
+    let mut answers = Vec::from_iter(views.map(|view| one(facts, view, blobs)));
     let (round, now) = raft.read(|_, state| (RoundInput::of(state, &BTreeSet::new()), state.now()));
     for (name, learning) in overview(&round) {
         let learning = Some(learning);
@@ -202,15 +196,10 @@ fn player(player: &Player) -> String {
 
 fn losses(model: &StoredModel, blobs: &BlobAccess) -> Vec<(String, f64)> {
     let manifest = &model.record.manifest;
-    let Some(bytes) = blobs.read(manifest, MANIFEST_BYTES_MAX as u64) else {
-        return Vec::new();
-    };
-    let Ok(manifest) = serde_json::from_slice::<serde_json::Value>(&bytes) else {
-        return Vec::new();
-    };
-    let metrics = manifest
-        .get("metrics")
-        .and_then(|metrics| metrics.as_object());
+    let bytes = blobs.read(manifest, MANIFEST_BYTES_MAX as u64);
+    let manifest: serde_json::Value =
+        serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
+    let metrics = manifest["metrics"].as_object();
     metrics
         .into_iter()
         .flatten()

@@ -16,7 +16,6 @@ use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::segment::Segment;
 use riftmesh_rules::Configuration;
-use riftmesh_statemachine::Body;
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::job::SegmentRecord;
 use schemars::JsonSchema;
@@ -27,6 +26,7 @@ use tokio::time::timeout;
 
 use super::models::ModelHandler;
 use crate::data::curves;
+use crate::data::fetch::change;
 use crate::data::latest_game::{GameAnswer, latest_game};
 use riftmesh_httpd::answer::{AnswerError, FILE, json};
 use riftmesh_httpd::route::{Route, RouteMaker};
@@ -188,10 +188,8 @@ async fn wait_for_turn(decoders: Arc<Semaphore>) -> Result<OwnedSemaphorePermit,
 }
 
 async fn borrow(node: &ModelHandler, name: &str, hash: &str) -> Result<BorrowedBlob, AnswerError> {
-    let (name, hash) = (
-        configuration(name)?,
-        hash.parse::<BlobHash>().map_err(invalid)?,
-    );
+    let name = configuration(name)?;
+    let hash = hash.parse::<BlobHash>().map_err(invalid)?;
     let place = locate(node, &name, hash).await?;
     let place = place.ok_or_else(|| {
         AnswerError::NotFound(format!(
@@ -230,15 +228,7 @@ async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Byte
         rows: record.rows,
     };
     let verb = DataVerb::Import(record);
-    node.client
-        .propose(
-            Body::Data {
-                configuration,
-                verb,
-            },
-            deadlines::COMMAND,
-        )
-        .await?;
+    change(&node.client, configuration, verb).await?;
     // A segment that is in a merged file is not listed again.
     if answer.is_new {
         let place = locate(&node, &answer.configuration, answer.hash).await?;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis};
 use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
 use riftmesh_learning::net::compatibility::check_compatible;
+use riftmesh_node::peers::answer::invalid;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::ModelRecord;
@@ -19,7 +20,7 @@ use riftmesh_api::answers::{
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
 use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 use riftmesh_node::files::BlobAccess;
-use riftmesh_node::peers::client::{NodeClient, deadlines};
+use riftmesh_node::peers::client::NodeClient;
 use riftmesh_node::peers::protocol::Holder;
 use riftmesh_node::queries::QueryService;
 
@@ -86,15 +87,8 @@ impl ModelHandler {
                 record.bytes
             )));
         }
-        let places = self
-            .client
-            .locate(Some(&of), vec![record.hash], deadlines::COMMAND)
-            .await;
-        let holders = places
-            .map_err(|error| away(error.to_string()))?
-            .into_iter()
-            .flat_map(|place| place.holders);
-        let holders: Vec<_> = holders.collect();
+        let holders = self.client.holders(Some(&of), record.hash).await;
+        let holders = holders.map_err(|error| away(error.to_string()))?;
         let read = async |file| {
             self.read(file, &holders)
                 .await
@@ -123,16 +117,9 @@ impl ModelHandler {
         let mut learned = progress.into_iter();
         let learned = learned.find(|learned| learned.configuration == *configuration);
         // This node's own options count only until the cluster has recorded its list.
-        let rows = learned.map(|learned| learned.rows);
-        let rows = rows.or_else(|| {
-            (!is_listed
-                && self
-                    .start
-                    .configurations
-                    .names()
-                    .any(|name| name == configuration))
-            .then_some(0)
-        });
+        let mut own = self.start.configurations.names();
+        let is_own = !is_listed && own.any(|name| name == configuration);
+        let rows = learned.map(|it| it.rows).or(is_own.then_some(0));
         rows.ok_or_else(|| not_learned(configuration))
     }
 
@@ -148,12 +135,9 @@ impl ModelHandler {
 }
 
 fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
-    let invalid = |reason: String| AnswerError::Invalid(reason);
-    let checkpoint =
-        Checkpoint::from_bytes(manifest, weights).map_err(|error| invalid(error.to_string()))?;
-    let configuration = Configuration::try_from(&checkpoint.manifest.configuration)
-        .map_err(|error| invalid(error.to_string()))?;
-    check_compatible(&checkpoint, configuration).map_err(|error| invalid(error.to_string()))?;
+    let checkpoint = Checkpoint::from_bytes(manifest, weights).map_err(invalid)?;
+    let configuration = Configuration::try_from(&checkpoint.manifest.configuration);
+    check_compatible(&checkpoint, configuration.map_err(invalid)?).map_err(invalid)?;
     Ok(checkpoint.manifest)
 }
 

@@ -16,7 +16,6 @@ use tokio::task::spawn_blocking;
 use super::{TaskHandler, unavailable};
 use crate::files::{BorrowedBlob, RecentFiles};
 use crate::jobs::task_view::{Found, check_index, member_record};
-use crate::peers::client::deadlines;
 
 /// The number of files of each kind that are cached, each for `LIFE`. A cached piece cannot be deleted.
 const FILES_KEPT: usize = 4;
@@ -90,11 +89,7 @@ impl TaskHandler {
     }
 
     async fn borrow(&self, file: BlobHash) -> Result<BorrowedBlob, AnswerError> {
-        let places = self
-            .client
-            .locate(None, vec![file], deadlines::COMMAND)
-            .await?;
-        let holders: Vec<_> = places.into_iter().flat_map(|place| place.holders).collect();
+        let holders = self.client.holders(None, file).await?;
         self.blobs.set_damaged_aside(vec![file]).await;
         let is_lost = self.blobs.local(&file).is_none() && {
             let running = self.blobs.running_nodes();

@@ -95,10 +95,8 @@ async fn status(
     Path(sha256): Path<Checksum>,
     Query(named): Query<ForTenant>,
 ) -> Answer<UploadStatus> {
-    let (tenant, state) = (
-        viewer.acting_for(named.tenant.as_deref())?,
-        node.confirmed().await?,
-    );
+    let tenant = viewer.acting_for(named.tenant.as_deref())?;
+    let state = node.confirmed().await?;
     // A piece whose only holder died during the upload has to come again.
     let file = state
         .upload_by_sha256(&tenant, BlobHash(sha256.0))
@@ -539,10 +537,8 @@ async fn submit_checked(
         )));
     }
     let state = node.until(wait, |state| has_ended(state, id.into())).await;
-    let state =
-        state.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
+    let unknown = |error| AnswerError::Unknown(format!("{id} is submitted, but {error}"));
+    let state = state.map_err(unknown)?;
     let job = node.with_result(&state, viewer.find(&state, id)?).await;
-    let job =
-        job.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
-    Ok(node.responder.linearizable(job))
+    Ok(node.responder.linearizable(job.map_err(unknown)?))
 }

@@ -150,6 +150,19 @@ impl NodeClient {
         }
     }
 
+    pub async fn holders(
+        &self,
+        configuration: Option<&ConfigurationName>,
+        blob: BlobHash,
+    ) -> Result<Vec<Holder>, CallFailure> {
+        let places = self.locate(configuration, vec![blob], deadlines::COMMAND);
+        Ok(places
+            .await?
+            .into_iter()
+            .flat_map(|it| it.holders)
+            .collect())
+    }
+
     /// Returns the feature levels supported by the voters that respond in time.
     pub async fn levels(&self) -> Levels {
         let mut levels = Levels::default();
