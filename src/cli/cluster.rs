@@ -9,7 +9,6 @@ use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::output::eprint_line;
 
-/// The `cluster` family.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
     /// Create the credential of a new cluster; copy it to each of its machines and keep it secret

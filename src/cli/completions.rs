@@ -6,7 +6,6 @@ use clap_complete::{Shell, generate};
 use crate::cli::Exit;
 use crate::output::print_line;
 
-/// Options of `completions`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -20,9 +20,7 @@ Exit codes:
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// Healthy, or done.
     Ok,
-    /// Degraded, or a check or command failed.
     Failed,
     NoQuorum,
     /// No node that could handle the request was reachable. Nothing was changed.

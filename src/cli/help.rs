@@ -92,7 +92,6 @@ pub fn first_page() -> String {
     format!("{MAIN_COMMANDS}\n\n{}", exit::EXIT_CODES_HELP)
 }
 
-/// Returns the text of `riftmesh help --all`.
 fn all_commands() -> String {
     let known = Command::augment_subcommands(clap::Command::new("riftmesh"));
     let mut text = "Usage: riftmesh <COMMAND>\n\n".to_owned();

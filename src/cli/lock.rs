@@ -15,7 +15,6 @@ use crate::cli::common::order::{OrderArgs, order};
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::Table;
 
-/// The `lock` family.
 #[derive(Debug, Subcommand)]
 pub enum LockCommand {
     /// List the held locks and their fencing tokens

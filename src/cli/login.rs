@@ -14,7 +14,6 @@ use crate::cli::common::logins::{LOCAL, Login, Logins};
 use crate::cli::common::secret::ask_secret;
 use crate::output::{Table, eprint_line, json, print_line};
 
-/// Options of `login`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -39,7 +38,6 @@ pub struct LoginArgs {
     access: AccessArgs,
 }
 
-/// Options of `logout`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
@@ -50,7 +48,6 @@ pub struct LogoutArgs {
     name: Option<String>,
 }
 
-/// A row of `login --json`.
 #[derive(Serialize)]
 struct Listed<'a> {
     name: &'a str,

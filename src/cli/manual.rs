@@ -7,7 +7,6 @@ use clap::{Args, Command};
 
 use crate::cli::Exit;
 
-/// Options of `manual`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:

@@ -27,7 +27,6 @@ use crate::output::{
 /// Member fields that change constantly and are not reported as changes.
 const VOLATILE_FIELDS: [&str; 5] = ["since_ms", "rtt_us", "drained_in_ms", "report", "told_ms"];
 
-/// Options of `members`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 `riftmesh node list` shows what the nodes work on.

@@ -10,7 +10,6 @@ use crate::cli::common::order::{OrderArgs, order};
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{Table, job_state, print_line, print_text, shown_or};
 
-/// The `queue` family.
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
     /// Show the queue's load, the longest-waiting job, and job counts by configuration, kind and state

@@ -20,7 +20,6 @@ const GAMES_MIN: u64 = 20;
 /// A larger standard error means that no games connect a player to the others.
 const ERROR_MAX: f64 = 3_000.0;
 
-/// Options of `ratings`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 `#7@16` is model 7 at 16 simulations per decision. Ratings are in Elo over the

@@ -18,7 +18,6 @@ use serde::Serialize;
 use crate::cli::Exit;
 use crate::output::{eprint_line, joined, print_answer, print_line, shown_or};
 
-/// Options of `recover`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example, with two of three voters lost for good:

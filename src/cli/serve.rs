@@ -43,7 +43,6 @@ const CHAMPION: &str = "champion";
 const FLUSH_TIME: Duration = Duration::from_millis(250);
 const FAULT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Options of `serve`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -106,7 +105,6 @@ impl ServeArgs {
     }
 }
 
-/// The URLs of the listeners.
 struct Listeners {
     url: String,
     api_url: Option<String>,

@@ -16,7 +16,6 @@ use crate::output::Table;
 
 const REASON_BYTES_MAX: usize = 500;
 
-/// The `silence` family.
 #[derive(Debug, Subcommand)]
 pub enum SilenceCommand {
     /// Silence a problem, whether or not it has begun
@@ -49,7 +48,6 @@ Exit codes: 0 shown, 3 no node answered")]
     List(AskArgs),
 }
 
-/// The problems that a silence covers.
 #[derive(Debug, Args)]
 pub struct SilenceTarget {
     /// Code of the problem as `status` shows it, such as `disk-full`

@@ -33,7 +33,6 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// The problems get this many rows even on a screen that is too small for the rest.
 const PROBLEM_ROWS_MIN: usize = 3;
 
-/// The options of `status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
     /// Ask again until the cluster is healthy, or has a quorum

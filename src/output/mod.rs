@@ -140,7 +140,6 @@ pub fn print_answer<T: Serialize>(
     Ok(())
 }
 
-/// Prints the [`staleness`] of a response, if it has any.
 pub fn print_freshness<T>(envelope: &Envelope<T>) {
     if let Some(line) = staleness(envelope) {
         print_text(&line);
@@ -209,13 +208,9 @@ pub fn joined(items: impl IntoIterator<Item: ToString>, separator: &str) -> Stri
 
 #[derive(Debug, Clone, Copy)]
 pub enum Colour {
-    /// A healthy state.
     Green,
-    /// A warning.
     Yellow,
-    /// A failure.
     Red,
-    /// Secondary information.
     Dim,
     Bold,
 }
@@ -243,7 +238,6 @@ fn colour_mode(is_ansi: bool, no_color: Option<&OsStr>) -> ColourMode {
     }
 }
 
-/// Colours `text` if [`ink`] allows it.
 pub fn paint(colour: Colour, text: &str) -> String {
     if ink() == ColourMode::Plain {
         return text.to_owned();

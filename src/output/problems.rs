@@ -112,7 +112,6 @@ fn brief_line(alike: &[ProblemEntry]) -> String {
     format!("{label}{silenced}{}", printable(&text))
 }
 
-/// Returns the indented severity and code.
 fn label(problem: &ProblemEntry) -> String {
     let colour = match problem.severity {
         _ if !problem.needs_attention() => Colour::Dim,

@@ -81,7 +81,6 @@ impl<T: Copy> Table<T> {
         self.lines().iter().for_each(|line| print_line(line));
     }
 
-    /// Formats the table for stdout.
     pub fn lines(self) -> Vec<String> {
         self.lines_within(fitted_size().map(|size| size.columns))
     }

@@ -15,7 +15,6 @@ pub struct TerminalSize {
 }
 
 impl TerminalSize {
-    /// The size that is assumed if the real one is unknown.
     pub const STANDARD: Self = Self {
         rows: 24,
         columns: 80,

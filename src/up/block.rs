@@ -11,7 +11,6 @@ pub struct Block {
 }
 
 impl Block {
-    /// Returns the output that replaces the block with `lines`.
     pub fn replace(&mut self, lines: Vec<String>, size: TerminalSize) -> String {
         self.lines = lines;
         self.redraw("", size)

@@ -23,7 +23,6 @@ use crate::output::eprint_line;
 const LEADER_WITHIN: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The network that each configuration starts from.
 #[derive(Debug, Default)]
 pub struct FirstNetworks(Vec<Checkpoint>);
 

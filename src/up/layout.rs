@@ -37,7 +37,6 @@ pub struct ClusterLayout {
     pub workers: u16,
     /// Jobs each worker runs at once.
     pub slots: u16,
-    /// The configurations to train, with their weights.
     pub configuration: WeightedConfigurations,
     pub preset: Preset,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -63,7 +62,6 @@ fn is_cpu(device: &DeviceChoice) -> bool {
 }
 
 impl ClusterLayout {
-    /// Returns the options that the nodes start with.
     pub fn start(&self) -> StartOptions {
         StartOptions {
             configurations: self.configuration.clone(),
@@ -76,7 +74,6 @@ impl ClusterLayout {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeLayout {
-    /// The node's name, such as `v1` or `w1`.
     pub name: String,
     pub voter: bool,
     /// The address for both QUIC and HTTP.
@@ -92,15 +89,12 @@ impl NodeLayout {
 
 /// A checked and locked directory.
 pub struct Prepared {
-    /// The effective settings.
     pub layout: ClusterLayout,
-    /// True if the directory was used before.
     pub resumed: bool,
     pub nodes: Vec<NodeLayout>,
     /// The workers' device, checked to be available.
     pub device: Backend,
     pub credential: PathBuf,
-    /// The networks of `--from`.
     pub first_networks: FirstNetworks,
     // Released when the process ends, however it ends.
     _lock: File,

@@ -3,7 +3,6 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-/// The executable's name on the search path.
 const NAME: &str = "riftmesh";
 
 /// Returns `riftmesh` if the search path `path` resolves it to `exe`, otherwise the shell-quoted path of `exe`.

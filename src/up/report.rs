@@ -39,11 +39,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Submitting again is safe, because the request's key deduplicates the match.
 const SUBMIT_ATTEMPTS: usize = 5;
 
-/// A match that the report wants.
 struct Pairing {
     label: String,
     goal: &'static str,
-    /// The champion's search budget.
     simulations: u32,
     opponent: Player,
 }

@@ -28,7 +28,6 @@ pub struct View {
     last_plain: Option<Instant>,
     verdicts_shown: BTreeMap<ConfigurationName, usize>,
     answered: bool,
-    /// True once a leader has been confirmed.
     had_leader: bool,
 }
 
@@ -52,7 +51,6 @@ impl View {
         }
     }
 
-    /// Shows the cluster's status, or the error from fetching it.
     pub fn show(&mut self, elapsed: Duration, status: &Result<StatusAnswer, AskError>) {
         if let Ok(status) = status {
             self.answered = true;
@@ -136,7 +134,6 @@ impl View {
         }
     }
 
-    /// Formats the status for a terminal.
     fn lines(&self, elapsed: Duration, status: &StatusAnswer) -> Vec<String> {
         let clock = Millis::from(elapsed);
         let (leader, quorum) = match (self.had_leader, status.quorum.confirmed) {
@@ -203,7 +200,6 @@ impl View {
         text
     }
 
-    /// Formats the status as one line for a pipe.
     fn line(&self, elapsed: Duration, status: &StatusAnswer) -> String {
         let clock = Millis::from(elapsed);
         let leader = match (&status.leader.name, status.leader.confirmed) {

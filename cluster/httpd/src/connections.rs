@@ -99,7 +99,6 @@ struct Connection {
 
 struct Usage {
     clock: Arc<AtomicU64>,
-    /// The logical time of the last activity.
     last: AtomicU64,
     is_answering: AtomicBool,
 }

@@ -154,7 +154,6 @@ impl Route {
         self
     }
 
-    /// Declares a response that is a stream of `A`.
     pub fn streams<A: JsonSchema>(mut self, content_type: &'static str) -> Self {
         self.spec.answers.push(BodySpec {
             content_type,

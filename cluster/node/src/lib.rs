@@ -47,7 +47,6 @@ use crate::runtime::config::NodeConfig;
 use crate::runtime::{disk, logging};
 use crate::workload::Workload;
 
-/// The shutdown timeout for each runtime.
 const RUNTIME_END: Duration = Duration::from_secs(2);
 /// The pause before a node with a full disk starts again. The voters learn of its disk meanwhile, and it does not spin
 /// if its failure had another cause.

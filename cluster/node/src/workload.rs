@@ -49,7 +49,6 @@ pub trait Workload: Send + Sync + 'static {
         Arc::new(())
     }
 
-    /// Returns a planner for a voter that has become the leader.
     fn planner(&self, _voter: &VoterServices) -> Option<Box<dyn Planner>> {
         None
     }
@@ -62,7 +61,6 @@ pub trait Workload: Send + Sync + 'static {
 
 pub struct NodeServices {
     pub responder: Responder,
-    /// The address of its `--http` listener.
     pub http: SocketAddr,
     /// The handlers behind the cluster's own routes.
     pub handlers: HttpHandlers,

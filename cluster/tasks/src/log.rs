@@ -40,12 +40,10 @@ impl TaskLog {
         self.tail.extend(rest);
     }
 
-    /// Returns the number of bytes printed.
     pub fn end(&self) -> u64 {
         self.end
     }
 
-    /// Returns everything from the offset `from` on.
     pub fn read(&self, from: u64) -> LogPart {
         let from = from.min(self.end);
         let (head_end, tail_start) = (self.head.len() as u64, self.end - self.tail.len() as u64);

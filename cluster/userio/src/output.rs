@@ -16,7 +16,6 @@ use crate::path::folder_of;
 
 /// The longest chain of links that Linux follows.
 const LINKS_MAX: usize = 40;
-/// The bytes by which the kind of a file is recognised.
 const START_BYTES: u64 = 512;
 /// The extended attribute that holds an access control list, and the limit on its size.
 const ACCESS_LIST: &str = "system.posix_acl_access";

@@ -57,7 +57,6 @@ pub fn folder_of(file: &Path) -> &Path {
     folder.unwrap_or(Path::new("."))
 }
 
-/// A path, or several, in JSON output.
 pub trait ShownPaths {
     /// Serializes the paths as text. serde's own form fails on a name that is not UTF-8, after the work is done.
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error>;

@@ -14,7 +14,6 @@ const UNIX_MILLIS_DIGITS: usize = 13;
 pub enum TypedTime {
     /// Milliseconds since the Unix epoch.
     Exact(Millis),
-    /// A local time without a day.
     OfDay(NaiveTime),
 }
 

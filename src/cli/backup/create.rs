@@ -33,7 +33,6 @@ const FAILURES_MAX: usize = 5;
 /// The most states that a backup tries. A file that the cluster deletes during the download is not in the next state.
 const STATES_MAX: usize = 4;
 
-/// Options of `backup create`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples, on a voter's machine:
@@ -67,7 +66,6 @@ struct CreateAnswer {
     copied_bytes: u64,
     /// The files that the backup lacks.
     lost: usize,
-    /// The reasons why the backup is incomplete.
     failures: Vec<String>,
 }
 

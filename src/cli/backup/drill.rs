@@ -33,7 +33,6 @@ const SIMULATIONS: u32 = 2;
 #[derive(Debug, Serialize)]
 pub struct ChampionGame {
     pub configuration: ConfigurationName,
-    /// The champion's number.
     pub champion: u32,
     pub games: u32,
     pub wins: u32,

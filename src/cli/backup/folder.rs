@@ -73,7 +73,6 @@ pub fn holds_only_games(record: &FileRecord) -> bool {
     owners.all(|owner| matches!(owner, FileOwner::Games(_) | FileOwner::OldGames(_)))
 }
 
-/// The options that name one backup.
 #[derive(Debug, Args)]
 pub struct ChosenBackup {
     /// Folder that `backup create` wrote
@@ -192,7 +191,6 @@ impl BackupFolder {
         Ok(bytes)
     }
 
-    /// Stores a file durably.
     pub fn put(&self, file: BlobHash, bytes: &[u8]) -> anyhow::Result<()> {
         let path = self.path(file);
         if let Some(shard) = path.parent().filter(|shard| !shard.is_dir()) {
@@ -242,7 +240,6 @@ impl BackupFolder {
         read().with_context(|| format!("cannot read {}", path.display()))
     }
 
-    /// Returns the name of the newest complete backup that has games.
     pub fn newest_with_games(&self) -> anyhow::Result<Option<String>> {
         for name in self.names()?.into_iter().rev() {
             let manifest = self.manifest(&name)?;

@@ -11,7 +11,6 @@ use clap::Subcommand;
 
 use crate::cli::Exit;
 
-/// The `backup` family.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
     /// Add a backup to a folder: the state and every file

@@ -13,7 +13,6 @@ use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
 use crate::output::{count, print_answer, print_line};
 
-/// Options of `backup prune`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:

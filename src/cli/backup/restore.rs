@@ -14,7 +14,6 @@ use crate::cli::common::remote::progress_bar;
 use crate::cli::snapshot::{RestoreAnswer, RestoreTarget, RestoredNode, SavedState};
 use crate::output::{count, eprint_line, json, print_line};
 
-/// Options of `backup restore`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example, with every voter lost:

@@ -17,7 +17,6 @@ use crate::cli::common::units::megabytes;
 use crate::cli::snapshot::SavedState;
 use crate::output::{count, eprint_line, print_answer, print_line};
 
-/// Options of `backup verify`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -16,7 +16,6 @@ use crate::cli::common::order::{OrderArgs, order};
 use crate::cli::common::query::{AskArgs, ask_and_print, print_of_node};
 use crate::output::{Table, print_answer, print_line, print_text};
 
-/// The `cert` family.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
     /// Show a node's certificate and the connections it has rejected

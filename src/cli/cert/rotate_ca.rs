@@ -25,7 +25,6 @@ authority is dropped. Older join tokens stop working at that point. The new key 
 stored in their data directories (`authority.credential`); give that file to new voters from then on.
 Exit codes: 0 done or aborted, 1 refused or not done in time (run it again to resume), 3 no node answered, 4 outcome unknown";
 
-/// Options of `cert rotate-ca`.
 #[derive(Debug, Args)]
 pub struct RotateArgs {
     /// Only show the progress

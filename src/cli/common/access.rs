@@ -29,7 +29,6 @@ pub struct AccessArgs {
 }
 
 impl AccessArgs {
-    /// Returns these options as a login to save.
     pub fn login(&self, addresses: Vec<String>) -> Login {
         Login {
             addresses,

@@ -8,7 +8,6 @@ use riftmesh_base::BlobHash;
 use riftmesh_node::trust::CREDENTIAL_FILES;
 use riftmesh_transport::ClusterAuthority;
 
-/// The data directory of the service.
 pub const SERVICE_DIR: &str = "/var/lib/riftmesh/node";
 const USUAL_FOLDERS: [&str; 5] = [
     ".",
@@ -18,7 +17,6 @@ const USUAL_FOLDERS: [&str; 5] = [
     "/etc/riftmesh",
 ];
 
-/// `--credential`.
 #[derive(Debug, Clone, Args)]
 pub struct CredentialArgs {
     /// The cluster's credential, or the data directory of a voter that has it. Default: those of the service, and of a
@@ -28,7 +26,6 @@ pub struct CredentialArgs {
 }
 
 impl CredentialArgs {
-    /// Reads the credential of the authority with this fingerprint.
     pub fn read(&self, authority: BlobHash) -> anyhow::Result<ClusterAuthority> {
         let within = |folder: &Path| {
             CREDENTIAL_FILES

@@ -26,7 +26,6 @@ pub enum Entry {
         run: Option<Seed>,
         /// The number of optimiser steps since the network was initialized.
         step: u64,
-        /// Losses by head.
         losses: BTreeMap<String, f64>,
     },
     Match {
@@ -48,7 +47,6 @@ pub enum Entry {
 pub struct Journal(File);
 
 impl Journal {
-    /// Opens the journal in `folder`, creating both if needed.
     pub fn open(folder: &Path) -> anyhow::Result<Self> {
         make_folder(folder)?;
         let path = folder.join(JOURNAL);

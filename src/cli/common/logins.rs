@@ -34,7 +34,6 @@ pub struct Login {
 }
 
 impl Login {
-    /// Gives a client this login's key and authority.
     pub fn apply(&self, mut client: ApiClient) -> anyhow::Result<ApiClient> {
         if let Some(key) = &self.key {
             client = client.with_key(key.parse()?);

@@ -87,7 +87,6 @@ pub fn fetch_filtered_members(
     Ok(envelope)
 }
 
-/// Formats the member's address, or its relay if it has one.
 pub fn format_address(member: &MemberAnswer) -> String {
     match &member.relay {
         Some(relay) => format!("through {relay}"),
@@ -95,7 +94,6 @@ pub fn format_address(member: &MemberAnswer) -> String {
     }
 }
 
-/// Formats the member's state, including its drain status.
 pub fn format_state(member: &MemberAnswer) -> String {
     match (member.draining, member.jobs) {
         (false, _) => member.state.clone(),

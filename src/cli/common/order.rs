@@ -14,7 +14,6 @@ use super::query::AskArgs;
 use crate::cli::Exit;
 use crate::output::{eprint_line, json, print_line};
 
-/// Options shared by all commands that send an order.
 #[derive(Debug, Clone, Args)]
 pub struct OrderArgs {
     /// Retry a command whose outcome was unknown, using the id it printed. The change is applied only once and its

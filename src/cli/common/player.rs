@@ -26,7 +26,6 @@ pub struct PlayerArg {
     engines: EngineMix,
 }
 
-/// A player's identity, without its search settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PlayerIdentity {
     /// An engine that needs no network.

@@ -33,7 +33,6 @@ pub struct DescribedSetting {
     pub set: Option<LastWrite>,
 }
 
-/// The write that gave a setting its value.
 #[derive(Debug, Serialize)]
 pub struct LastWrite {
     pub author: String,

@@ -31,7 +31,6 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     print_done(ask, &envelope.with(&setting), &setting.record.value)
 }
 
-/// Runs `config get` without a key.
 pub fn run_all(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(ask, "/v1/settings", |settings: &Vec<SettingAnswer>| {
         print_settings(settings)
@@ -53,7 +52,6 @@ fn print_settings(settings: &[SettingAnswer]) {
     .print();
 }
 
-/// Returns a value as tables show it.
 pub fn shown(registry: &SettingRegistry, key: &str, value: &str) -> String {
     if registry.get(key).is_some_and(|spec| spec.is_secret) {
         SECRET.to_owned()

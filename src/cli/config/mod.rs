@@ -15,7 +15,6 @@ use crate::cli::Exit;
 use crate::cli::common::order::OrderArgs;
 use crate::cli::common::query::AskArgs;
 
-/// The `config` family.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
     /// List all settings with their values or defaults

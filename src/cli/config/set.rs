@@ -24,7 +24,6 @@ Examples:
   riftmesh config unset window
 Exit codes: 0 done, 1 refused: a condition does not hold, 3 no node answered, 4 outcome unknown";
 
-/// Conditions of a write.
 #[derive(Debug, Clone, Args)]
 pub struct WriteArgs {
     /// Only if the setting has this revision

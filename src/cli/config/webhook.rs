@@ -33,7 +33,6 @@ pub fn read(source: &SecretOrFile) -> anyhow::Result<String> {
     Ok(address)
 }
 
-/// Returns the value to store.
 pub fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
     let envelope = ask
         .client()
@@ -41,7 +40,6 @@ pub fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
     Ok(envelope.answer.sealed)
 }
 
-/// Runs `config test-webhook`.
 pub fn test(ask: &AskArgs) -> anyhow::Result<Exit> {
     let envelope = ask
         .client()

@@ -17,7 +17,6 @@ use crate::cli::common::values::parse_configuration;
 use crate::interrupt::stop_flag;
 use crate::output::{Table, count, eprint_line, print_answer, print_line};
 
-/// Options of `data export`.
 #[derive(Debug, Args)]
 pub struct DataExportArgs {
     /// Segments (files of recorded games) or folders of them

@@ -10,7 +10,6 @@ use crate::cli::common::units::megabytes;
 use crate::cli::common::values::parse_configuration;
 use crate::output::{Table, or_dash};
 
-/// Options of `data list`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 GAMES and ROWS count everything ever accepted. AVAILABLE counts the rows that

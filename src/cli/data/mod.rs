@@ -15,7 +15,6 @@ use clap::Subcommand;
 pub use self::risk::{lose_last_copies, risk_path};
 use crate::cli::Exit;
 
-/// The `data` family.
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
     /// Count a cluster's games, or list the files of one configuration

@@ -27,7 +27,6 @@ const LISTINGS_MAX: usize = 5;
 /// After this many failures in a row, the other files of the same holders are skipped, because each costs a timeout.
 const FAILURES_MAX: usize = 3;
 
-/// Options of `data pull`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Segments are named by their hash, so pulling again adds only what is new.

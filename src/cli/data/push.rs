@@ -19,7 +19,6 @@ use crate::output::{count, eprint_line};
 /// The mean size of the pieces of a large file. It leaves room for pieces with longer games.
 const PIECE_BYTES: usize = PUSH_BYTES_MAX / 4;
 
-/// Options of `data push`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The node replays every game and refuses a segment with a game that breaks the

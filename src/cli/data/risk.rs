@@ -14,7 +14,6 @@ use crate::cli::common::query::{AskArgs, ask_and_check};
 use crate::cli::common::units::megabytes;
 use crate::output::{Table, count, eprint_line, joined, json, or_dash, print_line};
 
-/// Options of `data risk`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -158,7 +157,6 @@ fn describe(loss: &ConfigurationLoss) -> Vec<String> {
     parts.into_iter().flatten().collect()
 }
 
-/// Options of `data write-off`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example, after `riftmesh data risk` has shown what no running node has:

@@ -15,7 +15,6 @@ use crate::output::count;
 const PATH: &str = "/v1/files/scrub";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Options of `data scrub`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:

@@ -22,7 +22,6 @@ use crate::output::{count, eprint_line, print_answer, print_line};
 /// The number of reasons for missing parts that are printed. The archive lists all.
 const MISSING_SHOWN: usize = 10;
 
-/// Options of `diagnose`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:

@@ -24,7 +24,6 @@ const POLL_INTERVAL: Millis = Millis(300);
 /// The interval while nothing happens, which leaves half of a rate of 120/m to the key's other users.
 const IDLE_INTERVAL: Millis = Millis(1_000);
 
-/// The filters of `events tail`.
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub struct EventFilterArgs {
     /// Start at this local time or age: 03:00, "2026-12-24 03:00", 90m or now
@@ -74,7 +73,6 @@ impl EventFilterArgs {
     }
 }
 
-/// Prints at most `count` events.
 pub fn run(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow::Result<Exit> {
     let until = match filter.end() {
         Ok(until) => until,

@@ -12,7 +12,6 @@ use self::history::EventFilterArgs;
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 
-/// The `events` family.
 #[derive(Debug, Subcommand)]
 pub enum EventsCommand {
     /// Print events as they happen, or those of a past period

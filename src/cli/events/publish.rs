@@ -35,7 +35,6 @@ Exit codes: 0 --once has sent all, 1 refused, denied by the broker, or a file ca
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Options of `events publish`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("receiver").required(true)))]
 pub struct PublishArgs {

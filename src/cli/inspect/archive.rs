@@ -30,7 +30,6 @@ struct ArchiveReport {
 struct ArchiveCheck {
     /// The number of intact batches, counted from the newest.
     whole_batches: u64,
-    /// The number of jobs in the intact batches.
     whole_jobs: u64,
     whole_bytes: u64,
     /// The number of intact batches that are in the state but not yet in a file.

@@ -14,7 +14,6 @@ use riftmesh_storage::inspect::StoppedNode;
 
 use crate::cli::Exit;
 
-/// The `inspect` family.
 #[derive(Debug, Subcommand)]
 pub enum InspectCommand {
     /// Show the Raft log: vote, commit index, range and last entries
@@ -66,7 +65,6 @@ pub fn run(command: &InspectCommand) -> anyhow::Result<Exit> {
     }
 }
 
-/// Options shared by all `inspect` commands.
 #[derive(Debug, Clone, Args)]
 pub struct NodeArgs {
     /// Data directory of a stopped node

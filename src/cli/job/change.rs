@@ -52,7 +52,6 @@ its state does not allow it, 3 no node answered, 4 outcome unknown"
     )
 }
 
-/// Options of `job cancel`, `job retry` and `job release`.
 #[derive(Debug, Args)]
 pub struct JobsArgs {
     /// Job ids, such as `j42 j43`, or `j42.7` for a member of an array; without them, filters select the jobs
@@ -93,7 +92,6 @@ impl JobChange {
         }
     }
 
-    /// Returns the verb and its past participle.
     fn verb(self) -> (&'static str, &'static str) {
         match self {
             Self::Cancel => ("cancel", "cancelled"),

@@ -27,7 +27,6 @@ use self::submit::SubmitArgs;
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 
-/// The `job` family.
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
     /// List tasks, arrays, self-play, training and matches, newest first
@@ -162,7 +161,6 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
     }
 }
 
-/// Options of `job exec`.
 #[derive(Debug, Default, Args)]
 pub struct ExecArgs {
     /// Own this GPU and run assignments until stdin closes

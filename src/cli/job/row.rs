@@ -36,7 +36,6 @@ impl JobRow {
         self.configuration.is_none()
     }
 
-    /// True if one node holds the job now.
     pub fn is_held(&self) -> bool {
         matches!(self.phase, JobPhase::Leased | JobPhase::Cancelling) && !self.is_array
     }

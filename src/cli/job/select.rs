@@ -25,7 +25,6 @@ pub const LISTED_MAX: u32 = 1_000;
 const SHORT_LIST_MAX: u32 = 128;
 const LONG_LIST_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The filters of every list of jobs.
 #[derive(Debug, Clone, Default, Args)]
 pub struct JobFilterArgs {
     /// Only built-in jobs of this kind
@@ -68,7 +67,6 @@ impl JobFilterArgs {
     }
 }
 
-/// Options that select jobs of the queue.
 #[derive(Debug, Clone, Args)]
 pub struct JobSelection {
     #[command(flatten)]
@@ -82,7 +80,6 @@ pub struct JobSelection {
 }
 
 impl JobSelection {
-    /// The ids of the options.
     pub const OPTIONS: [&str; 8] = [
         "kind",
         "state",
@@ -98,7 +95,6 @@ impl JobSelection {
         self.tasks || self.task.is_some()
     }
 
-    /// Returns the selection with the id of its node.
     pub fn resolved(&self, ask: &AskArgs) -> Result<Self, AskError> {
         let mut resolved = self.clone();
         if let Some(node) = &mut resolved.filter.node {

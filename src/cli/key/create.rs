@@ -18,7 +18,6 @@ use super::store::KeyStore;
 use crate::cli::Exit;
 use crate::output::{eprint_line, json, prepare_for_secret, print_line};
 
-/// Options of `key create`.
 #[derive(Debug, Args)]
 pub struct NewKeyArgs {
     /// The rights to grant: read (look), play (ask for moves), submit (both, and run its tenant's jobs), admin (all)
@@ -44,7 +43,6 @@ pub struct NewKeyArgs {
     store: KeyStore,
 }
 
-/// The `--json` output for a new key.
 #[derive(Serialize)]
 struct Created<'a> {
     key: String,
@@ -108,7 +106,6 @@ pub fn store_and_print(
     Ok(Exit::Ok)
 }
 
-/// Options of `key rotate`.
 #[derive(Debug, Args)]
 pub struct RotateKeyArgs {
     /// Id or name, as shown by `key list`

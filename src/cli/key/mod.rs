@@ -17,7 +17,6 @@ use crate::cli::Exit;
 use crate::cli::common::query::{ask_and_print, print_done};
 use crate::output::{Table, or_dash, print_answer, print_line};
 
-/// The `key` family.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
     /// Create an API key. It is printed only once

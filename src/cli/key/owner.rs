@@ -8,7 +8,6 @@ use crate::cli::Exit;
 use crate::cli::common::address::AddressParser;
 use crate::output::{prepare_for_secret, print_line};
 
-/// Options of `key owner`.
 #[derive(Debug, Args)]
 pub struct OwnerArgs {
     /// HTTP address of a node on this machine; of several, the first

@@ -13,7 +13,6 @@ use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
 use crate::output::joined;
 
-/// Options of all `key` commands.
 #[derive(Debug, Args)]
 pub struct KeyStore {
     /// Manage the keys in this file, for `serve` without a cluster

@@ -24,7 +24,6 @@ Examples:
   riftmesh learn remove hexagonal_4p
 Exit codes: 0 done, 1 refused, 3 no node answered, 4 outcome unknown";
 
-/// Returns the keys and examples of `learn set`.
 pub fn set_help() -> String {
     let rows = KEYS.iter().map(|key| {
         let text = format!("{} Takes {}.", key.help, key.takes);
@@ -66,7 +65,6 @@ struct Writer {
     ask: AskArgs,
 }
 
-/// Options of `learn set`.
 #[derive(Debug, Args)]
 pub struct SetValueArgs {
     /// A configuration such as hex8_2p, or `all` for those without a value of their own
@@ -85,7 +83,6 @@ pub struct SetValueArgs {
     writer: Writer,
 }
 
-/// Options of `learn unset`.
 #[derive(Debug, Args)]
 pub struct UnsetValueArgs {
     /// A configuration such as hex8_2p, or `all`
@@ -97,7 +94,6 @@ pub struct UnsetValueArgs {
     writer: Writer,
 }
 
-/// Options of `learn add`, `pause`, `resume` and `remove`.
 #[derive(Debug, Args)]
 pub struct ListChangeArgs {
     /// Configurations with optional weights, such as `hex8_2p,square8_2p=2`, or `all`

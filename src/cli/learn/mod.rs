@@ -12,7 +12,6 @@ use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
 
-/// The `learn` family.
 #[derive(Debug, Subcommand)]
 pub enum LearnCommand {
     /// List the configurations with their shares of time, and the reason for each

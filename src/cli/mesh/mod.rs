@@ -16,7 +16,6 @@ use crate::cli::common::address::ignoring_login;
 use crate::cli::common::query::{AskArgs, print_of_node};
 use crate::output::print_text;
 
-/// The `mesh` family.
 #[derive(Debug, Subcommand)]
 pub enum MeshCommand {
     /// Measure QUIC round-trip times from the node at --addr to another node

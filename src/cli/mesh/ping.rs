@@ -22,7 +22,6 @@ const PING_TIMEOUT_MS: u64 = 1_000;
 
 const PINGS_MAX: u32 = 10_000;
 
-/// Options of `mesh ping`.
 #[derive(Debug, Args)]
 pub struct PingArgs {
     /// Name or id of the node, as `riftmesh members` lists it

@@ -10,7 +10,6 @@ use crate::cli::Exit;
 use crate::cli::node::config_file;
 use crate::output::{eprint_line, json, print_line};
 
-/// Options of `mesh testify`.
 #[derive(Debug, Args)]
 pub struct TestifyArgs {
     /// Data directory of the crashed node. Default: the one in --config, or `riftmesh-node`

@@ -21,7 +21,6 @@ use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::local::output_dir::write_network;
 
-/// Arguments of `model export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
     /// Hash prefix, model number, `champion`, `latest` or `champion:hex8_2p`; for ONNX also a path with a `/`

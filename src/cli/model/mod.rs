@@ -21,7 +21,6 @@ use crate::cli::common::order::OrderArgs;
 use crate::cli::common::query::{AskArgs, percent_encode, print_done};
 use crate::cli::common::values::parse_configuration;
 
-/// The `model` family.
 #[derive(Debug, Subcommand)]
 pub enum ModelCommand {
     /// List models, newest first

@@ -84,7 +84,6 @@ pub fn print_models(models: &[ModelAnswer]) {
         .print();
 }
 
-/// Returns a state's display name and reason.
 pub fn state(model: &ModelAnswer) -> (&'static str, &str) {
     match &model.entry.state {
         ModelState::Candidate => ("candidate", ""),

@@ -75,7 +75,6 @@ pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
     }
 }
 
-/// Returns the file's `[task.NAME]` tables.
 pub fn tasks(path: &Path) -> anyhow::Result<TaskOffers> {
     #[derive(serde::Deserialize)]
     struct Tables {
@@ -113,7 +112,6 @@ impl FileError {
     }
 }
 
-/// The options of `node run`.
 struct Options(Command);
 
 impl Options {
@@ -145,7 +143,6 @@ impl Options {
         Ok(options.into_iter().map(OsString::from).collect())
     }
 
-    /// Converts one key and value to arguments.
     fn option(&self, key: &str, value: &DeValue<'_>) -> Result<(&Arg, Vec<String>), String> {
         let names = |option: &&Arg| {
             option
@@ -169,7 +166,6 @@ impl Options {
         }
     }
 
-    /// Applies [`normalize_lists`] to `words`.
     fn tidy(&self, words: Vec<String>) -> Vec<String> {
         let program = [OsString::from(self.0.get_name())].into_iter();
         let typed = program.chain(words.into_iter().map(OsString::from));

@@ -26,7 +26,6 @@ The drain status survives restarts; `node list` and `members` show it. Jobs save
 of --within and go on elsewhere. Stores copy its files, and do not count on its copies.
 Exit codes: 0 done (with --wait: the node holds no job, nor the last copy of a file), 1 refused or not in time, 3 no node answered, 4 outcome unknown";
 
-/// Options of `node drain`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = DRAIN_EXAMPLES)]
 pub struct DrainArgs {
@@ -83,7 +82,6 @@ pub fn undrain(args: &NamedNode) -> anyhow::Result<Exit> {
     print_done(&args.ask, &envelope, &line)
 }
 
-/// Options of `node retire`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Example, on a voter's machine:

@@ -28,7 +28,6 @@ use crate::output::{print_answer, print_line};
 
 pub use self::run::{RunArgs, cores, is_founded};
 
-/// The `node` family.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
     /// Run a node until it is interrupted
@@ -68,7 +67,6 @@ pub fn run(command: NodeCommand) -> anyhow::Result<Exit> {
     }
 }
 
-/// Options of `node allow`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -99,7 +97,6 @@ fn allow(args: &AllowArgs) -> anyhow::Result<Exit> {
 /// Longer than a voter waits for the node, so that its explanation arrives.
 const DEADLINE: Duration = Duration::from_secs(7);
 
-/// Options of `node logs`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

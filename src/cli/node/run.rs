@@ -57,7 +57,6 @@ Environment variables control logging (to stderr):
   RIFTMESH_LOG=info,riftmesh_raft=debug  more detail for one component
   RIFTMESH_LOG_FORMAT=json               one JSON object per line";
 
-/// Options of `node run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
     /// TOML file of further options, with the option names as keys: `listen = "10.0.0.1:7700"`, `seeds =
@@ -199,7 +198,6 @@ impl RunArgs {
         format!("no seed nodes: give --seeds, or `seeds = [\"10.0.0.1:7700\"]` in {file}")
     }
 
-    /// Replaces `--alone` by the options that it stands for.
     fn found_alone(&mut self) {
         let own = SocketAddr::from((Ipv4Addr::LOCALHOST, self.http.port()));
         self.listen.get_or_insert(HostAddress::Ip(own));
@@ -221,7 +219,6 @@ impl RunArgs {
         Ok(role)
     }
 
-    /// Checks how the options go together.
     pub fn check(mut self) -> anyhow::Result<(NodeConfig, Selfplay)> {
         if self.alone {
             self.found_alone();

@@ -96,7 +96,6 @@ pub fn parse_silence(text: &str) -> Result<Millis, String> {
     ))
 }
 
-/// `--api` and its certificate.
 #[derive(Debug, Args)]
 pub struct ApiArgs {
     /// Also serve the API and the page over HTTPS at this address, such as `0.0.0.0:7443`, to callers with a key from
@@ -139,7 +138,6 @@ impl ApiArgs {
     }
 }
 
-/// A node's limits for files.
 #[derive(Debug, Args)]
 pub struct FileArgs {
     /// Room for copies of the cluster's files, such as `200GB`. Give it to workers that stay, not to

@@ -142,7 +142,6 @@ fn gpu(device: &DeviceReport) -> String {
     )
 }
 
-/// Options of `node list`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 `riftmesh members` shows how the nodes are connected.

@@ -17,7 +17,6 @@ use crate::output::count;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Options of a command that acts on one node.
 #[derive(Debug, Clone, Args)]
 pub struct NamedNode {
     /// Name or id of the node, as `riftmesh members` lists it

@@ -20,7 +20,6 @@ use crate::output::{eprint_line, print_answer, print_line};
 /// The interval at which an unfinished membership change is resent.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Options of the commands that change the Raft membership.
 #[derive(Debug, Clone, Args)]
 pub struct ChangeArgs {
     /// Name or id of the node, as `riftmesh members` lists it
@@ -81,7 +80,6 @@ pub fn send_until_done(
     }
 }
 
-/// Options of `raft remove-voter`.
 #[derive(Debug, Args)]
 pub struct RemoveVoterArgs {
     /// Remove it although it has the last copy of some files

@@ -11,7 +11,6 @@ use self::change::{ChangeArgs, change};
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, print_done};
 
-/// The `raft` family.
 #[derive(Debug, Subcommand)]
 pub enum RaftCommand {
     /// Show the voters and learners, their replication progress, and the responding node's log

@@ -6,7 +6,6 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 use serde::Serialize;
 
-/// Width and height of a chart, in pixels.
 const SIZE: (u32, u32) = (900, 520);
 
 /// The colour of grid lines, pale enough to stay behind the data.

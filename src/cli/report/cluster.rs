@@ -187,7 +187,6 @@ fn charts(points: &[CurvePointAnswer]) -> [(&'static str, Vec<Chart>); 5] {
     ]
 }
 
-/// Returns `games` in percent of the point's sample.
 fn share(point: &CurvePointAnswer, games: Option<&u32>) -> Option<f64> {
     let games = f64::from(games.copied().unwrap_or(0));
     (point.sampled_games > 0).then(|| 100.0 * games / f64::from(point.sampled_games))

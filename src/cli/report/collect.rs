@@ -43,7 +43,6 @@ pub struct ConfigurationFacts {
     pub networks: u64,
     /// The number of matches in journals. A replayed match counts once.
     pub matches: u64,
-    /// The loss curves of each training run.
     pub losses: Vec<Training>,
     /// Ratings over all matches, the best first. A network that was retrained in its folder counts as one player.
     pub ratings: Vec<RatedPlayer>,
@@ -57,7 +56,6 @@ pub struct ConfigurationFacts {
 pub struct CalibrationBin {
     /// The mean predicted win probability.
     pub expected: f64,
-    /// The actual win rate.
     pub won: f64,
     /// The number of samples: one per decision and player.
     pub count: u64,
@@ -71,7 +69,6 @@ struct Accumulator {
     networks: u64,
     losses: Trainings,
     pairings: Vec<Pairing<String>>,
-    /// Maps a job to its index in `pairings`.
     played: HashMap<JobId, usize>,
 }
 
@@ -183,7 +180,6 @@ impl Collector {
     }
 }
 
-/// Returns the folder of `file`, relative to `root`.
 fn name_of_folder(root: &Path, file: &Path) -> String {
     let folder = file.parent().unwrap_or(root);
     match folder.strip_prefix(root).unwrap_or(folder) {

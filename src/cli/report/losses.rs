@@ -48,7 +48,6 @@ impl Trainings {
         });
     }
 
-    /// Adds the validation losses of the manifest at `path` in `folder`.
     pub fn add_manifest(&mut self, folder: &str, path: &Path, manifest: &Manifest) {
         let training = if path.file_name().is_some_and(|name| name == "manifest") {
             self.training(folder, Some(manifest.seed))
@@ -97,7 +96,6 @@ impl Training {
     }
 }
 
-/// Returns the points of one head's curve.
 pub fn curve(heads: &Heads, head: &str) -> Vec<(f64, f64)> {
     let losses = heads.get(head).into_iter().flatten();
     losses.map(|(step, loss)| (*step as f64, *loss)).collect()

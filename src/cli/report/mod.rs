@@ -27,7 +27,6 @@ use crate::cli::common::values::parse_configuration;
 use crate::cli::ratings::{RatedPlayer, print_rated, reference_of};
 use crate::output::{eprint_line, print_answer, print_line, shown_or};
 
-/// Options of `report`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Segments and manifests are recognized by their contents, so a cluster's folder (`riftmesh up`) works as well as the

@@ -27,7 +27,6 @@ use crate::cli::common::remote::progress_bar;
 use crate::interrupt::stop_flag;
 use crate::output::{count, eprint_line, print_line};
 
-/// Options of `rollout`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -62,7 +61,6 @@ pub struct RolloutArgs {
     ask: AskArgs,
 }
 
-/// A line of the output.
 #[derive(Serialize)]
 struct Outcome<'a> {
     node: NodeId,

@@ -27,7 +27,6 @@ impl Stage {
     }
 }
 
-/// The nodes that have yet to restart.
 pub struct RolloutPlan {
     needs_trial: bool,
     voters: Vec<MemberAnswer>,

@@ -10,7 +10,6 @@ use clap::Subcommand;
 
 use crate::cli::Exit;
 
-/// The `rules` family.
 #[derive(Debug, Subcommand)]
 pub enum RulesCommand {
     /// Replay recorded games and check their legal moves, positions and results

@@ -8,7 +8,6 @@ use serde::Serialize;
 use crate::cli::Exit;
 use crate::output::{Table, print_answer, print_line};
 
-/// Options of `rules perft`.
 #[derive(Debug, Args)]
 pub struct PerftArgs {
     /// Board and players, such as `hex8_2p`

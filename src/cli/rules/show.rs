@@ -12,10 +12,8 @@ use crate::cli::Exit;
 use crate::cli::common::records::read_game;
 use crate::output::{Table, ink, json, print_line};
 
-/// The prefix of a position's canonical text.
 const TEXT_START: &str = "RR1;";
 
-/// Options of `rules show`.
 #[derive(Debug, Args)]
 pub struct ShowArgs {
     /// A position as text (`RR1;...`), a file of recorded games, or a configuration such as `hex8_2p` for its start

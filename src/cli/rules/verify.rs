@@ -216,7 +216,6 @@ impl Verification {
     }
 }
 
-/// Records a problem, up to [`PROBLEMS_SHOWN`].
 fn note(problems: &mut Vec<String>, path: &Path, text: &str) {
     if problems.len() < PROBLEMS_SHOWN {
         problems.push(format!("{}: {text}", path.display()));

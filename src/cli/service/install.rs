@@ -38,7 +38,6 @@ const ENOUGH: [&str; 5] = ["--join", "--found", "--credential", "--alone", "--he
 /// A node gives up joining after a minute, and says why.
 const READY_WITHIN: Duration = Duration::from_secs(90);
 
-/// Options of `service install`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -26,7 +26,6 @@ const UNITS: [(&str, &str); 2] = [
     ),
 ];
 
-/// The `service` family.
 #[derive(Debug, Subcommand)]
 pub enum ServiceCommand {
     /// Turn the options of `node run` into a running systemd service

@@ -16,7 +16,6 @@ use crate::cli::common::normalize::normalize_lists;
 use crate::cli::common::parsers::with_value_parsers;
 use crate::cli::node::RunArgs;
 
-/// The contents of the service's folder of settings.
 pub struct ServiceFiles {
     /// The keys of `node.toml`.
     pub options: Table,

@@ -19,7 +19,6 @@ use crate::output::{eprint_line, print_answer};
 
 pub use self::restored_node::{RestoreAnswer, RestoreTarget, RestoredNode, SavedState};
 
-/// The `snapshot` family.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     /// Save the state of a running voter in a file

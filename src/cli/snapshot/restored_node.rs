@@ -19,7 +19,6 @@ use serde::Serialize;
 
 use crate::output::{eprint_line, print_line, print_text};
 
-/// The options that both kinds of restore take.
 #[derive(Debug, Args)]
 pub struct RestoreTarget {
     /// Data directory of the new node: empty, or missing

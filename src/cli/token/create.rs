@@ -27,7 +27,6 @@ use crate::output::{count, eprint_line, json, prepare_for_secret, print_line};
 /// Nine voters with four addresses each.
 const SEEDS_MAX: usize = 36;
 
-/// Options of `token create`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -50,7 +49,6 @@ pub struct CreateTokenArgs {
     ask: AskArgs,
 }
 
-/// Whom a token admits.
 #[derive(Debug, Args)]
 pub(super) struct TokenTerms {
     /// Role of the nodes that join with the token. A voter is handed the cluster's credential
@@ -76,9 +74,7 @@ struct Created<'a> {
     uses: u32,
     expires: Millis,
     rights: &'a NodeRights,
-    /// The voters' addresses.
     seeds: &'a [String],
-    /// The command that joins.
     command: String,
 }
 

@@ -17,7 +17,6 @@ use crate::output::{Table, joined};
 
 pub use self::invitation::{Invitation, invite};
 
-/// The `token` family.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
     /// Create a join token. It is printed only once, and anyone who has it can join. Run this on a voter's machine

@@ -55,7 +55,7 @@ struct Call<'a, T> {
 
 /// A client of the HTTP API that every node serves. Queries and orders return or fail within two seconds, unless the
 /// client [waits at rate limits](ApiClient::with_patience). Without a key of its own, it shows a node of this machine
-/// [its owner's key](crate::owner_key), if the user may read that.
+/// [its owner's key](crate::owner_key), if the user may read that. Every call fails with a [`CallFailure`].
 #[derive(Debug, Clone)]
 pub struct ApiClient {
     /// The `host:port` of each node, or the error from parsing the addresses.
@@ -174,17 +174,11 @@ impl ApiClient {
     }
 
     /// Sends `GET path`, such as `/v1/status`, and returns the response.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Envelope<T>, AskError> {
         self.get_within(path, DEADLINE)
     }
 
     /// Like [`ApiClient::get`], but with another deadline, for responses of many megabytes.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn get_within<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -208,9 +202,6 @@ impl ApiClient {
     }
 
     /// Like [`ApiClient::get`], but also returns a client that talks only to the node that responded.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn get_and_pin<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -225,9 +216,6 @@ impl ApiClient {
 
     /// Sends `POST path` with a JSON body. The request must be idempotent, because it is resent to the next node if one
     /// does not respond. Use [`ApiClient::order`] for orders.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -237,9 +225,6 @@ impl ApiClient {
     }
 
     /// Like [`ApiClient::post`], but with another deadline, for requests that take long.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn post_within<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -267,9 +252,6 @@ impl ApiClient {
 
     /// Sends `POST path` with a binary body. The request must be idempotent, because it is resent to the next node if
     /// one does not respond.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn upload<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -279,9 +261,6 @@ impl ApiClient {
     }
 
     /// Like [`Self::upload`], with another deadline.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn upload_within<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -307,26 +286,17 @@ impl ApiClient {
     }
 
     /// Sends an order. Retries with the same id are deduplicated.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn order(&self, id: OrderId, order: &Order) -> Result<Envelope<OrderAnswer>, AskError> {
         let path = format!("/v1/orders{}", id.mark());
         self.post(&path, &OrderRequest::new(id, order.clone()))
     }
 
     /// Sends an order under a new id, for a caller that need not repeat it under the same id.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn new_order(&self, order: &Order) -> Result<Envelope<OrderAnswer>, AskError> {
         self.order(self.new_id(order), order)
     }
 
     /// Downloads `path`, at most `max` bytes, from the first node that serves it.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn download(&self, path: &str, max: u64) -> Result<Vec<u8>, AskError> {
         let call = Call {
             path,
@@ -379,9 +349,6 @@ impl ApiClient {
     }
 
     /// Opens a streaming response from the first node that accepts the request. Reading has no deadline.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub fn stream(&self, path: &str) -> Result<impl BufRead + use<>, AskError> {
         let call = Call {
             path,

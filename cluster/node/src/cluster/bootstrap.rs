@@ -18,7 +18,6 @@ use crate::runtime::config::reach::NodeAddresses;
 use crate::runtime::mutex::Mutex;
 
 const ROUND: Duration = Duration::from_millis(300);
-/// The timeout for a request to one seed.
 const CALL: Duration = Duration::from_millis(1_000);
 /// Introductions expire after this time.
 const FRESH: Duration = Duration::from_secs(3);

@@ -10,7 +10,6 @@ pub mod scheduler;
 use riftmesh_base::NodeId;
 use riftmesh_raft::RaftStatus;
 
-/// Returns the members of Raft that have a vote.
 pub(crate) fn voters(status: &RaftStatus) -> Vec<NodeId> {
     let voters = status.members.iter().filter(|member| member.voter);
     voters.map(|member| member.node).collect()

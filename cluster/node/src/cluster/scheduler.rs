@@ -96,7 +96,6 @@ pub(crate) struct Scheduler {
     pub raft: RaftNode,
     pub cluster: ClusterId,
     pub client: NodeClient,
-    /// The settings with which a new cluster begins.
     pub first_settings: Vec<Body>,
 }
 

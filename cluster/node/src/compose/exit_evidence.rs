@@ -30,7 +30,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct SupervisedNode {
     pub dir: PathBuf,
-    /// The cluster credential file, if the node is started with one.
     pub credential: Option<PathBuf>,
     pub seeds: Vec<SocketAddr>,
 }

@@ -71,7 +71,6 @@ pub struct Collector {
 pub struct Sweep {
     pub policy: FilePolicy,
     pub standings: Vec<(BlobHash, Option<FileStanding>)>,
-    /// The bytes to free.
     pub excess: u64,
     pub now: Millis,
     /// A moment before the standings were asked for.

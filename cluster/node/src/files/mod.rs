@@ -138,7 +138,6 @@ impl BlobAccess {
             .ok()
     }
 
-    /// Stores a file durably and returns its hash and size.
     pub async fn keep(&self, file: PathBuf) -> anyhow::Result<(BlobHash, u64)> {
         let store = Arc::clone(&self.store);
         let (hash, bytes) = tokio::task::spawn_blocking(move || store.put_file(&file)).await??;
@@ -146,7 +145,6 @@ impl BlobAccess {
         Ok((hash, bytes))
     }
 
-    /// Stores bytes durably and returns their hash.
     pub async fn put_bytes(&self, bytes: Vec<u8>) -> anyhow::Result<BlobHash> {
         let (store, size) = (Arc::clone(&self.store), bytes.len() as u64);
         let hash = tokio::task::spawn_blocking(move || store.put(&bytes)).await??;
@@ -178,7 +176,6 @@ impl BlobAccess {
         Ok(inventory.archive_bytes)
     }
 
-    /// Returns the voters that gossip has not lost.
     pub fn running_voters(&self) -> Vec<Holder> {
         let members = self.mesh.iter().flat_map(|mesh| mesh.members());
         let voters = members.filter(|it| it.role == Some(Role::Voter) && !it.state.is_gone());

@@ -96,7 +96,6 @@ impl StoreFleet {
         self.copies(record) < self.needed(record) && self.has_running_holder(record)
     }
 
-    /// Returns the number of stores that should hold a file.
     pub fn wanted(&self, record: &FileRecord) -> usize {
         let stores = self
             .stores
@@ -202,7 +201,6 @@ impl StoreFleet {
         running
     }
 
-    /// Returns what `node`'s copy of a file is worth.
     pub fn worth(
         &self,
         node: NodeId,

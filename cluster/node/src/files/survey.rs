@@ -140,7 +140,6 @@ impl FileSurvey {
         }
     }
 
-    /// Returns the holders of a file, running or not.
     pub fn holders(&self, file: BlobHash) -> &[NodeId] {
         self.table.get(file).map_or(&[], |record| &record.holders)
     }

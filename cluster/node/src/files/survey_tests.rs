@@ -142,7 +142,6 @@ impl World {
         self.fleet.stores[store as usize - 1].is_draining = true;
     }
 
-    /// Carries out all orders, and returns their number.
     fn settle(&mut self) -> usize {
         let mut copied = 0;
         while let Some((node, orders)) = self.survey().orders.pop_first() {

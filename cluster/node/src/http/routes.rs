@@ -102,7 +102,6 @@ fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
 }
 
 impl HttpHandlers {
-    /// Makes a route that answers a fixed query with an `A`.
     pub fn route<A: JsonSchema>(&self, path: &'static str, scope: Scope, query: Query) -> Route {
         let handler = move |reader: Reader| async move { reader.answer(query).await.map(json) };
         RouteMaker(self.clone())

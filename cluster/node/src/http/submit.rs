@@ -31,7 +31,6 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     vec![route]
 }
 
-/// The schema of the body.
 struct JobTexts;
 
 impl JsonSchema for JobTexts {

@@ -19,7 +19,6 @@ impl Viewer {
         self.is_admin || self.tenant == tenant
     }
 
-    /// Returns the tenant for which a request acts.
     pub fn acting_for(&self, named: Option<&str>) -> Result<String, AnswerError> {
         match named {
             Some(tenant) if !self.sees(tenant) => Err(AnswerError::Forbidden(
@@ -77,7 +76,6 @@ impl Viewer {
 #[derive(Debug, Clone)]
 pub struct ResolvedFilter {
     pub given: ListFilter,
-    /// The nodes that have the given name or id.
     nodes: Option<Vec<NodeId>>,
     /// The given date in cluster time, or zero.
     pub since: Millis,

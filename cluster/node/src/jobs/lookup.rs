@@ -19,7 +19,6 @@ use super::sessions::LiveProgress;
 use super::task_view;
 
 pub const JOBS_LISTED_MAX: u32 = 1_000;
-/// A page ends with the job that reaches this size.
 const PAGE_BYTES: usize = MESSAGE_BYTES_MAX / 4;
 
 /// Describes a job that the caller may see. Only the jobs that a workload defines by name have no description.

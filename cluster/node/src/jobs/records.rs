@@ -8,7 +8,6 @@ use riftmesh_statemachine::job::{JobRecord, StoredJob};
 
 use super::sessions::LiveProgress;
 
-/// Returns the name of a node, or its id if the roster lacks it.
 pub(crate) fn node_name(state: &State, node: NodeId) -> String {
     let entry = state.node(node);
     entry.map_or_else(|| node.to_string(), |entry| entry.record.name.clone())

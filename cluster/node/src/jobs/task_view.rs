@@ -152,7 +152,6 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
     view
 }
 
-/// Describes what was found of `job` or of its member.
 pub fn describe_found(
     state: &State,
     live: &LiveProgress,

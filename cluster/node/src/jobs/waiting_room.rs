@@ -21,7 +21,6 @@ use crate::runtime::mutex::Mutex;
 
 /// Waits end at multiples of this time, because waking the threads for one answer costs more than the answer.
 const WAIT_STEP: Duration = Duration::from_millis(100);
-/// The step for the longer waits of a crowded room.
 const CROWDED_WAIT_STEP: Duration = Duration::from_millis(500);
 /// The mean time between the calls of all waiting workers, which a crowded room keeps by lengthening the waits.
 const CALL_INTERVAL: Duration = Duration::from_millis(5);
@@ -46,7 +45,6 @@ pub struct WaitingRoom {
 struct Workers {
     /// Keyed by arrival order.
     waiting: BTreeMap<u64, Waiting>,
-    /// The key of each node in `waiting`.
     places: BTreeMap<NodeId, u64>,
     /// The woken workers, with their wake-up times.
     woken: BTreeMap<NodeId, (IdleWorker, Instant)>,
@@ -71,7 +69,6 @@ impl Workers {
 
 struct Waiting {
     worker: IdleWorker,
-    /// The worker's checked claim.
     claim: Command,
     wake: oneshot::Sender<()>,
 }

@@ -28,7 +28,6 @@ pub fn unavailable(error: impl std::fmt::Display) -> AnswerError {
     AnswerError::Unavailable(format!("{error:#}"))
 }
 
-/// Converts an answer to the response for another node.
 pub fn to_response(answer: Answer) -> Response {
     match answer {
         Ok(json) => Response::Answer { json },

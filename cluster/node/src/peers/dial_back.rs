@@ -36,7 +36,6 @@ fn packet(nonce: u64) -> [u8; 32] {
     riftmesh_base::BlobHash::of(&nonce.to_be_bytes()).0
 }
 
-/// Answers [`Request::DialBack`].
 pub async fn answer(address: SocketAddr, nonce: u64) -> Response {
     let socket = match UdpSocket::bind(any_port_like(address)).await {
         Ok(socket) => socket,

@@ -111,7 +111,6 @@ impl QueryHandler {
         Arc::clone(&self.workload)
     }
 
-    /// Answers the query of another node.
     pub async fn answer(self: &Arc<Self>, query: Query) -> Answer {
         if self.confirm().await == ReadMode::Stale {
             return self.answer_unconfirmed(query).await;
@@ -125,7 +124,6 @@ impl QueryHandler {
         }
     }
 
-    /// Answers another node's request for a page of jobs.
     pub async fn job_page(self: &Arc<Self>, query: JobListQuery) -> Answer {
         let mode = self.confirm().await;
         let _permit = self.permits.acquire().await.map_err(unavailable)?;

@@ -14,7 +14,6 @@ use crate::runtime::config::hosts::{HostList, SHORT_TTL};
 
 /// The head start of each seed over the next. A token may list addresses that this machine cannot reach.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// The timeout for a join request to one voter.
 const ASK_MAX: Duration = Duration::from_secs(12);
 /// The total timeout for joining. The node then exits, and its supervisor restarts it.
 const JOIN_MAX: Duration = Duration::from_secs(60);
@@ -26,7 +25,6 @@ enum JoinOutcome {
     Retry(String),
 }
 
-/// Returns the reply that admits the node.
 pub async fn ask(
     seeds: &HostList,
     token: &JoinToken,

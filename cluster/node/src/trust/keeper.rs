@@ -135,7 +135,6 @@ impl CertificateKeeper {
         Arc::clone(&self.refusals)
     }
 
-    /// Returns the DER certificates of the authorities that this node trusts.
     pub async fn authorities(&self) -> Vec<Vec<u8>> {
         self.credential.lock().await.authorities()
     }

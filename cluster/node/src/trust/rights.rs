@@ -26,7 +26,6 @@ declare! {
 /// The task that runs functions which come with its jobs.
 const PYTHON_TASK: &str = "python";
 
-/// Returns the job and fencing token of a worker's report.
 fn report_of(body: &Body) -> Option<(JobId, FencingToken)> {
     match body {
         Body::Progress { job, token, .. }

@@ -22,7 +22,6 @@ use crate::peers::protocol::{AuthorityState, Request, Response};
 use riftmesh_httpd::answer::AnswerError;
 
 const TRUSTED_MAX: usize = 2;
-/// The timeout for the read barrier.
 const CURRENT_MAX: Duration = Duration::from_secs(2);
 /// The timeout for starting a rotation, which leaves time to answer the operator within two seconds.
 const BEGIN_MAX: Duration = Duration::from_millis(1_400);

@@ -25,7 +25,6 @@ impl Issuer {
 }
 
 impl CertificateKeeper {
-    /// Returns the public certificates of the trusted authorities as PEM.
     pub async fn authorities_pem(&self) -> String {
         self.credential.lock().await.authorities_pem()
     }

@@ -108,7 +108,6 @@ impl VoterService {
         }))
     }
 
-    /// Commits one entry.
     async fn commit(&self, bodies: Vec<Body>) -> anyhow::Result<()> {
         let commands = bodies
             .into_iter()

@@ -53,7 +53,6 @@ struct DeviceState {
     has_preempted: bool,
     /// True while the node's disk has less than its reserve.
     is_disk_short: bool,
-    /// The time at which its last job ended.
     last_used: Option<Instant>,
 }
 

@@ -50,7 +50,6 @@ impl Endings {
         self.queue.front().map(|ending| ending.at)
     }
 
-    /// Returns the endings for the next exchange.
     pub fn send(&mut self) -> Vec<Body> {
         let (mut bodies, mut bytes) = (Vec::new(), 0);
         for ending in self.queue.iter().take(ENDINGS_MAX) {

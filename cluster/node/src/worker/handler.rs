@@ -43,7 +43,6 @@ pub struct PreparedJob {
 pub struct CompletedJob {
     /// Its outputs, whose files are stored on this node.
     pub outputs: Vec<Output>,
-    /// The processor time of this attempt, if it is known.
     pub processor: Option<Millis>,
 }
 

@@ -74,7 +74,6 @@ pub struct AgentConfig {
     /// The memory in MiB that jobs may reserve on the GPUs, or zero.
     pub gpu_memory_mib: u32,
     pub labels: BTreeSet<String>,
-    /// True if the devices are GPUs.
     pub cuda: bool,
     pub devices: Arc<WorkerDevices>,
     /// The time that jobs get to save their work when the node stops.

@@ -292,7 +292,6 @@ impl Session {
         self.endings = Endings::default();
     }
 
-    /// Aborts the jobs that have not ended.
     pub async fn abort(mut self) {
         self.jobs.shutdown().await;
     }

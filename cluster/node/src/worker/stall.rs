@@ -13,7 +13,6 @@ const GAP_MAX: Millis = Millis(5 * CHECK_INTERVAL.0);
 pub struct JobLimits {
     /// The minimum time without output before the job counts as hung. `None` lets it be silent.
     pub silence: Option<Millis>,
-    /// The limit on running time, if any.
     pub time: Option<Millis>,
 }
 

@@ -29,9 +29,7 @@ pub struct Addressed<T> {
 #[serde(rename_all = "kebab-case", tag = "say")]
 pub enum ChildLine {
     Progress {
-        /// The games or steps completed.
         done: u64,
-        /// The games or steps planned.
         total: u64,
     },
     /// A heartbeat. A child that sends nothing for too long is considered hung.
@@ -42,7 +40,9 @@ pub enum ChildLine {
         made: serde_json::Value,
     },
     /// The job has written a checkpoint and keeps running.
-    Saved { saved: Saved },
+    Saved {
+        saved: Saved,
+    },
     /// The job stopped because it was asked to. A runner for one job exits with 1 next.
     Stopped {
         /// The checkpoint to resume from, or `None` if the job must start from scratch.
@@ -86,7 +86,6 @@ impl ChildLine {
 pub struct DeviceTotals {
     /// The time for which it computed, by its own clock.
     pub busy_seconds: f64,
-    /// The batches that it computed.
     pub batches: u64,
     /// The positions that searches asked for.
     pub positions: u64,
@@ -111,6 +110,5 @@ impl DeviceTotals {
 pub struct Saved {
     /// A file in the job's scratch directory.
     pub file: PathBuf,
-    /// The games or steps completed.
     pub done: u64,
 }

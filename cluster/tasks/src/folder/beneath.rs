@@ -10,7 +10,6 @@ use rustix::io::Errno;
 
 const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
 
-/// Opens the folder `path`, which lies in `base`.
 pub(super) fn open_folder(base: &Path, path: &Path, creates: bool) -> io::Result<OwnedFd> {
     let mut folder = open(base, FOLDER, Mode::empty())?;
     for part in path.strip_prefix(base).map_err(io::Error::other)? {

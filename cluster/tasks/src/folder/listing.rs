@@ -14,7 +14,6 @@ use super::{FolderError, FolderLayout, check_counts, check_name, invalid, link_t
 pub struct FolderListing {
     /// The files, each with its path.
     pub files: Vec<(String, PathBuf)>,
-    /// Their total size.
     pub bytes: u64,
     pub layout: FolderLayout,
     /// Messages about entries that a job's folder keeps in another form, or need not keep.

@@ -27,7 +27,6 @@ pub use self::pack::{FolderPacker, copy_file, piece_buffer, unpack};
 pub const PIECE_BYTES_MAX: u64 = 16 << 20;
 /// The most pieces in a folder, which is 64 GiB.
 pub const PIECES_MAX: usize = 4_096;
-/// The most files in a folder, with its links and empty folders.
 pub const FILES_MAX: usize = 50_000;
 pub const ENCODED_BYTES_MAX: u64 = 16 << 20;
 
@@ -240,7 +239,6 @@ impl FolderManifest {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Returns the pieces in the order of the stream.
     pub fn pieces(&self) -> &[FolderPiece] {
         &self.pieces
     }
@@ -266,7 +264,6 @@ impl FolderManifest {
         has_files || self.layout.has_folder(folder)
     }
 
-    /// Returns the files below a subfolder.
     pub fn files_under(&self, folder: &str) -> &[FolderFile] {
         under(&self.files, folder)
     }

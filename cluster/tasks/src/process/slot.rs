@@ -172,7 +172,6 @@ impl ProgramSlot {
             && is_silent(&self.channel)
     }
 
-    /// Gives the program a job, which is one line of JSON.
     pub async fn begin(&mut self, mut job: Vec<u8>) -> io::Result<()> {
         job.push(b'\n');
         if self.is_warm {
@@ -189,7 +188,6 @@ impl ProgramSlot {
         Ok(())
     }
 
-    /// Sends SIGTERM to the program's process group.
     pub async fn terminate(&mut self) {
         self.signal(Order::Terminate).await;
     }

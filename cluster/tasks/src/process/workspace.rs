@@ -22,12 +22,10 @@ impl Workspace {
         &self.0
     }
 
-    /// Returns the program's working directory.
     pub fn job(&self) -> PathBuf {
         self.0.join("job")
     }
 
-    /// Returns its `HOME` and `TMPDIR`.
     pub fn home(&self) -> PathBuf {
         self.0.join("home")
     }

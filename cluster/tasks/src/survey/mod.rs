@@ -74,7 +74,6 @@ const HOME_KEYS: [&str; 4] = [
 pub struct AllowedPaths {
     /// Folders in which the program sees the names.
     pub list: BTreeSet<OsString>,
-    /// Paths that it may read and run.
     pub read: BTreeSet<OsString>,
     /// Paths that it may also change.
     pub write: BTreeSet<OsString>,

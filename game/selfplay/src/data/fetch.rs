@@ -12,7 +12,6 @@ use riftmesh_node::peers::client::{NodeClient, deadlines};
 use riftmesh_node::peers::gossip::SharedMesh;
 use riftmesh_node::peers::protocol::{Holder, Request, Response};
 
-/// Asks any voter.
 pub(super) async fn ask<T: DeserializeOwned>(
     client: &NodeClient,
     query: DataQuery,

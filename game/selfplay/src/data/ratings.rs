@@ -23,7 +23,6 @@ pub struct RatingInput {
     name: ConfigurationName,
     pairs: Vec<PairView>,
     models: BTreeMap<BlobHash, Contender>,
-    /// The number of the first champion in the curves.
     first: Option<u32>,
     /// The last rating that the curves have of each champion.
     recorded: BTreeMap<u32, (i64, u64)>,
@@ -231,7 +230,6 @@ impl RatingCache {
     }
 }
 
-/// Returns the score of a pair's first player.
 fn score_of(pair: &PairView) -> MatchScore {
     let games = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
     MatchScore::new(

@@ -16,9 +16,7 @@ pub struct StateFacts {
     /// Cluster time, including the time since the last entry.
     pub now: Millis,
     pub configurations: Vec<RatedConfiguration>,
-    /// The newest leased jobs.
     pub running: Vec<Arc<StoredJob>>,
-    /// The newest completed evaluation jobs.
     pub matches: Vec<Arc<StoredJob>>,
 }
 

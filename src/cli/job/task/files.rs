@@ -33,7 +33,6 @@ It waits until the job has ended. The files of an array's member 7 go to the sub
 The same command goes on after an interruption, and skips the files that are there.
 Exit codes: 0 fetched, 1 the job has failed, or a different file is in the way, 3 no voter answered";
 
-/// Options of `job files`.
 #[derive(Debug, Args)]
 pub struct FilesArgs {
     /// Job id, such as `j42`, or `j42.7` for a member of an array
@@ -45,7 +44,6 @@ pub struct FilesArgs {
     ask: AskArgs,
 }
 
-/// Options of `job fetch`.
 #[derive(Debug, Args)]
 pub struct FetchArgs {
     #[command(flatten)]
@@ -70,7 +68,6 @@ impl FilesArgs {
     }
 }
 
-/// Runs `job files`.
 pub fn list(args: &FilesArgs) -> anyhow::Result<Exit> {
     let client = client(&args.ask);
     if args.ask.json {
@@ -170,7 +167,6 @@ fn chosen(mut entries: Vec<FileInfo>, names: &[String]) -> anyhow::Result<Vec<Fi
     Ok(chosen)
 }
 
-/// Runs `job fetch`.
 pub fn fetch(args: &FetchArgs) -> anyhow::Result<Exit> {
     let (client, id, kind) = (client(&args.job.ask), args.job.id, args.job.kind());
     let job = (kind == FolderKind::Output)

@@ -18,7 +18,6 @@ Examples:
 A log is that of the last attempt. A long one keeps its first 256 KiB and its last 768 KiB.
 Exit codes: 0 shown, 1 there is no such task, 3 no voter answered";
 
-/// Options of `job logs`.
 #[derive(Debug, Args)]
 pub struct TaskLogsArgs {
     /// Job id, such as `j42`, or `j42.7` for a member of an array

@@ -29,7 +29,6 @@ pub struct JobArgs {
     ask: AskArgs,
 }
 
-/// Options of `job delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
     /// Job ids, such as `j42`

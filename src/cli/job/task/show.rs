@@ -33,7 +33,6 @@ fn members(counts: ArrayCounts) -> String {
     format!("{}: {}", counts.count, joined(parts, ", "))
 }
 
-/// Returns the start of a long value.
 fn shortened(json: &JsonText) -> String {
     match json.as_str().char_indices().nth(SHOWN_MAX) {
         Some((end, _)) => format!("{}... (--json has all)", &json.as_str()[..end]),

@@ -22,7 +22,6 @@ use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, print_done};
 use crate::output::eprint_line;
 
-/// The options that only built-in jobs have.
 const BUILT_IN: [&str; 6] = [
     "file",
     "configuration",
@@ -32,7 +31,6 @@ const BUILT_IN: [&str; 6] = [
     "repeat",
 ];
 
-/// The options of `job submit` for users' own programs.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Tasks")]
 #[group(requires = "task", conflicts_with_all = BUILT_IN)]
@@ -153,7 +151,6 @@ impl TaskArgs {
         self.task.is_some()
     }
 
-    /// Submits the task with the options that it shares with other jobs.
     pub fn submit(self, job: JobText, gives_way: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
         if job.key.is_some() {
             eprint_line(

@@ -41,7 +41,6 @@ use crate::peers::answer::{invalid, unavailable};
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::{Request, Response};
 
-/// The number of uploads that a node has in memory.
 pub const UPLOADS_AT_ONCE: usize = 8;
 /// The time for which a read waits for a quorum. It spans an election.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);

@@ -41,7 +41,6 @@ impl Default for RecentReads {
 type Shared<T> = Result<Arc<T>, AnswerError>;
 
 impl TaskHandler {
-    /// Finds a job, or one of its members.
     pub(super) async fn locate<'a>(
         &self,
         state: &'a State,

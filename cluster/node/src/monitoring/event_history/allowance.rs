@@ -13,7 +13,6 @@ use super::describe;
 /// The events that are stored without a pause.
 const BURST: u64 = 30_000;
 const EVENTS_PER_MILLISECOND: u64 = 1;
-/// The time that one summary stands for.
 const SUMMARY_EVERY: Millis = Millis::from_secs(5);
 
 /// A token bucket that fills with the dates of the entries.
@@ -26,7 +25,6 @@ pub struct EventAllowance {
 }
 
 impl EventAllowance {
-    /// Returns true if the effect of an entry at `time` is stored.
     pub fn admits(&mut self, effect: &Effect, time: Millis) -> bool {
         if !matches!(
             effect,

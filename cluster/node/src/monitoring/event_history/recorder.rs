@@ -118,7 +118,6 @@ impl Recording {
         }
     }
 
-    /// Adds the events that are not in the log.
     fn observe(&mut self) {
         let lines = self.sources.mesh_events.unread().into_iter();
         self.events

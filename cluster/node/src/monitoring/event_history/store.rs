@@ -20,7 +20,6 @@ pub struct RecordedUpTo {
     /// The cluster's epoch, because a recovery reuses indexes.
     pub epoch: u64,
     pub index: LogIndex,
-    /// The entry's date.
     pub unix_ms: Millis,
 }
 

@@ -14,7 +14,6 @@ use crate::jobs::task_view::array_counts;
 
 /// More than two lines.
 const PROBE_BYTES: u64 = 16 << 10;
-/// The end of an error that an event carries.
 const ERROR_BYTES_MAX: usize = 500;
 
 /// A line of the files. The variants' names are the format's version.

@@ -18,7 +18,6 @@ pub const PREFIX: &str = "health.drained.";
 const TRUSTED: &str = "trusted";
 /// Games accepted this long before a drain do not train.
 const EXCLUDED_BEFORE: Millis = Millis::from_secs(24 * 3_600);
-/// The number of drains that are remembered per node.
 const PERIODS_MAX: usize = 16;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

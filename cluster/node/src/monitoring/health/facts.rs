@@ -27,7 +27,6 @@ use crate::peers::gossip::MeshState;
 #[derive(Debug, Clone, Default)]
 pub struct VoterObservations {
     pub uptime: Millis,
-    /// The wall clock.
     pub date: Millis,
     pub time_since_entry: Millis,
     pub has_quorum: bool,
@@ -35,11 +34,8 @@ pub struct VoterObservations {
     pub voters: Vec<NodeId>,
     /// The progress of the bootstrap, while this voter belongs to no cluster.
     pub bootstrap: Option<String>,
-    /// The Raft term, if it has a leader.
     pub term: Option<u64>,
-    /// The error that stopped Raft on this voter.
     pub raft_error: Option<String>,
-    /// The reason why autopilot is blocked.
     pub autopilot: Option<String>,
     /// A warning if the certificate authority expires soon.
     pub authority: Option<String>,
@@ -56,7 +52,6 @@ pub struct GossipFacts {
     pub state: Option<MeshState>,
     /// The node's own reason for taking no jobs.
     pub cooldown: Option<String>,
-    /// The utilization of its busiest GPU.
     pub gpu_percent: Option<u8>,
 }
 
@@ -79,7 +74,6 @@ pub struct NodeFacts {
 }
 
 impl NodeFacts {
-    /// True if the node is up or merely suspected.
     pub fn is_present(&self) -> bool {
         self.gossip.state.is_some_and(|state| !state.is_gone())
     }
@@ -126,7 +120,6 @@ pub struct HealthFacts {
     pub cluster: Option<String>,
     pub settings: HealthSettings,
     pub nodes: Vec<NodeFacts>,
-    /// The leased jobs of built-in tasks.
     pub running: Vec<Arc<StoredJob>>,
     /// The numbers of jobs of built-in tasks.
     pub counts: Vec<JobCount>,
@@ -136,11 +129,9 @@ pub struct HealthFacts {
     pub unschedulable: Option<UnschedulableJobs>,
     /// The files that have too few copies although the stores have had time.
     pub at_risk: FileLoss,
-    /// The room of each tenant that has tasks.
     pub task_rooms: Vec<TenantRoom>,
     /// The tasks that wait for second copies of their files, each with the number of those.
     pub awaiting_copies: Vec<(JobId, u64)>,
-    /// The tenants that have no room for more files.
     pub full_file_rooms: Vec<(String, Cause)>,
     pub workload: Vec<RuleFinding>,
 }
@@ -217,7 +208,6 @@ impl HealthFacts {
             })
     }
 
-    /// Returns the node's record, if the leader has drained it.
     pub fn open_drain(&self, node: &NodeFacts) -> Option<&DrainRecord> {
         self.settings
             .drained

@@ -27,7 +27,6 @@ pub struct HealthMemory {
     has_heard_gossip: bool,
     /// The last term that had a leader.
     term: Option<u64>,
-    /// The recent changes of leader.
     pub elections: Vec<Millis>,
     /// Times and numbers of ready jobs, oldest first.
     queue: VecDeque<(Millis, u64)>,
@@ -56,7 +55,6 @@ pub struct NodePast {
 }
 
 impl NodePast {
-    /// Returns the number of slots that are new to the cluster.
     fn update(&mut self, node: &NodeFacts, now: Millis) -> u16 {
         let is_up = node.gossip.state == Some(MeshState::Up);
         let was_lost = matches!(self.state, Some(MeshState::Suspect | MeshState::Down));

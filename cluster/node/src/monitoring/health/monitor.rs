@@ -26,7 +26,6 @@ use crate::trust::Expiries;
 pub struct HealthReport {
     /// All problems, worst first.
     pub problems: Vec<ProblemEntry>,
-    /// The silences that have not ended.
     pub silences: Vec<SilenceEntry>,
     /// The workers that are still in the roster, but have been absent for too long to count as members.
     pub forgotten: Vec<NodeId>,

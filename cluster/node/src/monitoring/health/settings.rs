@@ -115,7 +115,6 @@ pub struct HealthSettings {
     pub forget_after: Millis,
     /// A disk with less free space counts as full. `None` goes by its size.
     pub disk_reserve_mib: Option<u64>,
-    /// The date of the newest backup.
     pub backed_up: Option<Millis>,
     /// The age at which a backup is too old, if backups are expected.
     pub backup_age: Option<Millis>,

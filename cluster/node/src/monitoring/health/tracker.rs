@@ -82,7 +82,6 @@ impl RuleFinding {
         }
     }
 
-    /// Converts the finding to a problem of unknown age.
     pub fn into_problem(self) -> ProblemEntry {
         let (code, subject) = self.key;
         ProblemEntry {

@@ -62,7 +62,6 @@ pub struct HealthWorld {
     pub rules: Option<Box<dyn WorkloadRules>>,
     pub plans: bool,
     pub trains: bool,
-    /// The leader's current problems.
     pub problems: Vec<ProblemEntry>,
     pub messages: Vec<ProblemNews>,
     voters: [Voter; 3],

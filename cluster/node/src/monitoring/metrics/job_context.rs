@@ -13,7 +13,6 @@ pub struct JobContext {
     pub tenant: String,
     /// An array makes no attempts of its own.
     pub is_array: bool,
-    /// The node that ran the job.
     pub node: Option<NodeId>,
     /// The attempt that the effect ended. The state has none below level 8.
     pub attempt: Option<JobAttempt>,

@@ -77,7 +77,6 @@ impl NodeClient {
         }
     }
 
-    /// Keeps a session alive and reports the progress of its jobs.
     pub async fn keep_alive(
         &self,
         session: SessionId,

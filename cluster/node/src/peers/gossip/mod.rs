@@ -21,7 +21,6 @@ use self::metadata::MetadataBody;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshMember {
     pub node: NodeId,
-    /// The member's restart counter.
     pub generation: u64,
     /// The member's name. Empty until its metadata arrives.
     pub name: String,
@@ -32,7 +31,6 @@ pub struct MeshMember {
     pub advertised: Vec<SocketAddr>,
     /// The address of the member's relay, if it cannot be dialled.
     pub relay: Option<SocketAddr>,
-    /// The member's liveness.
     pub state: MeshState,
     /// The time spent in the current state.
     pub since: Millis,
@@ -51,7 +49,6 @@ impl MeshMember {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberMetadata {
-    /// The time since this node received the body.
     pub age: Millis,
     pub body: MetadataBody,
 }

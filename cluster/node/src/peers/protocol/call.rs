@@ -15,7 +15,6 @@ struct Call<R> {
     request: R,
 }
 
-/// Encodes a request with the current trace id.
 pub fn encode(request: &Request) -> Bytes {
     let trace = current_trace();
     form::encode(&Call { trace, request }).into()

@@ -57,16 +57,13 @@ impl Exchange {
 pub struct Room {
     /// The built-in kinds that it can run.
     pub kinds: Vec<JobKind>,
-    /// Its free slots.
     pub slots: u16,
-    /// True if it has a GPU.
     pub cuda: bool,
     /// The number of jobs that it takes beyond its slots, for each task whose jobs are short.
     pub ahead: BTreeMap<String, u16>,
 }
 
 impl Room {
-    /// Returns the claim that fills the room.
     pub fn claim(&self, session: SessionId) -> Body {
         Body::Claim {
             session,
@@ -81,7 +78,6 @@ impl Room {
 /// The answer to an [`Exchange`]. All its endings were committed, or refused.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exchanged {
-    /// The refused endings, by their positions.
     pub refused: Vec<(usize, Refusal)>,
     /// The session's leases that are newer than `seen`, oldest first.
     pub jobs: Vec<GrantedJob>,

@@ -53,7 +53,6 @@ pub enum FileResponse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilePlan {
     pub policy: FilePolicy,
-    /// True if the caller is in the roster.
     pub is_admitted: bool,
     /// The caller's offer as the state has it.
     pub offer: Option<StoreOffer>,
@@ -75,7 +74,6 @@ pub struct FilePolicy {
     pub archive_trimmed: u64,
 }
 
-/// A file that a store should fetch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyOrder {
     pub file: BlobHash,

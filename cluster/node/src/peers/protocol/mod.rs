@@ -47,16 +47,19 @@ pub enum Request {
         session: SessionId,
         /// The leases that the worker believes it holds.
         held: Vec<(JobId, FencingToken)>,
-        /// Their progress.
         #[serde(default, skip_serializing_if = "added::is_default")]
         progress: GrantProgress,
     },
     /// Asks for the progress that the sessions `from` this one on have reported. Only voters may ask.
-    Progress { from: SessionId },
+    Progress {
+        from: SessionId,
+    },
     /// Reports a worker's ended jobs and claims for its free slots.
     Exchange(exchange::Exchange),
     /// Asks for the model that self-play should use now.
-    SelfplayModel { configuration: ConfigurationName },
+    SelfplayModel {
+        configuration: ConfigurationName,
+    },
     /// Asks for the holders of segments and models. Answered by any voter.
     Locate {
         /// The configuration in which models are looked up.
@@ -97,24 +100,31 @@ pub enum Request {
     /// Asks for a node's clock and disk. Answered by any node.
     Vitals,
     /// A change that has the rights of an API key instead of its sender's.
-    Keyed { key: ApiKey, request: KeyedRequest },
+    Keyed {
+        key: ApiKey,
+        request: KeyedRequest,
+    },
     /// Asks for the current API keys. Answered by any voter that has a quorum.
     Keys,
     /// Asks for a certificate for the caller's HTTPS listener. Answered like [`Request::Renew`].
     ServerCertificate {
-        /// The output of `NodeKey::request`.
         request: Vec<u8>,
     },
     /// Asks for the validity of a node's `--api-cert`. Answered by any node.
     ApiCertificate,
-    /// A question about files.
     Files(files::FileRequest),
     /// Asks any voter to send `nonce` to `address`, so that a worker learns whether it can be dialled.
-    DialBack { address: SocketAddr, nonce: u64 },
+    DialBack {
+        address: SocketAddr,
+        nonce: u64,
+    },
     /// Asks any voter for the rights that bind the caller. Needs level 10.
     Rights,
     /// Asks any voter whether `node` may have a blob. Needs level 10.
-    BlobRight { node: NodeId, blob: BlobHash },
+    BlobRight {
+        node: NodeId,
+        blob: BlobHash,
+    },
 }
 
 impl Request {
@@ -128,7 +138,6 @@ impl Request {
     }
 }
 
-/// The subject of a [`Request::Inspect`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Inspection {
     /// The node's metrics, in the Prometheus text format instead of JSON.
@@ -213,7 +222,6 @@ pub enum Response {
         reply: Reply,
     },
     Exchanged(exchange::Exchanged),
-    /// The keep-alive was recorded.
     KeptAlive {
         /// Jobs that the worker must stop, because they are fenced or being cancelled.
         stop: Vec<JobId>,
@@ -245,7 +253,6 @@ pub enum Response {
     NotLeader {
         /// The current leader, if a quorum confirms one.
         hint: Option<Holder>,
-        /// Term of the node that answers.
         term: Term,
     },
     /// Nothing was done; try again later.
@@ -265,7 +272,6 @@ pub enum Response {
         node: NodeId,
         /// The highest level its build knows.
         known: u32,
-        /// The level its state is at.
         at: u32,
     },
     Members {
@@ -404,9 +410,7 @@ impl From<Holder> for Target {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vitals {
-    /// The node's wall clock.
     pub date: Millis,
-    /// The expiry of its certificate.
     pub certificate: Millis,
     /// The free space in its data directory, if the file system reports it.
     pub disk_free_mib: Option<u64>,
@@ -416,7 +420,6 @@ pub struct Vitals {
     pub has_quorum: bool,
     /// True if it has notified the webhook of a lost quorum, and not yet of its return.
     pub reported_outage: bool,
-    /// The size of its disk.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub disk_mib: Option<u64>,
     /// True if it could not list its blobs when it last tried.

@@ -83,7 +83,6 @@ impl Background {
         self.stop.is_cancelled()
     }
 
-    /// Stops all work and waits for it.
     pub async fn stop(&self) {
         self.stop.cancel();
         let running = std::mem::take(&mut *self.running.lock());

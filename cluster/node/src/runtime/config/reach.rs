@@ -20,7 +20,6 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct NodeAddresses {
     /// The listen address, which may be a wildcard.
     pub listen: SocketAddr,
-    /// The primary address for peers.
     pub address: SocketAddr,
     pub advertised: Vec<SocketAddr>,
 }

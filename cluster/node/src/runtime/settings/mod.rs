@@ -38,7 +38,6 @@ pub struct SettingSpec {
     pub takes: &'static str,
     /// The value that counts while nothing is set. If there is none, the help says what happens.
     pub default: Option<String>,
-    /// The meaning, in sentences.
     pub help: &'static str,
     /// True if its value must not be shown.
     pub is_secret: bool,
@@ -137,7 +136,6 @@ impl SettingRegistry {
         Self(OWN.iter().cloned().chain(workload).collect())
     }
 
-    /// Lists all settings, the cluster's own first.
     pub fn specs(&self) -> &[SettingSpec] {
         &self.0
     }

@@ -45,7 +45,6 @@ struct JobDescription<'a> {
 }
 
 pub struct PreparedProgram {
-    /// Its description, as one line of JSON.
     pub job: Vec<u8>,
     pub has_files: bool,
 }

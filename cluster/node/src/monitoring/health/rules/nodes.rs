@@ -99,7 +99,6 @@ struct NodeRules<'a> {
     facts: &'a HealthFacts,
     memory: &'a HealthMemory,
     node: &'a NodeFacts,
-    /// The node as it is typed in commands.
     target: String,
 }
 
