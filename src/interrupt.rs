@@ -43,9 +43,10 @@ fn send_signals(sender: SyncSender<()>) -> anyhow::Result<()> {
             signal(SignalKind::interrupt())?,
             signal(SignalKind::terminate())?,
             // Keep ignoring SIGHUP under `nohup`, so that the process outlives the terminal.
-            match ignores_hangup() {
-                true => None,
-                false => Some(signal(SignalKind::hangup())?),
+            if ignores_hangup() {
+                None
+            } else {
+                Some(signal(SignalKind::hangup())?)
             },
         )
     };

@@ -73,9 +73,10 @@ fn escape_for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
     while let Some(c) = rest.chars().next() {
         let length = colour_code(rest).unwrap_or(0);
         let (next, after) = rest.split_at(length.max(c.len_utf8()));
-        match length > 0 || stays(c) {
-            true => shown.push_str(next),
-            false => shown.push_str(&printable(next)),
+        if length > 0 || stays(c) {
+            shown.push_str(next);
+        } else {
+            shown.push_str(&printable(next));
         }
         rest = after;
     }
@@ -232,9 +233,10 @@ pub fn ink() -> ColourMode {
 fn colour_mode(is_ansi: bool, no_color: Option<&OsStr>) -> ColourMode {
     // An empty NO_COLOR counts as unset (https://no-color.org).
     let unwanted = no_color.is_some_and(|value| !value.is_empty());
-    match is_ansi && !unwanted {
-        true => ColourMode::Ansi,
-        false => ColourMode::Plain,
+    if is_ansi && !unwanted {
+        ColourMode::Ansi
+    } else {
+        ColourMode::Plain
     }
 }
 

@@ -34,9 +34,10 @@ impl FirstNetworks {
             let network = read_model(model, configuration)?;
             let own = network.manifest.shape;
             let usual = LoopSettings::preset(start.preset, name.clone(), start.seed).shape;
-            let change = match usual > own {
-                true => "widen it",
-                false => "train a new network on its games",
+            let change = if usual > own {
+                "widen it"
+            } else {
+                "train a new network on its games"
             };
             anyhow::ensure!(
                 own == usual || start.tuning.shape.is_some(),

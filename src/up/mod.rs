@@ -168,9 +168,10 @@ fn gpu_owner(prepared: &Prepared) -> Option<&NodeLayout> {
 
 fn welcome(prepared: &Prepared) {
     let layout = &prepared.layout;
-    let verb = match prepared.resumed {
-        true => "resuming",
-        false => "starting",
+    let verb = if prepared.resumed {
+        "resuming"
+    } else {
+        "starting"
     };
     eprint_line(&format!(
         "{verb} {} and {} with {}, learning {}",
@@ -206,9 +207,10 @@ fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
         |exe| program::shell_command(&exe, std::env::var_os("PATH").as_deref()),
     );
     let is_usual = first.port() == 7_700 && crate::cli::asks_this_machine();
-    let addr = match is_usual {
-        true => String::new(),
-        false => format!(" --addr {first}"),
+    let addr = if is_usual {
+        String::new()
+    } else {
+        format!(" --addr {first}")
     };
     let commands = [
         ("status", "everything at a glance"),
@@ -222,9 +224,12 @@ fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
     let has_room = commands
         .iter()
         .all(|(_, what)| widest + what.len() + 5 <= columns);
-    let lines = commands.iter().map(|(command, what)| match has_room {
-        true => format!("  {command:<widest$}   {what}"),
-        false => format!("  {command}"),
+    let lines = commands.iter().map(|(command, what)| {
+        if has_room {
+            format!("  {command:<widest$}   {what}")
+        } else {
+            format!("  {command}")
+        }
     });
     let curl = format!("  curl http://{first}/v1/status");
     lines.chain([curl]).collect()

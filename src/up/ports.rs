@@ -13,9 +13,10 @@ const LEAVING_MAX: Duration = Duration::from_secs(15);
 
 /// Checks all ports. When resuming, retries for a while, because the nodes of a killed `up` may still be shutting down.
 pub fn check(nodes: &[NodeLayout], is_resumed: bool) -> anyhow::Result<()> {
-    let patience = match is_resumed {
-        true => LEAVING_MAX,
-        false => Duration::ZERO,
+    let patience = if is_resumed {
+        LEAVING_MAX
+    } else {
+        Duration::ZERO
     };
     let begin = Instant::now();
     loop {

@@ -13,17 +13,18 @@ pub fn shell_command(exe: &Path, path: Option<&OsStr>) -> String {
         .find(|file| file.is_file());
     // Another build with the same name may be incompatible.
     let same = |file: &Path| std::fs::canonicalize(file).ok() == std::fs::canonicalize(exe).ok();
-    match found.is_some_and(|found| same(&found)) {
-        true => NAME.to_owned(),
-        false => quoted(&exe.display().to_string()),
+    if found.is_some_and(|found| same(&found)) {
+        return NAME.to_owned();
     }
+    quoted(&exe.display().to_string())
 }
 
 fn quoted(text: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "/._-+".contains(c);
-    match text.chars().all(plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if text.chars().all(plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 

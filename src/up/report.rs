@@ -93,9 +93,10 @@ impl Subject {
         let listed: Vec<_> = listed.collect();
         let has_others = listed.len() > 1;
         let subjects = listed.into_iter().map(|(settings, progress)| Self {
-            prefix: match has_others {
-                true => format!("{}: ", progress.configuration),
-                false => String::new(),
+            prefix: if has_others {
+                format!("{}: ", progress.configuration)
+            } else {
+                String::new()
             },
             settings,
             progress,

@@ -128,9 +128,10 @@ impl View {
 
     /// Returns the problems to show, hiding the transient problems of a cluster that is still forming.
     fn problems<'a>(&self, elapsed: Duration, status: &'a StatusAnswer) -> &'a [String] {
-        match self.had_leader || elapsed >= STARTUP_GRACE {
-            true => &status.problems,
-            false => &[],
+        if self.had_leader || elapsed >= STARTUP_GRACE {
+            &status.problems
+        } else {
+            &[]
         }
     }
 

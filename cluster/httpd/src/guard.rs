@@ -161,9 +161,10 @@ impl Guard {
         request.extensions_mut().insert(caller);
         let is_read = request.method().is_safe();
         let running = run_with_body_deadline(request, next);
-        let response = match is_read {
-            true => running.await?,
-            false => with_key(key.clone(), running).await?,
+        let response = if is_read {
+            running.await?
+        } else {
+            with_key(key.clone(), running).await?
         };
         Ok(response.map(|body| self.while_valid(body, key, permit)))
     }

@@ -169,9 +169,10 @@ fn load(
 /// address of every interface.
 pub fn local_names(listen: IpAddr) -> Vec<String> {
     let mut addresses = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-    match listen.is_unspecified() {
-        true => addresses.extend(interface_addresses()),
-        false => addresses.push(listen),
+    if listen.is_unspecified() {
+        addresses.extend(interface_addresses());
+    } else {
+        addresses.push(listen);
     }
     let mut names: Vec<_> = addresses.iter().map(IpAddr::to_string).collect();
     names.push("localhost".to_owned());

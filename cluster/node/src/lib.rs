@@ -116,13 +116,12 @@ pub fn run(
                 tracing::info!(reason, "stopping");
                 Ok(NodeEnd::Asked)
             }
-            reason = node.failure() => match disk::ballast::is_exhausted(&dir) {
-                true => {
-                    tracing::error!(reason, "stopping with a full disk");
-                    node.halt().await;
-                    Ok(pause_for_disk(&mut ending, node.restarts.after_full_disk()).await)
-                }
-                false => Err(anyhow::anyhow!(reason)),
+            reason = node.failure() => if disk::ballast::is_exhausted(&dir) {
+                tracing::error!(reason, "stopping with a full disk");
+                node.halt().await;
+                Ok(pause_for_disk(&mut ending, node.restarts.after_full_disk()).await)
+            } else {
+                Err(anyhow::anyhow!(reason))
             },
             idle = node.idle() => {
                 tracing::info!("leaving after {idle} without a job");

@@ -178,11 +178,10 @@ fn inherit(file: &File, path: &Path, earlier: &Metadata) -> io::Result<()> {
     let (own, user, group) = (file.metadata()?, earlier.uid(), earlier.gid());
     if (own.uid(), own.gid()) != (user, group) {
         fchown(file, Some(user), Some(group)).map_err(|error| {
-            let reason = match own.uid() == user {
-                true => format!(
-                    "you are not in its group {group}, which it must keep; run this as root"
-                ),
-                false => format!("it must keep its owner {user}; run this as that user or as root"),
+            let reason = if own.uid() == user {
+                format!("you are not in its group {group}, which it must keep; run this as root")
+            } else {
+                format!("it must keep its owner {user}; run this as that user or as root")
             };
             io::Error::new(error.kind(), reason)
         })?;

@@ -29,17 +29,19 @@ fn expand(
     let (typed, rest) = (path.display(), parts.as_path());
     if first != "~" {
         // `~draft.json` is an ordinary name, but `~ana/games` means a home folder.
-        return match rest.as_os_str().is_empty() {
-            true => Ok(path.to_owned()),
-            false => Err(format!(
+        return if rest.as_os_str().is_empty() {
+            Ok(path.to_owned())
+        } else {
+            Err(format!(
                 "only your own home folder can be written with `~`: give the whole path, or ./{typed}"
-            )),
+            ))
         };
     }
     let home = home.ok_or("`~` has no meaning, because HOME is not set: give the whole path")?;
-    let expanded = match rest.as_os_str().is_empty() {
-        true => home.to_owned(),
-        false => home.join(rest),
+    let expanded = if rest.as_os_str().is_empty() {
+        home.to_owned()
+    } else {
+        home.join(rest)
     };
     // Released builds took `~` for a folder's name. A node must not silently leave its data behind there.
     if exists(path) {

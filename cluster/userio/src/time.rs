@@ -137,9 +137,10 @@ fn with_offset(text: &str) -> Option<Millis> {
 }
 
 fn split_day(text: &str) -> Option<(&str, &str)> {
-    match text.starts_with(char::is_alphabetic) {
-        true => text.split_once(' '),
-        false => text.split_once([' ', 'T', 't']),
+    if text.starts_with(char::is_alphabetic) {
+        text.split_once(' ')
+    } else {
+        text.split_once([' ', 'T', 't'])
     }
 }
 

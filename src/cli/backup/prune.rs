@@ -55,9 +55,11 @@ pub fn run(args: &PruneArgs) -> anyhow::Result<Exit> {
             answer.deleted.insert(0, name);
         }
     }
-    let remove = |path: &std::path::Path| match args.dry_run {
-        true => Ok(()),
-        false => fs::remove_file(path).with_context(|| format!("cannot delete {}", path.display())),
+    let remove = |path: &std::path::Path| {
+        if args.dry_run {
+            return Ok(());
+        }
+        fs::remove_file(path).with_context(|| format!("cannot delete {}", path.display()))
     };
     let manifests: Vec<_> = answer
         .deleted

@@ -65,9 +65,10 @@ impl ModelFiles {
 
 /// Reads the model at `path`, or the built-in network of `configuration` if `path` names that.
 pub fn read_model(path: &Path, configuration: Configuration) -> anyhow::Result<Checkpoint> {
-    match builtin::is_named(path) {
-        true => builtin::network(configuration),
-        false => ModelFiles::find(path, None)?.read(),
+    if builtin::is_named(path) {
+        builtin::network(configuration)
+    } else {
+        ModelFiles::find(path, None)?.read()
     }
 }
 

@@ -53,8 +53,9 @@ pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
         } => (after, count, filter, ask),
     };
     let count = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
-    match *filter == EventFilterArgs::default() {
-        true => tail::run(*after, count, ask),
-        false => history::run(filter, count, ask),
+    if *filter == EventFilterArgs::default() {
+        tail::run(*after, count, ask)
+    } else {
+        history::run(filter, count, ask)
     }
 }

@@ -306,9 +306,10 @@ fn report(
     let unreachable = unavailable.map(|error| report_failure(&error));
     if !undone.is_empty() {
         undone.sort_unstable();
-        let which = match args.ids.is_empty() {
-            true => format!("{}; the same command continues", count(undone.len(), "job")),
-            false => joined(&undone, " "),
+        let which = if args.ids.is_empty() {
+            format!("{}; the same command continues", count(undone.len(), "job"))
+        } else {
+            joined(&undone, " ")
         };
         eprint_line(&format!("not tried: {which}"));
     }

@@ -172,10 +172,11 @@ fn import(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result<
 
 fn format_result(entered: &ModelEnteredAnswer) -> String {
     let (model, configuration) = (entered.model.short(), &entered.configuration);
-    match entered.is_new {
-        true => format!(
+    if entered.is_new {
+        format!(
             "{model} is a candidate for {configuration}: matches decide. `riftmesh model show {model}` shows its results"
-        ),
-        false => format!("the cluster knows {model} already: `riftmesh model show {model}`"),
+        )
+    } else {
+        format!("the cluster knows {model} already: `riftmesh model show {model}`")
     }
 }

@@ -211,9 +211,10 @@ fn draw_one(
     // The legend must not hide the newest values.
     let mut ends = chart.series.iter().filter_map(|it| it.points.last());
     plot.configure_series_labels()
-        .position(match ends.any(|end| end.y > middle) {
-            true => SeriesLabelPosition::LowerRight,
-            false => SeriesLabelPosition::UpperRight,
+        .position(if ends.any(|end| end.y > middle) {
+            SeriesLabelPosition::LowerRight
+        } else {
+            SeriesLabelPosition::UpperRight
         })
         .background_style(WHITE.mix(0.8))
         .border_style(BLACK.mix(0.3))

@@ -264,13 +264,12 @@ impl Restarter {
         now: Option<&MemberAnswer>,
         order: &RestartOrder,
     ) -> anyhow::Result<Verdict> {
-        let answer: RestartAnswer = match node.gpus_before.is_some() {
-            true => self.ask(node.before.node)?,
-            false => {
-                self.client
-                    .post_within(&path(node.before.node), order, CALL_MAX)?
-                    .answer
-            }
+        let answer: RestartAnswer = if node.gpus_before.is_some() {
+            self.ask(node.before.node)?
+        } else {
+            self.client
+                .post_within(&path(node.before.node), order, CALL_MAX)?
+                .answer
         };
         let Some(report) = answer.latest.filter(|report| report.id == order.id) else {
             return Ok(Err(format!(

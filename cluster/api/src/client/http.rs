@@ -471,11 +471,10 @@ impl ApiClient {
             // A conflict comes from the log, so it is final whatever earlier nodes did. Any other refusal only
             // describes this node.
             if status == StatusCode::CONFLICT || (is_refusal(status) && !failures.maybe_applied) {
-                return Err(CallFailure::Refused(match text.is_empty() {
-                    true => {
-                        format!("{address} answered {status}; is it another version of riftmesh?")
-                    }
-                    false => text,
+                return Err(CallFailure::Refused(if text.is_empty() {
+                    format!("{address} answered {status}; is it another version of riftmesh?")
+                } else {
+                    text
                 }));
             }
             // Of a server's errors, only 503 guarantees that nothing was done.

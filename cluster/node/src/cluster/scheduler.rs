@@ -196,10 +196,10 @@ impl Scheduler {
             bodies.extend(next_phase(state));
             let now = state.now() + Millis::from(time_since_entry);
             let departed = roster::evict_departed_workers(state, now);
-            bodies.extend(match departed.is_empty() {
-                true => roster::evict_absent_workers(state, wall_clock()),
-                false => departed,
-            });
+            if departed.is_empty() {
+                bodies.extend(roster::evict_absent_workers(state, wall_clock()));
+            }
+            bodies.extend(departed);
             let rest = due.filter(|due| !due.is_zero());
             (bodies, rest.map_or(ROUND_MAX, |due| due.min(ROUND_MAX)))
         })

@@ -87,10 +87,11 @@ async fn send_goodbyes(
     generation: u64,
 ) -> anyhow::Result<usize> {
     let mut addresses = members.iter().flat_map(|member| &member.addresses);
-    let any = match addresses.any(SocketAddr::is_ipv6) {
+    let any = if addresses.any(SocketAddr::is_ipv6) {
         // An IPv6 socket also reaches IPv4 addresses.
-        true => Ipv6Addr::UNSPECIFIED.into(),
-        false => Ipv4Addr::UNSPECIFIED.into(),
+        Ipv6Addr::UNSPECIFIED.into()
+    } else {
+        Ipv4Addr::UNSPECIFIED.into()
     };
     let listen = SocketAddr::new(any, 0);
     let link = QuicLink::bind(listen, credential, QuicSettings::default())

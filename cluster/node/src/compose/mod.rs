@@ -457,15 +457,16 @@ impl Parts {
     }
 
     pub(super) fn record(&self) -> NodeRecord {
+        let address = if self.config.dial_out {
+            relayed::nowhere(self.node)
+        } else {
+            self.reach.address
+        };
         NodeRecord {
             id: self.node,
             name: self.config.name.clone(),
             role: self.config.role,
-            address: match self.config.dial_out {
-                true => relayed::nowhere(self.node),
-                false => self.reach.address,
-            }
-            .to_string(),
+            address: address.to_string(),
         }
     }
 

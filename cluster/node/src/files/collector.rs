@@ -55,9 +55,10 @@ pub fn bytes_in_use(
 
 /// Returns the bytes to free if the files take `used` of `budget`.
 pub fn excess(used: u64, budget: u64) -> u64 {
-    match used > budget / 100 * FILL_HIGH {
-        true => used - budget / 100 * FILL_LOW,
-        false => 0,
+    if used > budget / 100 * FILL_HIGH {
+        used - budget / 100 * FILL_LOW
+    } else {
+        0
     }
 }
 

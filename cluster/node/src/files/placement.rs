@@ -149,9 +149,12 @@ impl StoreFleet {
         let class = record.class();
         let holds = |store: &Store| record.holders.contains(&store.node);
         let has_room = |store: &Store| record.bytes <= store.room(class, used);
-        let is_able = |store: &&Store| match holds(store) {
-            true => !store.is_given_up,
-            false => self.is_running(store.node) && has_room(store) && self.may_hold(store, record),
+        let is_able = |store: &&Store| {
+            if holds(store) {
+                !store.is_given_up
+            } else {
+                self.is_running(store.node) && has_room(store) && self.may_hold(store, record)
+            }
         };
         let able = || self.stores.iter().filter(is_able);
         // Readers ask the holders of the weights for the manifest.

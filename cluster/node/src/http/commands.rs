@@ -53,10 +53,10 @@ impl CommandHandler {
             } => Err(AnswerError::Refused(refusal.to_string())),
             Response::Forbidden { reason } => Err(AnswerError::Forbidden(reason)),
             Response::Applied { reply, .. } => {
-                let said = match is_upgrade && levels.at + 1 < LEVEL {
-                    true => format!("{reply}; repeat the upgrade to reach level {LEVEL}"),
-                    false => reply.to_string(),
-                };
+                let mut said = reply.to_string();
+                if is_upgrade && levels.at + 1 < LEVEL {
+                    said += &format!("; repeat the upgrade to reach level {LEVEL}");
+                }
                 Ok(self.responder.linearizable(OrderAnswer { said, reply }).0)
             }
             other => Err(unexpected(&other)),

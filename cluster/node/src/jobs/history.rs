@@ -73,9 +73,10 @@ fn is_built_in(job: &StoredJob) -> bool {
 
 /// Returns the bound of the tasks that follow a job. Built-in jobs precede the tasks that ended at the same time.
 fn tasks_after(job: &StoredJob) -> (Millis, JobId) {
-    match is_built_in(job) {
-        true => (job.changed + Millis(1), JobId(0)),
-        false => (job.changed, job.id),
+    if is_built_in(job) {
+        (job.changed + Millis(1), JobId(0))
+    } else {
+        (job.changed, job.id)
     }
 }
 
@@ -129,9 +130,10 @@ impl Scan<'_> {
                 passed = Some(job.id);
             }
             if self.fills_page(job) {
-                self.page.next = Some(match tasks.is_empty() {
-                    true => HistoryPlace::After(job.id),
-                    false => HistoryPlace::AmongTasks(passed, bound),
+                self.page.next = Some(if tasks.is_empty() {
+                    HistoryPlace::After(job.id)
+                } else {
+                    HistoryPlace::AmongTasks(passed, bound)
                 });
                 return Ok(None);
             }

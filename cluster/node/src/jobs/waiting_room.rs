@@ -119,9 +119,10 @@ impl WaitingRoom {
     /// Returns the end of a wait that begins now, after at most [`WORK_WAIT`] and `extra`.
     pub fn end_of_wait(&self, extra: Duration) -> Instant {
         let latest = Instant::now() + WORK_WAIT.duration() + extra;
-        let step = match extra.is_zero() {
-            true => WAIT_STEP,
-            false => CROWDED_WAIT_STEP,
+        let step = if extra.is_zero() {
+            WAIT_STEP
+        } else {
+            CROWDED_WAIT_STEP
         };
         let excess = (latest - self.opened).as_nanos() % step.as_nanos();
         latest - Duration::from_nanos(excess as u64)

@@ -298,9 +298,12 @@ fn find_member(mut members: Vec<MeshMember>, wanted: &str) -> Result<MeshMember,
     let id = wanted.parse::<NodeId>().ok();
     // Ids win, or a worker could name itself after another node's id.
     let is_id = members.iter().any(|member| Some(member.node) == id);
-    members.retain(|member| match is_id {
-        true => Some(member.node) == id,
-        false => member.name == wanted,
+    members.retain(|member| {
+        if is_id {
+            Some(member.node) == id
+        } else {
+            member.name == wanted
+        }
     });
     members.sort_by_key(|member| member.state.is_gone());
     match members.as_slice() {

@@ -40,12 +40,13 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
     }
     let own = data.path().join(CLUSTER_CREDENTIAL_FILE);
     if config.role == Role::Voter {
-        match own.exists() {
-            true => check_same_cluster(
+        if own.exists() {
+            check_same_cluster(
                 ClusterAuthority::read(&own)?.cluster(),
                 config.join.as_ref(),
-            )?,
-            false => first_credential(config, data).await?.write(&own)?,
+            )?
+        } else {
+            first_credential(config, data).await?.write(&own)?
         }
         remove_pending_key(data)?;
         let identity = certify_itself(Role::Voter, data, &own, file)?;

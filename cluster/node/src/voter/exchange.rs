@@ -51,12 +51,12 @@ impl VoterService {
         }
         // The room does not allow for grants that the worker has yet to see.
         exchange.room.take_if(|_| !unseen.is_empty());
-        let refused = match exchange.may_wait() {
-            true => self
-                .wait_and_claim(caller, &exchange)
+        let refused = if exchange.may_wait() {
+            self.wait_and_claim(caller, &exchange)
                 .await
-                .map(|()| Vec::new()),
-            false => Box::pin(self.commit_exchange(caller, &exchange)).await,
+                .map(|()| Vec::new())
+        } else {
+            Box::pin(self.commit_exchange(caller, &exchange)).await
         }?;
         let jobs = self.unseen_grants(&exchange).await?;
         Ok(self.exchanged(refused, jobs))
@@ -114,9 +114,10 @@ impl VoterService {
             }
             pause = VAIN_CLAIM_PAUSE.max(pause * 2);
         }
-        match self.raft.leads() {
-            true => Ok(()),
-            false => Err(self.not_leader()),
+        if self.raft.leads() {
+            Ok(())
+        } else {
+            Err(self.not_leader())
         }
     }
 

@@ -388,10 +388,8 @@ impl VoterService {
                 held,
                 progress,
             } => self.keep_alive(session, &held, &progress).await,
-            Request::Progress { from } => match self.raft.leads() {
-                true => self.answers.progress().page(from),
-                false => self.not_leader(),
-            },
+            Request::Progress { from } if self.raft.leads() => self.answers.progress().page(from),
+            Request::Progress { .. } => self.not_leader(),
             Request::Exchange(exchange) => self.exchange(caller, exchange).await,
             Request::SelfplayModel { configuration } => self.selfplay_model(&configuration).await,
             Request::Files(request) => self.files(self.node_of(caller), request).await,

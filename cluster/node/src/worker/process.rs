@@ -250,10 +250,11 @@ impl Exit {
     async fn explain(&mut self, is_warm: bool, has_spoken: bool) -> ChildEnd {
         let Some(status) = self.status().await else {
             let error = "the job process closed its output and did not exit".to_owned();
-            return match is_warm {
+            return if is_warm {
                 // A driver can be slow to let go, and no job is to blame for that.
-                true => ChildEnd::Lost { reason: error },
-                false => ChildEnd::Failed { error, retry: true },
+                ChildEnd::Lost { reason: error }
+            } else {
+                ChildEnd::Failed { error, retry: true }
             };
         };
         if let Some(signal) = status.signal().filter(|_| !is_warm) {

@@ -88,9 +88,10 @@ fn present_rate(points: &[CurvePoint], total: fn(&CurvePoint) -> u64) -> Option<
         .map_or(0, |median| median.0);
     let latest = *deliveries.first()?;
     let silence = points.last()?.at.since(points[latest].at);
-    match silence > RATE_SPAN.max(Millis(usual.saturating_mul(STOPPED_AFTER_INTERVALS))) {
-        true => Some(0.0),
-        false => rate(&points[latest], &points[..latest], total),
+    if silence > RATE_SPAN.max(Millis(usual.saturating_mul(STOPPED_AFTER_INTERVALS))) {
+        Some(0.0)
+    } else {
+        rate(&points[latest], &points[..latest], total)
     }
 }
 

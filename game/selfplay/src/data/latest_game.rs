@@ -20,9 +20,10 @@ pub struct GameAnswer {
 
 /// Returns the last game of the file's last segment in which no seats were swapped, because `/play` has no pie rule.
 pub fn latest_game(file: &[u8]) -> anyhow::Result<Option<GameAnswer>> {
-    let last = match file.starts_with(&MERGED_MAGIC) {
-        true => split(file)?.pop().unwrap_or_default(),
-        false => file,
+    let last = if file.starts_with(&MERGED_MAGIC) {
+        split(file)?.pop().unwrap_or_default()
+    } else {
+        file
     };
     let Segment { header, games, .. } = Segment::from_bytes(last)?;
     let Some(game) = games

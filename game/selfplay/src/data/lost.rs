@@ -29,12 +29,13 @@ fn champion(state: &State, facts: &HealthFacts, loss: &ConfigurationLoss) -> Opt
     let holders = state.holders(state.champion(name)?);
     let down = facts.nodes.iter().filter(|node| holders.contains(&node.id));
     let down: Vec<_> = down.map(|node| node.name.as_str()).collect();
-    let (why, first) = match down.is_empty() {
-        true => ("every copy is gone".to_owned(), ""),
-        false => (
+    let (why, first) = if down.is_empty() {
+        ("every copy is gone".to_owned(), "")
+    } else {
+        (
             format!("it is only on {}", down.join(", ")),
             "start one of them, or ",
-        ),
+        )
     };
     Some(RuleFinding::new(
         ProblemKind::DataLost,

@@ -42,9 +42,10 @@ pub fn run(args: &TaskLogsArgs) -> anyhow::Result<Exit> {
         if last.is_some_and(|last| last.offset > 0 && last.attempt != page.attempt) {
             eprint_line("--- another attempt ---");
         }
-        match args.ask.json {
-            true => print_line(&serde_json::to_string(&page)?),
-            false => print_part(&page.text),
+        if args.ask.json {
+            print_line(&serde_json::to_string(&page)?);
+        } else {
+            print_part(&page.text);
         }
         if page.ended || !args.follow {
             return Ok(Exit::Ok);

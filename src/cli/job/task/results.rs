@@ -48,9 +48,12 @@ fn print_members(client: &TaskClient, array: &TaskJob, as_json: bool) -> anyhow:
     let mut cursor = 0;
     while is_open() {
         let page = client.results(array.id, cursor, WAIT)?;
-        let lines = page.results.iter().map(|result| match as_json {
-            true => serde_json::to_string(result),
-            false => Ok(line(result)),
+        let lines = page.results.iter().map(|result| {
+            if as_json {
+                serde_json::to_string(result)
+            } else {
+                Ok(line(result))
+            }
         });
         let lines = lines.collect::<Result<Vec<_>, _>>()?;
         if !lines.is_empty() {

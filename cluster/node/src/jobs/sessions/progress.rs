@@ -34,10 +34,11 @@ impl LiveProgress {
     }
 
     pub(crate) fn report(&self, session: SessionId, progress: GrantProgress) {
-        match progress.is_empty() {
-            true => self.0.lock().remove(&session),
-            false => self.0.lock().insert(session, progress),
-        };
+        if progress.is_empty() {
+            self.0.lock().remove(&session);
+        } else {
+            self.0.lock().insert(session, progress);
+        }
     }
 
     pub(crate) fn page(&self, from: SessionId) -> Response {

@@ -37,9 +37,10 @@ impl EventAllowance {
             .used
             .saturating_sub(passed.0.saturating_mul(EVENTS_PER_MILLISECOND));
         let has_room = self.used < BURST;
-        match has_room {
-            true => self.used += 1,
-            false => self.left_out.get_or_insert((time, 0)).1 += 1,
+        if has_room {
+            self.used += 1;
+        } else {
+            self.left_out.get_or_insert((time, 0)).1 += 1;
         }
         has_room
     }

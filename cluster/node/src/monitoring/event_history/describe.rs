@@ -115,9 +115,10 @@ pub fn mesh(line: MeshLine, now: Millis) -> StoredEvent {
 }
 
 pub fn leader(time: Millis, (node, term): (NodeId, Term), leads: bool) -> StoredEvent {
-    let (what, text) = match leads {
-        true => ("leader-found", format!("{node} leads in term {}", term.0)),
-        false => ("leader-lost", format!("{node} is no longer known to lead")),
+    let (what, text) = if leads {
+        ("leader-found", format!("{node} leads in term {}", term.0))
+    } else {
+        ("leader-lost", format!("{node} is no longer known to lead"))
     };
     StoredEvent {
         node: Some(node),

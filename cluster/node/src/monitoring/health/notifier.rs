@@ -232,9 +232,10 @@ impl Notifier {
     /// Remembers it on disk too, because operators restart voters to end an outage.
     async fn set_outage_reported(&mut self, is_reported: bool) {
         self.is_outage_reported = is_reported;
-        let stored = match is_reported {
-            true => tokio::fs::write(&self.outage_file, "").await,
-            false => tokio::fs::remove_file(&self.outage_file).await,
+        let stored = if is_reported {
+            tokio::fs::write(&self.outage_file, "").await
+        } else {
+            tokio::fs::remove_file(&self.outage_file).await
         };
         if let Err(error) = stored {
             tracing::warn!(%error, "cannot update {OUTAGE_FILE}; the message about the quorum may be repeated");
@@ -266,9 +267,10 @@ impl Notifier {
 
 /// Returns the pause before the next attempt. `last` is the pause before the failed one.
 fn pause_after(failure: &DeliveryFailure, last: Option<Duration>) -> Duration {
-    let [first, longest] = match failure.is_unanswered {
-        true => UNANSWERED_BACKOFF,
-        false => [CHECK_EVERY, BACKOFF_MAX],
+    let [first, longest] = if failure.is_unanswered {
+        UNANSWERED_BACKOFF
+    } else {
+        [CHECK_EVERY, BACKOFF_MAX]
     };
     let own = (last.unwrap_or_default() * 2).clamp(first, longest);
     own.max(failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX))

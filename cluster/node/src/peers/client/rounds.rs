@@ -169,9 +169,10 @@ impl Rounds {
         }
         if self.unconfirmed.is_some() || self.undecided.is_some() {
             // Only an attempt in flight can still produce a confirmed answer.
-            return match self.in_flight.is_empty() {
-                true => Next::Finish(self.outcome()),
-                false => Next::Wait(self.end),
+            return if self.in_flight.is_empty() {
+                Next::Finish(self.outcome())
+            } else {
+                Next::Wait(self.end)
             };
         }
         match self.next_round {
@@ -181,9 +182,10 @@ impl Rounds {
                 let begin = now + self.pause;
                 self.next_round = Some(begin);
                 self.pause = (self.pause * 2).min(self.pause_max);
-                match self.in_flight.is_empty() && begin >= self.end {
-                    true => Next::Finish(self.outcome()),
-                    false => Next::Wait(begin.min(self.end)),
+                if self.in_flight.is_empty() && begin >= self.end {
+                    Next::Finish(self.outcome())
+                } else {
+                    Next::Wait(begin.min(self.end))
                 }
             }
         }
@@ -245,9 +247,10 @@ impl Rounds {
     }
 
     fn lost(&mut self, reason: String) {
-        match self.has_side_effects {
-            true => self.doubt = Some(reason),
-            false => self.why = reason,
+        if self.has_side_effects {
+            self.doubt = Some(reason);
+        } else {
+            self.why = reason;
         }
     }
 

@@ -45,9 +45,10 @@ impl Exchange {
 
     /// Returns the time that this call may wait beyond [`WORK_WAIT`](super::WORK_WAIT).
     pub fn extra_wait(&self) -> Duration {
-        match self.may_wait() {
-            true => self.extra_wait.min(EXTRA_WAIT_MAX).duration(),
-            false => Duration::ZERO,
+        if self.may_wait() {
+            self.extra_wait.min(EXTRA_WAIT_MAX).duration()
+        } else {
+            Duration::ZERO
         }
     }
 }

@@ -27,9 +27,10 @@ pub struct NodeAddresses {
 impl NodeAddresses {
     /// Returns the addresses to watch: the listen address, or the advertised addresses if it is a wildcard.
     pub(crate) fn to_watch(&self) -> Vec<SocketAddr> {
-        match self.listen.ip().is_unspecified() {
-            true => [&[self.address], &self.advertised[..]].concat(),
-            false => vec![self.listen],
+        if self.listen.ip().is_unspecified() {
+            [&[self.address], &self.advertised[..]].concat()
+        } else {
+            vec![self.listen]
         }
     }
 

@@ -59,9 +59,10 @@ impl LogSettings {
             .with_env_filter(self.filter)
             .with_writer(std::io::stderr.and(|| RecentLog))
             .with_ansi(false);
-        let started = match self.as_json {
-            true => log.json().try_init(),
-            false => log.try_init(),
+        let started = if self.as_json {
+            log.json().try_init()
+        } else {
+            log.try_init()
         };
         if started.is_err() {
             tracing::debug!("a logger is already installed");
@@ -73,9 +74,10 @@ impl LogSettings {
 /// as a target and log nothing.
 fn is_valid_directive(part: &str) -> bool {
     let is_about_a_part = part.contains(['=', '[']);
-    match is_about_a_part {
-        true => part.parse::<Directive>().is_ok(),
-        false => part.parse::<LevelFilter>().is_ok(),
+    if is_about_a_part {
+        part.parse::<Directive>().is_ok()
+    } else {
+        part.parse::<LevelFilter>().is_ok()
     }
 }
 

@@ -89,11 +89,10 @@ fn unlisted_voters(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
 fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
     let summary = format!("voters: {}", facts.observed.autopilot.as_ref()?);
     let mut invalid = facts.observed.invalid_settings.iter();
-    let advice = match invalid.any(|(key, _)| key.starts_with("autopilot.")) {
-        true => {
-            "first correct or unset its invalid setting; `riftmesh raft status` shows what autopilot does"
-        }
-        false => "start another voter; `riftmesh raft status` shows what autopilot does",
+    let advice = if invalid.any(|(key, _)| key.starts_with("autopilot.")) {
+        "first correct or unset its invalid setting; `riftmesh raft status` shows what autopilot does"
+    } else {
+        "start another voter; `riftmesh raft status` shows what autopilot does"
     };
     let nodes = facts.nodes.iter();
     let lost = nodes.filter(|node| facts.observed.voters.contains(&node.id) && !node.is_present());

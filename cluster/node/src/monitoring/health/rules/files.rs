@@ -103,15 +103,16 @@ fn at_risk(facts: &HealthFacts) -> Option<RuleFinding> {
         return None;
     }
     let survey = &facts.observed.files;
-    let (why, advice) = match survey.lacks_room {
-        true => (
+    let (why, advice) = if survey.lacks_room {
+        (
             "too few stores are up and have room",
             "`riftmesh data risk` lists the stores; start one with a larger `--store`",
-        ),
-        false => (
+        )
+    } else {
+        (
             "the stores have not fetched them yet",
             "`riftmesh node logs` of a store says why; check `--upload-limit` and `--download-limit`",
-        ),
+        )
     };
     let summary = format!("too few copies of {}: {why}", facts.at_risk);
     Some(RuleFinding::new(Code::DataAtRisk, CLUSTER, summary, advice).unless_moving((), COPY_TIME))
