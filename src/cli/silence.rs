@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use riftmesh_api::answers::ClusterStatus;
+use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::orders::Order;
 use riftmesh_api::problem::{ProblemKind, Silence};
 use riftmesh_base::Millis;
@@ -16,7 +16,6 @@ use crate::output::Table;
 
 const REASON_BYTES_MAX: usize = 500;
 
-/// The `silence` family.
 #[derive(Debug, Subcommand)]
 pub enum SilenceCommand {
     /// Silence a problem, whether or not it has begun
@@ -49,7 +48,6 @@ Exit codes: 0 shown, 3 no node answered")]
     List(AskArgs),
 }
 
-/// The problems that a silence covers.
 #[derive(Debug, Args)]
 pub struct SilenceTarget {
     /// Code of the problem as `status` shows it, such as `disk-full`
@@ -109,7 +107,7 @@ pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
 }
 
 fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut envelope = ask.client().get::<ClusterStatus>("/v1/status")?;
+    let mut envelope = ask.client().get::<StatusAnswer>("/v1/status")?;
     let silences = std::mem::take(&mut envelope.answer.silences);
     print_envelope(ask, &envelope.with(silences), |silences| {
         Table::of(silences)

@@ -73,9 +73,10 @@ fn escape_for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
     while let Some(c) = rest.chars().next() {
         let length = colour_code(rest).unwrap_or(0);
         let (next, after) = rest.split_at(length.max(c.len_utf8()));
-        match length > 0 || stays(c) {
-            true => shown.push_str(next),
-            false => shown.push_str(&printable(next)),
+        if length > 0 || stays(c) {
+            shown.push_str(next);
+        } else {
+            shown.push_str(&printable(next));
         }
         rest = after;
     }
@@ -140,7 +141,6 @@ pub fn print_answer<T: Serialize>(
     Ok(())
 }
 
-/// Prints the [`staleness`] of a response, if it has any.
 pub fn print_freshness<T>(envelope: &Envelope<T>) {
     if let Some(line) = staleness(envelope) {
         print_text(&line);
@@ -160,11 +160,8 @@ pub fn staleness<T>(envelope: &Envelope<T>) -> Option<String> {
             .map(|age| format!("leader heard {age} ms ago")),
     ];
     let source = format!("{} answer of {}", envelope.mode, envelope.name);
-    let parts: Vec<_> = [source]
-        .into_iter()
-        .chain(known.into_iter().flatten())
-        .collect();
-    Some(paint(Colour::Yellow, &parts.join(", ")))
+    let parts = [source].into_iter().chain(known.into_iter().flatten());
+    Some(paint(Colour::Yellow, &joined(parts, ", ")))
 }
 
 /// Describes a match in games and in openings. `chance` is the win rate of equal players.
@@ -212,13 +209,9 @@ pub fn joined(items: impl IntoIterator<Item: ToString>, separator: &str) -> Stri
 
 #[derive(Debug, Clone, Copy)]
 pub enum Colour {
-    /// A healthy state.
     Green,
-    /// A warning.
     Yellow,
-    /// A failure.
     Red,
-    /// Secondary information.
     Dim,
     Bold,
 }
@@ -240,13 +233,13 @@ pub fn ink() -> ColourMode {
 fn colour_mode(is_ansi: bool, no_color: Option<&OsStr>) -> ColourMode {
     // An empty NO_COLOR counts as unset (https://no-color.org).
     let unwanted = no_color.is_some_and(|value| !value.is_empty());
-    match is_ansi && !unwanted {
-        true => ColourMode::Ansi,
-        false => ColourMode::Plain,
+    if is_ansi && !unwanted {
+        ColourMode::Ansi
+    } else {
+        ColourMode::Plain
     }
 }
 
-/// Colours `text` if [`ink`] allows it.
 pub fn paint(colour: Colour, text: &str) -> String {
     if ink() == ColourMode::Plain {
         return text.to_owned();

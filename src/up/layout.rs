@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::first_networks::FirstNetworks;
 use super::{UpArgs, ports};
+use crate::cli::cores;
 
 const FREE_BYTES_MIN: u64 = 512 << 20;
 
@@ -36,7 +37,6 @@ pub struct ClusterLayout {
     pub workers: u16,
     /// Jobs each worker runs at once.
     pub slots: u16,
-    /// The configurations to train, with their weights.
     pub configuration: WeightedConfigurations,
     pub preset: Preset,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -62,7 +62,6 @@ fn is_cpu(device: &DeviceChoice) -> bool {
 }
 
 impl ClusterLayout {
-    /// Returns the options that the nodes start with.
     pub fn start(&self) -> StartOptions {
         StartOptions {
             configurations: self.configuration.clone(),
@@ -75,7 +74,6 @@ impl ClusterLayout {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeLayout {
-    /// The node's name, such as `v1` or `w1`.
     pub name: String,
     pub voter: bool,
     /// The address for both QUIC and HTTP.
@@ -91,15 +89,12 @@ impl NodeLayout {
 
 /// A checked and locked directory.
 pub struct Prepared {
-    /// The effective settings.
     pub layout: ClusterLayout,
-    /// True if the directory was used before.
     pub resumed: bool,
     pub nodes: Vec<NodeLayout>,
     /// The workers' device, checked to be available.
     pub device: Backend,
     pub credential: PathBuf,
-    /// The networks of `--from`.
     pub first_networks: FirstNetworks,
     // Released when the process ends, however it ends.
     _lock: File,
@@ -214,14 +209,11 @@ fn lock(dir: &Path) -> anyhow::Result<File> {
         .append(true)
         .open(&path)
         .with_context(|| unwritable(dir))?;
-    rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(
-        |_| {
-            anyhow::anyhow!(
-                "another `riftmesh up` is running in {}; stop it or use another --dir",
-                dir.display()
-            )
-        },
-    )?;
+    ensure!(
+        file.try_lock().is_ok(),
+        "another `riftmesh up` is running in {}; stop it or use another --dir",
+        dir.display()
+    );
     Ok(file)
 }
 
@@ -237,10 +229,6 @@ fn check_disk(dir: &Path) -> anyhow::Result<()> {
         FREE_BYTES_MIN >> 20
     );
     Ok(())
-}
-
-fn cores() -> u16 {
-    std::thread::available_parallelism().map_or(1, |n| n.get() as u16)
 }
 
 /// Merges options, saved settings and defaults, in that order of precedence. A directory's number of voters cannot

@@ -39,11 +39,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Submitting again is safe, because the request's key deduplicates the match.
 const SUBMIT_ATTEMPTS: usize = 5;
 
-/// A match that the report wants.
 struct Pairing {
     label: String,
     goal: &'static str,
-    /// The champion's search budget.
     simulations: u32,
     opponent: Player,
 }
@@ -95,9 +93,10 @@ impl Subject {
         let listed: Vec<_> = listed.collect();
         let has_others = listed.len() > 1;
         let subjects = listed.into_iter().map(|(settings, progress)| Self {
-            prefix: match has_others {
-                true => format!("{}: ", progress.configuration),
-                false => String::new(),
+            prefix: if has_others {
+                format!("{}: ", progress.configuration)
+            } else {
+                String::new()
             },
             settings,
             progress,

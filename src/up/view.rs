@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use riftmesh_api::answers::{ClusterStatus, ProgressAnswer, VerdictAnswer};
+use riftmesh_api::answers::{ProgressAnswer, StatusAnswer, VerdictAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::owner_key::OwnerKey;
 use riftmesh_base::{ConfigurationName, Millis};
@@ -11,7 +11,7 @@ use riftmesh_base::{ConfigurationName, Millis};
 use super::block::Block;
 use crate::output::status::{leader_line, progress_table, rating};
 use crate::output::terminal::TerminalSize;
-use crate::output::{make_stdout_private, print_line, write};
+use crate::output::{joined, make_stdout_private, print_line, write};
 
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
@@ -28,7 +28,6 @@ pub struct View {
     last_plain: Option<Instant>,
     verdicts_shown: BTreeMap<ConfigurationName, usize>,
     answered: bool,
-    /// True once a leader has been confirmed.
     had_leader: bool,
 }
 
@@ -52,8 +51,7 @@ impl View {
         }
     }
 
-    /// Shows the cluster's status, or the error from fetching it.
-    pub fn show(&mut self, elapsed: Duration, status: &Result<ClusterStatus, AskError>) {
+    pub fn show(&mut self, elapsed: Duration, status: &Result<StatusAnswer, AskError>) {
         if let Ok(status) = status {
             self.answered = true;
             self.had_leader |= status.leader.confirmed;
@@ -129,15 +127,15 @@ impl View {
     }
 
     /// Returns the problems to show, hiding the transient problems of a cluster that is still forming.
-    fn problems<'a>(&self, elapsed: Duration, status: &'a ClusterStatus) -> &'a [String] {
-        match self.had_leader || elapsed >= STARTUP_GRACE {
-            true => &status.problems,
-            false => &[],
+    fn problems<'a>(&self, elapsed: Duration, status: &'a StatusAnswer) -> &'a [String] {
+        if self.had_leader || elapsed >= STARTUP_GRACE {
+            &status.problems
+        } else {
+            &[]
         }
     }
 
-    /// Formats the status for a terminal.
-    fn lines(&self, elapsed: Duration, status: &ClusterStatus) -> Vec<String> {
+    fn lines(&self, elapsed: Duration, status: &StatusAnswer) -> Vec<String> {
         let clock = Millis::from(elapsed);
         let (leader, quorum) = match (self.had_leader, status.quorum.confirmed) {
             (false, _) => ("waiting for a leader".to_owned(), ""),
@@ -191,41 +189,33 @@ impl View {
         lines
     }
 
-    /// Formats the status as one line for a pipe.
-    fn line(&self, elapsed: Duration, status: &ClusterStatus) -> String {
+    fn progress_line(&self, progress: &ProgressAnswer) -> String {
+        let (phase, games, rows) = (&progress.phase, progress.games, progress.rows);
+        let (rate, champion) = (self.rate(), champion(progress));
+        let mut text =
+            format!(" | {phase} {games} games ({rate:.2}/s) {rows} rows | champion {champion}");
+        if !progress.losses.is_empty() {
+            text += &format!(" | training loss: {}", losses(progress));
+        }
+        text.extend(progress.last_match.iter().map(|last| format!(" | {last}")));
+        text
+    }
+
+    fn line(&self, elapsed: Duration, status: &StatusAnswer) -> String {
         let clock = Millis::from(elapsed);
         let leader = match (&status.leader.name, status.leader.confirmed) {
             (Some(name), true) => format!("leader {name}"),
             _ if self.had_leader => "no confirmed leader".to_owned(),
             _ => "waiting for a leader".to_owned(),
         };
-        let progress = status
-            .progress
-            .first()
-            .map_or_else(String::new, |progress| {
-                if status.progress.len() > 1 {
-                    let each = status
-                        .progress
-                        .iter()
-                        .map(|one| format!(" | {} {} games", one.configuration, one.games));
-                    return each.collect::<Vec<_>>().concat();
-                }
-                let mut text = format!(
-                    " | {} {} games ({:.2}/s) {} rows | champion {}",
-                    progress.phase,
-                    progress.games,
-                    self.rate(),
-                    progress.rows,
-                    champion(progress)
-                );
-                if !progress.losses.is_empty() {
-                    text.push_str(&format!(" | training loss: {}", losses(progress)));
-                }
-                if let Some(last) = &progress.last_match {
-                    text.push_str(&format!(" | {last}"));
-                }
-                text
-            });
+        let progress = match &status.progress[..] {
+            [only] => self.progress_line(only),
+            several => {
+                let part =
+                    |it: &ProgressAnswer| format!(" | {} {} games", it.configuration, it.games);
+                several.iter().map(part).collect()
+            }
+        };
         let problems = match self.problems(elapsed, status) {
             [] => String::new(),
             problems => format!(" | ! {}", problems.join("; ")),
@@ -237,7 +227,7 @@ impl View {
     }
 }
 
-pub fn fetch_status(client: &ApiClient) -> Result<ClusterStatus, AskError> {
+pub fn fetch_status(client: &ApiClient) -> Result<StatusAnswer, AskError> {
     Ok(client.get("/v1/status")?.answer)
 }
 
@@ -252,31 +242,20 @@ pub fn verdict_text(verdict: &VerdictAnswer) -> String {
 }
 
 fn champion(progress: &ProgressAnswer) -> String {
-    progress.champion.as_ref().map_or_else(
-        || "untrained".to_owned(),
-        |champion| {
-            format!(
-                "#{} {} ({})",
-                champion.number,
-                champion.model.short(),
-                rating(champion.rating_milli_elo)
-            )
-        },
-    )
+    let Some(champion) = &progress.champion else {
+        return "untrained".to_owned();
+    };
+    let (model, rating) = (champion.model.short(), rating(champion.rating_milli_elo));
+    format!("#{} {model} ({rating})", champion.number)
 }
 
 /// The losses shown. The policy loss is only meaningful next to its target's entropy.
 const HEADS: [&str; 3] = ["policy", "policy_entropy", "value"];
 
 fn losses(progress: &ProgressAnswer) -> String {
-    let shown = progress
-        .losses
-        .iter()
-        .filter(|(head, _)| HEADS.contains(&head.as_str()));
-    shown
-        .map(|(head, loss)| format!("{head} {loss:.3}"))
-        .collect::<Vec<_>>()
-        .join(" ")
+    let losses = progress.losses.iter();
+    let shown = losses.filter(|(head, _)| HEADS.contains(&head.as_str()));
+    joined(shown.map(|(head, loss)| format!("{head} {loss:.3}")), " ")
 }
 
 /// The link that was shown last.
@@ -302,8 +281,8 @@ mod tests {
 
     use super::*;
 
-    fn status(confirmed: bool) -> ClusterStatus {
-        ClusterStatus {
+    fn status(confirmed: bool) -> StatusAnswer {
+        StatusAnswer {
             health: if confirmed {
                 Health::Healthy
             } else {

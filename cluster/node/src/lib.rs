@@ -23,7 +23,7 @@ mod voter;
 pub mod worker;
 pub mod workload;
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
@@ -47,7 +47,6 @@ use crate::runtime::config::NodeConfig;
 use crate::runtime::{disk, logging};
 use crate::workload::Workload;
 
-/// The shutdown timeout for each runtime.
 const RUNTIME_END: Duration = Duration::from_secs(2);
 /// The pause before a node with a full disk starts again. The voters learn of its disk meanwhile, and it does not spin
 /// if its failure had another cause.
@@ -117,13 +116,12 @@ pub fn run(
                 tracing::info!(reason, "stopping");
                 Ok(NodeEnd::Asked)
             }
-            reason = node.failure() => match disk::ballast::is_exhausted(&dir) {
-                true => {
-                    tracing::error!(reason, "stopping with a full disk");
-                    node.halt().await;
-                    Ok(pause_for_disk(&mut ending, node.restarts.after_full_disk()).await)
-                }
-                false => Err(anyhow::anyhow!(reason)),
+            reason = node.failure() => if disk::ballast::is_exhausted(&dir) {
+                tracing::error!(reason, "stopping with a full disk");
+                node.halt().await;
+                Ok(pause_for_disk(&mut ending, node.restarts.after_full_disk()).await)
+            } else {
+                Err(anyhow::anyhow!(reason))
             },
             idle = node.idle() => {
                 tracing::info!("leaving after {idle} without a job");
@@ -214,8 +212,8 @@ async fn stdin_closed() {
     let reader = std::thread::Builder::new()
         .name("lifeline".to_owned())
         .spawn(move || {
-            let mut rest = [0; 64];
-            while let Ok(1..) = std::io::stdin().lock().read(&mut rest) {}
+            // An error, like the end of the input, means that the parent is gone.
+            std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).ok();
             if closed.send(()).is_err() {
                 tracing::debug!("the node is stopping already");
             }

@@ -14,7 +14,6 @@ const UNIX_MILLIS_DIGITS: usize = 13;
 pub enum TypedTime {
     /// Milliseconds since the Unix epoch.
     Exact(Millis),
-    /// A local time without a day.
     OfDay(NaiveTime),
 }
 
@@ -138,9 +137,10 @@ fn with_offset(text: &str) -> Option<Millis> {
 }
 
 fn split_day(text: &str) -> Option<(&str, &str)> {
-    match text.starts_with(char::is_alphabetic) {
-        true => text.split_once(' '),
-        false => text.split_once([' ', 'T', 't']),
+    if text.starts_with(char::is_alphabetic) {
+        text.split_once(' ')
+    } else {
+        text.split_once([' ', 'T', 't'])
     }
 }
 

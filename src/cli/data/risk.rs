@@ -14,7 +14,6 @@ use crate::cli::common::query::{AskArgs, ask_and_check};
 use crate::cli::common::units::megabytes;
 use crate::output::{Table, count, eprint_line, joined, json, or_dash, print_line};
 
-/// Options of `data risk`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -41,7 +40,7 @@ pub fn lose_last_copies(ask: &AskArgs, node: NodeId) -> Result<(), AskError> {
     loop {
         let risk: RiskAnswer = ask.client().get(&risk_path(&[node]))?.answer;
         // The node may report its files again, and the removal is then refused.
-        if risk.losses.is_empty() || risk.losses == before || !risk.copies_games {
+        if risk.losses.is_empty() || risk.losses == before {
             return Ok(());
         }
         for loss in &risk.losses {
@@ -113,9 +112,6 @@ fn print_stores(risk: &RiskAnswer) {
         .whole("SIZE", |it| megabytes(it.bytes))
         .whole("BUDGET", |it| or_dash(it.budget.map(gigabytes)))
         .print();
-    if !risk.copies_games {
-        print_line("only networks are copied until `riftmesh cluster upgrade`");
-    }
 }
 
 fn print_losses(risk: &RiskAnswer) {
@@ -161,7 +157,6 @@ fn describe(loss: &ConfigurationLoss) -> Vec<String> {
     parts.into_iter().flatten().collect()
 }
 
-/// Options of `data write-off`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example, after `riftmesh data risk` has shown what no running node has:
@@ -183,16 +178,9 @@ struct WrittenOff {
 }
 
 pub fn write_off(WriteOffArgs { ask }: &WriteOffArgs) -> anyhow::Result<Exit> {
-    let losses = || {
-        anyhow::Ok(
-            ask.client()
-                .get::<RiskAnswer>(&risk_path(&[]))?
-                .answer
-                .losses,
-        )
-    };
+    let risk = || ask.client().get::<RiskAnswer>(&risk_path(&[]));
     let files = |losses: &[OwnerLoss]| losses.iter().map(|loss| loss.files).sum::<u64>();
-    let mut still_lost = losses()?;
+    let mut still_lost = risk()?.answer.losses;
     let at_first = files(&still_lost);
     // An answer names only the first files of each loss.
     loop {
@@ -207,7 +195,7 @@ pub fn write_off(WriteOffArgs { ask }: &WriteOffArgs) -> anyhow::Result<Exit> {
                 send_order(ask, order)?;
             }
         }
-        still_lost = losses()?;
+        still_lost = risk()?.answer.losses;
         if files(&still_lost) >= before {
             break;
         }

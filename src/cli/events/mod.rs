@@ -12,7 +12,6 @@ use self::history::EventFilterArgs;
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 
-/// The `events` family.
 #[derive(Debug, Subcommand)]
 pub enum EventsCommand {
     /// Print events as they happen, or those of a past period
@@ -54,8 +53,9 @@ pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
         } => (after, count, filter, ask),
     };
     let count = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
-    match *filter == EventFilterArgs::default() {
-        true => tail::run(*after, count, ask),
-        false => history::run(filter, count, ask),
+    if *filter == EventFilterArgs::default() {
+        tail::run(*after, count, ask)
+    } else {
+        history::run(filter, count, ask)
     }
 }

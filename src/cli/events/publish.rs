@@ -35,7 +35,6 @@ Exit codes: 0 --once has sent all, 1 refused, denied by the broker, or a file ca
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Options of `events publish`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("receiver").required(true)))]
 pub struct PublishArgs {
@@ -149,10 +148,8 @@ pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
         .position
         .clone()
         .unwrap_or_else(|| format!("riftmesh-{}.position", named.short()).into());
-    let (client, mut filter) = (
-        TaskClient::new(args.ask.client()),
-        TaskEventFilter::default(),
-    );
+    let client = TaskClient::new(args.ask.client());
+    let mut filter = TaskEventFilter::default();
     filter.after = read_position(&path)?.or(args.all.then_some(LogIndex(0).into()));
     filter.task.clone_from(&args.task);
     let mut is_first = true;

@@ -52,7 +52,6 @@ its state does not allow it, 3 no node answered, 4 outcome unknown"
     )
 }
 
-/// Options of `job cancel`, `job retry` and `job release`.
 #[derive(Debug, Args)]
 pub struct JobsArgs {
     /// Job ids, such as `j42 j43`, or `j42.7` for a member of an array; without them, filters select the jobs
@@ -93,7 +92,6 @@ impl JobChange {
         }
     }
 
-    /// Returns the verb and its past participle.
     fn verb(self) -> (&'static str, &'static str) {
         match self {
             Self::Cancel => ("cancel", "cancelled"),
@@ -172,11 +170,8 @@ pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
 /// Checks that an order for a member changes that member alone. Its own id could otherwise be any job's, and a retry
 /// goes to its whole array.
 fn check_member(change: JobChange, member: TaskRef, ask: &AskArgs) -> anyhow::Result<()> {
-    let (job, array, verb) = (
-        JobRow::from(&find(ask, member)?.answer),
-        member.id,
-        change.verb().0,
-    );
+    let job = JobRow::from(&find(ask, member)?.answer);
+    let (array, verb) = (member.id, change.verb().0);
     let state = job_state(job.phase);
     ensure!(
         change.phases().contains(&job.phase),
@@ -311,9 +306,10 @@ fn report(
     let unreachable = unavailable.map(|error| report_failure(&error));
     if !undone.is_empty() {
         undone.sort_unstable();
-        let which = match args.ids.is_empty() {
-            true => format!("{}; the same command continues", count(undone.len(), "job")),
-            false => joined(&undone, " "),
+        let which = if args.ids.is_empty() {
+            format!("{}; the same command continues", count(undone.len(), "job"))
+        } else {
+            joined(&undone, " ")
         };
         eprint_line(&format!("not tried: {which}"));
     }

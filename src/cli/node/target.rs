@@ -17,7 +17,6 @@ use crate::output::count;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Options of a command that acts on one node.
 #[derive(Debug, Clone, Args)]
 pub struct NamedNode {
     /// Name or id of the node, as `riftmesh members` lists it
@@ -30,17 +29,12 @@ pub fn target(args: &NamedNode) -> Result<MemberAnswer, AskError> {
     fetch_named_member(&args.ask, &args.node)
 }
 
-pub fn member_of(ask: &AskArgs, node: NodeId) -> Result<Option<MemberAnswer>, AskError> {
-    let members = fetch_members(ask)?.answer;
-    Ok(members.into_iter().find(|member| member.node == node))
-}
-
 /// The jobs and files that a draining node still has.
 #[derive(Serialize)]
 pub struct DrainProgress {
     #[serde(flatten)]
     pub member: MemberAnswer,
-    /// The risk of losing the node. `None` if the cluster cannot tell, for example because it runs an older build.
+    /// The risk of losing the node. `None` if the cluster cannot tell.
     pub risk: Option<RiskAnswer>,
     #[serde(skip)]
     pub risk_error: Option<AskError>,
@@ -48,9 +42,9 @@ pub struct DrainProgress {
 
 impl DrainProgress {
     fn fetch(ask: &AskArgs, node: NodeId) -> Result<Self, AskError> {
-        let member = member_of(ask, node)?;
-        let member = member
-            .ok_or_else(|| AskError::Refused(format!("node {node} was removed in the meantime")))?;
+        let mut members = fetch_members(ask)?.answer.into_iter();
+        let removed = || AskError::Refused(format!("node {node} was removed in the meantime"));
+        let member = members.find(|it| it.node == node).ok_or_else(removed)?;
         let (risk, risk_error) = match ask.client().get(&risk_path(&[node])) {
             Ok(envelope) => (Some(envelope.answer), None),
             Err(error) => (None, Some(error)),
@@ -83,10 +77,8 @@ impl DrainProgress {
 
     /// True if the cluster has another store, which could take the node's files.
     pub fn could_be_replaced(&self) -> bool {
-        self.risk.as_ref().is_some_and(|risk| {
-            let mut stores = risk.stores.iter();
-            risk.copies_games && stores.any(|store| store.node != self.member.node)
-        })
+        let mut stores = self.risk.iter().flat_map(|risk| &risk.stores);
+        stores.any(|store| store.node != self.member.node)
     }
 
     /// Says what could be lost with the node.
@@ -135,10 +127,8 @@ pub fn wait_until_idle(
         if progress.is_settled() || Instant::now() >= end {
             return Ok(progress);
         }
-        let (jobs, files) = (
-            count(progress.member.jobs, "job"),
-            count(progress.copying() as usize, "file"),
-        );
+        let jobs = count(progress.member.jobs, "job");
+        let files = count(progress.copying() as usize, "file");
         line.set_message(format!("waiting for {jobs}, and for copies of {files}"));
         std::thread::park_timeout(POLL_INTERVAL);
     }

@@ -33,7 +33,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
     configurations.retain(|curve| !curve.points.is_empty());
     anyhow::ensure!(
         !configurations.is_empty(),
-        "there are no curves yet: they begin with the first games, or in an older cluster after `riftmesh cluster upgrade`"
+        "there are no curves yet: they begin with the first games"
     );
     let out = args.out.as_deref().unwrap_or(Path::new("report"));
     make_folder(out)?;
@@ -187,7 +187,6 @@ fn charts(points: &[CurvePointAnswer]) -> [(&'static str, Vec<Chart>); 5] {
     ]
 }
 
-/// Returns `games` in percent of the point's sample.
 fn share(point: &CurvePointAnswer, games: Option<&u32>) -> Option<f64> {
     let games = f64::from(games.copied().unwrap_or(0));
     (point.sampled_games > 0).then(|| 100.0 * games / f64::from(point.sampled_games))

@@ -55,9 +55,10 @@ pub fn bytes_in_use(
 
 /// Returns the bytes to free if the files take `used` of `budget`.
 pub fn excess(used: u64, budget: u64) -> u64 {
-    match used > budget / 100 * FILL_HIGH {
-        true => used - budget / 100 * FILL_LOW,
-        false => 0,
+    if used > budget / 100 * FILL_HIGH {
+        used - budget / 100 * FILL_LOW
+    } else {
+        0
     }
 }
 
@@ -71,7 +72,6 @@ pub struct Collector {
 pub struct Sweep {
     pub policy: FilePolicy,
     pub standings: Vec<(BlobHash, Option<FileStanding>)>,
-    /// The bytes to free.
     pub excess: u64,
     pub now: Millis,
     /// A moment before the standings were asked for.

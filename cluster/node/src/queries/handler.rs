@@ -111,7 +111,6 @@ impl QueryHandler {
         Arc::clone(&self.workload)
     }
 
-    /// Answers the query of another node.
     pub async fn answer(self: &Arc<Self>, query: Query) -> Answer {
         if self.confirm().await == ReadMode::Stale {
             return self.answer_unconfirmed(query).await;
@@ -125,7 +124,6 @@ impl QueryHandler {
         }
     }
 
-    /// Answers another node's request for a page of jobs.
     pub async fn job_page(self: &Arc<Self>, query: JobListQuery) -> Answer {
         let mode = self.confirm().await;
         let _permit = self.permits.acquire().await.map_err(unavailable)?;
@@ -274,8 +272,7 @@ impl QueryHandler {
         match query {
             Query::Status => {
                 let view = ClusterView {
-                    summary: state.summary(),
-                    roster: state.roster(),
+                    state,
                     now: state.now() + self.time_since_entry(),
                     status: &status(),
                     confirmed,
@@ -285,15 +282,10 @@ impl QueryHandler {
                 };
                 raw(view.status())
             }
-            Query::Leader => raw(cluster_view::leader(&state.roster(), &status(), confirmed)),
+            Query::Leader => raw(cluster_view::leader(state, &status(), confirmed)),
             Query::Quorum => {
-                let (roster, members) = (state.roster(), mesh.members());
-                raw(cluster_view::quorum(
-                    &roster,
-                    &status(),
-                    confirmed,
-                    &members,
-                ))
+                let members = mesh.members();
+                raw(cluster_view::quorum(state, &status(), confirmed, &members))
             }
             Query::Raft => raw(self.raft(state, status())),
             Query::Members => raw(self.members(state)),

@@ -18,7 +18,6 @@ Examples:
 A log is that of the last attempt. A long one keeps its first 256 KiB and its last 768 KiB.
 Exit codes: 0 shown, 1 there is no such task, 3 no voter answered";
 
-/// Options of `job logs`.
 #[derive(Debug, Args)]
 pub struct TaskLogsArgs {
     /// Job id, such as `j42`, or `j42.7` for a member of an array
@@ -43,9 +42,10 @@ pub fn run(args: &TaskLogsArgs) -> anyhow::Result<Exit> {
         if last.is_some_and(|last| last.offset > 0 && last.attempt != page.attempt) {
             eprint_line("--- another attempt ---");
         }
-        match args.ask.json {
-            true => print_line(&serde_json::to_string(&page)?),
-            false => print_part(&page.text),
+        if args.ask.json {
+            print_line(&serde_json::to_string(&page)?);
+        } else {
+            print_part(&page.text);
         }
         if page.ended || !args.follow {
             return Ok(Exit::Ok);

@@ -19,10 +19,9 @@ use serde_json::Value;
 
 use super::{byte_bar, client, items, results};
 use crate::cli::Exit;
-use crate::cli::common::query::AskArgs;
-use crate::output::{eprint_line, json, print_line};
+use crate::cli::common::query::{AskArgs, print_done};
+use crate::output::eprint_line;
 
-/// The options that only built-in jobs have.
 const BUILT_IN: [&str; 6] = [
     "file",
     "configuration",
@@ -32,7 +31,6 @@ const BUILT_IN: [&str; 6] = [
     "repeat",
 ];
 
-/// The options of `job submit` for users' own programs.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Tasks")]
 #[group(requires = "task", conflicts_with_all = BUILT_IN)]
@@ -153,7 +151,6 @@ impl TaskArgs {
         self.task.is_some()
     }
 
-    /// Submits the task with the options that it shares with other jobs.
     pub fn submit(self, job: JobText, gives_way: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
         if job.key.is_some() {
             eprint_line(
@@ -161,10 +158,8 @@ impl TaskArgs {
             );
             return Ok(Exit::Usage);
         }
-        let (client, mut text) = (
-            client(ask).for_tenant(job.tenant.clone()),
-            TaskText::default(),
-        );
+        let client = client(ask).for_tenant(job.tenant.clone());
+        let mut text = TaskText::default();
         text.tenant = job.tenant;
         text.task = self.task.unwrap_or_default();
         let pairs = self
@@ -210,11 +205,7 @@ impl TaskArgs {
             eprint_line(&format!("submitted {}", job.id));
             return results::print(&client, &job, ask.json);
         }
-        match ask.json {
-            true => json(&job)?,
-            false => print_line(&job.id.to_string()),
-        }
-        Ok(Exit::Ok)
+        print_done(ask, &job, &job.id.to_string())
     }
 }
 

@@ -13,7 +13,6 @@ use super::describe;
 /// The events that are stored without a pause.
 const BURST: u64 = 30_000;
 const EVENTS_PER_MILLISECOND: u64 = 1;
-/// The time that one summary stands for.
 const SUMMARY_EVERY: Millis = Millis::from_secs(5);
 
 /// A token bucket that fills with the dates of the entries.
@@ -26,7 +25,6 @@ pub struct EventAllowance {
 }
 
 impl EventAllowance {
-    /// Returns true if the effect of an entry at `time` is stored.
     pub fn admits(&mut self, effect: &Effect, time: Millis) -> bool {
         if !matches!(
             effect,
@@ -39,9 +37,10 @@ impl EventAllowance {
             .used
             .saturating_sub(passed.0.saturating_mul(EVENTS_PER_MILLISECOND));
         let has_room = self.used < BURST;
-        match has_room {
-            true => self.used += 1,
-            false => self.left_out.get_or_insert((time, 0)).1 += 1,
+        if has_room {
+            self.used += 1;
+        } else {
+            self.left_out.get_or_insert((time, 0)).1 += 1;
         }
         has_room
     }

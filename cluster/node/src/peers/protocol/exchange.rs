@@ -45,9 +45,10 @@ impl Exchange {
 
     /// Returns the time that this call may wait beyond [`WORK_WAIT`](super::WORK_WAIT).
     pub fn extra_wait(&self) -> Duration {
-        match self.may_wait() {
-            true => self.extra_wait.min(EXTRA_WAIT_MAX).duration(),
-            false => Duration::ZERO,
+        if self.may_wait() {
+            self.extra_wait.min(EXTRA_WAIT_MAX).duration()
+        } else {
+            Duration::ZERO
         }
     }
 }
@@ -57,16 +58,13 @@ impl Exchange {
 pub struct Room {
     /// The built-in kinds that it can run.
     pub kinds: Vec<JobKind>,
-    /// Its free slots.
     pub slots: u16,
-    /// True if it has a GPU.
     pub cuda: bool,
     /// The number of jobs that it takes beyond its slots, for each task whose jobs are short.
     pub ahead: BTreeMap<String, u16>,
 }
 
 impl Room {
-    /// Returns the claim that fills the room.
     pub fn claim(&self, session: SessionId) -> Body {
         Body::Claim {
             session,
@@ -81,7 +79,6 @@ impl Room {
 /// The answer to an [`Exchange`]. All its endings were committed, or refused.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exchanged {
-    /// The refused endings, by their positions.
     pub refused: Vec<(usize, Refusal)>,
     /// The session's leases that are newer than `seen`, oldest first.
     pub jobs: Vec<GrantedJob>,
