@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use rand::Rng;
 use riftmesh_base::Engine;
 use riftmesh_rules::{Action, Cell, Configuration, Position, RuleOptions, Seat};
-use riftmesh_search::{Game, SeatValues, Sifted, Tactics, fixed_action, tactics};
+use riftmesh_search::{Game, SeatValues, SiftLimits, Sifted, fixed_action, tactics};
 
 /// An option available to the decider (the player to move).
 ///
@@ -242,9 +242,9 @@ impl Game for Decision {
         position.and_then(tactics::sure_winner).map(Seat::index)
     }
 
-    fn sift(&self, order: &[usize], wanted: usize, tactics: Tactics) -> Sifted {
+    fn sift(&self, order: &[usize], limits: SiftLimits) -> Sifted {
         let after = |index: usize| self.positions_after(self.choices[index]);
-        tactics::sift(&self.position, after, order, wanted, tactics)
+        tactics::sift(&self.position, after, order, limits)
     }
 
     fn follow(&mut self, parent: &Self, action: Choice) {

@@ -24,7 +24,7 @@ pub struct WinFinder {
     steps_max: u64,
     steps: u64,
     deadline: u64,
-    last_placement: Option<Action>,
+    found: Option<Action>,
 }
 
 impl WinFinder {
@@ -36,7 +36,7 @@ impl WinFinder {
             steps_max,
             steps: 0,
             deadline: 0,
-            last_placement: None,
+            found: None,
         }
     }
 
@@ -45,6 +45,11 @@ impl WinFinder {
         self.steps += 1;
         self.deadline = self.steps.saturating_add(self.steps_max);
         position.to_move().is_some() && position.has_win(self)
+    }
+
+    /// The first action of the last win that was found.
+    pub fn found(&self) -> Option<Action> {
+        self.found
     }
 
     /// The number of actions that were played so far, as a measure of work.
@@ -146,7 +151,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
     ) -> bool {
         let mut actions = Vec::with_capacity(3 * CELLS + 2);
         state.legal(&mut actions);
-        if let Some(last) = self.finder.last_placement.filter(|it| actions.contains(it))
+        if let Some(last) = self.finder.found.filter(|it| actions.contains(it))
             && self.wins_after(state, last, walls, segments)
         {
             return true;
@@ -157,9 +162,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
                 continue;
             }
             let mut placements = group.iter().filter(|it| **it != Action::Swap);
-            if let Some(found) = placements.find(|it| self.wins_after(state, **it, walls, segments))
-            {
-                self.finder.last_placement = Some(*found);
+            if placements.any(|it| self.wins_after(state, *it, walls, segments)) {
                 return true;
             }
         }
@@ -203,12 +206,16 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
         self.finder.steps += 1;
         let mut next = *state;
         next.apply(action);
-        match next.phase {
+        let wins = match next.phase {
             Phase::Over => next.outcome.is_some_and(|it| it.winner == state.mover),
             Phase::Placement => false,
             _ if state.phase == Phase::Territory => self.wins(&next, &next.walls(), 0),
             _ => self.wins(&next, walls, segments),
+        };
+        if wins {
+            self.finder.found = Some(action);
         }
+        wins
     }
 }
 

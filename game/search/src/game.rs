@@ -2,8 +2,6 @@
 
 use std::fmt::Debug;
 
-use riftmesh_base::Tactics;
-
 use crate::values::SeatValues;
 
 /// A deterministic game of perfect information for up to [`SEATS_MAX`](crate::SEATS_MAX) seats.
@@ -39,9 +37,9 @@ pub trait Game: Clone {
         None
     }
 
-    /// Examines moves, given as indices in the `order` of preference, until `wanted` of them win or else are safe.
-    fn sift(&self, order: &[usize], wanted: usize, tactics: Tactics) -> Sifted {
-        let _ = (order, wanted, tactics);
+    /// Examines moves, given as indices in the `order` of preference, until enough of them win or else are safe.
+    fn sift(&self, order: &[usize], limits: SiftLimits) -> Sifted {
+        let _ = (order, limits);
         Sifted::Nothing
     }
 
@@ -50,12 +48,26 @@ pub trait Game: Clone {
     fn follow(&mut self, parent: &Self, action: Self::Action);
 }
 
-/// The moves that the rules show to be better than the others.
+#[derive(Debug, Clone, Copy)]
+pub struct SiftLimits {
+    /// The number of moves that are enough.
+    pub wanted: usize,
+    /// The most work, in actions that are played.
+    pub steps: u64,
+    /// False if only short turns count.
+    pub is_thorough: bool,
+}
+
+/// What the rules show about the moves of a position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sifted {
-    /// The preferred moves are safe, or all moves lose.
+    /// None of the preferred moves was found to lose.
     Nothing,
     /// A preferred move loses, and these were not found to.
     Safe(Vec<usize>),
     Winning(Vec<usize>),
+    /// Every move loses.
+    Lost {
+        winner: usize,
+    },
 }

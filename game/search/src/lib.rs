@@ -26,7 +26,7 @@ pub mod turns;
 pub mod values;
 
 pub use evaluator::{Evaluation, Evaluator, Leaf, ScriptedEvaluator, UniformEvaluator, run};
-pub use game::{Game, Sifted};
+pub use game::{Game, SiftLimits, Sifted};
 pub use heuristic::{HEURISTIC_VERSION, heuristic_action, heuristic_values, random_action};
 pub use riftmesh_base::Tactics;
 pub use riftmesh_base::game::SIMULATIONS_MAX;
@@ -38,5 +38,5 @@ pub use settings::{
 };
 pub use temperature::{TemperatureContext, TemperatureSchedule};
 pub use transform::ValueTransform;
-pub use tree::FORBIDDEN;
+pub use tree::{FORBIDDEN, is_allowed};
 pub use values::{SEATS_MAX, SeatValues};

@@ -153,10 +153,7 @@ impl<G: Game> Search<G> {
     fn start_simulations(&mut self, left: usize) -> bool {
         let mut room = EdgeStatistics::default();
         let expansion = match self.algorithm {
-            Algorithm::Gumbel(settings) => {
-                self.start_gumbel_simulations(&settings);
-                return true;
-            }
+            Algorithm::Gumbel(settings) => return self.start_gumbel_simulations(&settings),
             Algorithm::Puct(settings) => {
                 let edge = self.puct_root_edge(&settings, &mut room);
                 self.simulate(edge, Tactics::Off, |tree, at| {
@@ -247,8 +244,10 @@ impl<G: Game> Search<G> {
         for (child, branch) in self.tree.children(ROOT) {
             move_values[branch.edge as usize] = self.tree.edge_values(child);
         }
-        if let Some(mover) = root.mover.filter(|_| self.halving.is_won) {
-            move_values[chosen] = Some(SeatValues::winner(mover));
+        if let Some(winner) = self.halving.winner {
+            let decided =
+                (0..view.logits.len()).filter(|it| *it == chosen || is_open(view.logits[*it]));
+            decided.for_each(|it| move_values[it] = Some(SeatValues::winner(winner)));
         }
         SearchOutcome {
             actions: self.tree.game(ROOT).actions().to_vec(),

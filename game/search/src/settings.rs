@@ -100,6 +100,8 @@ pub struct GumbelSettings {
     pub noise_scale: f64,
     pub batching: RootBatching,
     pub tactics: Tactics,
+    /// The most work for the final check of thorough tactics, in actions that are played.
+    pub check_steps: u64,
     /// Halves the root's moves again and again with doubling budgets, in one tree, so that the search can be stopped at
     /// any time.
     pub deepens: bool,
@@ -118,6 +120,8 @@ impl GumbelSettings {
             noise_scale: 1.0,
             batching: RootBatching::Round,
             tactics: recipe.tactics,
+            // Showing that every turn loses takes some 20,000 on a small board, and 400,000 on a large one.
+            check_steps: 1_000_000,
             deepens: false,
         }
     }

@@ -1,10 +1,9 @@
 //! Sorts the moves of a RingRift turn by what the rules prove: whether the turn can still win, or else leave the next
 //! player no win.
 
-use riftmesh_base::Tactics;
-use riftmesh_rules::{Position, Seat, WinFinder};
+use riftmesh_rules::{Action, Position, Seat, WinFinder};
 
-use crate::game::Sifted;
+use crate::game::{SiftLimits, Sifted};
 use crate::turns::{TurnWalker, is_between_turns};
 
 /// The ends of a turn that are tried after each move. Chains of captures can have millions.
@@ -24,53 +23,112 @@ pub fn sift(
     position: &Position,
     after: impl Fn(usize) -> Vec<Position>,
     order: &[usize],
-    wanted: usize,
-    tactics: Tactics,
+    limits: SiftLimits,
 ) -> Sifted {
-    // Showing that every turn loses takes some 20,000 steps on a small board, and 400,000 on a large one.
-    let (seat, mut finder, steps_max) = match (position.to_move(), tactics) {
-        (Some(seat), Tactics::Quick) => (seat, WinFinder::new(2, 400), 4_000),
-        (Some(seat), Tactics::Thorough) => (seat, WinFinder::new(u16::MAX, 100_000), 4_000_000),
-        (None, _) | (_, Tactics::Off) => return Sifted::Nothing,
+    let Some(seat) = position.to_move() else {
+        return Sifted::Nothing;
     };
-    if finder.can_win(position) {
-        let mut wins = |next: &Position| match next.outcome() {
-            Some(outcome) => outcome.winner == seat,
-            None => !is_between_turns(next) && finder.can_win(next),
-        };
-        let winning = order.iter().filter(|it| after(**it).iter().any(&mut wins));
-        let winning: Vec<_> = winning.copied().take(wanted).collect();
-        if !winning.is_empty() {
-            return Sifted::Winning(winning);
-        }
-    }
-    let (mut safe, mut rest) = (Vec::new(), order);
-    while let [next, later @ ..] = rest
-        && safe.len() < wanted
-        && finder.steps() < steps_max
-    {
-        let is_safe = |it| can_end_safely(it, seat, &mut finder, steps_max);
-        safe.extend(after(*next).iter().any(is_safe).then_some(next));
-        rest = later;
-    }
-    if safe.len() + rest.len() == order.len() || safe.is_empty() && rest.is_empty() {
-        Sifted::Nothing
-    } else if safe.is_empty() {
-        Sifted::Safe(rest.to_vec())
+    let segments = if limits.is_thorough { u16::MAX } else { 2 };
+    let mut sieve = Sieve {
+        seat,
+        finder: WinFinder::new(segments, limits.steps / 10),
+        endings: 0,
+        limits,
+        winner: seat,
+    };
+    let winning = sieve.winning_moves(position, &after, order);
+    if winning.is_empty() {
+        sieve.safe_moves(&after, order)
     } else {
-        Sifted::Safe(safe)
+        Sifted::Winning(winning)
     }
 }
 
-/// True if `seat` can end its turn without losing at once or in the next turn, or if the steps ran out.
-fn can_end_safely(position: &Position, seat: Seat, finder: &mut WinFinder, steps_max: u64) -> bool {
-    let mut is_safe = |end: &Position| match end.outcome() {
-        Some(outcome) => outcome.winner == seat,
-        // A player without rings is passed over.
-        None => end.to_move() == Some(seat) || !finder.can_win(end) || finder.steps() >= steps_max,
-    };
-    if is_between_turns(position) {
-        return is_safe(position);
+struct Sieve {
+    seat: Seat,
+    finder: WinFinder,
+    /// The ends of turns that were examined. They count as steps.
+    endings: u64,
+    limits: SiftLimits,
+    /// The seat that wins after the last turn that was refuted.
+    winner: Seat,
+}
+
+impl Sieve {
+    fn has_steps(&self) -> bool {
+        self.finder.steps() + self.endings < self.limits.steps
     }
-    TurnWalker::with_endings(ENDINGS).find(position, |_, _| {}, |_, end| is_safe(end))
+
+    fn winning_moves(
+        &mut self,
+        position: &Position,
+        after: impl Fn(usize) -> Vec<Position>,
+        order: &[usize],
+    ) -> Vec<usize> {
+        let Some(action) = self
+            .finder
+            .can_win(position)
+            .then(|| self.finder.found())
+            .flatten()
+        else {
+            return Vec::new();
+        };
+        let (mut proven, wanted) = (position.clone(), self.limits.wanted);
+        proven.apply(action);
+        let mut wins = |next: &Position| match next.outcome() {
+            Some(outcome) => outcome.winner == self.seat,
+            None => {
+                *next == proven
+                    || self.has_steps() && !is_between_turns(next) && self.finder.can_win(next)
+            }
+        };
+        let winning = order.iter().filter(|it| after(**it).iter().any(&mut wins));
+        winning.copied().take(wanted).collect()
+    }
+
+    fn safe_moves(&mut self, after: impl Fn(usize) -> Vec<Position>, order: &[usize]) -> Sifted {
+        let (mut kept, mut has_refuted) = (Vec::new(), false);
+        for (at, &next) in order.iter().enumerate() {
+            let is_safe = after(next).iter().any(|it| self.can_end_safely(it));
+            if !self.has_steps() {
+                kept.extend(&order[at..]);
+                break;
+            }
+            kept.extend(is_safe.then_some(next));
+            has_refuted |= !is_safe;
+            if kept.len() == self.limits.wanted {
+                break;
+            }
+        }
+        if !has_refuted {
+            Sifted::Nothing
+        } else if kept.is_empty() {
+            Sifted::Lost {
+                winner: self.winner.index(),
+            }
+        } else {
+            Sifted::Safe(kept)
+        }
+    }
+
+    /// True if the turn can end without a loss at once or in the next turn. It means nothing if no steps are left.
+    fn can_end_safely(&mut self, position: &Position) -> bool {
+        if is_between_turns(position) {
+            return self.is_safe(position);
+        }
+        let is_done = |_: &[Action], end: &Position| self.is_safe(end) || !self.has_steps();
+        TurnWalker::with_endings(ENDINGS).find(position, |_, _| {}, is_done)
+    }
+
+    fn is_safe(&mut self, end: &Position) -> bool {
+        self.endings += 1;
+        // The seat moves again if nobody else has a ring.
+        let next = end
+            .to_move()
+            .filter(|next| *next != self.seat && self.finder.can_win(end));
+        let winner = end.outcome().map(|outcome| outcome.winner).or(next);
+        let other = winner.filter(|winner| *winner != self.seat);
+        self.winner = other.unwrap_or(self.winner);
+        other.is_none()
+    }
 }

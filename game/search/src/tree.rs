@@ -22,8 +22,14 @@ const NO_CHILD: NodeIndex = ROOT;
 /// The logit with which an evaluator forbids a move. No difference in value, and no proof, outweighs it.
 pub const FORBIDDEN: f64 = -1e9;
 
-/// The amount by which the logit of a refuted move is lowered. If all moves are refuted, they so keep their order.
-const REFUTED: f64 = 1e4;
+/// The amount by which the logit of a refuted move is lowered. It outweighs any difference in value, and refuted moves
+/// keep their order.
+const REFUTED: f64 = 1e6;
+
+/// True if a move with this logit is not [`FORBIDDEN`]. It may be refuted.
+pub fn is_allowed(logit: f64) -> bool {
+    logit > FORBIDDEN / 2.0
+}
 
 /// True if a move with this logit is neither refuted nor forbidden.
 pub(crate) fn is_open(logit: f64) -> bool {

@@ -210,7 +210,7 @@ fn check_gumbel(case: SearchCase<GumbelConfig, GumbelExpect>) {
         batching: RootBatching::Single,
         root_visits: 0,
         tactics: Tactics::Off,
-        deepens: false,
+        ..GumbelSettings::default()
     };
     let root = case.states[0].clone();
     let game = GraphGame::new(case.states, case.players);

@@ -9,13 +9,15 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_rules::{Action, Position, notation};
 use riftmesh_search::{
     Algorithm, Evaluation, FORBIDDEN, Game, GumbelSettings, Leaf, Search, SearchSettings,
-    SeatValues, Sifted, Step, Tactics, noise,
+    SeatValues, SiftLimits, Sifted, Step, is_allowed, noise,
 };
 
 use super::restrictions::{MoveRestrictions, narrow};
 use crate::decision::{Choice, Decision};
 use crate::net::cpu::CpuPrecision;
 
+/// With this many steps for each millisecond of a time limit, the final check adds at most about a quarter to it.
+const CHECK_STEPS_PER_MS: u64 = 500;
 /// The scale of the noise of [`SearchEffort::varies`]. Self-play's scale of 1 would cost much strength.
 const NOISE_SCALE: f64 = 0.2;
 
@@ -132,7 +134,7 @@ impl Analysis {
         }
         let noise = noise::gumbel(logits.len(), 1.0, &mut self.rng);
         let score = |index: &usize| (1.0 - share) * logits[*index] + noise[*index];
-        let allowed = (0..logits.len()).filter(|index| logits[*index] > FORBIDDEN);
+        let allowed = (0..logits.len()).filter(|index| is_allowed(logits[*index]));
         allowed.max_by(|a, b| score(a).total_cmp(&score(b)))
     }
 
@@ -142,6 +144,7 @@ impl Analysis {
             simulations: effort.simulations,
             algorithm: Algorithm::Gumbel(GumbelSettings {
                 deepens: effort.deepens,
+                check_steps: self.check_steps(),
                 ..GumbelSettings::default()
             }),
         };
@@ -251,19 +254,43 @@ impl Analysis {
 
     fn line(&self, choices: &[Choice]) -> Vec<Action> {
         let (mut line, mut decision) = (self.forced.clone(), self.root.clone());
-        for choice in choices {
-            decision.choose(*choice, &mut |action| line.push(action));
-        }
-        if line.is_empty() {
-            // A recovery slide that no simulation entered lacks its second step, the stack that pays.
-            let order: Vec<_> = (0..decision.choices().len()).collect();
-            let choice = match decision.sift(&order, 1, Tactics::Thorough) {
-                Sifted::Safe(kept) | Sifted::Winning(kept) => decision.choices()[kept[0]],
-                Sifted::Nothing => decision.choices()[0],
-            };
+        for (at, &choice) in choices.iter().enumerate() {
             decision.choose(choice, &mut |action| line.push(action));
+            if line.is_empty() {
+                let second = self.second_step(&decision, choices.get(at + 1));
+                if choices.get(at + 1) != Some(&second) {
+                    decision.choose(second, &mut |action| line.push(action));
+                    break;
+                }
+            }
         }
         line
+    }
+
+    /// Returns the second step of a recovery slide, the stack that pays. The search has checked only that one of them
+    /// will do, and may have `expected` another or none.
+    fn second_step(&self, slide: &Decision, expected: Option<&Choice>) -> Choice {
+        let mut order: Vec<_> = (0..slide.choices().len()).collect();
+        order.sort_by_key(|index| Some(&slide.choices()[*index]) != expected);
+        let limits = SiftLimits {
+            wanted: 1,
+            steps: self.check_steps(),
+            is_thorough: true,
+        };
+        if self.task.effort.simulations > 0
+            && let Sifted::Safe(kept) | Sifted::Winning(kept) = slide.sift(&order, limits)
+        {
+            order = kept;
+        }
+        slide.choices()[order[0]]
+    }
+
+    /// The work for the final check, which follows the search and cannot be interrupted.
+    fn check_steps(&self) -> u64 {
+        let usual = GumbelSettings::default().check_steps;
+        let allowed =
+            |time: Duration| usual.min(CHECK_STEPS_PER_MS.saturating_mul(time.as_millis() as u64));
+        self.task.effort.time.map_or(usual, allowed)
     }
 
     /// Converts a policy over choices to one over moves. The moves that complete a slide share its probability.

@@ -6,15 +6,18 @@ use std::cmp::Ordering;
 use riftmesh_base::Tactics;
 
 use super::Search;
-use crate::game::{Game, Sifted};
+use crate::game::{Game, SiftLimits, Sifted};
 use crate::halving::considered_visits;
 use crate::settings::{Algorithm, GumbelSettings, RootBatching};
 use crate::shortlist::Shortlist;
 use crate::transform::{TreeNodeView, argmax, highest};
-use crate::tree::{EdgeStatistics, FORBIDDEN, ROOT, is_open};
+use crate::tree::{EdgeStatistics, ROOT, is_allowed, is_open};
 
 /// The budget of the first halving of a search that deepens. Each further one doubles the tree.
 const FIRST_BUDGET: u32 = 16;
+
+/// The most work for sifting the root's moves before a search, in actions that are played.
+const QUICK_STEPS: u64 = 4_000;
 
 thread_local! {
     /// All searches of a thread share this memory, so it stays in the processor's cache.
@@ -28,13 +31,17 @@ pub(super) struct Halving {
     /// The visits of each root move before the present halving.
     earlier_visits: Vec<u32>,
     is_checked: bool,
-    /// True if the rules have shown that the best move wins.
-    pub(super) is_won: bool,
+    /// The seat that the rules have shown to win after every open move.
+    pub(super) winner: Option<usize>,
 }
 
 impl<G: Game> Search<G> {
-    pub(super) fn start_gumbel_simulations(&mut self, settings: &GumbelSettings) {
+    /// Returns false if there is nothing to search.
+    pub(super) fn start_gumbel_simulations(&mut self, settings: &GumbelSettings) -> bool {
         if self.halving.schedule.len() == self.leaves.len() {
+            if self.is_won() {
+                return false;
+            }
             self.plan_halving(settings);
         }
         let (mut list, mut room) = (SHORTLIST.take(), EdgeStatistics::default());
@@ -47,6 +54,7 @@ impl<G: Game> Search<G> {
             });
         }
         SHORTLIST.set(list);
+        true
     }
 
     fn plan_halving(&mut self, settings: &GumbelSettings) {
@@ -57,8 +65,16 @@ impl<G: Game> Search<G> {
         }
         let width = budget.checked_div(settings.root_visits).unwrap_or(u32::MAX);
         let width = settings.considered_max.min(width.max(2));
-        if settings.tactics != Tactics::Off && !self.halving.is_won {
-            self.sift(settings, width as usize, Tactics::Quick);
+        if settings.tactics != Tactics::Off && !self.is_won() {
+            let (wanted, steps) = (width as usize, QUICK_STEPS);
+            self.sift(
+                settings,
+                SiftLimits {
+                    wanted,
+                    steps,
+                    is_thorough: false,
+                },
+            );
         }
         let mut room = EdgeStatistics::default();
         let root = self.tree.view(ROOT, &mut room);
@@ -126,31 +142,72 @@ impl<G: Game> Search<G> {
         }
     }
 
-    /// Has the rules check the final choice of a thorough search, once.
+    /// Has the rules check the final choice, once: that of a thorough search, or of one that has refuted all its moves.
     pub(super) fn check_choice(&mut self) {
         if let Algorithm::Gumbel(settings) = self.algorithm
-            && settings.tactics == Tactics::Thorough
-            && !(self.leaves.is_empty() || self.halving.is_won || self.halving.is_checked)
+            && !(self.leaves.is_empty() || self.halving.is_checked || self.is_won())
         {
             self.halving.is_checked = true;
-            self.sift(&settings, 1, Tactics::Thorough);
+            let is_thorough = settings.tactics == Tactics::Thorough;
+            let is_refuted = !self.tree.logits(ROOT).iter().copied().any(is_open);
+            if is_thorough || is_refuted {
+                let steps = if is_thorough {
+                    settings.check_steps.max(QUICK_STEPS)
+                } else {
+                    QUICK_STEPS
+                };
+                self.sift(
+                    &settings,
+                    SiftLimits {
+                        wanted: 1,
+                        steps,
+                        is_thorough,
+                    },
+                );
+            }
         }
     }
 
+    /// True if the rules have shown that all open moves of the root win.
+    fn is_won(&self) -> bool {
+        self.halving.winner.is_some() && self.halving.winner == self.tree.node(ROOT).mover
+    }
+
     /// Lets the rules examine the best root moves. If they tell some apart, all others count as refuted.
-    fn sift(&mut self, settings: &GumbelSettings, wanted: usize, tactics: Tactics) {
+    fn sift(&mut self, settings: &GumbelSettings, limits: SiftLimits) {
         let mut room = EdgeStatistics::default();
         let root = self.tree.view(ROOT, &mut room);
         let moves = 0..root.logits.len();
-        let is_allowed = |edge: &usize| root.logits[*edge] > FORBIDDEN / 2.0;
-        let mut order: Vec<_> = moves.clone().filter(is_allowed).collect();
+        let mut order: Vec<_> = moves
+            .clone()
+            .filter(|edge| is_allowed(root.logits[*edge]))
+            .collect();
         order.sort_unstable_by(self.best_first(settings, root));
-        let sifted = self.tree.game(ROOT).sift(&order, wanted, tactics);
-        self.halving.is_won = matches!(sifted, Sifted::Winning(_));
-        if let Sifted::Safe(kept) | Sifted::Winning(kept) = sifted {
-            moves.for_each(|edge| self.tree.set_open(ROOT, edge, false));
-            kept.iter()
-                .for_each(|edge| self.tree.set_open(ROOT, *edge, true));
+        // A move that the tree has refuted is the last resort of the final choice, because it may only lose later.
+        let is_refuted = |edge: &mut usize| root.visits[*edge] > 0 && root.q[*edge] <= 0.0;
+        let refuted: Vec<_> = order.extract_if(.., is_refuted).collect();
+        if self.halving.is_checked {
+            order.extend(refuted);
         }
+        let sifted = self.tree.game(ROOT).sift(&order, limits);
+        let kept = match sifted {
+            Sifted::Nothing => {
+                return order
+                    .iter()
+                    .take(1)
+                    .for_each(|best| self.tree.set_open(ROOT, *best, true));
+            }
+            Sifted::Lost { winner } => {
+                return self.halving.winner = Some(winner).filter(|_| self.halving.is_checked);
+            }
+            Sifted::Safe(kept) => kept,
+            Sifted::Winning(kept) => {
+                self.halving.winner = self.tree.node(ROOT).mover;
+                kept
+            }
+        };
+        moves.for_each(|edge| self.tree.set_open(ROOT, edge, false));
+        kept.iter()
+            .for_each(|edge| self.tree.set_open(ROOT, *edge, true));
     }
 }
