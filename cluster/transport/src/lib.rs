@@ -26,6 +26,8 @@ mod server_certificate;
 mod suite;
 mod tls;
 mod token;
+#[cfg(test)]
+mod token_tests;
 
 pub use authority::ClusterAuthority;
 pub use blob::BlobFetch;

@@ -4,7 +4,12 @@ mod addresses;
 mod bulk;
 mod fairness;
 mod gossip;
+mod join;
+mod not_a_node;
 mod restart;
+mod rotation;
+mod traffic;
+mod trust;
 
 use std::assert_matches;
 use std::net::Ipv4Addr;
