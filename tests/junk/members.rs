@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
+use riftmesh_base::{ClusterId, Millis, NodeId, Role};
 use riftmesh_membership::{
     AdvertisedRole, Generations, Membership, MembershipSettings, MembershipView, NodeMetadata,
     NodeState,
@@ -74,10 +73,6 @@ impl Handler for MeshHandler {
         if let Some(membership) = self.membership.get() {
             membership.handle_datagram(from, payload);
         }
-    }
-
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
     }
 }
 

@@ -12,6 +12,8 @@ compile_error!("riftmesh runs on Linux and macOS; on Windows, use WSL or a conta
 mod address_book;
 pub mod authority;
 mod blob;
+#[cfg(test)]
+mod fixtures;
 pub mod identity;
 mod key;
 pub mod link;

@@ -147,7 +147,7 @@ pub trait Handler: Send + Sync + 'static {
     -> BoxFuture<'_, Result<Bytes, Refused>>;
 
     /// Handles a gossip datagram. Must not block. Datagrams may be lost, duplicated and reordered.
-    fn datagram(&self, from: Peer, payload: Bytes);
+    fn datagram(&self, _from: Peer, _payload: Bytes) {}
 
     /// Decides whether a peer may have a blob, before [`Self::blob`] is asked for it.
     fn permit_blob(&self, _from: Peer, _hash: BlobHash) -> BoxFuture<'_, Result<(), Refused>> {
@@ -155,7 +155,9 @@ pub trait Handler: Send + Sync + 'static {
     }
 
     /// Returns the path of a blob if this node can serve it.
-    fn blob(&self, from: Peer, hash: BlobHash) -> Option<std::path::PathBuf>;
+    fn blob(&self, _from: Peer, _hash: BlobHash) -> Option<std::path::PathBuf> {
+        None
+    }
 
     /// Returns the handler for join requests, or `None` if this node does not accept them.
     fn join_handler(&self) -> Option<&dyn JoinHandler> {

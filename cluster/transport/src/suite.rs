@@ -3,8 +3,9 @@
 mod addresses;
 mod blobs;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use riftmesh_base::limits::{DATAGRAM_BYTES_MAX, MESSAGE_BYTES_MAX};
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role, Seed};
+use riftmesh_base::{BlobHash, NodeId, Role, Seed};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -22,12 +23,12 @@ use self::addresses::{
 };
 use self::blobs::{blobs_are_verified, broken_downloads_go_on_where_they_broke};
 use crate::BlobFetch;
+use crate::fixtures::{ANY_PORT, DEADLINE, ask, authority, hello, issue, own_runtime};
 use crate::{
     BoxFuture, CallError, ClusterAuthority, Handler, Lane, Link, MemoryNetwork, NodeCredential,
     Peer, QuicLink, QuicSettings, Refused, SharedLink, Target, relayed,
 };
 
-const DEADLINE: Duration = Duration::from_secs(5);
 const ALICE: NodeId = NodeId(0xa);
 const BOB: NodeId = NodeId(0xb);
 const CAROL: NodeId = NodeId(0xc);
@@ -95,37 +96,28 @@ struct QuicRig {
 
 impl QuicRig {
     fn new() -> Self {
-        let cluster = ClusterId([7; 16]);
         Self {
-            authority: ClusterAuthority::create(cluster, wall_clock()).unwrap(),
+            authority: authority(),
             credentials: Mutex::default(),
             runtimes: Mutex::default(),
-            silent: UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(),
+            silent: UdpSocket::bind(ANY_PORT).unwrap(),
         }
     }
 
     fn credential(&self, node: NodeId) -> NodeCredential {
         let now = wall_clock();
         let mut credentials = self.credentials.lock().unwrap();
-        let pem = credentials.entry(node).or_insert_with(|| {
-            let issued = self
-                .authority
-                .issue(node, Role::Voter, Millis::from_secs(3_600), now);
-            issued.unwrap().to_pem()
-        });
+        let issued = || issue(&self.authority, node.0, Role::Voter).to_pem();
+        let pem = credentials.entry(node).or_insert_with(issued);
         NodeCredential::from_pem(pem, now).unwrap()
     }
 }
 
 impl Rig for QuicRig {
     fn start(&self, node: NodeId, address: Option<SocketAddr>, handler: Script) -> SharedLink {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()
-            .unwrap();
+        let runtime = own_runtime();
         let _inside = runtime.enter();
-        let address = address.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
+        let address = address.unwrap_or(ANY_PORT);
         let link =
             QuicLink::bind(address, &self.credential(node), QuicSettings::default()).unwrap();
         link.serve(Arc::new(handler));
@@ -149,7 +141,7 @@ impl Rig for QuicRig {
 
     fn closed_port(&self) -> SocketAddr {
         // Bind to find a free port, then close it.
-        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let socket = UdpSocket::bind(ANY_PORT).unwrap();
         socket.local_addr().unwrap()
     }
 
@@ -210,6 +202,10 @@ fn at(node: NodeId, link: &SharedLink) -> Target {
     }
 }
 
+fn start<const N: usize>(rig: &impl Rig, nodes: [NodeId; N]) -> [SharedLink; N] {
+    nodes.map(|node| rig.start(node, None, Script::default()))
+}
+
 fn pair(rig: &impl Rig, bob: Script) -> (SharedLink, Target) {
     let alice = rig.start(ALICE, None, Script::default());
     let target = at(BOB, &rig.start(BOB, None, bob));
@@ -220,18 +216,13 @@ fn pair(rig: &impl Rig, bob: Script) -> (SharedLink, Target) {
 async fn calls_are_answered(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     for lane in [Lane::Raft, Lane::Client, Lane::Mesh] {
-        let reply = alice
-            .call(bob, lane, "hello".into(), DEADLINE)
-            .await
-            .unwrap();
+        let reply = ask(&alice, bob, lane, "hello").await.unwrap();
         assert_eq!(reply, format!("{ALICE} {lane} 5"));
     }
     let largest = Bytes::from(vec![0; MESSAGE_BYTES_MAX]);
     let reply = alice.call(bob, Lane::Client, largest, DEADLINE).await;
     assert!(reply.unwrap().ends_with(b"8388608"));
-    let reply = alice
-        .call(bob, Lane::Client, "largest".into(), DEADLINE)
-        .await;
+    let reply = ask(&alice, bob, Lane::Client, "largest").await;
     assert_eq!(reply.unwrap().len(), MESSAGE_BYTES_MAX);
 }
 
@@ -242,51 +233,38 @@ async fn deadlines_hold(rig: &impl Rig) {
     let error = alice
         .call(bob, Lane::Client, "sleep".into(), deadline)
         .await;
-    assert!(matches!(error, Err(CallError::Unknown(_))), "{error:?}");
+    assert_matches!(error, Err(CallError::Unknown(_)));
     assert!((deadline..2 * deadline).contains(&started.elapsed()));
-    alice
-        .call(bob, Lane::Client, "next".into(), DEADLINE)
-        .await
-        .unwrap();
+    ask(&alice, bob, Lane::Client, "next").await.unwrap();
 }
 
 async fn size_limits_are_enforced(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let huge = Bytes::from(vec![0; MESSAGE_BYTES_MAX + 1]);
-    let is_too_large = |error: &CallError, kind: &str, bound: usize| matches!(error, CallError::TooLarge { what, max, .. } if *what == kind && *max == bound as u64);
+    let exceeded = |error| match error {
+        CallError::TooLarge { what, max, .. } => (what, max as usize),
+        other => panic!("{other}"),
+    };
     let error = alice
         .call(bob, Lane::Mesh, huge.clone(), DEADLINE)
         .await
         .unwrap_err();
-    assert!(
-        is_too_large(&error, "request", MESSAGE_BYTES_MAX),
-        "{error}"
-    );
-    let error = alice
-        .call(bob, Lane::Mesh, "huge".into(), DEADLINE)
-        .await
-        .unwrap_err();
-    assert!(is_too_large(&error, "reply", MESSAGE_BYTES_MAX), "{error}");
+    assert_eq!(exceeded(error), ("request", MESSAGE_BYTES_MAX));
+    let error = ask(&alice, bob, Lane::Mesh, "huge").await.unwrap_err();
+    assert_eq!(exceeded(error), ("reply", MESSAGE_BYTES_MAX));
     let error = alice
         .datagram(bob, huge.slice(..DATAGRAM_BYTES_MAX + 1))
         .await
         .unwrap_err();
-    assert!(
-        is_too_large(&error, "datagram", DATAGRAM_BYTES_MAX),
-        "{error}"
-    );
+    assert_eq!(exceeded(error), ("datagram", DATAGRAM_BYTES_MAX));
 }
 
 async fn refusals_and_panics_give_different_errors(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
-    let error = alice
-        .call(bob, Lane::Client, "refuse".into(), DEADLINE)
-        .await;
+    let error = ask(&alice, bob, Lane::Client, "refuse").await;
     assert_eq!(error, Err(CallError::Refused("not today".to_owned())));
-    let error = alice
-        .call(bob, Lane::Client, "panic".into(), DEADLINE)
-        .await;
-    assert!(matches!(error, Err(CallError::Unknown(_))), "{error:?}");
+    let error = ask(&alice, bob, Lane::Client, "panic").await;
+    assert_matches!(error, Err(CallError::Unknown(_)));
 }
 
 /// A call to a closed port fails before its deadline. The port is no evidence about a node that was never seen there.
@@ -298,13 +276,8 @@ async fn closed_ports_fail_fast(rig: &impl Rig) {
         address,
     };
     let started = Instant::now();
-    let error = alice
-        .call(nobody, Lane::Raft, "hello".into(), DEADLINE)
-        .await;
-    assert!(
-        matches!(error, Err(CallError::Unreachable { .. })),
-        "{error:?}"
-    );
+    let error = ask(&alice, nobody, Lane::Raft, "hello").await;
+    assert_matches!(error, Err(CallError::Unreachable { .. }));
     assert!(started.elapsed() < Duration::from_millis(500));
     assert!(!alice.port_refused(nobody, DEADLINE).await);
 }
@@ -316,30 +289,22 @@ async fn the_wrong_node_is_noticed(rig: &impl Rig) {
         node: Some(NodeId(0xc)),
         ..bob
     };
-    let error = alice
-        .call(carol, Lane::Client, "hello".into(), DEADLINE)
-        .await;
-    assert!(
-        matches!(error, Err(CallError::Untrusted { .. })),
-        "{error:?}"
-    );
+    let error = hello(&alice, carol).await;
+    assert_matches!(error, Err(CallError::Untrusted { .. }));
 }
 
 async fn addresses_are_identified(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let anyone = Target::any_node_at(bob.address);
     assert_eq!(alice.identify(anyone, DEADLINE).await, Ok(BOB));
-    alice
-        .call(anyone, Lane::Mesh, "hello".into(), DEADLINE)
-        .await
-        .unwrap();
+    ask(&alice, anyone, Lane::Mesh, "hello").await.unwrap();
 }
 
 async fn datagrams_arrive(rig: &impl Rig) {
     let (sender, mut datagrams) = mpsc::channel(16);
     let script = Script {
         datagrams: Some(sender),
-        ..Script::default()
+        blobs: BTreeMap::new(),
     };
     let (alice, bob) = pair(rig, script);
     for size in [1, DATAGRAM_BYTES_MAX] {
@@ -367,10 +332,7 @@ async fn closing_is_final(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let bob = rig.start(BOB, None, Script::default());
     let to_bob = at(BOB, &bob);
-    alice
-        .call(to_bob, Lane::Client, "hello".into(), DEADLINE)
-        .await
-        .unwrap();
+    hello(&alice, to_bob).await.unwrap();
     bob.close().await;
     let started = Instant::now();
     let short = Duration::from_secs(2);
@@ -378,13 +340,8 @@ async fn closing_is_final(rig: &impl Rig) {
         .call(to_bob, Lane::Client, "hello".into(), short)
         .await
         .unwrap_err();
-    let error = bob
-        .call(at(ALICE, &alice), Lane::Client, "hello".into(), DEADLINE)
-        .await;
-    assert!(
-        matches!(error, Err(CallError::Unreachable { .. })),
-        "{error:?}"
-    );
+    let error = hello(&bob, at(ALICE, &alice)).await;
+    assert_matches!(error, Err(CallError::Unreachable { .. }));
     assert!(started.elapsed() <= short + short / 10);
 }
 
@@ -399,19 +356,13 @@ async fn a_killed_peer_is_noticed(rig: &impl Rig) {
                 .await
         }
     });
-    alice
-        .call(bob, Lane::Client, "hello".into(), DEADLINE)
-        .await
-        .unwrap();
+    hello(&alice, bob).await.unwrap();
     rig.kill(BOB).await;
     let started = Instant::now();
     let error = waiting.await.unwrap();
     let is_unknown = matches!(error, Err(CallError::Unknown(_) | CallError::Lost(_)));
     assert!(is_unknown, "{error:?}");
-    alice
-        .call(bob, Lane::Client, "hello".into(), DEADLINE)
-        .await
-        .unwrap_err();
+    hello(&alice, bob).await.unwrap_err();
     assert!(
         started.elapsed() < Duration::from_secs(1),
         "{:?}",
@@ -423,16 +374,13 @@ async fn a_killed_peer_is_noticed(rig: &impl Rig) {
 async fn a_restarted_peer_is_reached_again(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     for lane in [Lane::Client, Lane::Raft] {
-        alice
-            .call(bob, lane, "hello".into(), DEADLINE)
-            .await
-            .unwrap();
+        ask(&alice, bob, lane, "hello").await.unwrap();
     }
     rig.kill(BOB).await;
     rig.start(BOB, Some(bob.address), Script::default());
     let started = Instant::now();
     for lane in [Lane::Client, Lane::Raft] {
-        while let Err(error) = alice.call(bob, lane, "hello".into(), DEADLINE).await {
+        while let Err(error) = ask(&alice, bob, lane, "hello").await {
             assert!(started.elapsed() < Duration::from_secs(1), "{error}");
         }
     }
@@ -494,7 +442,7 @@ async fn dial_out_nodes_are_reached_through_a_relay(rig: &impl Rig) {
     let to_bob = behind(&carol, BOB);
     for (from, name) in [(&alice, ALICE), (&carol, CAROL)] {
         for lane in [Lane::Raft, Lane::Client, Lane::Mesh] {
-            let reply = from.call(to_bob, lane, "hello".into(), DEADLINE).await;
+            let reply = ask(from, to_bob, lane, "hello").await;
             assert_eq!(reply.unwrap(), format!("{name} {lane} 5"));
         }
         let payload = Bytes::from(vec![7; DATAGRAM_BYTES_MAX]);
@@ -510,15 +458,12 @@ async fn dial_out_nodes_are_reached_through_a_relay(rig: &impl Rig) {
     }
     let within = Duration::from_millis(300);
     assert!(!alice.port_refused(to_bob, within).await);
-    let reply = bob.call(at(ALICE, &alice), Lane::Client, "hello".into(), DEADLINE);
+    let reply = hello(&bob, at(ALICE, &alice));
     assert_eq!(reply.await.unwrap(), format!("{BOB} client 5"));
 }
 
 async fn dial_out_nodes_reach_each_other(rig: &impl Rig) {
-    let alice = rig.start(ALICE, None, Script::default());
-    let bob = rig.start(BOB, None, Script::default());
-    let carol = rig.start(CAROL, None, Script::default());
-    let dave = rig.start(DAVE, None, Script::default());
+    let [alice, bob, carol, dave] = start(rig, [ALICE, BOB, CAROL, DAVE]);
     rig.hide(ALICE);
     rig.hide(BOB);
     let _alices = alice.attach(carol.local_address(), DEADLINE).await.unwrap();
@@ -527,24 +472,22 @@ async fn dial_out_nodes_reach_each_other(rig: &impl Rig) {
         (&alice, ALICE, behind(&dave, BOB)),
         (&bob, BOB, behind(&carol, ALICE)),
     ] {
-        let reply = from.call(to, Lane::Client, "hello".into(), DEADLINE).await;
+        let reply = hello(from, to).await;
         assert_eq!(reply.unwrap(), format!("{name} client 5"));
     }
 }
 
 /// A call fails if the relay delivers it to the wrong node, or if the node is not attached.
 async fn a_relay_cannot_substitute_another_node(rig: &impl Rig) {
-    let alice = rig.start(ALICE, None, Script::default());
-    let carol = rig.start(CAROL, None, Script::default());
-    let dave = rig.start(DAVE, None, Script::default());
+    let [alice, carol, dave] = start(rig, [ALICE, CAROL, DAVE]);
     let _attachment = dave.attach(carol.local_address(), DEADLINE).await.unwrap();
     let wrong = Target {
         node: Some(BOB),
         ..behind(&carol, DAVE)
     };
-    let error = alice.call(wrong, Lane::Client, "hello".into(), DEADLINE);
+    let error = hello(&alice, wrong);
     let error = error.await.unwrap_err();
-    assert!(matches!(error, CallError::Untrusted { .. }), "{error}");
+    assert_matches!(error, CallError::Untrusted { .. });
     let short = Duration::from_secs(2);
     for nobody in [behind(&carol, BOB), behind(&alice, BOB)] {
         let error = alice.call(nobody, Lane::Client, "hello".into(), short);
@@ -555,21 +498,18 @@ async fn a_relay_cannot_substitute_another_node(rig: &impl Rig) {
         node: Some(BOB),
         address: relayed::nowhere(BOB),
     };
-    let error = alice.call(nowhere, Lane::Client, "hello".into(), DEADLINE);
+    let error = hello(&alice, nowhere);
     let error = error.await.unwrap_err();
-    assert!(matches!(error, CallError::Unreachable { .. }), "{error}");
+    assert_matches!(error, CallError::Unreachable { .. });
 }
 
 async fn a_lost_relay_is_replaced(rig: &impl Rig) {
-    let alice = rig.start(ALICE, None, Script::default());
-    let bob = rig.start(BOB, None, Script::default());
-    let carol = rig.start(CAROL, None, Script::default());
-    let dave = rig.start(DAVE, None, Script::default());
+    let [alice, bob, carol, dave] = start(rig, [ALICE, BOB, CAROL, DAVE]);
     rig.hide(BOB);
     let (relay, to_bob) = (carol.local_address(), behind(&carol, BOB));
     drop(carol);
     let attachment = bob.attach(relay, DEADLINE).await.unwrap();
-    let reply = alice.call(to_bob, Lane::Client, "hello".into(), DEADLINE);
+    let reply = hello(&alice, to_bob);
     reply.await.unwrap();
     rig.kill(CAROL).await;
     let noticed = timeout(2 * DEADLINE, attachment.lost()).await;
@@ -577,7 +517,7 @@ async fn a_lost_relay_is_replaced(rig: &impl Rig) {
     let again = bob.attach(relay, DEADLINE).await;
     assert!(again.is_err(), "{again:?}");
     let _attachment = bob.attach(dave.local_address(), DEADLINE).await.unwrap();
-    let reply = alice.call(behind(&dave, BOB), Lane::Client, "hello".into(), DEADLINE);
+    let reply = hello(&alice, behind(&dave, BOB));
     assert_eq!(reply.await.unwrap(), format!("{ALICE} client 5"));
 }
 

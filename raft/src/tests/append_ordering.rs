@@ -71,7 +71,6 @@ impl Handler for InPairs {
             Ok(encode(&Response::Append(answer)).into())
         })
     }
-    fn datagram(&self, _: Peer, _: Bytes) {}
     fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
         None
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, NodeId, SystemClock, decode, encode};
+use riftmesh_base::{NodeId, SystemClock, decode, encode};
 use riftmesh_raft::{RaftNode, RaftSettings, RaftStatus, RaftStore, RaftTimings};
 use riftmesh_statemachine::{Command, Reply};
 use riftmesh_storage::LogKind;
@@ -81,11 +81,5 @@ impl Handler for BareVoter {
             };
             Ok(encode(&response).into())
         })
-    }
-
-    fn datagram(&self, _: Peer, _: Bytes) {}
-
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
     }
 }

@@ -1,10 +1,8 @@
 //! Tests of the in-memory network's fault injection: cuts, loss and crashes.
 
 use std::assert_matches;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use riftmesh_base::BlobHash;
 use tokio::time::Instant;
 
 use super::*;
@@ -22,9 +20,6 @@ impl Handler for Counter {
     }
     fn datagram(&self, _: Peer, _: Bytes) {
         self.0.fetch_add(1, Ordering::SeqCst);
-    }
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
     }
 }
 

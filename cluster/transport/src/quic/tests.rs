@@ -23,11 +23,13 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use super::frame::Outcome;
 use super::*;
 use crate::authority::ClusterAuthority;
+use crate::fixtures::{
+    ANY_PORT, CLUSTER, DEADLINE, HOUR, ask, authority, bind, hello, issue, other_cluster,
+    own_runtime, until,
+};
 use crate::identity::NodeName;
 use crate::link::{JoinHandler, Peer, Refused};
 use crate::relayed;
-
-const DEADLINE: Duration = Duration::from_secs(5);
 
 /// A handler that blocks calls until it is given permits, and sends datagrams to a channel.
 struct BlockingHandler {
@@ -35,6 +37,18 @@ struct BlockingHandler {
     entered: Semaphore,
     permits: Semaphore,
     datagrams: mpsc::Sender<Bytes>,
+}
+
+impl BlockingHandler {
+    fn new(permits: usize) -> (Arc<Self>, mpsc::Receiver<Bytes>) {
+        let (datagrams, received) = mpsc::channel(16);
+        let handler = Self {
+            entered: Semaphore::new(0),
+            permits: Semaphore::new(permits),
+            datagrams,
+        };
+        (Arc::new(handler), received)
+    }
 }
 
 impl Handler for BlockingHandler {
@@ -51,9 +65,6 @@ impl Handler for BlockingHandler {
     fn datagram(&self, _: Peer, payload: Bytes) {
         self.datagrams.try_send(payload).unwrap();
     }
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
-    }
     fn join_handler(&self) -> Option<&dyn JoinHandler> {
         Some(self)
     }
@@ -66,6 +77,43 @@ impl JoinHandler for BlockingHandler {
     }
 }
 
+/// A node that echoes calls and join requests at once.
+struct Echo {
+    link: Arc<QuicLink>,
+    datagrams: mpsc::Receiver<Bytes>,
+}
+
+impl Echo {
+    fn start(credential: &NodeCredential) -> Self {
+        let (link, (handler, datagrams)) = (bind(credential), BlockingHandler::new(100));
+        link.serve(handler);
+        Self { link, datagrams }
+    }
+
+    /// Calls whichever node is at the address of `to`.
+    async fn call(&self, to: &Self) -> Result<Bytes, CallError> {
+        hello(&self.link, Target::any_node_at(to.link.local_address())).await
+    }
+}
+
+fn target(link: &QuicLink) -> Target {
+    at(link, link.local_address())
+}
+
+/// Returns a target that expects the node of `link` at `address`.
+fn at(link: &QuicLink, address: SocketAddr) -> Target {
+    let node = Some(link.node());
+    Target { node, address }
+}
+
+fn behind(relay: SocketAddr, link: &QuicLink) -> Target {
+    at(link, relayed::through(relay, link.node()).unwrap())
+}
+
+async fn socket() -> UdpSocket {
+    UdpSocket::bind(ANY_PORT).await.unwrap()
+}
+
 struct Pair {
     authority: ClusterAuthority,
     alice: Arc<QuicLink>,
@@ -76,24 +124,12 @@ struct Pair {
 
 impl Pair {
     fn new(settings: &QuicSettings) -> Self {
-        let authority = ClusterAuthority::create(ClusterId([9; 16]), wall_clock()).unwrap();
-        let bind = |node| {
-            let credential = authority.issue(
-                NodeId(node),
-                Role::Voter,
-                Millis::from_secs(3_600),
-                wall_clock(),
-            );
-            let address = (Ipv4Addr::LOCALHOST, 0).into();
-            QuicLink::bind(address, &credential.unwrap(), settings.clone()).unwrap()
-        };
-        let (alice, bob) = (bind(1), bind(2));
-        let (sender, datagrams) = mpsc::channel(16);
-        let handler = Arc::new(BlockingHandler {
-            entered: Semaphore::new(0),
-            permits: Semaphore::new(0),
-            datagrams: sender,
+        let authority = authority();
+        let [alice, bob] = [1, 2].map(|node| {
+            let credential = issue(&authority, node, Role::Voter);
+            QuicLink::bind(ANY_PORT, &credential, settings.clone()).unwrap()
         });
+        let (handler, datagrams) = BlockingHandler::new(0);
         bob.serve(handler.clone());
         Self {
             authority,
@@ -105,24 +141,18 @@ impl Pair {
     }
 
     fn link(&self, node: u64, handler: Arc<dyn Handler>) -> Arc<QuicLink> {
-        self.link_at((Ipv4Addr::LOCALHOST, 0).into(), node, handler)
+        self.link_at(ANY_PORT, node, handler)
     }
 
     fn link_at(&self, at: SocketAddr, node: u64, handler: Arc<dyn Handler>) -> Arc<QuicLink> {
-        let lifetime = Millis::from_secs(3_600);
-        let credential = self
-            .authority
-            .issue(NodeId(node), Role::Voter, lifetime, wall_clock());
-        let link = QuicLink::bind(at, &credential.unwrap(), QuicSettings::default()).unwrap();
+        let credential = issue(&self.authority, node, Role::Voter);
+        let link = QuicLink::bind(at, &credential, QuicSettings::default()).unwrap();
         link.serve(handler);
         link
     }
 
     fn target(&self) -> Target {
-        Target {
-            node: Some(self.bob.node()),
-            address: self.bob.local_address(),
-        }
+        target(&self.bob)
     }
 
     async fn dialled(&self) -> Arc<Dialled> {
@@ -139,7 +169,7 @@ async fn full_lanes_refuse() {
         permit_timeout: Duration::from_millis(100),
         ..QuicSettings::default()
     });
-    let call = |lane| pair.alice.call(pair.target(), lane, "x".into(), DEADLINE);
+    let call = |lane| ask(&pair.alice, pair.target(), lane, "hello");
     let (first, second) = (call(Lane::Client), call(Lane::Client));
     let others = async {
         let entered = timeout(DEADLINE, pair.handler.entered.acquire_many(2)).await;
@@ -184,10 +214,7 @@ async fn junk_frames_are_dropped() {
         assert!(is_refusal, "{junk:?} was answered with {reply:?}");
     }
     pair.handler.permits.add_permits(1);
-    let reply = pair
-        .alice
-        .call(pair.target(), Lane::Client, "x".into(), DEADLINE);
-    assert_eq!(reply.await.unwrap(), "x");
+    assert_eq!(hello(&pair.alice, pair.target()).await.unwrap(), "hello");
 }
 
 /// Multiplexed calls each get their own response, long or short. A cancelled call leaks no state, and a lost stream is
@@ -250,12 +277,7 @@ async fn large_datagrams_take_a_stream() {
     send_as_stream(&dialled.connection, &[0; DATAGRAM_BYTES_MAX + 1])
         .await
         .unwrap();
-    let counted = async {
-        while pair.bob.oversize().dropped == 0 {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(DEADLINE, counted).await.unwrap();
+    until("it is counted", || pair.bob.oversize().dropped > 0).await;
     assert!(pair.datagrams.try_recv().is_err(), "it was passed on");
 }
 
@@ -294,22 +316,13 @@ async fn translate(
 async fn connections_survive_another_address() {
     let pair = Pair::new(&QuicSettings::default());
     pair.handler.permits.add_permits(2);
-    let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
-    let (inside, first, second) = (
-        bind().await.unwrap(),
-        bind().await.unwrap(),
-        bind().await.unwrap(),
-    );
-    let through = Target {
-        node: Some(pair.bob.node()),
-        address: inside.local_addr().unwrap(),
-    };
+    let (inside, first, second) = (socket().await, socket().await, socket().await);
+    let through = at(&pair.bob, inside.local_addr().unwrap());
     let restarted = AtomicBool::new(false);
     let calling = async {
         for is_restarted in [false, true] {
             restarted.store(is_restarted, Ordering::SeqCst);
-            let call = pair.alice.call(through, Lane::Client, "x".into(), DEADLINE);
-            assert_eq!(call.await.unwrap(), "x");
+            assert_eq!(hello(&pair.alice, through).await.unwrap(), "hello");
         }
     };
     let (client, server) = (pair.alice.local_address(), pair.bob.local_address());
@@ -330,7 +343,7 @@ async fn connections_are_shared_and_bounded() {
         ..QuicSettings::default()
     });
     pair.handler.permits.add_permits(100);
-    let call = |lane| pair.alice.call(pair.target(), lane, "x".into(), DEADLINE);
+    let call = |lane| ask(&pair.alice, pair.target(), lane, "hello");
     let calls = (0..50).map(|_| call(Lane::Client));
     let replies = futures::future::join_all(calls).await;
     assert!(replies.iter().all(Result::is_ok));
@@ -347,12 +360,8 @@ async fn connections_are_shared_and_bounded() {
     let again = pair.dialled().await;
     assert_ne!(again.connection.stable_id(), general.connection.stable_id());
     drop((bulk, general, again));
-    let settled = async {
-        while pair.alice.endpoint.open_connections() > 2 {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(DEADLINE, settled).await.unwrap();
+    let open = || pair.alice.endpoint.open_connections();
+    until("one is evicted", || open() <= 2).await;
 }
 
 #[tokio::test]
@@ -366,12 +375,7 @@ async fn gossip_connections_send_fewer_keep_alives() {
     let calls = pair.dialled().await;
     let sent = |dialled: &Dialled| dialled.connection.stats().frame_tx.ping;
     let (gossip_before, calls_before) = (sent(&gossip), sent(&calls));
-    let many = async {
-        while sent(&calls) < calls_before + 20 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(DEADLINE, many).await.unwrap();
+    until("20 pings", || sent(&calls) >= calls_before + 20).await;
     // Allow for a few pings that are not keep-alives.
     assert!(sent(&gossip) < gossip_before + 10);
 }
@@ -384,7 +388,7 @@ async fn clients_without_a_certificate_cannot_call() {
     roots
         .add(pair.authority.certificate().to_vec().into())
         .unwrap();
-    let stranger = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    let stranger = Endpoint::client(ANY_PORT).unwrap();
     let name = NodeName::any_with_role(Role::Voter, pair.bob.cluster);
     let dial = async |protocol: &[u8], marked: bool| {
         let provider = crate::crypto_provider();
@@ -463,22 +467,17 @@ async fn replayed_packets_are_ignored() {
     let pair = Pair::new(&QuicSettings::default());
     pair.handler.permits.add_permits(10);
     let server = pair.bob.local_address();
-    let tap = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let through_tap = Target {
-        node: Some(pair.bob.node()),
-        address: tap.local_addr().unwrap(),
-    };
+    let tap = socket().await;
+    let through_tap = at(&pair.bob, tap.local_addr().unwrap());
     let (stop, stopped) = oneshot::channel();
     let calling = async {
-        let call = pair
-            .alice
-            .call(through_tap, Lane::Client, "x".into(), DEADLINE);
+        let call = hello(&pair.alice, through_tap);
         call.await.unwrap();
         stop.send(()).unwrap();
     };
     let (packets, ()) = tokio::join!(record(&tap, server, stopped), calling);
     assert!(packets.len() > 2, "{} packets", packets.len());
-    let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let other = socket().await;
     for socket in [&tap, &other] {
         for packet in &packets {
             socket.send_to(packet, server).await.unwrap();
@@ -486,10 +485,7 @@ async fn replayed_packets_are_ignored() {
     }
     // These calls use a separate connection and arrive after the replayed packets.
     for _ in 0..2 {
-        let honest = pair
-            .alice
-            .call(pair.target(), Lane::Client, "y".into(), DEADLINE);
-        assert_eq!(honest.await.unwrap(), "y");
+        assert_eq!(hello(&pair.alice, pair.target()).await.unwrap(), "hello");
     }
     assert_eq!(pair.handler.entered.available_permits(), 3);
 }
@@ -503,22 +499,15 @@ async fn relays_enforce_their_rate_limit() {
     };
     let pair = Pair::new(&settings);
     let bind = |node| {
-        let lifetime = Millis::from_secs(3_600);
-        let credential = pair
-            .authority
-            .issue(NodeId(node), Role::Worker, lifetime, wall_clock());
-        let address = (Ipv4Addr::LOCALHOST, 0).into();
-        QuicLink::bind(address, &credential.unwrap(), settings.clone()).unwrap()
+        let credential = issue(&pair.authority, node, Role::Worker);
+        QuicLink::bind(ANY_PORT, &credential, settings.clone()).unwrap()
     };
     let (hidden, greedy) = (bind(3), bind(4));
     hidden.serve(pair.handler.clone());
     pair.handler.permits.add_permits(10);
     let relay = pair.bob.local_address();
     let _attachment = hidden.attach(relay, DEADLINE).await.unwrap();
-    let to_hidden = Target {
-        node: Some(hidden.node()),
-        address: relayed::through(relay, hidden.node()).unwrap(),
-    };
+    let to_hidden = behind(relay, &hidden);
     let _tunnel = greedy.attach(relay, DEADLINE).await.unwrap();
     let to_relay = Target::any_node_at(relay);
     let tunnel = greedy.pool.get(to_relay, Class::Relay).await.unwrap();
@@ -538,8 +527,12 @@ async fn relays_enforce_their_rate_limit() {
         .await
         .expect("the flood is limited, and the junk counted");
     assert_eq!(pair.bob.relay_counts().tunnels, 2);
-    let call = pair.alice.call(to_hidden, Lane::Mesh, "x".into(), DEADLINE);
-    assert_eq!(call.await.unwrap(), "x");
+    assert_eq!(
+        ask(&pair.alice, to_hidden, Lane::Mesh, "hello")
+            .await
+            .unwrap(),
+        "hello"
+    );
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ pub(super) async fn the_address_that_answers_is_found(rig: &impl Rig) {
     alice.set_addresses(BOB, addresses);
     assert!(!alice.port_refused(announced, DEADLINE).await);
     for lane in [Lane::Raft, Lane::Client, Lane::Mesh] {
-        let reply = alice.call(announced, lane, "hello".into(), DEADLINE).await;
+        let reply = ask(&alice, announced, lane, "hello").await;
         assert_eq!(reply.unwrap(), format!("{ALICE} {lane} 5"));
     }
     let payload = Bytes::from(vec![7; DATAGRAM_BYTES_MAX]);

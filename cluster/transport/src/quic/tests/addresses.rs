@@ -9,13 +9,9 @@ async fn gossip_fails_over_to_another_address() {
         idle: Duration::from_millis(1),
         ..QuicSettings::default()
     });
-    let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
-    let (inside, outside) = (bind().await.unwrap(), bind().await.unwrap());
+    let (inside, outside) = (socket().await, socket().await);
     let (client, server) = (pair.alice.local_address(), pair.bob.local_address());
-    let announced = Target {
-        node: Some(pair.bob.node()),
-        address: inside.local_addr().unwrap(),
-    };
+    let announced = at(&pair.bob, inside.local_addr().unwrap());
     pair.alice
         .set_addresses(pair.bob.node(), vec![announced.address, server]);
     let stays = AtomicBool::new(false);
@@ -52,21 +48,17 @@ async fn one_tunnel_serves_all_addresses_of_a_relay() {
         .map(|host| (Ipv4Addr::new(127, 0, 0, host), port).into())
         .into();
     let hidden = [4, 5].map(|node| pair.link(node, pair.handler.clone()));
-    let mut behind = Vec::new();
+    let mut attached = Vec::new();
     for (node, address) in hidden.iter().zip(&addresses) {
         let attachment = node.attach(*address, DEADLINE).await.unwrap();
-        let target = Target {
-            node: Some(node.node()),
-            address: relayed::through(*address, node.node()).unwrap(),
-        };
-        behind.push((attachment, target));
+        let target = behind(*address, node);
+        attached.push((attachment, target));
     }
     for link in [&relay, &pair.alice] {
         link.set_addresses(relay.node(), addresses.clone());
         for _ in 0..2 {
-            for (_, target) in &behind {
-                let call = link.call(*target, Lane::Client, "x".into(), DEADLINE);
-                assert_eq!(call.await.unwrap(), "x");
+            for (_, target) in &attached {
+                assert_eq!(hello(link, *target).await.unwrap(), "hello");
             }
         }
     }

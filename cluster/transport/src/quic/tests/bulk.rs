@@ -129,13 +129,9 @@ async fn a_blob_leaves_room_for_calls_and_gossip() {
     let folder = tempfile::tempdir().unwrap();
     let blob_server = BlobServer::new(folder.path());
     let pair = Pair::new(&QuicSettings::default());
-    let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
-    let (inside, outside) = (bind().await.unwrap(), bind().await.unwrap());
+    let (inside, outside) = (socket().await, socket().await);
     let server = pair.link(3, blob_server.clone());
-    let to = Target {
-        node: Some(server.node()),
-        address: inside.local_addr().unwrap(),
-    };
+    let to = at(&server, inside.local_addr().unwrap());
     let reader = &pair.alice;
     tokio::select! {
         () = slow_path(reader.local_address(), &inside, &outside, server.local_address()) => {}
@@ -149,14 +145,10 @@ async fn a_blob_does_not_block_a_relay_tunnel() {
     let folder = tempfile::tempdir().unwrap();
     let blob_server = BlobServer::new(folder.path());
     let pair = Pair::new(&QuicSettings::default());
-    let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
-    let (inside, outside) = (bind().await.unwrap(), bind().await.unwrap());
+    let (inside, outside) = (socket().await, socket().await);
     let hidden = pair.link(3, blob_server.clone());
     let relay = pair.bob.local_address();
-    let to = Target {
-        node: Some(hidden.node()),
-        address: relayed::through(relay, hidden.node()).unwrap(),
-    };
+    let to = behind(relay, &hidden);
     let fetching = async {
         let attached = hidden.attach(inside.local_addr().unwrap(), DEADLINE).await;
         let _attachment = attached.unwrap();
@@ -172,13 +164,9 @@ async fn a_blob_does_not_block_a_relay_tunnel() {
 async fn a_large_view_does_not_block_pings() {
     let folder = tempfile::tempdir().unwrap();
     let pair = Pair::new(&QuicSettings::default());
-    let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
-    let (inside, outside) = (bind().await.unwrap(), bind().await.unwrap());
+    let (inside, outside) = (socket().await, socket().await);
     let server = pair.link(3, BlobServer::new(folder.path()));
-    let to = Target {
-        node: Some(server.node()),
-        address: inside.local_addr().unwrap(),
-    };
+    let to = at(&server, inside.local_addr().unwrap());
     let reader = &pair.alice;
     let ask = |what: &'static str| reader.call(to, Lane::Mesh, what.into(), 12 * DEADLINE);
     let short = async {
@@ -187,9 +175,7 @@ async fn a_large_view_does_not_block_pings() {
                 .traffic(reader.node())
                 .is_some_and(|t| t.calls_answered > 0)
         };
-        while !is_asked() {
-            sleep(Duration::from_millis(5)).await;
-        }
+        until("the view is asked for", is_asked).await;
         ask("x").await.unwrap()
     };
     let both = async {

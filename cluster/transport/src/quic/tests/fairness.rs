@@ -26,11 +26,7 @@ async fn tunnel_request_is_idempotent() {
 #[test]
 fn relay_refuses_a_tunnel_through_itself() {
     // Give the relay its own runtime, so that a deadlock cannot block the test's timeouts.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = own_runtime();
     let ours = tokio::runtime::Runtime::new().unwrap();
     ours.block_on(async {
         let pair = Pair::new(&QuicSettings::default());
@@ -45,8 +41,7 @@ fn relay_refuses_a_tunnel_through_itself() {
         let around = Target::any_node_at(around);
         let around = pair.alice.pool.get(around, Class::Relay).await.unwrap();
         assert_eq!(request_tunnel(&around).await, Outcome::Refused);
-        let call = pair.alice.call(direct, Lane::Client, "x".into(), DEADLINE);
-        assert_eq!(call.await.unwrap(), "x");
+        assert_eq!(hello(&pair.alice, direct).await.unwrap(), "hello");
     });
     runtime.shutdown_background();
 }
@@ -69,15 +64,10 @@ async fn one_peer_does_not_take_a_lane() {
         send.write_all(&[kind, 0, 0, 0, 9]).await.unwrap();
         open.push((send, recv));
     }
-    let announced = async {
-        while pair.bob.traffic(pair.alice.node()).unwrap().calls_answered < 5 {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(DEADLINE, announced).await.unwrap();
+    let answered = || pair.bob.traffic(pair.alice.node()).unwrap().calls_answered;
+    until("all are announced", || answered() >= 5).await;
     let carol = pair.link(3, pair.handler.clone());
-    let call = carol.call(pair.target(), Lane::Client, "x".into(), DEADLINE);
-    assert_eq!(call.await.unwrap(), "x");
+    assert_eq!(hello(&carol, pair.target()).await.unwrap(), "hello");
 }
 
 /// Under load, only clients with a validated source address get a connection slot.
@@ -91,7 +81,7 @@ async fn unvalidated_addresses_cannot_fill_connection_slots() {
     let server = pair.bob.local_address();
     let mut calls = Vec::new();
     for node in [3, 4, 5] {
-        let tap = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let tap = socket().await;
         let address = tap.local_addr().unwrap();
         // Drop the server's responses.
         let passing = tokio::spawn(async move {
@@ -104,23 +94,12 @@ async fn unvalidated_addresses_cannot_fill_connection_slots() {
             }
         });
         let stranger = pair.link(node, pair.handler.clone());
-        let call = tokio::spawn(async move {
-            let target = Target::any_node_at(address);
-            let call = stranger.call(target, Lane::Client, "x".into(), DEADLINE);
-            call.await
-        });
+        let target = Target::any_node_at(address);
+        let call = tokio::spawn(async move { hello(&stranger, target).await });
         calls.push((passing, call));
     }
-    let crowded = async {
-        while pair.bob.endpoint.open_connections() == 0 {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(DEADLINE, crowded).await.unwrap();
-    let honest = pair
-        .alice
-        .call(pair.target(), Lane::Client, "y".into(), DEADLINE);
-    assert_eq!(honest.await.unwrap(), "y");
+    until("a connection", || pair.bob.endpoint.open_connections() > 0).await;
+    assert_eq!(hello(&pair.alice, pair.target()).await.unwrap(), "hello");
     for (passing, call) in calls {
         call.abort();
         passing.abort();
@@ -152,12 +131,7 @@ async fn unread_responses_hold_their_permits() {
         queue.try_send(request).unwrap();
     }
     let asking = tokio::spawn(chunks::write_all(send, requests));
-    let call = async || {
-        let call = pair
-            .alice
-            .call(pair.target(), Lane::Client, "x".into(), DEADLINE);
-        call.await
-    };
+    let call = || hello(&pair.alice, pair.target());
     let refused = async {
         let is_refusal = |reason: &str| reason.contains("overloaded");
         while !matches!(call().await, Err(CallError::Refused(reason)) if is_refusal(&reason)) {}
@@ -180,13 +154,10 @@ async fn one_peer_does_not_take_all_connections() {
         ..QuicSettings::default()
     });
     pair.handler.permits.add_permits(10);
-    let lifetime = Millis::from_secs(3_600);
-    let credential = pair
-        .authority
-        .issue(NodeId(3), Role::Worker, lifetime, wall_clock());
-    let config = settings::client(&credential.unwrap(), &QuicSettings::default()).unwrap();
+    let credential = issue(&pair.authority, 3, Role::Worker);
+    let config = settings::client(&credential, &QuicSettings::default()).unwrap();
     let name = NodeName::any_of(pair.bob.cluster);
-    let greedy = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    let greedy = Endpoint::client(ANY_PORT).unwrap();
     let mut connections = Vec::new();
     for _ in 0..40 {
         let config = config.usual.clone();
@@ -195,10 +166,7 @@ async fn one_peer_does_not_take_all_connections() {
     }
     let ended = timeout(DEADLINE, connections[7].closed()).await;
     ended.expect("the oldest connections stayed open");
-    let call = pair
-        .alice
-        .call(pair.target(), Lane::Client, "x".into(), DEADLINE);
-    assert_eq!(call.await.unwrap(), "x");
+    assert_eq!(hello(&pair.alice, pair.target()).await.unwrap(), "hello");
 }
 
 #[tokio::test]
@@ -211,7 +179,7 @@ async fn unvalidated_addresses_cannot_fill_join_slots() {
         request_join(address, pair.bob.cluster, authority, request, DEADLINE)
     };
     for _ in 0..join_endpoint::JOINS_MAX {
-        let tap = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let tap = socket().await;
         let forging = async {
             let mut packet = vec![0; 1 << 16];
             let (length, _) = tap.recv_from(&mut packet).await.unwrap();
@@ -238,13 +206,9 @@ async fn caller_tunnels_use_no_attachment_slots() {
     let [first, second, caller, other] =
         [3, 4, 5, 6].map(|node| pair.link(node, pair.handler.clone()));
     let _attachment = first.attach(relay, DEADLINE).await.unwrap();
-    let behind = Target {
-        node: Some(first.node()),
-        address: relayed::through(relay, first.node()).unwrap(),
-    };
+    let hidden = behind(relay, &first);
     for link in [&caller, &other] {
-        let call = link.call(behind, Lane::Client, "x".into(), DEADLINE);
-        assert_eq!(call.await.unwrap(), "x");
+        assert_eq!(hello(link, hidden).await.unwrap(), "hello");
     }
     let _attachment = second.attach(relay, DEADLINE).await.unwrap();
 }

@@ -1,24 +1,13 @@
 //! Tests of the join endpoint, and of roles, revocation and expiry of certificates.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicUsize;
 
-use crate::{
-    BoxFuture, CallError, ClusterAuthority, CredentialError, Handler, JoinHandler, KeyRequest,
-    Lane, Link, NodeCredential, NodeKey, Peer, QuicLink, QuicSettings, Refused, Target,
-    request_join,
-};
-use bytes::Bytes;
 use riftmesh_base::limits::JOIN_BYTES_MAX;
-use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
 
-const CLUSTER: ClusterId = ClusterId([1; 16]);
-const HOUR: Millis = Millis::from_secs(3_600);
-const DEADLINE: Duration = Duration::from_secs(5);
+use super::*;
+use crate::{CredentialError, KeyRequest, NodeKey};
+
 const NEWCOMER: NodeId = NodeId(9);
 
 /// Echoes calls. With an authority, it also signs every certificate request sent to its join endpoint.
@@ -31,7 +20,6 @@ impl Handler for Voter {
     fn call(&self, _: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         Box::pin(async move { Ok(request) })
     }
-    fn datagram(&self, _: Peer, _: Bytes) {}
     fn blob(&self, _: Peer, _: BlobHash) -> Option<std::path::PathBuf> {
         None
     }
@@ -52,15 +40,6 @@ impl JoinHandler for Voter {
     }
 }
 
-fn authority() -> Arc<ClusterAuthority> {
-    Arc::new(ClusterAuthority::create(CLUSTER, wall_clock()).unwrap())
-}
-
-fn credential(authority: &ClusterAuthority, node: u64, role: Role) -> NodeCredential {
-    let issued = authority.issue(NodeId(node), role, HOUR, wall_clock());
-    issued.unwrap()
-}
-
 struct Node {
     link: Arc<QuicLink>,
     join_requests: Arc<AtomicUsize>,
@@ -68,8 +47,7 @@ struct Node {
 
 impl Node {
     fn start(credential: &NodeCredential, join_handler: Option<&Arc<ClusterAuthority>>) -> Self {
-        let address = (Ipv4Addr::LOCALHOST, 0).into();
-        let link = QuicLink::bind(address, credential, QuicSettings::default()).unwrap();
+        let link = bind(credential);
         let join_requests = Arc::default();
         link.serve(Arc::new(Voter {
             authority: join_handler.cloned(),
@@ -87,27 +65,16 @@ impl Node {
 
     async fn call(&self, to: &Self, lane: Lane) -> Result<Bytes, CallError> {
         let target = Target::any_node_at(to.link.local_address());
-        self.link.call(target, lane, "hello".into(), DEADLINE).await
+        ask(&self.link, target, lane, "hello").await
     }
-}
-
-/// Waits until `node` has counted a rejection with this reason, which happens after the client sees the error.
-async fn counted(node: &Node, reason: &str) {
-    let counted = async {
-        while !node.link.refusals().contains_key(reason) {
-            tokio::task::yield_now().await;
-        }
-    };
-    let counted = tokio::time::timeout(DEADLINE, counted).await;
-    counted.unwrap_or_else(|_| panic!("no {reason} in {:?}", node.link.refusals()));
 }
 
 /// A node that knows only the authority's fingerprint obtains a working certificate. The certificate cannot be used
 /// with another key, or renewed with another role or id.
 #[tokio::test]
 async fn joining_node_obtains_a_certificate() {
-    let authority = authority();
-    let voter = Node::start(&credential(&authority, 1, Role::Voter), Some(&authority));
+    let authority = Arc::new(authority());
+    let voter = Node::start(&issue(&authority, 1, Role::Voter), Some(&authority));
     let key = NodeKey::generate().unwrap();
     let request = key.request().unwrap();
     assert_eq!(
@@ -141,48 +108,46 @@ async fn joining_node_obtains_a_certificate() {
 /// node that accepts no joins. Servers with the wrong authority count the failure.
 #[tokio::test]
 async fn joining_node_trusts_only_the_pinned_authority() {
-    let (ours, theirs) = (authority(), authority());
-    let elsewhere = ClusterAuthority::create(ClusterId([2; 16]), wall_clock()).unwrap();
-    let elsewhere = Arc::new(elsewhere);
+    let (ours, theirs) = (Arc::new(authority()), Arc::new(authority()));
+    let elsewhere = Arc::new(other_cluster());
     let pin = ours.fingerprint();
     let servers = [
-        (credential(&theirs, 1, Role::Voter), Some(&theirs)),
-        (credential(&elsewhere, 1, Role::Voter), Some(&elsewhere)),
-        (credential(&ours, 1, Role::Worker), Some(&ours)),
+        (issue(&theirs, 1, Role::Voter), Some(&theirs)),
+        (issue(&elsewhere, 1, Role::Voter), Some(&elsewhere)),
+        (issue(&ours, 1, Role::Worker), Some(&ours)),
     ];
     for (credential, join_handler) in servers {
         let is_elsewhere = credential.authority() != pin;
         let node = Node::start(&credential, join_handler);
         let error = node.request_join(pin, "secret".into()).await.unwrap_err();
-        assert!(matches!(error, CallError::Untrusted { .. }), "{error}");
+        assert_matches!(error, CallError::Untrusted { .. });
         assert_eq!(
             node.join_requests.load(Ordering::SeqCst),
             0,
             "the secret was shown"
         );
         if is_elsewhere {
-            counted(&node, "wrong-cluster").await;
+            // It counts the rejection after the client has seen the error.
+            let is_counted = || node.link.refusals().contains_key("wrong-cluster");
+            until("it is counted", is_counted).await;
         }
     }
     // The fingerprint matches, but the cluster id does not.
-    let node = Node::start(&credential(&elsewhere, 1, Role::Voter), Some(&elsewhere));
+    let node = Node::start(&issue(&elsewhere, 1, Role::Voter), Some(&elsewhere));
     let error = node.request_join(elsewhere.fingerprint(), "x".into()).await;
-    assert!(
-        matches!(error, Err(CallError::Untrusted { .. })),
-        "{error:?}"
-    );
-    let shut = Node::start(&credential(&ours, 1, Role::Voter), None);
+    assert_matches!(error, Err(CallError::Untrusted { .. }));
+    let shut = Node::start(&issue(&ours, 1, Role::Voter), None);
     let error = shut.request_join(pin, "secret".into()).await.unwrap_err();
     assert!(error.to_string().contains("accepts no joins"), "{error}");
 }
 
 #[tokio::test]
 async fn malformed_requests_are_refused() {
-    let authority = authority();
+    let authority = Arc::new(authority());
     let request = NodeKey::generate().unwrap().request().unwrap();
     for cut in 0..request.len() {
         let error = KeyRequest::read(&request[..cut]).unwrap_err();
-        assert!(matches!(error, CredentialError::Malformed(_)), "{error}");
+        assert_matches!(error, CredentialError::Malformed(_));
     }
     // A change to unsigned bytes, such as the signature's encoding, may be accepted, but must not change the key.
     let key = KeyRequest::read(&request).unwrap();
@@ -195,13 +160,13 @@ async fn malformed_requests_are_refused() {
             "byte {at}: {read:?}"
         );
     }
-    let voter = Node::start(&credential(&authority, 1, Role::Voter), Some(&authority));
+    let voter = Node::start(&issue(&authority, 1, Role::Voter), Some(&authority));
     let pin = authority.fingerprint();
     let error = voter
         .request_join(pin, "nonsense".into())
         .await
         .unwrap_err();
-    assert!(matches!(error, CallError::Refused(_)), "{error}");
+    assert_matches!(error, CallError::Refused(_));
     let error = voter
         .request_join(pin, vec![0; JOIN_BYTES_MAX + 1].into())
         .await;
@@ -212,13 +177,13 @@ async fn malformed_requests_are_refused() {
 #[tokio::test]
 async fn lanes_are_restricted_by_role() {
     let authority = authority();
-    let voter = Node::start(&credential(&authority, 1, Role::Voter), None);
-    let worker = Node::start(&credential(&authority, 2, Role::Worker), None);
+    let voter = Node::start(&issue(&authority, 1, Role::Voter), None);
+    let worker = Node::start(&issue(&authority, 2, Role::Worker), None);
     let error = worker.call(&voter, Lane::Raft).await.unwrap_err();
-    assert!(matches!(error, CallError::Refused(_)), "{error}");
+    assert_matches!(error, CallError::Refused(_));
     for lane in [Lane::Raft, Lane::Client] {
         let error = voter.call(&worker, lane).await.unwrap_err();
-        assert!(matches!(error, CallError::Untrusted { .. }), "{error}");
+        assert_matches!(error, CallError::Untrusted { .. });
     }
     assert!(worker.call(&voter, Lane::Client).await.is_ok());
     assert!(voter.call(&worker, Lane::Mesh).await.is_ok());
@@ -228,8 +193,8 @@ async fn lanes_are_restricted_by_role() {
 #[tokio::test]
 async fn revoked_nodes_are_cut_off() {
     let authority = authority();
-    let voter = Node::start(&credential(&authority, 1, Role::Voter), None);
-    let worker = Node::start(&credential(&authority, 2, Role::Worker), None);
+    let voter = Node::start(&issue(&authority, 1, Role::Voter), None);
+    let worker = Node::start(&issue(&authority, 2, Role::Worker), None);
     assert!(worker.call(&voter, Lane::Client).await.is_ok());
     assert!(voter.call(&worker, Lane::Mesh).await.is_ok());
     voter.link.revoke(BTreeSet::from([NodeId(2)]));
@@ -246,7 +211,7 @@ async fn revoked_nodes_are_cut_off() {
     let error = tokio::time::timeout(DEADLINE, refused).await.unwrap();
     assert!(error.to_string().contains("revoked"), "{error}");
     let error = voter.call(&worker, Lane::Mesh).await.unwrap_err();
-    assert!(matches!(error, CallError::Untrusted { .. }), "{error}");
+    assert_matches!(error, CallError::Untrusted { .. });
     assert!(voter.link.refusals()["revoked"] >= 2);
     voter.link.revoke(BTreeSet::new());
     assert!(worker.call(&voter, Lane::Client).await.is_ok());
@@ -255,7 +220,7 @@ async fn revoked_nodes_are_cut_off() {
 #[tokio::test]
 async fn connections_end_with_their_certificate() {
     let authority = authority();
-    let voter = Node::start(&credential(&authority, 1, Role::Voter), None);
+    let voter = Node::start(&issue(&authority, 1, Role::Voter), None);
     let short = authority.issue(NodeId(2), Role::Worker, Millis(6_000), wall_clock());
     let worker = Node::start(&short.unwrap(), None);
     assert!(worker.call(&voter, Lane::Client).await.is_ok());

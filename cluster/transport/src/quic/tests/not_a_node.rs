@@ -1,29 +1,16 @@
 //! Tests with certificates that the cluster's authority signed but that are not node certificates. A valid signature is
 //! not enough, because the authority's key may have been used for other purposes.
 
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
-
-use crate::{
-    BoxFuture, CallError, ClusterAuthority, Handler, Lane, Link, Peer, QuicLink, QuicSettings,
-    Refused, Target,
-};
-use bytes::Bytes;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{ClientConfig, ConnectionError, Endpoint, ServerConfig};
+use quinn::{ClientConfig, ConnectionError, ServerConfig};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair};
-use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::version::TLS13;
-use tokio::sync::Notify;
 
-const CLUSTER: ClusterId = ClusterId([1; 16]);
-const DEADLINE: Duration = Duration::from_secs(5);
+use super::*;
+use crate::crypto_provider;
+
 const BOTH: [ExtendedKeyUsagePurpose; 2] = [
     ExtendedKeyUsagePurpose::ServerAuth,
     ExtendedKeyUsagePurpose::ClientAuth,
@@ -31,32 +18,6 @@ const BOTH: [ExtendedKeyUsagePurpose; 2] = [
 
 fn protocol() -> Vec<u8> {
     format!("riftmesh/{}", crate::PROTOCOL_VERSION).into_bytes()
-}
-
-#[derive(Default)]
-struct Counting {
-    times: AtomicUsize,
-    once: Notify,
-}
-
-impl Counting {
-    fn count(&self) {
-        self.times.fetch_add(1, Ordering::SeqCst);
-        self.once.notify_one();
-    }
-}
-
-impl Handler for Counting {
-    fn call(&self, _: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
-        self.count();
-        Box::pin(async move { Ok(request) })
-    }
-    fn datagram(&self, _: Peer, _: Bytes) {
-        self.count();
-    }
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
-    }
 }
 
 /// A certificate with arbitrary names and usages, signed by the cluster's authority.
@@ -94,7 +55,7 @@ impl CustomCertificate {
     async fn dial(&self, authority: &ClusterAuthority, to: SocketAddr) -> ConnectionError {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(authority.certificate().to_vec().into()).unwrap();
-        let mut tls = rustls::ClientConfig::builder_with_provider(provider())
+        let mut tls = rustls::ClientConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[&TLS13])
             .unwrap()
             .with_root_certificates(roots)
@@ -103,7 +64,7 @@ impl CustomCertificate {
         tls.alpn_protocols = vec![protocol()];
         let crypto = QuicClientConfig::try_from(tls).unwrap();
         let config = ClientConfig::new(Arc::new(crypto));
-        let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let endpoint = Endpoint::client(ANY_PORT).unwrap();
         let ended = async {
             let name = format!("node.{CLUSTER}.riftmesh");
             let connection = match endpoint.connect_with(config, to, &name).unwrap().await {
@@ -120,7 +81,7 @@ impl CustomCertificate {
 
     /// Starts a server with this certificate.
     fn listen(&self) -> Endpoint {
-        let mut tls = rustls::ServerConfig::builder_with_provider(provider())
+        let mut tls = rustls::ServerConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[&TLS13])
             .unwrap()
             .with_no_client_auth()
@@ -129,26 +90,8 @@ impl CustomCertificate {
         tls.alpn_protocols = vec![protocol()];
         let crypto = QuicServerConfig::try_from(tls).unwrap();
         let config = ServerConfig::with_crypto(Arc::new(crypto));
-        Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).unwrap()
+        Endpoint::server(config, ANY_PORT).unwrap()
     }
-}
-
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    crate::crypto_provider()
-}
-
-fn authority() -> ClusterAuthority {
-    ClusterAuthority::create(CLUSTER, wall_clock()).unwrap()
-}
-
-fn node(authority: &ClusterAuthority) -> (Arc<QuicLink>, Arc<Counting>) {
-    let hour = Millis::from_secs(3_600);
-    let credential = authority.issue(NodeId(1), Role::Voter, hour, wall_clock());
-    let address = (Ipv4Addr::LOCALHOST, 0).into();
-    let link = QuicLink::bind(address, &credential.unwrap(), QuicSettings::default()).unwrap();
-    let counting = Arc::<Counting>::default();
-    link.serve(Arc::clone(&counting) as Arc<dyn Handler>);
-    (link, counting)
 }
 
 fn close_reason(error: &ConnectionError) -> String {
@@ -165,7 +108,8 @@ fn close_reason(error: &ConnectionError) -> String {
 #[tokio::test]
 async fn non_node_client_certificates_are_rejected() {
     let authority = authority();
-    let (link, heard) = node(&authority);
+    let mut echo = Echo::start(&issue(&authority, 1, Role::Voter));
+    let link = &echo.link;
     let (whose, any) = (
         format!("{}.{CLUSTER}.riftmesh", NodeId(5)),
         format!("node.{CLUSTER}.riftmesh"),
@@ -188,16 +132,12 @@ async fn non_node_client_certificates_are_rejected() {
         assert!(close_reason(&ended).contains(reason), "{names:?}: {ended}");
         assert_eq!(link.refusals()["not-a-node"], at, "{names:?}");
     }
-    assert_eq!(
-        heard.times.load(Ordering::SeqCst),
-        0,
-        "a message reached the handler"
-    );
+    assert!(echo.datagrams.is_empty(), "a message reached the handler");
     // Control case: a complete node certificate made in the same way is accepted.
     let whole = CustomCertificate::new(&authority, &[&whose, &any, &voter], &BOTH);
     tokio::select! {
         ended = whole.dial(&authority, link.local_address()) => panic!("{ended}"),
-        () = heard.once.notified() => {}
+        _ = echo.datagrams.recv() => {}
     }
 }
 
@@ -205,7 +145,7 @@ async fn non_node_client_certificates_are_rejected() {
 #[tokio::test]
 async fn non_node_server_certificates_are_rejected() {
     let authority = authority();
-    let (link, _) = node(&authority);
+    let link = &bind(&issue(&authority, 1, Role::Voter));
     let (whose, any) = (
         format!("{}.{CLUSTER}.riftmesh", NodeId(5)),
         format!("node.{CLUSTER}.riftmesh"),
@@ -229,9 +169,9 @@ async fn non_node_server_certificates_are_rejected() {
             }
         });
         let target = Target::any_node_at(address);
-        let error = link.call(target, Lane::Client, "secret".into(), DEADLINE);
+        let error = ask(link, target, Lane::Client, "secret");
         let error = error.await.unwrap_err();
-        assert!(matches!(error, CallError::Untrusted { .. }), "{error}");
+        assert_matches!(error, CallError::Untrusted { .. });
         assert!(error.to_string().contains(here), "{names:?}: {error}");
         let ended = tokio::time::timeout(DEADLINE, answering).await;
         let ended = ended.unwrap().unwrap();

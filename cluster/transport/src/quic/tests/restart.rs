@@ -15,21 +15,13 @@ struct KillableNode {
 
 impl KillableNode {
     fn start(credential: NodeCredential, settings: QuicSettings, address: SocketAddr) -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()
-            .unwrap();
-        let (sender, datagrams) = mpsc::channel(16);
+        let runtime = own_runtime();
+        let (handler, datagrams) = BlockingHandler::new(0);
         let link = {
             let _inside = runtime.enter();
             QuicLink::bind(address, &credential, settings.clone()).unwrap()
         };
-        link.serve(Arc::new(BlockingHandler {
-            entered: Semaphore::new(0),
-            permits: Semaphore::new(0),
-            datagrams: sender,
-        }));
+        link.serve(handler);
         Self {
             credential,
             settings,
@@ -66,17 +58,12 @@ fn with_killable_node(
     settings: &QuicSettings,
     scene: impl AsyncFnOnce(Arc<QuicLink>, KillableNode),
 ) {
-    let authority = ClusterAuthority::create(ClusterId([9; 16]), wall_clock()).unwrap();
-    let issue = |node| {
-        let lifetime = Millis::from_secs(3_600);
-        let credential = authority.issue(NodeId(node), Role::Voter, lifetime, wall_clock());
-        credential.unwrap()
-    };
-    let anywhere = (Ipv4Addr::LOCALHOST, 0).into();
-    let bob = KillableNode::start(issue(2), settings.clone(), anywhere);
+    let authority = authority();
+    let issue = |node| issue(&authority, node, Role::Voter);
+    let bob = KillableNode::start(issue(2), settings.clone(), ANY_PORT);
     let ours = Runtime::new().unwrap();
     ours.block_on(async {
-        let alice = QuicLink::bind(anywhere, &issue(1), settings.clone()).unwrap();
+        let alice = QuicLink::bind(ANY_PORT, &issue(1), settings.clone()).unwrap();
         scene(alice, bob).await;
     });
 }
@@ -116,21 +103,11 @@ fn prepare_and_identify_survive_a_peer_restart() {
 /// A wiped machine comes back as another node, while the pool still has a connection to the old one.
 #[test]
 fn a_new_node_is_reached_at_the_address_of_a_killed_one() {
-    let authority = ClusterAuthority::create(ClusterId([9; 16]), wall_clock()).unwrap();
-    let issue = |node| {
-        authority
-            .issue(
-                NodeId(node),
-                Role::Voter,
-                Millis::from_secs(3_600),
-                wall_clock(),
-            )
-            .unwrap()
-    };
-    let any_port = (Ipv4Addr::LOCALHOST, 0).into();
-    let bob = KillableNode::start(issue(2), QuicSettings::default(), any_port);
+    let authority = authority();
+    let issue = |node| issue(&authority, node, Role::Voter);
+    let bob = KillableNode::start(issue(2), QuicSettings::default(), ANY_PORT);
     Runtime::new().unwrap().block_on(async {
-        let alice = QuicLink::bind(any_port, &issue(1), QuicSettings::default()).unwrap();
+        let alice = QuicLink::bind(ANY_PORT, &issue(1), QuicSettings::default()).unwrap();
         alice.pool.get(bob.target(), Class::Bulk).await.unwrap();
         let carol = KillableNode {
             credential: issue(3),

@@ -1,65 +1,16 @@
 //! Tests of per-peer traffic counters.
 
-use std::net::Ipv4Addr;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
-
-use crate::BlobFetch;
-use crate::{
-    BoxFuture, CallError, ClusterAuthority, Handler, Lane, Link, OversizeCounts, Peer, PeerTraffic,
-    QuicLink, QuicSettings, Refused, Target,
-};
-use bytes::Bytes;
-use riftmesh_base::limits::DATAGRAM_BYTES_MAX;
-use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
-use tokio::sync::Semaphore;
-
-const DEADLINE: Duration = Duration::from_secs(5);
-
-/// Echoes calls, and adds a permit for each datagram received.
-struct Counting(Arc<Semaphore>);
-
-impl Handler for Counting {
-    fn call(&self, _: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
-        Box::pin(async move { Ok(request) })
-    }
-    fn datagram(&self, _: Peer, _: Bytes) {
-        self.0.add_permits(1);
-    }
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
-    }
-}
-
-fn node(authority: &ClusterAuthority, id: u64) -> (Arc<QuicLink>, Arc<Semaphore>) {
-    let hour = Millis::from_secs(3_600);
-    let credential = authority.issue(NodeId(id), Role::Voter, hour, wall_clock());
-    let address = (Ipv4Addr::LOCALHOST, 0).into();
-    let link = QuicLink::bind(address, &credential.unwrap(), QuicSettings::default()).unwrap();
-    let came = Arc::new(Semaphore::new(0));
-    link.serve(Arc::new(Counting(Arc::clone(&came))));
-    (link, came)
-}
-
-fn target(link: &QuicLink) -> Target {
-    Target {
-        node: Some(link.node()),
-        address: link.local_address(),
-    }
-}
+use super::*;
+use crate::{BlobFetch, OversizeCounts, PeerTraffic};
 
 /// Both ends attribute calls, blob requests, datagrams and bytes to the right peer, and keep the counts after the
 /// connection closes. An oversized datagram is counted and not sent.
 #[tokio::test]
 async fn both_ends_count_the_same() {
-    let authority = ClusterAuthority::create(ClusterId([1; 16]), wall_clock()).unwrap();
-    let ((alice, _), (bob, came), (carol, _)) = (
-        node(&authority, 1),
-        node(&authority, 2),
-        node(&authority, 3),
-    );
+    let authority = authority();
+    let [alice, mut echo, carol] =
+        [1, 2, 3].map(|node| Echo::start(&issue(&authority, node, Role::Voter)));
+    let (alice, bob, carol) = (alice.link, echo.link, carol.link);
     assert_eq!(alice.traffic(bob.node()), None);
     let sizes = [1, 100, 100_000, 300_000];
     for size in sizes {
@@ -76,16 +27,12 @@ async fn both_ends_count_the_same() {
     assert!(fetched.await.is_err(), "there is none");
     for _ in 0..3 {
         alice.datagram(target(&bob), "x".into()).await.unwrap();
+        timeout(DEADLINE, echo.datagrams.recv()).await.unwrap();
     }
-    let arrived = tokio::time::timeout(DEADLINE, came.acquire_many(3));
-    arrived.await.unwrap().unwrap().forget();
     let long = Bytes::from(vec![0; DATAGRAM_BYTES_MAX + 1]);
     let refused = alice.datagram(target(&bob), long).await;
-    assert!(
-        matches!(refused, Err(CallError::TooLarge { .. })),
-        "{refused:?}"
-    );
-    let call = carol.call(target(&bob), Lane::Client, "x".into(), DEADLINE);
+    assert_matches!(refused, Err(CallError::TooLarge { .. }));
+    let call = hello(&carol, target(&bob));
     call.await.unwrap();
 
     let sent = alice.traffic(bob.node()).unwrap();
