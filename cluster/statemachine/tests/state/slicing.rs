@@ -1,7 +1,5 @@
 //! The accounts for time slicing, and guests.
 
-#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
-
 use std::assert_matches;
 
 use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, SessionId, encode};

@@ -17,12 +17,12 @@ use riftmesh_statemachine::task::{
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, form};
 
-use crate::{attempts, bodies, hex, name, recorded, spec};
+use super::{attempts, bodies, hex, name, recorded, spec};
 
 fn level_9() -> Vec<Body> {
     let mut offer = Offer::plain(4, true);
     offer.abilities = Abilities::new(&[JobKind::Train], 2);
-    let (node, generation) = (crate::NODE, 3);
+    let (node, generation) = (super::NODE, 3);
     let file = || vec![BlobHash([0xa1; 32])];
     let verbs = [
         FileVerb::Offer(Some(StoreOffer {
@@ -50,13 +50,13 @@ fn level_9() -> Vec<Body> {
             offer,
         },
         Body::Retain {
-            configuration: crate::configuration(),
+            configuration: super::configuration(),
             retention,
         },
         Body::TrimArchive { through: 300 },
         Body::Complete {
-            job: crate::JOB,
-            token: crate::token(),
+            job: super::JOB,
+            token: super::token(),
             outputs: Vec::new(),
             processor: Some(Millis(1_500)),
         },
@@ -69,7 +69,7 @@ fn level_9() -> Vec<Body> {
 }
 
 fn task_verbs() -> [TaskVerb; 4] {
-    let (job, token, file) = (crate::JOB, crate::token(), BlobHash([0xa1; 32]));
+    let (job, token, file) = (super::JOB, super::token(), BlobHash([0xa1; 32]));
     let upload = NewUpload {
         hash: file,
         bytes: 300,
@@ -85,7 +85,7 @@ fn task_verbs() -> [TaskVerb; 4] {
         TaskVerb::Upload {
             by: Uploader::Attempt { job, token },
             files: vec![upload],
-            holder: crate::NODE,
+            holder: super::NODE,
             quota: 1 << 40,
         },
         TaskVerb::End { job, token, ending },
@@ -149,14 +149,16 @@ fn commands_keep_their_bytes() {
 
 /// Returns the entries that earlier releases wrote, as recorded in `encoding.golden`.
 fn positional_entries() -> impl Iterator<Item = Vec<u8>> {
-    include_str!("../data/encoding.golden").lines().map(|line| {
-        let (name, digits) = line.split_once(' ').unwrap();
-        // A lone command gets the head of an entry: version 1, time 1 and one command.
-        let head = if name == "Batch" { "" } else { "010101" };
-        let digits = format!("{head}{digits}");
-        let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
-        (0..digits.len()).step_by(2).map(byte).collect()
-    })
+    include_str!("../../data/encoding.golden")
+        .lines()
+        .map(|line| {
+            let (name, digits) = line.split_once(' ').unwrap();
+            // A lone command gets the head of an entry: version 1, time 1 and one command.
+            let head = if name == "Batch" { "" } else { "010101" };
+            let digits = format!("{head}{digits}");
+            let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
+            (0..digits.len()).step_by(2).map(byte).collect()
+        })
 }
 
 #[test]
@@ -179,19 +181,19 @@ fn the_learning_commands_of_level_10_keep_their_bytes() {
     let (hash, openings) = (BlobHash([0xa1; 32]), Openings(vec![2, 6, 12]));
     let bodies = [
         Body::Data {
-            configuration: crate::configuration(),
+            configuration: super::configuration(),
             verb: DataVerb::WriteOff(vec![hash]),
         },
         Body::ReportMatch {
             id: hash,
-            configuration: crate::configuration(),
+            configuration: super::configuration(),
             result: MatchRecord {
                 openings: openings.clone(),
-                ..crate::result(Player::Random)
+                ..super::result(Player::Random)
             },
         },
         Body::RejectModel {
-            configuration: crate::configuration(),
+            configuration: super::configuration(),
             model: hash,
             reason: Note::Value(ModelReason::TestedInPairs {
                 wins: 30,

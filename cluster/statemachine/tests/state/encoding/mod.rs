@@ -3,12 +3,6 @@
 //! If a recorded line changes, upgraded clusters cannot read their logs. A new encoding needs a new command version,
 //! and the old version must stay readable.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
-#[path = "encoding/entries.rs"]
 mod entries;
 
 use std::assert_matches;

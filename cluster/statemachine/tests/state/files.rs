@@ -1,7 +1,5 @@
 //! The table of files: holders, stores, giving up copies, merges that wait, limits in bytes, and restores.
 
-#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
-
 use std::assert_matches;
 
 use proptest::prelude::*;

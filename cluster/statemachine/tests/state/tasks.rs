@@ -1,10 +1,5 @@
 //! Jobs of named tasks have no board, and go only to workers that offer their task.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
 use std::assert_matches;
 
 use riftmesh_base::{Engine, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};

@@ -1,7 +1,5 @@
 //! Imported and merged segments, curves, and the abilities of workers.
 
-#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
-
 use std::assert_matches;
 
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role, SessionId};

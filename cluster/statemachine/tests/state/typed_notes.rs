@@ -1,10 +1,5 @@
 //! From level 8 on the state stores no sentence of its own, so rewording changes no replicated byte.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
 use riftmesh_base::{BlobHash, JobId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveBatch, ArchiveLink};

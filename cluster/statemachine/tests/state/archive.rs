@@ -1,10 +1,5 @@
 //! Tests that the archive loses no job, detects damage, and keeps each batch until enough nodes have stored it.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
 use std::collections::BTreeMap;
 
 use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, NodeId};

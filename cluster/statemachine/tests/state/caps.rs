@@ -1,10 +1,5 @@
 //! Tests that full tables refuse new entries and still accept commands that need no room.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
 use std::assert_matches;
 
 use riftmesh_base::limits::CLAIM_JOBS_MAX;

@@ -1,10 +1,5 @@
 //! Tokens and keys have only the rights that their makers named.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
 use std::assert_matches;
 use std::collections::BTreeMap;
 

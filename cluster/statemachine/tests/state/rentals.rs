@@ -1,7 +1,5 @@
 //! What the state keeps of workers that joined with a token, left and were forgotten.
 
-#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
-
 use std::assert_matches;
 
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;

@@ -1,10 +1,5 @@
 //! From level 9 on a job's owner is a field of its record, and its unique key says nothing about it.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
 use riftmesh_base::{FencingToken, JobId, LogIndex, SessionId};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::job::JobOwner::{self, Planner, User};

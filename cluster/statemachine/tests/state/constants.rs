@@ -2,11 +2,6 @@
 //!
 //! Changing a value needs a new level, and the old value must stay for earlier entries.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 

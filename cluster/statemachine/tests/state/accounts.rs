@@ -1,7 +1,5 @@
 //! Tenants share time. The virtual cluster of `riftmesh-selfplay` shows the same for configurations.
 
-#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
-
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 

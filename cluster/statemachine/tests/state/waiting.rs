@@ -1,7 +1,5 @@
 //! Tests which idle workers are woken for the jobs that wait.
 
-#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
-
 use riftmesh_base::{JobId, NodeId};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::script::Script;

@@ -1,10 +1,5 @@
 //! Tests snapshots.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
 use std::assert_matches;
 use std::fs;
 use std::io::Read;

@@ -1,10 +1,5 @@
 //! Users' tasks: arrays, results, uploads and rests. A snapshot after every entry checks the invariants.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
-
 use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,14 +17,10 @@ use riftmesh_statemachine::task::{
 use riftmesh_statemachine::terms::{KeyScope, Offer};
 use riftmesh_statemachine::{Batch, Body, Command, Effect, Reply, State};
 
-#[path = "arrays/ahead.rs"]
 mod ahead;
-#[path = "arrays/keeping.rs"]
 mod keeping;
-#[path = "arrays/sharing.rs"]
+mod results;
 mod sharing;
-#[path = "arrays/results.rs"]
-mod stored_results;
 
 const FIRST: JobId = JobId(1);
 
