@@ -3,42 +3,32 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
-use riftmesh_base::{JobId, LogIndex, Millis, SessionId};
+use riftmesh_base::{JobId, Millis};
 use riftmesh_statemachine::job::{JobKind, JobSpec, JobState, TaskGrant};
 use riftmesh_statemachine::purpose::JobPurpose;
-use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, TenantShare, Terms};
-use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+use riftmesh_statemachine::{Body, Reply, State};
+
+use crate::common::{apply_quickly, assert_survives_a_snapshot, claim, entry, name, state_at};
 
 /// One worker, whose jobs take as many seconds as their payloads say.
 struct Cluster {
     state: State,
-    now: Millis,
     running: Vec<(Millis, TaskGrant)>,
 }
 
 impl Cluster {
     fn new(level: u32, slots: u16) -> Self {
-        let mut script = Script::new();
-        let open = format!("admit n1 voter ; open n1 slots={slots}");
-        script.line(&open).unwrap();
-        for level in 2..=level {
-            script.line(&format!("upgrade {level} n1")).unwrap();
-        }
         Self {
-            state: script.state().clone(),
-            now: script.state().now(),
+            state: state_at(level, &[&format!("open n1 slots={slots}")]),
             running: Vec::new(),
         }
     }
 
-    fn apply(&mut self, body: Body) -> Reply {
-        let batch = Batch::new(self.now, vec![Command { origin: None, body }]);
-        let index = LogIndex(self.state.applied().0 + 1);
-        let reply = self.state.apply(index, &batch).0.remove(0);
+    fn apply(&mut self, body: Body) {
+        let reply = apply_quickly(&mut self.state, body);
         assert!(!matches!(reply, Reply::Refused(_)), "{reply}");
-        reply
     }
 
     fn share(&mut self, tenant: &str, weight: u16, slots_max: Option<u32>) {
@@ -54,19 +44,14 @@ impl Cluster {
     }
 
     fn submit(&mut self, tenant: &str, seconds: u64, jobs: usize) {
-        let name = "hex8_2p".parse().unwrap();
         let request = JobRequest {
-            spec: JobSpec::plain(JobKind::Evaluate, name, seconds.to_string()),
+            spec: JobSpec::plain(JobKind::Evaluate, name(), seconds.to_string()),
             terms: Terms {
                 tenant: tenant.to_owned(),
                 ..Terms::default()
             },
         };
-        self.apply(Body::Submit(Submission {
-            jobs: vec![request.into(); jobs],
-            yielding: false,
-            ordered_at: None,
-        }));
+        self.apply(Body::submit_with(vec![request; jobs], false));
     }
 
     /// Keeps 16 jobs of each tenant unfinished, with the given length. Returns the slot-seconds that each tenant got.
@@ -78,21 +63,15 @@ impl Cluster {
                 let row = rows.find(|row| row.tenant == tenant);
                 self.submit(tenant, length, 16 - row.map_or(0, |row| row.jobs as usize));
             }
-            let reply = self.apply(Body::Claim {
-                session: SessionId(1),
-                kinds: JobKind::ALL.to_vec(),
-                jobs_max: 64,
-                ahead: Default::default(),
-            });
-            for job in reply.granted().unwrap() {
+            for job in claim(&mut self.state, 1, 64) {
                 let length = Millis::from_secs(job.grant.spec.payload.parse().unwrap());
-                self.running.push((self.now + length, job.grant));
+                self.running.push((self.state.now() + length, job.grant));
             }
             for row in self.state.tenants() {
                 *used.entry(row.tenant).or_default() += row.slots;
             }
-            self.now += Millis(1_000);
-            let now = self.now;
+            entry(&mut self.state, Millis(1_000), Vec::new());
+            let now = self.state.now();
             let ended: Vec<_> = self.running.extract_if(.., |run| run.0 <= now).collect();
             for (_, TaskGrant { job, token, .. }) in ended {
                 let outputs = Vec::new();
@@ -131,8 +110,7 @@ fn weights_divide_the_time() {
     cluster.share("c", 4, None);
     let used = cluster.run(1_200, [("a", 60), ("b", 1), ("c", 17)]);
     assert_close(used, [1_200, 2_400, 4_800]);
-    let state = cluster.state;
-    assert_eq!(State::restore(&state.snapshot()).unwrap(), state);
+    assert_survives_a_snapshot(&cluster.state);
 }
 
 #[test]

@@ -2,30 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, NodeId};
+use riftmesh_base::{BlobHash, JobId, Millis, NodeId};
 use riftmesh_statemachine::archive::{ArchiveBatch, ArchiveLink, ArchiveWalk, walk};
 use riftmesh_statemachine::bounds::{
     ARCHIVE_BATCH_JOBS, ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9, ARCHIVE_OUTBOX_MAX,
 };
 use riftmesh_statemachine::job::{JobKind, JobSpec};
-use riftmesh_statemachine::roster::{NodeRecord, Role};
-use riftmesh_statemachine::{Batch, Body, Bounds, Command, Refusal, Reply, State};
+use riftmesh_statemachine::roster::Role;
+use riftmesh_statemachine::{Body, Bounds, Refusal, Reply, State};
+
+use crate::common::{entry, raise, record};
 
 const FINISHED_KEPT: usize = 10;
 const CHUNK: usize = 64;
 const LIVE_MAX: usize = 10 * CHUNK;
 
 fn apply(state: &mut State, bodies: Vec<Body>) -> Vec<Reply> {
-    apply_at(state, 0, bodies)
-}
-
-fn apply_at(state: &mut State, now: u64, bodies: Vec<Body>) -> Vec<Reply> {
-    let index = LogIndex(state.applied().0 + 1);
-    let commands = bodies
-        .into_iter()
-        .map(|body| Command { origin: None, body });
-    let batch = Batch::new(Millis(now.max(index.0)), commands.collect());
-    let (replies, _) = state.apply(index, &batch);
+    let (replies, _) = entry(state, Millis(1), bodies);
     assert_eq!(state.validate(), Ok(()));
     replies
 }
@@ -36,21 +29,9 @@ fn cluster(level: u32) -> State {
         jobs_live_max: LIVE_MAX,
         ..Bounds::default()
     });
-    let admit = |node| {
-        Body::AdmitNode(NodeRecord {
-            id: NodeId(node),
-            name: format!("n{node}"),
-            role: Role::Voter,
-            address: String::new(),
-        })
-    };
-    let advertised = vec![NodeId(1), NodeId(2)];
-    let upgrades = (2..=level).map(|level| Body::UpgradeTo {
-        level,
-        advertised: advertised.clone(),
-    });
-    let bodies = [admit(1), admit(2)].into_iter().chain(upgrades).collect();
-    apply(&mut state, bodies);
+    let voters = [1, 2].map(|node| Body::AdmitNode(record(node, Role::Voter)));
+    apply(&mut state, voters.into());
+    raise(&mut state, level);
     state
 }
 
@@ -208,7 +189,7 @@ fn one_copy_is_enough_after_the_timeout() {
     };
     apply(&mut state, batches.into_iter().map(holds).collect());
     assert!(!submit_and_cancel(&mut state), "a second one may come yet");
-    apply_at(&mut state, 601_000, Vec::new());
+    entry(&mut state, Millis(601_000), Vec::new());
     assert!(submit_and_cancel(&mut state));
 }
 

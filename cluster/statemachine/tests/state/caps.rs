@@ -3,25 +3,18 @@
 use std::assert_matches;
 
 use riftmesh_base::limits::CLAIM_JOBS_MAX;
-use riftmesh_base::{LogIndex, Millis, NodeId, Role, SessionId};
+use riftmesh_base::{Millis, Role, SessionId};
 use riftmesh_statemachine::bounds::{
     CLASSES_MAX, LOCKS_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX,
 };
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::lock::LockVerb;
-use riftmesh_statemachine::roster::NodeRecord;
-use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::setting::{Expected, SettingWrite};
-use riftmesh_statemachine::terms::Offer;
-use riftmesh_statemachine::terms::{JobRequest, TenantShare, Terms};
-use riftmesh_statemachine::{Batch, Body, Bounds, Command, Refusal, Reply, State};
+use riftmesh_statemachine::terms::{JobRequest, Offer, TenantShare, Terms};
+use riftmesh_statemachine::{Body, Bounds, Refusal, Reply, State};
 
-fn apply(state: &mut State, body: Body) -> Reply {
-    let index = LogIndex(state.applied().0 + 1);
-    let command = Command { origin: None, body };
-    let (mut replies, _) = state.apply(index, &Batch::new(Millis(1_000), vec![command]));
-    replies.pop().unwrap()
-}
+use crate::common::{
+    apply_quickly, assert_survives_a_snapshot, opening, raise, record, script, setting, state_at,
+};
 
 fn is_full(reply: &Reply) -> bool {
     matches!(reply, Reply::Refused(Refusal::Full { .. }))
@@ -31,10 +24,10 @@ fn is_full(reply: &Reply) -> bool {
 fn fill(max: usize, entry: impl Fn(usize) -> Body) -> State {
     let mut state = State::new();
     for number in 0..max {
-        let reply = apply(&mut state, entry(number));
+        let reply = apply_quickly(&mut state, entry(number));
         assert!(!matches!(reply, Reply::Refused(_)), "{number}: {reply}");
     }
-    let reply = apply(&mut state, entry(max));
+    let reply = apply_quickly(&mut state, entry(max));
     assert!(is_full(&reply), "{reply}");
     assert_eq!(state.validate(), Ok(()));
     state
@@ -45,16 +38,6 @@ fn lock(number: usize) -> Body {
         name: format!("lock-{number}"),
         owner: "somebody".to_owned(),
         ttl: Millis(60_000),
-    })
-}
-
-fn setting(number: usize, value: Option<&str>) -> Body {
-    Body::WriteSetting(SettingWrite {
-        key: format!("key-{number}"),
-        value: value.map(str::to_owned),
-        expected: Expected::Any,
-        author: "somebody".to_owned(),
-        guard: None,
     })
 }
 
@@ -84,33 +67,33 @@ fn locks_have_a_cap() {
     let token = state.locks().next().unwrap().token;
     let name = state.locks().next().unwrap().name.clone();
     let release = Body::Lock(LockVerb::Release { name, token });
-    assert_eq!(apply(&mut state, release), Reply::Done);
-    assert!(!is_full(&apply(&mut state, lock(LOCKS_MAX))));
+    assert_eq!(apply_quickly(&mut state, release), Reply::Done);
+    assert!(!is_full(&apply_quickly(&mut state, lock(LOCKS_MAX))));
 }
 
 #[test]
 fn settings_and_their_history_have_caps() {
-    let mut state = fill(SETTINGS_MAX, |number| setting(number, Some("value")));
+    let mut state = fill(SETTINGS_MAX, |number| {
+        setting(&format!("key-{number}"), Some("value"))
+    });
     for _ in 0..3 {
-        assert!(!is_full(&apply(&mut state, setting(0, Some("other")))));
+        assert!(!is_full(&apply_quickly(
+            &mut state,
+            setting("key-0", Some("other"))
+        )));
     }
-    assert!(!is_full(&apply(&mut state, setting(1, None))));
+    assert!(!is_full(&apply_quickly(&mut state, setting("key-1", None))));
     assert_eq!(state.setting_changes(None).count(), SETTING_CHANGES_KEPT);
     // The setting outlives its entry in the history.
     assert_eq!(state.setting_changes(Some("key-2")).count(), 0);
     assert_eq!(state.setting("key-2").unwrap().revision, 3);
-    assert_eq!(state.validate(), Ok(()));
-    assert_eq!(State::restore(&state.snapshot()), Ok(state));
+    assert_survives_a_snapshot(&state);
 }
 
 #[test]
 fn from_level_9_on_the_leaders_records_take_no_room_from_settings() {
-    let mut script = Script::new();
+    let mut script = script(8, &[]);
     let mut run = |line: &str| script.line(line).unwrap().join("\n");
-    run("admit n1 voter");
-    for level in 2..=8 {
-        run(&format!("upgrade {level} n1"));
-    }
     run("set a to 1 ; set health.told.0 to old ; set b to 2 ; upgrade 9 n1");
     for number in 1..SETTINGS_MAX {
         run(&format!("set health.silence.{number} to new"));
@@ -136,8 +119,8 @@ fn from_level_9_on_the_leaders_records_take_no_room_from_settings() {
 fn tenants_have_a_cap() {
     let mut state = fill(TENANTS_MAX, |number| job(of(number)));
     // Existing tenants and the default tenant can still submit.
-    assert!(!is_full(&apply(&mut state, job(of(0)))));
-    assert!(!is_full(&apply(&mut state, job(labelled(0)))));
+    assert!(!is_full(&apply_quickly(&mut state, job(of(0)))));
+    assert!(!is_full(&apply_quickly(&mut state, job(labelled(0)))));
     fill(TENANTS_MAX, |number| Body::SetTenant {
         tenant: format!("tenant-{number}"),
         share: Some(TenantShare {
@@ -151,9 +134,9 @@ fn tenants_have_a_cap() {
 #[test]
 fn job_classes_have_a_cap() {
     let mut state = fill(CLASSES_MAX, |number| job(labelled(number)));
-    assert!(!is_full(&apply(&mut state, job(labelled(0)))));
+    assert!(!is_full(&apply_quickly(&mut state, job(labelled(0)))));
     // Jobs with default terms are exempt from the limit.
-    assert!(!is_full(&apply(&mut state, job(Terms::default()))));
+    assert!(!is_full(&apply_quickly(&mut state, job(Terms::default()))));
 }
 
 /// One command can list five million kinds. Searching them for every class and grant would block all voters for
@@ -166,28 +149,16 @@ fn duplicate_kinds_in_a_claim_are_ignored() {
         let mut state = fill(CLASSES_MAX, |number| job(labelled(number)));
         let plain = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "");
         let jobs = vec![plain; CLAIM_JOBS_MAX];
-        apply(&mut state, Body::submit(jobs));
-        let node = NodeId(1);
-        let record = NodeRecord {
-            id: node,
-            name: "w".to_owned(),
-            role: Role::Worker,
-            address: String::new(),
-        };
-        apply(&mut state, Body::AdmitNode(record));
-        let open = Body::OpenSession {
-            node,
-            generation: 1,
-            offer: Offer::plain(1_000, false),
-        };
-        apply(&mut state, open);
+        apply_quickly(&mut state, Body::submit(jobs));
+        apply_quickly(&mut state, admit(1));
+        apply_quickly(&mut state, opening(1, Offer::plain(1_000, false)));
         let claim = Body::Claim {
             session: SessionId(1),
             kinds,
             jobs_max: 1_000,
             ahead: Default::default(),
         };
-        apply(&mut state, claim)
+        apply_quickly(&mut state, claim)
     });
     assert_eq!(once, often);
     assert_matches!(once, Reply::Granted { grants } if grants.len() == CLAIM_JOBS_MAX);
@@ -204,7 +175,7 @@ fn a_submission_beyond_the_configurations_creates_none() {
     let mut submit = |names: &[&str]| {
         let job = |name: &&str| JobSpec::plain(JobKind::Train, name.parse().unwrap(), "{}");
         let body = Body::submit(names.iter().map(job).collect());
-        let full = match apply(&mut state, body) {
+        let full = match apply_quickly(&mut state, body) {
             Reply::Refused(Refusal::Full { max, .. }) => Some(max),
             _ => None,
         };
@@ -225,27 +196,14 @@ fn jobs_that_are_found_by_their_keys_create_no_configuration() {
             configurations_max: 2,
             ..Bounds::default()
         });
-        let id = NodeId(1);
-        let (name, role, address) = ("n1".to_owned(), Role::Voter, String::new());
-        apply(
-            &mut state,
-            Body::AdmitNode(NodeRecord {
-                id,
-                name,
-                role,
-                address,
-            }),
-        );
-        for level in 2..=level {
-            let advertised = vec![id];
-            apply(&mut state, Body::UpgradeTo { level, advertised });
-        }
+        apply_quickly(&mut state, Body::AdmitNode(record(1, Role::Voter)));
+        raise(&mut state, level);
         let job = |name: &str| JobSpec {
             unique_key: Some("same".to_owned()),
             ..JobSpec::plain(JobKind::Train, name.parse().unwrap(), "{}")
         };
-        apply(&mut state, Body::submit(vec![job("hex8_2p")]));
-        let reply = apply(
+        apply_quickly(&mut state, Body::submit(vec![job("hex8_2p")]));
+        let reply = apply_quickly(
             &mut state,
             Body::submit(vec![job("hex8_3p"), job("hex8_4p")]),
         );
@@ -258,32 +216,16 @@ fn jobs_that_are_found_by_their_keys_create_no_configuration() {
     assert_eq!(outcome(9), (false, 1));
 }
 
-fn admit(node: u64) -> Body {
-    let role = if node == 0 { Role::Voter } else { Role::Worker };
-    Body::AdmitNode(NodeRecord {
-        id: NodeId(node),
-        name: format!("n{node}"),
-        role,
-        address: String::new(),
-    })
-}
-
-fn at_level(level: u32) -> State {
-    let mut state = State::new();
-    apply(&mut state, admit(0));
-    for level in 2..=level {
-        let advertised = vec![NodeId(0)];
-        apply(&mut state, Body::UpgradeTo { level, advertised });
-    }
-    state
+fn admit(worker: u64) -> Body {
+    Body::AdmitNode(record(worker, Role::Worker))
 }
 
 #[test]
 fn level_9_makes_room_for_5_120_nodes() {
     let admitted = |level| {
-        let mut state = at_level(level);
-        for node in 1..6_000 {
-            apply(&mut state, admit(node));
+        let mut state = state_at(level, &[]);
+        for node in 2..6_000 {
+            apply_quickly(&mut state, admit(node));
         }
         State::restore(&state.snapshot()).unwrap().nodes().len()
     };
@@ -292,6 +234,6 @@ fn level_9_makes_room_for_5_120_nodes() {
 
 #[test]
 fn level_9_makes_room_for_250_000_jobs() {
-    let limits = [8, 9].map(|level| at_level(level).queue_view().live_max);
+    let limits = [8, 9].map(|level| state_at(level, &[]).queue_view().live_max);
     assert_eq!(limits, [200_000, 250_000]);
 }

@@ -5,14 +5,19 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::common::assert_recorded;
+
 /// Returns all sources below a folder, in the order of their paths.
 fn sources(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
-    let below = paths.into_iter().flat_map(|path| match path.is_dir() {
-        true => sources(&path),
-        false => vec![path],
+    let below = paths.into_iter().flat_map(|path| {
+        if path.is_dir() {
+            sources(&path)
+        } else {
+            vec![path]
+        }
     });
     below.collect()
 }
@@ -84,13 +89,5 @@ fn constants_keep_their_values() {
     text.extend(sections(&state, base.parse().unwrap()));
     text.sort();
     let text = text.join("\n") + "\n";
-    let path = root.join("tests/data/constants.golden");
-    if std::env::var_os("RIFTMESH_BLESS").is_some_and(|value| value == "1") {
-        fs::write(&path, &text).unwrap();
-    }
-    assert_eq!(
-        text,
-        fs::read_to_string(path).unwrap(),
-        "see the top of this test"
-    );
+    assert_recorded("constants.golden", &text);
 }

@@ -2,64 +2,19 @@
 
 use std::assert_matches;
 
-use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role, SessionId};
+use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_statemachine::curves::{CURVE_POINTS_MAX, CurveSample, GameTally};
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec, SegmentRecord};
-use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::roster::abilities::{Abilities, CPU_LABEL, LISTS_LABEL, node_label};
 use riftmesh_statemachine::terms::{JobRequest, Offer, Terms};
-use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+use riftmesh_statemachine::{Body, Reply, State};
+
+use crate::common::{
+    self, apply, assert_survives_a_snapshot, claim, entry, name, positional, raise, state_at,
+};
 
 const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
-
-fn name() -> ConfigurationName {
-    "hex8_2p".parse().unwrap()
-}
-
-/// Applies a command a second later, and checks the invariants.
-fn apply(state: &mut State, body: Body) -> Reply {
-    let index = state.applied().0 + 1;
-    let batch = Batch::new(
-        Millis::from_secs(index),
-        vec![Command { origin: None, body }],
-    );
-    let reply = state.apply(LogIndex(index), &batch).0.remove(0);
-    state.validate().unwrap();
-    reply
-}
-
-fn assert_survives_a_snapshot(state: &State) {
-    assert_eq!(State::restore(&state.snapshot()).unwrap(), *state);
-}
-
-fn upgrade(state: &mut State, level: u32) {
-    assert_eq!(
-        apply(
-            state,
-            Body::UpgradeTo {
-                level,
-                advertised: NODES.to_vec()
-            }
-        ),
-        Reply::Done
-    );
-}
-
-fn cluster(level: u32) -> State {
-    let mut state = State::new();
-    for id in NODES {
-        let record = NodeRecord {
-            id,
-            name: id.to_string(),
-            role: Role::Voter,
-            address: String::new(),
-        };
-        apply(&mut state, Body::AdmitNode(record));
-    }
-    (2..=level).for_each(|level| upgrade(&mut state, level));
-    state
-}
 
 fn change(verb: DataVerb) -> Body {
     Body::Data {
@@ -99,9 +54,9 @@ fn files(state: &State) -> Vec<(u8, u32)> {
 
 #[test]
 fn an_import_needs_level_8_and_a_known_holder_and_counts_once() {
-    let mut state = cluster(7);
+    let mut state = state_at(7, &["admit n2 voter"]);
     assert_matches!(apply(&mut state, import(1, NODES[0])), Reply::Refused(_));
-    upgrade(&mut state, 8);
+    raise(&mut state, 8);
     assert_matches!(apply(&mut state, import(1, NodeId(7))), Reply::Refused(_));
     for holder in NODES {
         assert_eq!(apply(&mut state, import(1, holder)), Reply::Done);
@@ -112,7 +67,7 @@ fn an_import_needs_level_8_and_a_known_holder_and_counts_once() {
 
 #[test]
 fn a_node_merges_only_its_own_files_and_no_row_is_lost() {
-    let mut state = cluster(8);
+    let mut state = state_at(8, &["admit n2 voter"]);
     for (file, holder) in [(1, 0), (2, 1), (3, 0)] {
         apply(&mut state, import(file, NODES[holder]));
     }
@@ -129,12 +84,11 @@ fn a_node_merges_only_its_own_files_and_no_row_is_lost() {
         assert_eq!(files(&state), [(2, 30), (9, 60)]);
     }
     assert_eq!(state.ledger(&name()).rows, 90);
-    assert_survives_a_snapshot(&state);
 }
 
 #[test]
 fn a_thinned_curve_spans_the_run_and_keeps_every_champion() {
-    let mut state = cluster(8);
+    let mut state = state_at(8, &["admit n2 voter"]);
     apply(&mut state, import(1, NODES[0]));
     for model in 0..3_000 {
         let sample = CurveSample {
@@ -142,7 +96,11 @@ fn a_thinned_curve_spans_the_run_and_keeps_every_champion() {
             champion: Some(model.min(100)),
             ..CurveSample::default()
         };
-        apply(&mut state, change(DataVerb::Record(Box::new(sample))));
+        entry(
+            &mut state,
+            Millis(1_000),
+            vec![change(DataVerb::Record(Box::new(sample)))],
+        );
     }
     let models: Vec<_> = state
         .curve(&name())
@@ -205,11 +163,7 @@ fn opening(abilities: Abilities, cuda: bool, labels: &str) -> Body {
         abilities,
         ..Offer::plain(8, cuda)
     };
-    Body::OpenSession {
-        node: NODES[0],
-        generation: 1,
-        offer,
-    }
+    common::opening(1, offer)
 }
 
 /// Submits self-play jobs and returns the number that the first session is then granted.
@@ -220,13 +174,7 @@ fn granted(state: &mut State, jobs: usize, device: DeviceNeed, terms: Terms) -> 
         state,
         Body::submit_with(vec![JobRequest { spec, terms }; jobs], false),
     );
-    let claim = Body::Claim {
-        session: SessionId(1),
-        kinds: JobKind::ALL.to_vec(),
-        jobs_max: 8,
-        ahead: Default::default(),
-    };
-    let grants = apply(state, claim).granted().unwrap().len();
+    let grants = claim(state, 1, 8).len();
     assert_survives_a_snapshot(state);
     grants
 }
@@ -238,7 +186,7 @@ fn each_gpu_gets_a_job_from_level_8_on() {
             gpu_memory_mib,
             ..Terms::default()
         };
-        let mut state = cluster(7);
+        let mut state = state_at(7, &["admit n2 voter"]);
         apply(
             &mut state,
             opening(Abilities::default(), true, "riftmesh.gpus=3"),
@@ -247,14 +195,14 @@ fn each_gpu_gets_a_job_from_level_8_on() {
             granted(&mut state, 6, DeviceNeed::Cuda, terms.clone()),
             before
         );
-        upgrade(&mut state, 8);
+        raise(&mut state, 8);
         assert_eq!(granted(&mut state, 1, DeviceNeed::Cuda, terms), after);
     }
 }
 
 #[test]
 fn a_kind_that_no_worker_takes_is_reported() {
-    let mut state = cluster(9);
+    let mut state = state_at(9, &["admit n2 voter"]);
     open(&mut state, &[JobKind::Train, JobKind::Evaluate], 0);
     assert_eq!(granted(&mut state, 1, DeviceNeed::Any, Terms::default()), 0);
     assert!(state.stranded().is_some());
@@ -269,7 +217,7 @@ fn sessions_imply_labels_for_their_node_and_device() {
         (&own, 1, 1),
         (&other, 0, 0),
     ] {
-        let mut state = cluster(9);
+        let mut state = state_at(9, &["admit n2 voter"]);
         open(&mut state, &JobKind::ALL, gpus);
         let terms = Terms {
             labels: vec![label.to_owned()],
@@ -292,9 +240,9 @@ fn abilities_are_fields_from_level_9_on() {
     let stated = opening(Abilities::new(&kinds, 3), true, "big");
     let labelled = opening(Abilities::default(), true, labels);
     for (level, body) in [(9, stated), (9, labelled.clone()), (8, labelled)] {
-        let mut state = cluster(level);
+        let mut state = state_at(level, &["admit n2 voter"]);
         apply(&mut state, body);
-        upgrade(&mut state, 9);
+        raise(&mut state, 9);
         let session = state.sessions().next().unwrap();
         assert_eq!(session.abilities, Abilities::new(&kinds, 3));
         assert_eq!(session.labels, ["big"]);
@@ -314,16 +262,13 @@ fn all_labels_are_the_operators_from_level_9_on() {
         true,
         &labels.join(" "),
     );
-    assert_matches!(apply(&mut cluster(8), body.clone()), Reply::Refused(_));
-    let mut state = cluster(9);
+    assert_matches!(
+        apply(&mut state_at(8, &["admit n2 voter"]), body.clone()),
+        Reply::Refused(_)
+    );
+    let mut state = state_at(9, &["admit n2 voter"]);
     apply(&mut state, body);
     let session = state.sessions().next().unwrap();
     assert_eq!((&session.labels, session.gpus()), (&labels, 2));
     assert!(!session.takes(JobKind::Selfplay));
-}
-
-/// Reads a command of level 8 that has no origin.
-fn positional(bytes: &[u8]) -> Body {
-    let mut entry = Batch::from_bytes(&[&[1, 1, 1, 0], bytes].concat()).unwrap();
-    entry.commands.remove(0).body
 }

@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use proptest::prelude::*;
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role};
+use riftmesh_base::{BlobHash, Millis, NodeId, Role};
 use riftmesh_statemachine::bounds::{FILES_NAMED_MAX, GAME_FILES_MAX, HOLDERS_MAX};
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
@@ -12,18 +12,14 @@ use riftmesh_statemachine::job::{ModelRecord, SegmentRecord};
 use riftmesh_statemachine::note::Note;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::retention::Retention;
-use riftmesh_statemachine::roster::NodeRecord;
-use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+use riftmesh_statemachine::{Body, Reply, State};
+
+use crate::common::{apply_quickly, claim, entry, name, raise, record, state_at};
 
 const VOTERS: [u64; 3] = [1, 2, 3];
 /// Two workers that store, and one that does not.
 const NAS: [u64; 2] = [4, 5];
 const RENTAL: u64 = 6;
-
-fn name() -> ConfigurationName {
-    "hex8_2p".parse().unwrap()
-}
 
 fn hash(file: u8) -> BlobHash {
     BlobHash([file; 32])
@@ -33,27 +29,33 @@ fn hashes(files: &[u8]) -> Vec<BlobHash> {
     files.iter().copied().map(hash).collect()
 }
 
-fn record(node: u64) -> NodeRecord {
-    let role = if VOTERS.contains(&node) {
-        Role::Voter
-    } else {
-        Role::Worker
-    };
-    NodeRecord {
-        id: NodeId(node),
-        name: format!("n{node}"),
-        role,
-        address: String::new(),
+fn change_data(verb: DataVerb) -> Body {
+    let configuration = name();
+    Body::Data {
+        configuration,
+        verb,
     }
+}
+
+fn import(hash: BlobHash) -> Body {
+    change_data(DataVerb::Import(SegmentRecord {
+        hash,
+        bytes: 100,
+        games: 2,
+        rows: 30,
+        model: None,
+        holder: NodeId(RENTAL),
+    }))
 }
 
 struct Cluster(State);
 
 impl Cluster {
     fn at(level: u32) -> Self {
-        let mut cluster = Self(State::new());
-        (1..=RENTAL).for_each(|node| cluster.apply(Body::AdmitNode(record(node))));
-        (2..=level).for_each(|level| cluster.upgrade(level));
+        let voters = "admit n2 voter ; admit n3 voter";
+        let workers = "admit n4 worker ; admit n5 worker ; admit n6 worker";
+        let mut cluster = Self(state_at(1, &[voters, workers]));
+        cluster.upgrade(level);
         cluster
     }
 
@@ -66,12 +68,7 @@ impl Cluster {
     }
 
     fn reply(&mut self, body: Body) -> Reply {
-        let index = self.0.applied().0 + 1;
-        let batch = Batch::new(
-            Millis::from_secs(index),
-            vec![Command { origin: None, body }],
-        );
-        let reply = self.0.apply(LogIndex(index), &batch).0.remove(0);
+        let reply = entry(&mut self.0, Millis(1_000), vec![body]).0.remove(0);
         self.0.validate().unwrap();
         reply
     }
@@ -81,10 +78,7 @@ impl Cluster {
     }
 
     fn upgrade(&mut self, level: u32) {
-        self.apply(Body::UpgradeTo {
-            level,
-            advertised: VOTERS.map(NodeId).to_vec(),
-        });
+        raise(&mut self.0, level);
     }
 
     fn change(&mut self, node: u64, verb: FileVerb) {
@@ -95,19 +89,7 @@ impl Cluster {
     }
 
     fn play(&mut self, file: u8) {
-        let (hash, holder) = (hash(file), NodeId(RENTAL));
-        let verb = DataVerb::Import(SegmentRecord {
-            hash,
-            bytes: 100,
-            games: 2,
-            rows: 30,
-            model: None,
-            holder,
-        });
-        self.apply(Body::Data {
-            configuration: name(),
-            verb,
-        });
+        self.apply(import(hash(file)));
     }
 
     /// The manifest is the next file.
@@ -135,10 +117,7 @@ impl Cluster {
             bytes: 150,
             holder: NodeId(RENTAL),
         };
-        self.reply(Body::Data {
-            configuration: name(),
-            verb: DataVerb::Merge(merge),
-        })
+        self.reply(change_data(DataVerb::Merge(merge)))
     }
 
     fn retain(&mut self, window_start: u64, game_bytes: u64, network_bytes: u64) {
@@ -156,25 +135,27 @@ impl Cluster {
 
     fn copy(&mut self, file: u8, nodes: &[u64]) {
         for node in nodes {
-            self.change(
-                *node,
-                FileVerb::Report {
-                    found: vec![hash(file)],
-                    lost: Vec::new(),
-                },
-            );
+            let (found, lost) = (hashes(&[file]), Vec::new());
+            self.change(*node, FileVerb::Report { found, lost });
         }
+    }
+
+    fn give_up(&mut self, node: u64, spare: &[u8], old: &[u8]) {
+        let (spare, old) = (hashes(spare), hashes(old));
+        self.change(node, FileVerb::Drop { spare, old });
+    }
+
+    fn reject(&mut self, model: u8) {
+        self.apply(Body::RejectModel {
+            configuration: name(),
+            model: hash(model),
+            reason: Note::text("no"),
+        });
     }
 
     /// Returns true if the node may give up its copy as a spare one.
     fn drops(&mut self, file: u8, node: u64) -> bool {
-        self.change(
-            node,
-            FileVerb::Drop {
-                spare: vec![hash(file)],
-                old: Vec::new(),
-            },
-        );
+        self.give_up(node, &[file], &[]);
         !self.holders(file).contains(&node)
     }
 
@@ -243,13 +224,7 @@ fn two_nodes_cannot_each_trust_the_others_copy() {
     cluster.copy(1, &[2, 3]);
     assert!(cluster.drops(1, RENTAL) && cluster.drops(1, 1));
     assert!(!cluster.drops(1, 2) && !cluster.drops(1, 3));
-    cluster.change(
-        2,
-        FileVerb::Drop {
-            spare: Vec::new(),
-            old: vec![hash(1)],
-        },
-    );
+    cluster.give_up(2, &[], &[1]);
     assert_eq!(cluster.holders(1), [2, 3], "it is in the window");
 }
 
@@ -270,7 +245,7 @@ fn many_caches_do_not_push_out_a_store() {
     cluster.play(1);
     cluster.copy(1, &[1, 2]);
     for node in 100..100 + HOLDERS_MAX as u64 {
-        cluster.apply(Body::AdmitNode(record(node)));
+        cluster.apply(Body::AdmitNode(record(node, Role::Worker)));
         cluster.copy(1, &[node]);
     }
     assert_eq!(cluster.holders(1)[..3], [1, 2, 102]);
@@ -316,7 +291,7 @@ fn a_merged_file_replaces_its_parts_once_it_has_its_copies() {
 fn a_merged_segment_is_counted_once_from_level_10_on() {
     for (level, games) in [(9, 10), (10, 6)] {
         let mut cluster = Cluster::with_stores();
-        (10..=level).for_each(|level| cluster.upgrade(level));
+        cluster.upgrade(level);
         (1..=3).for_each(|file| cluster.play(file));
         for (parts, file) in [([1, 2], 20), ([20, 3], 21)] {
             assert_eq!(cluster.merge(&parts, file), Reply::Done);
@@ -347,24 +322,9 @@ fn a_full_ledger_keeps_its_games_from_level_10_on() {
     let files = GAME_FILES_MAX as u64;
     for (level, listed) in [(9, 8_192), (10, GAME_FILES_MAX)] {
         let mut cluster = Cluster::with_stores();
-        (10..=level).for_each(|level| cluster.upgrade(level));
+        cluster.upgrade(level);
         for file in 0..files.min(listed as u64 + 1) {
-            let (hash, holder) = (BlobHash::of(&file.to_le_bytes()), NodeId(RENTAL));
-            let verb = DataVerb::Import(SegmentRecord {
-                hash,
-                bytes: 1,
-                games: 1,
-                rows: 1,
-                model: None,
-                holder,
-            });
-            let configuration = name();
-            let body = Body::Data {
-                configuration,
-                verb,
-            };
-            let batch = Batch::new(Millis(0), vec![Command { origin: None, body }]);
-            cluster.0.apply(LogIndex(cluster.0.applied().0 + 1), &batch);
+            apply_quickly(&mut cluster.0, import(BlobHash::of(&file.to_le_bytes())));
         }
         assert_eq!(cluster.0.segments(&name()).count(), listed);
         assert_eq!(cluster.0.is_ledger_full(&name()), level == 10);
@@ -379,15 +339,8 @@ fn a_write_off_spares_what_a_store_has_and_what_learning_needs() {
     for file in [10, 12, 14] {
         cluster.train(file);
     }
-    cluster.apply(Body::RejectModel {
-        configuration: name(),
-        model: hash(10),
-        reason: Note::Text("lost".to_owned()),
-    });
-    let write_off = Body::Data {
-        configuration: name(),
-        verb: DataVerb::WriteOff(hashes(&[1, 2, 11, 12, 14])),
-    };
+    cluster.reject(10);
+    let write_off = change_data(DataVerb::WriteOff(hashes(&[1, 2, 11, 12, 14])));
     assert!(cluster.0.check_level(&write_off).is_err());
     cluster.upgrade(10);
     cluster.apply(write_off);
@@ -411,23 +364,11 @@ fn a_merge_needs_a_voters_copy_and_ends_with_its_last_holder() {
 
 #[test]
 fn the_last_stored_checkpoint_stays_until_another_is_stored() {
-    let mut script = Script::new();
-    script
-        .line("admit n1 voter ; admit n2 worker ; admit n6 worker ; open n6 slots=1")
-        .unwrap();
-    script
-        .line("submit train hex8_2p yields ; claim s1 1")
-        .unwrap();
-    let (job, mut cluster) = (JobId(1), Cluster(script.state().clone()));
-    let token = cluster
-        .0
-        .job_record(job)
-        .unwrap()
-        .state
-        .lease()
-        .unwrap()
-        .token;
-    (2..=9).for_each(|level| cluster.upgrade(level));
+    let nodes = "admit n2 worker ; admit n6 worker ; open n6 slots=1";
+    let mut cluster = Cluster(state_at(1, &[nodes, "submit train hex8_2p yields"]));
+    let grant = claim(&mut cluster.0, RENTAL, 1).remove(0).grant;
+    let (job, token) = (grant.job, grant.token);
+    cluster.upgrade(9);
     // The writer stores too, but its own copy is no safer for that.
     for store in [1, RENTAL] {
         cluster.change(store, FileVerb::Offer(Some(StoreOffer::default())));
@@ -510,13 +451,7 @@ fn limits_spare_the_window_and_the_networks_in_use() {
         (cluster.class(4), cluster.class(5)),
         (Some(FileClass::OldGames), Some(FileClass::Games))
     );
-    cluster.change(
-        RENTAL,
-        FileVerb::Drop {
-            spare: vec![hash(2)],
-            old: vec![hash(3)],
-        },
-    );
+    cluster.give_up(RENTAL, &[2], &[3]);
     assert_eq!(
         (cluster.holders(2), cluster.holders(3)),
         (vec![RENTAL], vec![])
@@ -531,11 +466,7 @@ fn limits_spare_the_window_and_the_networks_in_use() {
         cluster.train(model);
     }
     for model in [10, 14, 16] {
-        cluster.apply(Body::RejectModel {
-            configuration: name(),
-            model: hash(model),
-            reason: Note::text("no"),
-        });
+        cluster.reject(model);
     }
     cluster.retain(4, 0, 0);
     let left = [10, 12, 14, 16].map(|model| cluster.class(model).is_some());
@@ -555,10 +486,7 @@ fn a_restored_state_forgets_the_old_voters_and_their_copies() {
         if level == 9 {
             assert_eq!(cluster.merge(&[1, 2], 20), Reply::Done);
         }
-        let new = NodeRecord {
-            role: Role::Voter,
-            ..record(9)
-        };
+        let new = record(9, Role::Voter);
         cluster
             .0
             .restart_on(&new, |file| hashes(&[2, 10, 11]).contains(&file));

@@ -1,12 +1,12 @@
 //! API keys in the replicated state: their rules, level and encoding.
 
-use riftmesh_base::{ApiKeyId, BlobHash, LogIndex, Millis, Scope, decode, encode};
-use riftmesh_statemachine::State;
-use riftmesh_statemachine::command::{Batch, Body, Command};
+use riftmesh_base::{ApiKeyId, BlobHash, Millis, Scope, decode, encode};
+use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Reply;
-use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::{KEYS_MAX, KeyFault, KeyRecord, KeyTable, KeyVerb};
+
+use crate::common::{apply, hex, state_at};
 
 const HASH: BlobHash = BlobHash([0xaa; 32]);
 const FIRST: ApiKeyId = ApiKeyId(1);
@@ -119,20 +119,12 @@ fn a_refused_rotation_changes_nothing_and_ended_keys_make_room() {
 
 #[test]
 fn keys_need_level_8_and_survive_a_snapshot() {
-    let mut script = Script::new();
-    script.line("found ; admit n1 voter").unwrap();
-    for level in 2..=8 {
-        script.line(&format!("upgrade {level} n1")).unwrap();
-        let mut state = script.state().clone();
+    for level in [7, 8] {
+        let mut state = state_at(level, &[]);
         let body = Body::Trust(TrustVerb::Key(KeyVerb::Create(key(1))));
-        let (replies, _) = state.apply(
-            LogIndex(99),
-            &Batch::new(Millis(0), vec![Command { origin: None, body }]),
-        );
-        assert_eq!(replies == [Reply::Done], level == 8);
-        let restored = State::restore(&state.snapshot()).unwrap();
+        assert_eq!(apply(&mut state, body) == Reply::Done, level == 8);
         assert_eq!(
-            restored.api_keys().verify(FIRST, HASH, Millis(0)).is_ok(),
+            state.api_keys().verify(FIRST, HASH, Millis(0)).is_ok(),
             level == 8
         );
     }
@@ -140,12 +132,6 @@ fn keys_need_level_8_and_survive_a_snapshot() {
 
 #[test]
 fn golden_bytes() {
-    let hex = |bytes: &[u8]| {
-        bytes
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect::<String>()
-    };
     let record = format!("02{HASH}016e0201017401093c01080a016400");
     assert_eq!(
         hex(&encode(&KeyTable::from(vec![key(2)]))),

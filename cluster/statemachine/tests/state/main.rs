@@ -5,6 +5,7 @@ mod accounts;
 mod archive;
 mod arrays;
 mod caps;
+mod common;
 mod constants;
 mod data_changes;
 mod encoding;

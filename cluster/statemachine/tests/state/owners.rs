@@ -1,24 +1,11 @@
 //! From level 9 on a job's owner is a field of its record, and its unique key says nothing about it.
 
-use riftmesh_base::{FencingToken, JobId, LogIndex, SessionId};
-use riftmesh_statemachine::job::JobKind;
+use riftmesh_base::JobId;
+use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::JobOwner::{self, Planner, User};
 use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::{Batch, Body, Command, State};
 
-/// Returns a cluster with one voter at `level`, after the given script lines. Their first entry has index 2.
-fn cluster(level: u32, lines: &[&str]) -> Script {
-    let upgrades = (2..=level).map(|level| format!(" ; upgrade {level} n1"));
-    let upgrades: String = upgrades.collect();
-    let mut script = Script::new();
-    script
-        .line(&format!("admit n1 voter{upgrades} ; open n1 slots=8"))
-        .unwrap();
-    for line in lines {
-        script.line(line).unwrap();
-    }
-    script
-}
+use crate::common::{claim, script};
 
 /// Returns the owners by job id, after checking that a snapshot keeps them.
 fn owners(script: &Script) -> Vec<JobOwner> {
@@ -33,19 +20,10 @@ const JOBS: &str = "submit train hex8_2p key=train/resnet/1 ; submit train hex8_
 
 #[test]
 fn a_key_does_not_make_a_job_the_planners() {
-    let mut script = cluster(9, &[JOBS]);
+    let mut script = script(9, &["open n1 slots=8", JOBS]);
     assert_eq!(owners(&script), [User, User, Planner]);
 
-    let mut state = script.state().clone();
-    let body = Body::Claim {
-        session: SessionId(1),
-        kinds: vec![JobKind::Train],
-        jobs_max: 3,
-        ahead: Default::default(),
-    };
-    let command = Command { origin: None, body };
-    state.apply(LogIndex(3), &Batch::new(state.now(), vec![command]));
-    let granted = state.grants_after(SessionId(1), FencingToken(0)).unwrap();
+    let granted = claim(&mut script.state().clone(), 1, 3);
     assert_eq!(
         Vec::from_iter(granted.iter().map(|job| job.owner)),
         [User, User, Planner]
@@ -61,7 +39,7 @@ fn users_and_the_planner_do_not_share_keys() {
         "submit train hex8_2p key=train/hex8_2p/1",
         "submit train hex8_2p key=train/hex8_2p/1 planned",
     );
-    let script = cluster(9, &[users, planners, users, planners]);
+    let script = script(9, &[users, planners, users, planners]);
     assert_eq!(owners(&script), [User, Planner]);
     let planned = script.state().scheduled_jobs().map(|(job, _)| job.id);
     assert_eq!(Vec::from_iter(planned), [JobId(2)]);
@@ -70,7 +48,7 @@ fn users_and_the_planner_do_not_share_keys() {
 #[test]
 fn the_upgrade_corrects_the_owners_of_unfinished_jobs() {
     let finished = "submit train hex8_2p key=train/hex8_2p/0 planned ; cancel j4";
-    let mut script = cluster(8, &[JOBS, finished]);
+    let mut script = script(8, &[JOBS, finished]);
     assert_eq!(owners(&script), [Planner, User, Planner, Planner]);
     script.line("upgrade 9 n1").unwrap();
     assert_eq!(owners(&script), [User, User, Planner, Planner]);

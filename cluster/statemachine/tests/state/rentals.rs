@@ -12,7 +12,8 @@ use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::trust::{JoinFault, NewToken, Spend, TrustVerb};
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
-const VOTER: NodeId = NodeId(1);
+use crate::common::state_at;
+
 /// A date with as many digits as a real one.
 const TODAY: Millis = Millis(1_800_000_000_000);
 const SECRET: BlobHash = BlobHash([7; 32]);
@@ -49,13 +50,7 @@ struct Cluster(State);
 
 impl Cluster {
     fn new() -> Self {
-        let mut cluster = Self(State::new());
-        cluster.apply(admission(VOTER, Role::Voter));
-        for level in 2..=9 {
-            let advertised = vec![VOTER];
-            cluster.apply(Body::UpgradeTo { level, advertised });
-        }
-        cluster
+        Self(state_at(9, &[]))
     }
 
     fn reply(&mut self, origin: Option<Origin>, body: Body) -> Reply {

@@ -1,24 +1,22 @@
 //! Tokens and keys have only the rights that their makers named.
 
 use std::assert_matches;
-use std::collections::BTreeMap;
 
-use riftmesh_base::{
-    ApiKeyId, BlobHash, FencingToken, JobId, JoinTokenId, LogIndex, Millis, NodeId, Role, Scope,
-};
+use riftmesh_base::{ApiKeyId, BlobHash, JobId, JoinTokenId, Millis, NodeId, Role, Scope};
 use riftmesh_statemachine::files::{FileVerb, StoreOffer};
 use riftmesh_statemachine::form;
-use riftmesh_statemachine::job::{
-    GrantedJob, JobKind, JobOwner, MatchRecord, Output, Player, Task, TaskSpec,
-};
-use riftmesh_statemachine::script::Script;
+use riftmesh_statemachine::job::{GrantedJob, JobKind, Output, Player, Task, TaskSpec};
 use riftmesh_statemachine::submission::NewTask;
 use riftmesh_statemachine::task::{NewUpload, Obstacle, TaskInput, TaskSetup, TaskVerb, Uploader};
-use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
 use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_statemachine::trust::{NewToken, Spend, TrustVerb};
-use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+use riftmesh_statemachine::{Body, Reply, State};
+
+use crate::common::{
+    apply, assert_survives_a_snapshot, claim, offer_of, opening, raise, record, state_at,
+    submission, won,
+};
 
 const VOTER: NodeId = NodeId(1);
 const WORKER: NodeId = NodeId(5);
@@ -63,38 +61,19 @@ fn allow(rights: NodeRights) -> TrustVerb {
 impl Cluster {
     /// A voter, and a worker that offers the tasks `a` and `b` and a store.
     fn new(level: u32, given: NodeRights) -> Self {
-        let mut script = Script::new();
-        script
-            .line("admit n1 voter ; admit n5 worker ; forget n5 ; register hex8_2p b1")
-            .unwrap();
-        let mut cluster = Self(script.state().clone());
-        (2..=level).for_each(|level| cluster.upgrade(level));
+        let known = "admit n5 worker ; forget n5 ; register hex8_2p b1";
+        let mut cluster = Self(state_at(level, &[known]));
         cluster.trust(token(given));
         cluster.trust(spend());
-        let mut record = cluster.0.node(VOTER).unwrap().record.clone();
-        (record.id, record.role) = (WORKER, Role::Worker);
-        cluster.done(Body::AdmitNode(record));
-        let (node, mut offer) = (WORKER, Offer::plain(4, false));
-        offer.abilities.tasks = rights(&["a", "b"], false).tasks;
-        cluster.done(Body::OpenSession {
-            node,
-            generation: 1,
-            offer,
-        });
+        cluster.done(Body::AdmitNode(record(WORKER.0, Role::Worker)));
+        cluster.done(opening(WORKER.0, offer_of(4, &["a", "b"])));
         let verb = FileVerb::Offer(Some(StoreOffer::default()));
-        cluster.done(Body::Files { node, verb });
+        cluster.done(Body::Files { node: WORKER, verb });
         cluster
     }
 
-    fn apply(&mut self, body: Body) -> Reply {
-        let batch = Batch::new(self.0.now(), vec![Command { origin: None, body }]);
-        let (mut replies, _) = self.0.apply(LogIndex(self.0.applied().0 + 1), &batch);
-        assert_eq!(State::restore(&self.0.snapshot()).as_ref(), Ok(&self.0));
-        replies.remove(0)
-    }
-
     fn done(&mut self, body: Body) {
-        let reply = self.apply(body);
+        let reply = apply(&mut self.0, body);
         assert!(!matches!(reply, Reply::Refused(_)), "{reply}");
     }
 
@@ -102,28 +81,16 @@ impl Cluster {
         self.done(Body::Trust(verb));
     }
 
-    fn upgrade(&mut self, level: u32) {
-        let advertised = vec![VOTER];
-        self.done(Body::UpgradeTo { level, advertised });
-    }
-
     fn submit(&mut self, spec: TaskSpec, tenant: &str) {
         let mut job = NewTask::from(spec);
         tenant.clone_into(&mut job.terms.tenant);
-        let (owner, jobs) = (JobOwner::User, vec![job]);
-        self.done(Body::SubmitTasks { owner, jobs });
+        self.done(submission(job));
     }
 
     fn claim(&mut self) -> Vec<GrantedJob> {
-        let session = self.0.node(WORKER).unwrap().session.unwrap();
-        let seen = FencingToken::new(self.0.applied(), u16::MAX);
-        self.done(Body::Claim {
-            session,
-            kinds: JobKind::ALL.to_vec(),
-            jobs_max: 4,
-            ahead: BTreeMap::new(),
-        });
-        self.0.grants_after(session, seen).unwrap()
+        let granted = claim(&mut self.0, WORKER.0, 4);
+        assert_survives_a_snapshot(&self.0);
+        granted
     }
 
     /// Submits a job of each task, and returns the tasks that the worker is granted.
@@ -199,10 +166,10 @@ fn an_earlier_worker_runs_tasks_until_the_upgrade_and_again_once_it_is_allowed()
     let mut cluster = Cluster::new(9, NodeRights::default());
     assert_eq!(cluster.granted_tasks(), "ab");
     assert_matches!(
-        cluster.apply(Body::Trust(allow(rights(&["a"], false)))),
+        apply(&mut cluster.0, Body::Trust(allow(rights(&["a"], false)))),
         Reply::Refused(_)
     );
-    cluster.upgrade(10);
+    raise(&mut cluster.0, 10);
     assert_eq!(cluster.granted_tasks(), "");
     cluster.trust(allow(rights(&["a"], false)));
     assert_eq!(cluster.granted_tasks(), "aa");
@@ -214,10 +181,13 @@ fn an_upload_waits_for_no_store_that_may_not_have_it() {
         let mut cluster = Cluster::new(10, rights(&[], store));
         cluster.upload_folder_from(VOTER);
         assert_eq!(cluster.0.has_second_copy(PIECE, VOTER), !store);
-        cluster.apply(Body::DrainNode {
-            node: WORKER,
-            grace: None,
-        });
+        apply(
+            &mut cluster.0,
+            Body::DrainNode {
+                node: WORKER,
+                grace: None,
+            },
+        );
         assert!(
             cluster.0.has_second_copy(PIECE, VOTER),
             "nor for one that is drained"
@@ -268,18 +238,8 @@ fn a_tenants_match_decides_no_promotion() {
         cluster.submit(TaskSpec::plain(task, "{}"), tenant);
         let grant = cluster.claim().remove(0).grant;
         let candidate = Player::Model { model, simulations };
-        let result = MatchRecord {
-            candidate,
-            opponent,
-            wins: 30,
-            losses: 10,
-            openings: Default::default(),
-        };
-        cluster.done(Body::complete(
-            grant.job,
-            grant.token,
-            vec![Output::Match(result)],
-        ));
+        let outputs = vec![Output::Match(won(candidate, opponent))];
+        cluster.done(Body::complete(grant.job, grant.token, outputs));
         (
             cluster.0.model(&name, model).unwrap().evidence.wins,
             cluster.0.pairs(&name).len(),
@@ -316,7 +276,7 @@ fn the_upgrade_gives_each_submit_key_a_tenant_that_nobody_has() {
             revoked: false,
         })));
     }
-    cluster.upgrade(10);
+    raise(&mut cluster.0, 10);
     let keys = Vec::from(cluster.0.api_keys().clone());
     let id = |id| Some(ApiKeyId(id).to_string());
     assert_eq!(

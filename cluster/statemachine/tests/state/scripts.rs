@@ -4,10 +4,11 @@
 //! of level 7, which must never change.
 
 use std::fs;
-use std::path::Path;
 
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::script::Script;
+
+use crate::common::{assert_recorded, data_file};
 
 /// The indentation that marks output lines. All other lines are input.
 const OUTPUT_INDENT: &str = "    ";
@@ -36,30 +37,16 @@ fn run_script(name: &str, text: &str) -> String {
 
 #[test]
 fn scripts_give_the_recorded_output() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
-    let bless = std::env::var_os("RIFTMESH_BLESS").is_some_and(|value| value == "1");
     let mut scripts = 0;
-    for file in fs::read_dir(&folder).unwrap() {
+    for file in fs::read_dir(data_file("")).unwrap() {
         let path = file.unwrap().path();
         if path.extension().is_none_or(|extension| extension != "txt") {
             continue;
         }
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let recorded = fs::read_to_string(&path).unwrap();
-        let output = run_script(&name, &recorded);
+        assert_recorded(&name, &run_script(&name, &recorded));
         scripts += 1;
-        if bless {
-            fs::write(&path, output).unwrap();
-        } else {
-            assert_eq!(
-                output, recorded,
-                "{name}: run with RIFTMESH_BLESS=1 and read the difference"
-            );
-        }
     }
-    assert!(
-        scripts >= 32,
-        "only {scripts} scripts found in {}",
-        folder.display()
-    );
+    assert!(scripts >= 32, "only {scripts} scripts found");
 }

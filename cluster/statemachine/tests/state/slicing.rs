@@ -2,47 +2,29 @@
 
 use std::assert_matches;
 
-use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, SessionId, encode};
+use riftmesh_base::{FencingToken, JobId, LogIndex, Millis, SessionId, encode};
 use riftmesh_statemachine::bounds::REPORTED_ATTEMPTS_MAX;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::purpose::JobPurpose;
-use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::slicing::AttemptTime;
-use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+use riftmesh_statemachine::{Body, Reply, State};
+
+use crate::common::{apply_after, name, positional, state_at};
 
 const JOB: JobId = JobId(1);
 
-fn name() -> ConfigurationName {
-    "hex8_2p".parse().unwrap()
-}
-
 /// Returns a cluster with two workers of one slot. The first holds job 1, and job 2 is ready.
 fn cluster(level: u32) -> State {
-    let mut script = Script::new();
-    script
-        .line("admit n1 voter ; admit n2 worker ; open n1 slots=1 ; open n2 slots=1")
-        .unwrap();
-    for level in 2..=level {
-        script.line(&format!("upgrade {level} n1")).unwrap();
-    }
-    script
-        .line("submit self-play hex8_2p x=2 ; claim s1 1")
-        .unwrap();
-    script.state().clone()
+    let sessions = "admit n2 worker ; open n1 slots=1 ; open n2 slots=1";
+    state_at(
+        level,
+        &[sessions, "submit self-play hex8_2p x=2 ; claim s1 1"],
+    )
 }
 
 /// Applies a command a second later, and checks that the state survives a snapshot.
 fn apply(state: &mut State, body: Body) -> Reply {
-    let batch = Batch::new(
-        state.now() + Millis(1_000),
-        vec![Command { origin: None, body }],
-    );
-    let reply = state
-        .apply(LogIndex(state.applied().0 + 1), &batch)
-        .0
-        .remove(0);
-    assert_eq!(State::restore(&state.snapshot()).unwrap(), *state);
-    reply
+    apply_after(state, Millis(1_000), body)
 }
 
 fn quotas() -> Body {
@@ -154,18 +136,11 @@ fn only_the_scheduler_submits_guests_and_they_pass_jobs_that_wait_for_a_slot() {
 fn golden_bytes() {
     let state = &mut cluster(8);
     apply(state, quotas());
-    let report = report(1, vec![time(state, 800)]);
     assert_eq!(positional(b"\x24\x01\x07hex8_2p\xd8\x04"), quotas());
-    assert_eq!(
-        positional(b"\x25\x01\x01\x01\x80\x80\x24\xa0\x06\x46"),
-        report
-    );
-    let reply = apply(state, report);
+    let mut recorded = time(state, 800);
+    recorded.token = FencingToken::new(LogIndex(9), 0);
+    let bytes = b"\x25\x01\x01\x01\x80\x80\x24\xa0\x06\x46";
+    assert_eq!(positional(bytes), report(1, vec![recorded]));
+    let reply = apply(state, report(1, vec![time(state, 800)]));
     assert_eq!(encode(&reply), b"\x0c\x01\x07hex8_2p\xd8\x04\x90\x03");
-}
-
-/// Reads a command of level 8 that has no origin.
-fn positional(bytes: &[u8]) -> Body {
-    let mut entry = Batch::from_bytes(&[&[1, 1, 1, 0], bytes].concat()).unwrap();
-    entry.commands.remove(0).body
 }

@@ -3,14 +3,15 @@
 use std::assert_matches;
 use std::fs;
 use std::io::Read;
-use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
 use riftmesh_base::{LogIndex, Millis};
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::{Batch, Body, Command, Reply, RestoreError, State};
+use riftmesh_statemachine::{Body, RestoreError, State};
+
+use crate::common::{assert_recorded, batch, data_file, from_hex, hex, raise};
 
 /// A script that exercises all parts of the state.
 const SCRIPT: &str = "found
@@ -101,12 +102,6 @@ proptest! {
 /// Each snapshot version with the line of `SCRIPT` before which its fixture was taken. Empty means the whole script.
 const VERSIONS: [(u8, &str); 3] = [(5, "upgrade 4"), (6, "upgrade 9"), (7, "")];
 
-/// Returns the path of the hex-encoded snapshot that a build of this version wrote.
-fn fixture(version: u8) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
-    folder.join(format!("image-v{version}.hex"))
-}
-
 /// Returns the state that `SCRIPT` gives before the line that begins with `end`.
 fn state_before(end: &str) -> State {
     let mut script = Script::new();
@@ -121,18 +116,13 @@ fn state_before(end: &str) -> State {
 /// the current version.
 #[test]
 fn snapshots_of_every_version_are_read() {
-    let bless = std::env::var_os("RIFTMESH_BLESS").is_some_and(|value| value == "1");
     for (version, end) in VERSIONS {
         let state = state_before(end);
-        if end.is_empty() && bless {
-            let digits = state.snapshot().into_iter();
-            let digits: String = digits.map(|byte| format!("{byte:02x}")).collect();
-            fs::write(fixture(version), digits + "\n").unwrap();
+        let name = format!("image-v{version}.hex");
+        if end.is_empty() {
+            assert_recorded(&name, &(hex(&state.snapshot()) + "\n"));
         }
-        let digits = fs::read_to_string(fixture(version)).unwrap();
-        let pairs = digits.trim().as_bytes().chunks(2);
-        let bytes = pairs.map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16));
-        let snapshot: Vec<u8> = bytes.map(Result::unwrap).collect();
+        let snapshot = from_hex(fs::read_to_string(data_file(&name)).unwrap().trim());
         assert_eq!(snapshot[4], version, "the fixture is of another version");
         assert_eq!(
             State::restore(&snapshot).as_ref(),
@@ -150,9 +140,8 @@ fn snapshots_of_every_version_are_read() {
 /// A snapshot of three voters from revision 4042944 is restored, and can be upgraded.
 #[test]
 fn the_first_release_is_read_and_upgraded() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/image-4042944.gz");
     let mut snapshot = Vec::new();
-    let file = fs::File::open(file).unwrap();
+    let file = fs::File::open(data_file("image-4042944.gz")).unwrap();
     flate2::read::GzDecoder::new(file)
         .read_to_end(&mut snapshot)
         .unwrap();
@@ -165,23 +154,10 @@ fn the_first_release_is_read_and_upgraded() {
     );
     assert!(State::restore(&state.snapshot()).unwrap() == state);
 
-    let apply = |state: &mut State, body| {
-        let command = Command { origin: None, body };
-        let batch = Batch {
-            date: Some(Millis(1_800_000_000_000)),
-            ..Batch::new(state.now(), vec![command])
-        };
-        let index = LogIndex(state.applied().0 + 1);
-        let (replies, _) = state.apply(index, &batch);
-        assert_eq!(state.validate(), Ok(()));
-        replies.into_iter().next().unwrap()
-    };
-    for level in 8..=LEVEL {
-        let advertised = state.nodes().map(|entry| entry.record.id).collect();
-        let upgrade = Body::UpgradeTo { level, advertised };
-        assert_eq!(apply(&mut state, upgrade), Reply::Done);
-    }
-    assert_eq!(apply(&mut state, Body::Tick), Reply::Done);
+    raise(&mut state, LEVEL);
+    let mut tick = batch(state.now(), vec![Body::Tick]);
+    tick.date = Some(Millis(1_800_000_000_000));
+    state.apply(LogIndex(state.applied().0 + 1), &tick);
     let now = state.now();
     assert_eq!(state.date_of(now), Some(Millis(1_800_000_000_000)));
     let tagged = state.snapshot();

@@ -2,81 +2,34 @@
 
 use std::assert_matches;
 
-use riftmesh_base::{Engine, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
-use riftmesh_statemachine::job::{
-    GrantedJob, JobKind, JobOwner, JobSpec, JobState, MatchRecord, Openings, Output, Player, Task,
-    TaskSpec,
-};
-use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::terms::Offer;
-use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+use riftmesh_base::{Engine, FencingToken, JobId, Millis};
+use riftmesh_statemachine::job::{JobState, MatchRecord, Openings, Output, Player, Task, TaskSpec};
+use riftmesh_statemachine::{Body, Reply, State};
 
-fn cluster(level: u32) -> State {
-    let mut script = Script::new();
-    script.line("admit n1 voter").unwrap();
-    for level in 2..=level {
-        script.line(&format!("upgrade {level} n1")).unwrap();
-    }
-    script.state().clone()
-}
-
-fn apply(state: &mut State, body: Body) -> Reply {
-    let batch = Batch::new(state.now(), vec![Command { origin: None, body }]);
-    let (mut replies, _) = state.apply(LogIndex(state.applied().0 + 1), &batch);
-    assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&*state));
-    replies.remove(0)
-}
+use crate::common::{apply, claim, entry, offer_of, opening, state_at, submission, won};
 
 fn submit(task: &str) -> Body {
-    Body::SubmitTasks {
-        owner: JobOwner::User,
-        jobs: vec![TaskSpec::plain(Task::Named(task.into()), "{}").into()],
-    }
+    submission(TaskSpec::plain(Task::Named(task.into()), "{}").into())
 }
 
 fn open(task: &str) -> Body {
-    let mut offer = Offer::plain(4, false);
-    offer.abilities.tasks.insert(task.to_owned());
-    Body::OpenSession {
-        node: NodeId(1),
-        generation: 1,
-        offer,
-    }
-}
-
-fn claim(state: &mut State, session: u64) -> Vec<GrantedJob> {
-    let body = Body::Claim {
-        session: SessionId(session),
-        kinds: JobKind::ALL.to_vec(),
-        jobs_max: 4,
-        ahead: Default::default(),
-    };
-    apply(state, body);
-    state
-        .grants_after(SessionId(session), FencingToken(0))
-        .unwrap()
+    opening(1, offer_of(4, &[task]))
 }
 
 #[test]
 fn a_job_waits_for_a_worker_with_its_task() {
-    let mut state = cluster(9);
+    let mut state = state_at(9, &[]);
     apply(&mut state, submit("resize"));
     apply(&mut state, open("crop"));
-    assert_eq!(claim(&mut state, 1), []);
+    assert_eq!(claim(&mut state, 1, 4), []);
     assert_eq!(state.stranded().unwrap().first, JobId(1));
 
     apply(&mut state, open("resize"));
-    let granted = claim(&mut state, 2);
+    let granted = claim(&mut state, 1, 4);
 
     let (job, token) = (granted[0].grant.job, granted[0].grant.token);
     let complete = |outputs| Body::complete(job, token, outputs);
-    let played = MatchRecord {
-        candidate: Player::Random,
-        opponent: Player::Heuristic,
-        wins: 1,
-        losses: 1,
-        openings: Default::default(),
-    };
+    let played = won(Player::Random, Player::Heuristic);
     let reply = apply(&mut state, complete(vec![Output::Match(played)]));
     assert_eq!(reply.to_string(), "refused: a named task has no outputs");
     assert_eq!(apply(&mut state, complete(Vec::new())), Reply::Done);
@@ -95,7 +48,7 @@ fn bad_names_and_earlier_levels_are_refused() {
         (8, "resize"),
     ] {
         for body in [submit(task), open(task)] {
-            let reply = apply(&mut cluster(level), body);
+            let reply = apply(&mut state_at(level, &[]), body);
             assert_matches!(reply, Reply::Refused(_), "{task}: {reply}");
         }
     }
@@ -115,10 +68,10 @@ fn openings_are_left_out_below_level_10() {
         Body::complete(JobId(1), FencingToken(1), vec![Output::Match(result)])
     };
     let raced = against(Engine::Racer, Vec::new());
-    assert!(cluster(9).check_level(&raced).is_err());
+    assert!(state_at(9, &[]).check_level(&raced).is_err());
     let played = |openings| against(Engine::Heuristic, openings);
     let counted = played(vec![0, 1, 0]);
-    assert!(cluster(9).check_level(&counted).is_err());
+    assert!(state_at(9, &[]).check_level(&counted).is_err());
     assert_eq!(counted.clone().at_level(9), played(Vec::new()));
     assert_eq!(counted.clone().at_level(10), counted);
 }
@@ -126,44 +79,27 @@ fn openings_are_left_out_below_level_10() {
 #[test]
 fn processor_time_is_kept() {
     let processor = Some(Millis(1_500));
-    let mut state = cluster(9);
-    let (node, generation, offer) = (NodeId(1), 1, Offer::plain(1, false));
-    apply(
-        &mut state,
-        Body::OpenSession {
-            node,
-            generation,
-            offer,
-        },
-    );
-    let spec = JobSpec::plain(JobKind::Evaluate, "hex8_2p".parse().unwrap(), "{}");
-    apply(&mut state, Body::submit(vec![spec]));
-    let grant = claim(&mut state, 1).remove(0).grant;
-    let played = MatchRecord {
-        candidate: Player::Random,
-        opponent: Player::Heuristic,
-        wins: 1,
-        losses: 1,
-        openings: Default::default(),
-    };
+    let mut state = state_at(9, &["open n1 slots=1 ; submit evaluate hex8_2p"]);
+    let grant = claim(&mut state, 1, 4).remove(0).grant;
+    let played = won(Player::Random, Player::Heuristic);
     let complete = Body::Complete {
         job: grant.job,
         token: grant.token,
         outputs: vec![Output::Match(played)],
         processor,
     };
-    assert!(cluster(8).check_level(&complete).is_err());
+    assert!(state_at(8, &[]).check_level(&complete).is_err());
     assert_eq!(apply(&mut state, complete), Reply::Done);
     assert_eq!(state.job_record(grant.job).unwrap().processor, processor);
 }
 
 #[test]
 fn a_clone_does_not_see_later_entries() {
-    let mut state = cluster(9);
+    let mut state = state_at(9, &[]);
     apply(&mut state, submit("resize"));
     let (view, before) = (state.clone(), state.snapshot());
     apply(&mut state, open("resize"));
-    assert_eq!(claim(&mut state, 1).len(), 1);
+    assert_eq!(claim(&mut state, 1, 4).len(), 1);
     assert_eq!((view.snapshot(), view.validate()), (before, Ok(())));
 }
 
@@ -171,18 +107,14 @@ fn a_clone_does_not_see_later_entries() {
 #[test]
 fn the_shape_of_large_tables_changes_nothing() {
     let entry = |state: &mut State, bodies: Vec<Body>| {
-        let commands = bodies
-            .into_iter()
-            .map(|body| Command { origin: None, body });
-        let batch = Batch::new(state.now(), commands.collect());
-        let (replies, _) = state.apply(LogIndex(state.applied().0 + 1), &batch);
+        let (replies, _) = entry(state, Millis(0), bodies);
         assert!(
             !replies
                 .iter()
                 .any(|reply| matches!(reply, Reply::Refused(_)))
         );
     };
-    let mut grown = cluster(9);
+    let mut grown = state_at(9, &[]);
     entry(&mut grown, vec![submit("resize"); 5_000]);
     entry(
         &mut grown,

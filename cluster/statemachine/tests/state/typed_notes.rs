@@ -8,20 +8,7 @@ use riftmesh_statemachine::models::RejectReason;
 use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::script::Script;
 
-/// Returns a cluster with one voter at `level`, after the given script lines. Their first entry has index 2.
-fn cluster(level: u32, lines: &[&str]) -> Script {
-    let upgrades: Vec<_> = (2..=level)
-        .map(|level| format!("upgrade {level} n1"))
-        .collect();
-    let mut script = Script::new();
-    script
-        .line(&format!("admit n1 voter ; {}", upgrades.join(" ; ")))
-        .unwrap();
-    for line in lines {
-        script.line(line).unwrap();
-    }
-    script
-}
+use crate::common::script;
 
 /// Leaves notes on jobs, verdicts on models, and replies for clients that retry.
 const SCRIPT: &[&str] = &[
@@ -45,8 +32,8 @@ fn phrases(state: &State) -> usize {
 
 #[test]
 fn only_level_7_stores_sentences() {
-    assert!(phrases(cluster(7, SCRIPT).state()) > 20);
-    let state = cluster(8, SCRIPT).state().clone();
+    assert!(phrases(script(7, SCRIPT).state()) > 20);
+    let state = script(8, SCRIPT).state().clone();
     assert_eq!(phrases(&state), 0);
     assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&state));
     let note = state.job_record(JobId(1)).unwrap().rendered().unwrap().note;
@@ -64,7 +51,7 @@ fn a_retry_gets_the_first_reply_even_across_the_upgrade() {
     };
     for level in [7, 8] {
         for line in &SCRIPT[4..] {
-            let mut script = cluster(level, &SCRIPT[..4]);
+            let mut script = script(level, &SCRIPT[..4]);
             let first = reply(&mut script, line);
             script.line("upgrade 8 n1").unwrap();
             assert_eq!(reply(&mut script, line), first, "level {level}");
@@ -74,7 +61,7 @@ fn a_retry_gets_the_first_reply_even_across_the_upgrade() {
 
 #[test]
 fn an_operators_text_is_never_taken_for_another_reason() {
-    let script = cluster(
+    let script = script(
         8,
         &[
             "register hex8_2p a1",
@@ -96,7 +83,7 @@ fn purposes_survive_the_upgrade_and_keys_mean_nothing_after_it() {
             .map(|(job, purpose)| (job.id, purpose))
             .collect()
     };
-    let mut script = cluster(
+    let mut script = script(
         7,
         &[
             "register hex8_2p a1 ; submit train hex8_2p key=train/hex8_2p/1",
@@ -131,9 +118,9 @@ fn only_level_8_reads_a_difference_of_replays_from_an_error() {
     };
     let end = |script: &Script| script.state().attempts_as_values(JobId(1)).remove(0).end;
     let text = AttemptEnd::Failed("replayed games differ (1 of 9)".to_owned());
-    assert_eq!(end(&cluster(9, &FAILURE)), text);
+    assert_eq!(end(&script(9, &FAILURE)), text);
 
-    let mut script = cluster(8, &FAILURE);
+    let mut script = script(8, &FAILURE);
     assert_eq!(script.state().attempts(JobId(1))[0].end, text);
     assert_eq!(end(&script), AttemptEnd::ReplayDiffered(difference));
     script.line("upgrade 9 n1").unwrap();
@@ -146,7 +133,7 @@ fn only_level_8_reads_a_difference_of_replays_from_an_error() {
 #[test]
 fn archive_batches_of_all_versions_keep_their_bytes() {
     let found = [7, 8, 9].map(|level| {
-        let script = cluster(level, SCRIPT);
+        let script = script(level, SCRIPT);
         let state = script.state();
         let batch = ArchiveBatch {
             number: 1,

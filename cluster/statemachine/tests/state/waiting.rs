@@ -6,6 +6,8 @@ use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::task::Obstacle;
 use riftmesh_statemachine::waiting::IdleWorker;
 
+use crate::common::script;
+
 fn idle(node: u64, slots: u16, cuda: bool) -> IdleWorker {
     IdleWorker {
         node: NodeId(node),
@@ -126,19 +128,13 @@ fn draining_or_missing_labels_mean_no_work() {
 /// Worker 2 is of the first release. Worker 3 is not, and runs a job that yields.
 #[test]
 fn a_worker_that_cannot_read_the_networks_counts_as_absent() {
-    let mut script = Script::new();
-    script.line("admit n1 voter").unwrap();
-    for level in 2..=9 {
-        script.line(&format!("upgrade {level} n1")).unwrap();
-    }
-    for line in [
+    let lines = [
         "admit n2 worker ; open n2 slots=1",
         "admit n3 worker ; open n3 slots=1 labels=riftmesh.networks-2",
         "submit self-play hex8_2p prio=10 yields ; claim s2 1",
         "set learning.network-version to 2",
-    ] {
-        script.line(line).unwrap();
-    }
+    ];
+    let mut script = script(9, &lines);
     let effects = script.line("submit self-play hex8_2p prio=200").unwrap();
     let preempts = |effect: &String| effect.contains("s2 must release j1");
     assert!(effects.iter().any(preempts), "{effects:?}");

@@ -9,33 +9,17 @@ use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::files::{FileVerb, StoreOffer};
 use riftmesh_statemachine::form;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
-use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::task::QUOTA_KEY;
 
 use super::*;
+use crate::common::{apply_quickly, claim, setting};
 
 const SECOND: JobId = JobId(2);
-
-fn submission(task: NewTask) -> Body {
-    let (owner, jobs) = (JobOwner::User, vec![task]);
-    Body::SubmitTasks { owner, jobs }
-}
 
 fn large(tenant: &str) -> NewTask {
     let mut task = task_of(tenant);
     task.spec.payload = "1".repeat(16_000).into();
     task
-}
-
-fn reading(folder: &str) -> NewTask {
-    let inputs = vec![TaskInput {
-        folder: Some(file(folder)),
-        ..TaskInput::default()
-    }];
-    task(TaskSetup {
-        inputs,
-        ..TaskSetup::default()
-    })
 }
 
 fn after_first(mut task: NewTask) -> NewTask {
@@ -44,13 +28,6 @@ fn after_first(mut task: NewTask) -> NewTask {
 }
 
 impl Cluster {
-    /// Leaves out the snapshot, which would take minutes after each of thousands of entries.
-    fn apply_quickly(&mut self, body: Body) -> Reply {
-        let batch = Batch::new(self.state.now(), vec![Command { origin: None, body }]);
-        let index = LogIndex(self.state.applied().0 + 1);
-        self.state.apply(index, &batch).0.remove(0)
-    }
-
     /// Submits until the leader would refuse, and returns the jobs and the cause.
     fn fill(&mut self, task: &NewTask, cancels: bool) -> (Vec<JobId>, Cause) {
         let (body, mut all) = (submission(task.clone()), Vec::new());
@@ -58,19 +35,19 @@ impl Cluster {
             if let Err(cause) = self.state.check_admission(&body) {
                 return (all, cause);
             }
-            let Reply::Submitted { jobs } = self.apply_quickly(body.clone()) else {
+            let Reply::Submitted { jobs } = apply_quickly(&mut self.state, body.clone()) else {
                 panic!("the state has refused what the leader admits");
             };
             if cancels {
-                self.apply_quickly(Body::cancel(jobs[0]));
+                apply_quickly(&mut self.state, Body::cancel(jobs[0]));
             }
             all.extend(jobs);
         }
     }
 
     fn delete(&mut self, job: JobId) {
-        self.apply_quickly(Body::cancel(job));
-        let reply = self.apply_quickly(Body::Task(TaskVerb::Delete { job }));
+        apply_quickly(&mut self.state, Body::cancel(job));
+        let reply = apply_quickly(&mut self.state, Body::Task(TaskVerb::Delete { job }));
         assert_eq!(reply, Reply::Done);
     }
 
@@ -139,21 +116,17 @@ fn tasks_wait_while_their_tenants_results_lack_room() {
         ..TaskResult::Done("1".repeat(RESULT_BYTES_MAX)).into()
     };
     let run_one = |cluster: &mut Cluster| {
-        let seen = FencingToken::new(cluster.state.applied(), u16::MAX);
-        cluster.apply_quickly(Body::Claim {
-            session: SessionId(1),
-            kinds: Vec::new(),
-            jobs_max: 1,
-            ahead: BTreeMap::new(),
-        });
-        let grant = cluster.state.grants_after(SessionId(1), seen)?.pop()?.grant;
+        let grant = claim(&mut cluster.state, 1, 1).pop()?.grant;
         let (job, token, ending) = (grant.job, grant.token, largest.clone());
-        cluster.apply_quickly(Body::Task(TaskVerb::End { job, token, ending }));
+        apply_quickly(
+            &mut cluster.state,
+            Body::Task(TaskVerb::End { job, token, ending }),
+        );
         Some(job)
     };
     let mut cluster = Cluster::new();
     for _ in 0..4_000 {
-        cluster.apply_quickly(submission(task_of("")));
+        apply_quickly(&mut cluster.state, submission(task_of("")));
     }
     let (cancelled, _) = cluster.fill(&large(""), true);
     let ran = std::iter::from_fn(|| run_one(&mut cluster)).count();
@@ -161,7 +134,8 @@ fn tasks_wait_while_their_tenants_results_lack_room() {
     let room = cluster.state.task_rooms().next().unwrap();
     assert!(room.used < TASK_ROOM_BYTES / 10 * 9, "{room:?}");
 
-    let Reply::Submitted { jobs } = cluster.apply_quickly(submission(task_of("other"))) else {
+    let Reply::Submitted { jobs } = apply_quickly(&mut cluster.state, submission(task_of("other")))
+    else {
         panic!("another tenant has room");
     };
     assert_eq!(run_one(&mut cluster), Some(jobs[0]));
@@ -194,10 +168,13 @@ fn an_upload_outlives_another_job_with_the_same_bytes() {
     let mut cluster = Cluster::new();
     cluster.upload_folder();
     cluster.upload_folder();
-    cluster.submit(reading("folder"));
+    cluster.submit(reading(Some("folder"), None));
     cluster.delete(FIRST);
     let jobs = vec![SECOND];
-    assert_eq!(cluster.submit(reading("folder")), Reply::Submitted { jobs });
+    assert_eq!(
+        cluster.submit(reading(Some("folder"), None)),
+        Reply::Submitted { jobs }
+    );
     cluster.delete(SECOND);
     assert_eq!(cluster.state.uploaded_bytes(""), 0);
 }
@@ -206,7 +183,7 @@ fn an_upload_outlives_another_job_with_the_same_bytes() {
 fn a_renewed_piece_stays_for_a_day() {
     let mut cluster = Cluster::new();
     cluster.upload_folder();
-    cluster.submit(reading("folder"));
+    cluster.submit(reading(Some("folder"), None));
     assert_eq!(cluster.renew("piece"), Reply::Done);
     cluster.delete(FIRST);
     cluster.after(Millis(UPLOAD_LEASE.0 - 1), Body::Tick);
@@ -221,10 +198,7 @@ fn equal_outputs_go_with_their_last_job() {
     for _run in 0..2 {
         cluster.submit(task_of(""));
         cluster.upload_folder();
-        cluster.drain(|_| TaskEnding {
-            output: Some(file("folder")),
-            ..done()
-        });
+        cluster.drain(|_| output("folder"));
     }
     cluster.delete(FIRST);
     cluster.delete(SECOND);
@@ -236,7 +210,7 @@ fn a_repeated_upload_leaves_the_quota_with_its_job() {
     let mut cluster = Cluster::new();
     cluster.upload_folder();
     cluster.upload_folder();
-    cluster.submit(reading("folder"));
+    cluster.submit(reading(Some("folder"), None));
     assert!(cluster.state.check_quota("", 45, 45).is_err());
     cluster.delete(FIRST);
     assert_eq!(cluster.state.check_quota("", 45, 45), Ok(()));
@@ -250,13 +224,7 @@ fn the_files_of_an_attempt_last_as_long_as_it_does() {
         cluster.submit(task_of(""));
         let granted = cluster.claim(1, 3).remove(0);
         let (job, token) = (granted.grant.job, granted.grant.token);
-        let files = [("piece", vec![]), ("folder", vec![file("piece")])];
-        let files = Vec::from(files.map(|(name, parts)| NewUpload {
-            hash: file(name),
-            bytes: 10,
-            sha256: None,
-            parts,
-        }));
+        let files = vec![new_upload("piece", &[]), new_upload("folder", &["piece"])];
         for _try in 0..2 {
             cluster.apply(Body::Task(TaskVerb::Upload {
                 by: Uploader::Attempt { job, token },
@@ -268,8 +236,7 @@ fn the_files_of_an_attempt_last_as_long_as_it_does() {
         assert_eq!(cluster.state.pending_uploads().count(), 2);
         assert!(cluster.state.tasks_awaiting_copies().eq([(job, 2)]));
         if is_done {
-            let output = Some(file("folder"));
-            cluster.end(&granted, TaskEnding { output, ..done() });
+            cluster.end(&granted, output("folder"));
             assert_eq!(cluster.state.uploaded_bytes(""), 20);
             cluster.delete(job);
         } else {
@@ -297,12 +264,7 @@ fn finished_jobs_wait_for_the_stores_but_not_for_each_other() {
             cluster.state.attempt_quota(job, token, &[], 101 << 30),
             None
         );
-        let files = vec![NewUpload {
-            hash: file(name),
-            bytes: 10,
-            sha256: None,
-            parts: Vec::new(),
-        }];
+        let files = vec![new_upload(name, &[])];
         let upload = TaskVerb::Upload {
             by: Uploader::Attempt { job, token },
             quota: cluster.state.attempt_quota(job, token, &files, 20).unwrap(),
@@ -327,18 +289,16 @@ fn finished_jobs_wait_for_the_stores_but_not_for_each_other() {
 fn a_tenant_with_many_files_leaves_entries_for_the_others() {
     let mut cluster = Cluster::new();
     let mut upload = |tenant: &str, batch: usize| {
-        let files = (0..500).map(|number| NewUpload {
-            hash: BlobHash::of(format!("{batch} {number}").as_bytes()),
-            bytes: 1,
-            sha256: None,
-            parts: Vec::new(),
-        });
-        let reply = cluster.apply_quickly(Body::Task(TaskVerb::Upload {
-            by: Uploader::Tenant(tenant.to_owned()),
-            files: files.collect(),
-            holder: NodeId(2),
-            quota: 1 << 30,
-        }));
+        let files = (0..500).map(|number| new_upload(&format!("{batch} {number}"), &[]));
+        let reply = apply_quickly(
+            &mut cluster.state,
+            Body::Task(TaskVerb::Upload {
+                by: Uploader::Tenant(tenant.to_owned()),
+                files: files.collect(),
+                holder: NodeId(2),
+                quota: 1 << 30,
+            }),
+        );
         reply == Reply::Done
     };
     let taken = (0..500).take_while(|batch| upload("busy", *batch)).count();
@@ -354,15 +314,7 @@ fn a_tenant_with_many_files_leaves_entries_for_the_others() {
 
 #[test]
 fn a_tenant_beyond_its_quota_waits_and_is_refused_until_there_is_room() {
-    let set_quota = |value: &str| {
-        Body::WriteSetting(SettingWrite {
-            key: QUOTA_KEY.to_owned(),
-            value: Some(value.to_owned()),
-            expected: Expected::Any,
-            author: "ana".to_owned(),
-            guard: None,
-        })
-    };
+    let set_quota = |value| setting(QUOTA_KEY, Some(value));
     for (level, is_held) in [(9, false), (LEVEL, true)] {
         let mut cluster = Cluster::at(level);
         cluster.upload("lab", "output", &[]);
@@ -421,12 +373,7 @@ fn an_array_that_has_begun_needs_its_dependency_no_more() {
 fn the_state_refuses_a_retry_whose_input_is_gone() {
     let mut cluster = Cluster::new();
     cluster.submit(task_of(""));
-    let mut reader = after_first(task_of(""));
-    reader.spec.setup.as_mut().unwrap().inputs = vec![TaskInput {
-        from: Some(FIRST),
-        ..TaskInput::default()
-    }];
-    cluster.submit(reader);
+    cluster.submit(reading(None, Some(FIRST)));
     cluster.apply(Body::cancel(SECOND));
     cluster.drain(|_| done());
     cluster.delete(FIRST);
@@ -442,7 +389,7 @@ fn the_state_refuses_a_retry_whose_input_is_gone() {
 fn the_bytes_of_level_10_are_pinned() {
     let mut cluster = Cluster::at(10);
     cluster.upload_folder();
-    cluster.submit(reading("folder"));
+    cluster.submit(reading(Some("folder"), None));
     cluster.renew("piece");
     cluster.delete(FIRST);
     let (tenant, file) = ("lab".to_owned(), file("piece"));

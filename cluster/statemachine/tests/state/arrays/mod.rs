@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
+use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId, SessionId};
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{GrantedJob, JobOwner, JobPhase, Task, TaskSpec};
 use riftmesh_statemachine::level::LEVEL;
@@ -14,12 +14,13 @@ use riftmesh_statemachine::task::{
     ArraySpec, EndingLog, NewUpload, Obstacle, TaskEnding, TaskInput, TaskResult, TaskSetup,
     TaskVerb, Uploader, decode_page, encode_page,
 };
-use riftmesh_statemachine::terms::{KeyScope, Offer};
-use riftmesh_statemachine::{Batch, Body, Command, Effect, Reply, State};
+use riftmesh_statemachine::terms::KeyScope;
+use riftmesh_statemachine::{Body, Effect, Reply, State};
+
+use crate::common::{assert_survives_a_snapshot, entry, offer_of, opening, raise, submission};
 
 mod ahead;
 mod keeping;
-mod results;
 mod sharing;
 
 const FIRST: JobId = JobId(1);
@@ -46,6 +47,19 @@ fn task_of(tenant: &str) -> NewTask {
     task
 }
 
+/// Returns a task whose input is an uploaded folder or the output of a job.
+fn reading(folder: Option<&str>, from: Option<JobId>) -> NewTask {
+    let inputs = vec![TaskInput {
+        folder: folder.map(file),
+        from,
+        ..TaskInput::default()
+    }];
+    task(TaskSetup {
+        inputs,
+        ..TaskSetup::default()
+    })
+}
+
 fn array(count: u32, max_fails: Option<u32>) -> NewTask {
     let array = Some(ArraySpec {
         count,
@@ -70,6 +84,20 @@ fn file(name: &str) -> BlobHash {
     BlobHash::of(name.as_bytes())
 }
 
+fn output(folder: &str) -> TaskEnding {
+    let output = Some(file(folder));
+    TaskEnding { output, ..done() }
+}
+
+fn new_upload(name: &str, parts: &[&str]) -> NewUpload {
+    NewUpload {
+        hash: file(name),
+        bytes: 10,
+        sha256: None,
+        parts: parts.iter().map(|part| file(part)).collect(),
+    }
+}
+
 impl Cluster {
     /// Nodes 1 and 2 with sessions 1 and 2, of two slots each.
     fn new() -> Self {
@@ -79,10 +107,8 @@ impl Cluster {
     fn at(level: u32) -> Self {
         let mut script = Script::new();
         script.line("admit n1 voter ; admit n2 worker").unwrap();
-        for level in 2..=level {
-            script.line(&format!("upgrade {level} n1")).unwrap();
-        }
-        let (state, effects) = (script.state().clone(), Vec::new());
+        let (mut state, effects) = (script.state().clone(), Vec::new());
+        raise(&mut state, level);
         let mut cluster = Self { state, effects };
         cluster.open(1, None);
         cluster.open(2, None);
@@ -90,17 +116,8 @@ impl Cluster {
     }
 
     fn after(&mut self, time: Millis, body: Body) -> Reply {
-        let batch = Batch::new(
-            self.state.now() + time,
-            vec![Command { origin: None, body }],
-        );
-        let (mut replies, effects) = self
-            .state
-            .apply(LogIndex(self.state.applied().0 + 1), &batch);
-        assert_eq!(
-            State::restore(&self.state.snapshot()).as_ref(),
-            Ok(&self.state)
-        );
+        let (mut replies, effects) = entry(&mut self.state, time, vec![body]);
+        assert_survives_a_snapshot(&self.state);
         self.effects.extend(effects);
         replies.remove(0)
     }
@@ -110,23 +127,14 @@ impl Cluster {
     }
 
     fn open(&mut self, node: u64, limit: Option<u16>) {
-        let mut offer = Offer::plain(2, false);
-        offer.abilities.tasks.insert("t".to_owned());
-        offer
-            .abilities
-            .task_slots
-            .extend(limit.map(|limit| ("t".to_owned(), limit)));
-        let (node, generation) = (NodeId(node), 1);
-        self.apply(Body::OpenSession {
-            node,
-            generation,
-            offer,
-        });
+        let mut offer = offer_of(2, &["t"]);
+        let limit = limit.map(|limit| ("t".to_owned(), limit));
+        offer.abilities.task_slots.extend(limit);
+        self.apply(opening(node, offer));
     }
 
     fn submit(&mut self, task: NewTask) -> Reply {
-        let (owner, jobs) = (JobOwner::User, vec![task]);
-        self.apply(Body::SubmitTasks { owner, jobs })
+        self.apply(submission(task))
     }
 
     fn claim(&mut self, node: u64, ahead: u16) -> Vec<GrantedJob> {
@@ -148,13 +156,7 @@ impl Cluster {
     }
 
     fn upload(&mut self, tenant: &str, name: &str, parts: &[&str]) -> Reply {
-        let parts = parts.iter().map(|part| file(part)).collect();
-        let files = vec![NewUpload {
-            hash: file(name),
-            bytes: 10,
-            sha256: None,
-            parts,
-        }];
+        let files = vec![new_upload(name, parts)];
         let (by, holder, quota) = (Uploader::Tenant(tenant.to_owned()), NodeId(2), 45);
         self.apply(Body::Task(TaskVerb::Upload {
             by,
@@ -277,22 +279,12 @@ fn files_stay_for_as_long_as_a_job_names_them() {
     cluster.upload("", "folder", &["piece"]);
     cluster.upload("lab", "theirs", &[]);
     let reading = |folder, from| {
-        let (inputs, keep) = (
-            vec![TaskInput {
-                folder,
-                from,
-                ..TaskInput::default()
-            }],
-            Millis(5_000),
-        );
-        task(TaskSetup {
-            inputs,
-            keep,
-            ..TaskSetup::default()
-        })
+        let mut task = reading(folder, from);
+        task.spec.setup.as_mut().unwrap().keep = Millis(5_000);
+        task
     };
     assert_matches!(
-        cluster.submit(reading(Some(file("theirs")), None)),
+        cluster.submit(reading(Some("theirs"), None)),
         Reply::Refused(_)
     );
     let mut named = reading(None, None);
@@ -300,13 +292,7 @@ fn files_stay_for_as_long_as_a_job_names_them() {
     cluster.submit(named.clone());
     cluster.submit(reading(None, Some(FIRST)));
     let granted = cluster.claim(1, 0).remove(0);
-    cluster.end(
-        &granted,
-        TaskEnding {
-            output: Some(file("folder")),
-            ..done()
-        },
-    );
+    cluster.end(&granted, output("folder"));
     assert_eq!(
         cluster.submit(named),
         Reply::Submitted { jobs: vec![FIRST] },
@@ -341,6 +327,22 @@ fn files_stay_for_as_long_as_a_job_names_them() {
     );
     cluster.after(Millis::from_secs(24 * 3_600), Body::Tick);
     assert_eq!(cluster.state.file_table().iter().count(), 0);
+}
+
+#[test]
+fn an_input_names_the_file_of_a_large_result_from_level_10() {
+    for (level, expected) in [(9, None), (10, Some(".result.json"))] {
+        let mut cluster = Cluster::at(level);
+        cluster.upload("", "folder", &[]);
+        cluster.submit(task(TaskSetup::default()));
+        cluster.submit(reading(None, Some(FIRST)));
+        let granted = cluster.claim(1, 0).remove(0);
+        let mut ending = output("folder");
+        ending.result = TaskResult::Done(r#"{"$file":".result.json"}"#.to_owned());
+        cluster.end(&granted, ending);
+        let setup = cluster.claim(1, 0).remove(0).grant.spec.setup.unwrap();
+        assert_eq!(setup.inputs[0].result_file.as_deref(), expected);
+    }
 }
 
 /// The hashes pin the encodings of the section `tasks` and of a page.

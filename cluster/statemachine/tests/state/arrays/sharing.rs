@@ -71,14 +71,7 @@ fn a_deletion_frees_the_files_of_a_repeated_submission() {
 
 fn repeat_and_delete(level: u32) {
     let mut cluster = Cluster::at(level);
-    let inputs = vec![TaskInput {
-        folder: Some(file("folder")),
-        ..TaskInput::default()
-    }];
-    let mut named = task(TaskSetup {
-        inputs,
-        ..TaskSetup::default()
-    });
+    let mut named = reading(Some("folder"), None);
     named.spec.unique_key = Some("name".to_owned());
     for _run in 0..2 {
         cluster.upload("", "folder", &[]);
@@ -102,12 +95,8 @@ fn at_level_9_a_tenant_with_too_many_results_loses_its_own_oldest() {
     for job in 2..=last {
         // The newest are due first.
         large.spec.setup.as_mut().unwrap().keep.0 -= 1;
-        let (owner, jobs) = (JobOwner::User, vec![large.clone()]);
-        let bodies = [Body::SubmitTasks { owner, jobs }, Body::cancel(JobId(job))];
-        let commands = bodies.map(|body| Command { origin: None, body });
-        let state = &mut cluster.state;
-        let batch = Batch::new(state.now(), commands.into());
-        state.apply(LogIndex(state.applied().0 + 1), &batch);
+        let bodies = vec![submission(large.clone()), Body::cancel(JobId(job))];
+        entry(&mut cluster.state, Millis(0), bodies);
     }
     let kept = [1, 2, last].map(|job| cluster.phase(JobId(job)).is_some());
     assert_eq!(kept, [true, false, true]);
@@ -141,18 +130,11 @@ fn large_jobs_are_claimed_ahead_only_up_to_one_answer() {
 #[test]
 fn large_grants_come_in_several_answers() {
     let mut cluster = with_large_members();
-    let mut offer = Offer::plain(10, false);
-    offer.abilities.tasks.insert("t".to_owned());
-    let (node, generation) = (NodeId(1), 2);
-    cluster.apply(Body::OpenSession {
-        node,
-        generation,
-        offer,
-    });
+    cluster.apply(opening(1, offer_of(10, &["t"])));
     for _ in 0..5 {
         cluster.claim(1, 0);
     }
-    let session = cluster.state.node(node).unwrap().session.unwrap();
+    let session = cluster.state.node(NodeId(1)).unwrap().session.unwrap();
     let after = |seen| cluster.state.grants_after(session, seen).unwrap();
     let first = after(FencingToken(0));
     let rest = after(first.last().unwrap().grant.token);

@@ -17,7 +17,8 @@ use riftmesh_statemachine::task::{
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, form};
 
-use super::{attempts, bodies, hex, name, recorded, spec};
+use super::{attempts, bodies, name, spec};
+use crate::common::{self, assert_recorded, batch, from_hex, hex};
 
 fn level_9() -> Vec<Body> {
     let mut offer = Offer::plain(4, true);
@@ -50,7 +51,7 @@ fn level_9() -> Vec<Body> {
             offer,
         },
         Body::Retain {
-            configuration: super::configuration(),
+            configuration: common::name(),
             retention,
         },
         Body::TrimArchive { through: 300 },
@@ -118,8 +119,7 @@ fn commands(bodies: Vec<Body>) -> Vec<Command> {
 }
 
 fn two_ticks() -> [Batch; 2] {
-    let (origin, body) = (None, Body::Tick);
-    let ticks = Batch::new(Millis(1_000_000), vec![Command { origin, body }; 2]);
+    let ticks = batch(Millis(1_000_000), vec![Body::Tick; 2]);
     [None, Some(Millis(1_800_000_000_000))].map(|date| Batch {
         date,
         ..ticks.clone()
@@ -144,7 +144,7 @@ fn commands_keep_their_bytes() {
         writeln!(text, "Batch {}", hex(&batch.to_bytes())).unwrap();
         assert_eq!(Batch::from_bytes(&batch.to_bytes()), Ok(batch));
     }
-    recorded("tagged.golden", &text);
+    assert_recorded("tagged.golden", &text);
 }
 
 /// Returns the entries that earlier releases wrote, as recorded in `encoding.golden`.
@@ -155,9 +155,7 @@ fn positional_entries() -> impl Iterator<Item = Vec<u8>> {
             let (name, digits) = line.split_once(' ').unwrap();
             // A lone command gets the head of an entry: version 1, time 1 and one command.
             let head = if name == "Batch" { "" } else { "010101" };
-            let digits = format!("{head}{digits}");
-            let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
-            (0..digits.len()).step_by(2).map(byte).collect()
+            from_hex(&format!("{head}{digits}"))
         })
 }
 
@@ -181,19 +179,19 @@ fn the_learning_commands_of_level_10_keep_their_bytes() {
     let (hash, openings) = (BlobHash([0xa1; 32]), Openings(vec![2, 6, 12]));
     let bodies = [
         Body::Data {
-            configuration: super::configuration(),
+            configuration: common::name(),
             verb: DataVerb::WriteOff(vec![hash]),
         },
         Body::ReportMatch {
             id: hash,
-            configuration: super::configuration(),
+            configuration: common::name(),
             result: MatchRecord {
                 openings: openings.clone(),
                 ..super::result(Player::Random)
             },
         },
         Body::RejectModel {
-            configuration: super::configuration(),
+            configuration: common::name(),
             model: hash,
             reason: Note::Value(ModelReason::TestedInPairs {
                 wins: 30,
@@ -205,19 +203,18 @@ fn the_learning_commands_of_level_10_keep_their_bytes() {
     let mut text = String::new();
     for body in bodies {
         assert_eq!(body.first_level(), 10);
-        let batch = Batch::new(Millis(1), vec![Command { origin: None, body }]);
+        let batch = batch(Millis(1), vec![body]);
         let bytes = batch.to_bytes();
         writeln!(text, "{} {}", name(&batch.commands[0].body), hex(&bytes)).unwrap();
         assert_eq!(Batch::from_bytes(&bytes), Ok(batch));
     }
-    recorded("level10.golden", &text);
+    assert_recorded("level10.golden", &text);
 }
 
 /// An entry of a newer build is refused by its version. Damaged entries cause no panic.
 #[test]
 fn unknown_versions_and_truncated_entries_are_refused() {
-    let (origin, body) = (None, Body::submit(vec![spec()]));
-    let batch = Batch::new(Millis(5), vec![Command { origin, body }]);
+    let batch = batch(Millis(5), vec![Body::submit(vec![spec()])]);
     let found = COMMAND_VERSION + 1;
     for bytes in positional_entries().chain([batch.to_bytes()]) {
         for rest in [&bytes[1..], &[0xff; 40]] {

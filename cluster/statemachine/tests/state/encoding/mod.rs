@@ -7,12 +7,9 @@ mod entries;
 
 use std::assert_matches;
 use std::fmt::Write;
-use std::fs;
-use std::path::Path;
 
 use riftmesh_base::{
-    BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, Millis,
-    NodeId, SessionId,
+    BlobHash, ClusterId, FencingToken, JobId, JoinTokenId, LogIndex, Millis, NodeId, SessionId,
 };
 use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{BatchError, Body, Loss};
@@ -31,14 +28,12 @@ use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::submission::{JobOption, NewJob, Submission};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
 use riftmesh_statemachine::trust::{NewToken, Spend, TrustVerb};
-use riftmesh_statemachine::{Batch, Command, Refusal, Reply, State};
+use riftmesh_statemachine::{Refusal, Reply, State};
+
+use crate::common::{self, apply, assert_recorded, batch, record, won};
 
 const NODE: NodeId = NodeId(0x1122_3344_5566_7788);
 const JOB: JobId = JobId(300);
-
-fn configuration() -> ConfigurationName {
-    "hex8_2p".parse().unwrap()
-}
 
 fn token() -> FencingToken {
     FencingToken::new(LogIndex(70_000), 3)
@@ -58,22 +53,14 @@ fn model() -> ModelRecord {
 }
 
 fn result(opponent: Player) -> MatchRecord {
-    MatchRecord {
-        candidate: Player::Model {
-            model: BlobHash([0xa1; 32]),
-            simulations: 64,
-        },
-        opponent,
-        wins: 30,
-        losses: 10,
-        openings: Default::default(),
-    }
+    let (model, simulations) = (BlobHash([0xa1; 32]), 64);
+    won(Player::Model { model, simulations }, opponent)
 }
 
 fn spec() -> JobSpec {
     JobSpec {
         kind: JobKind::Evaluate,
-        configuration: configuration(),
+        configuration: common::name(),
         payload: r#"{"games":8}"#.to_owned(),
         priority: 100,
         unique_key: Some("round-7".to_owned()),
@@ -154,7 +141,7 @@ fn name(body: &Body) -> &'static str {
 }
 
 fn bodies() -> Vec<Body> {
-    let (job, token, configuration) = (JOB, token(), configuration());
+    let (job, token, configuration) = (JOB, token(), common::name());
     let mut bodies = vec![
         Body::FoundCluster {
             cluster: ClusterId([0xc1; 16]),
@@ -292,7 +279,7 @@ fn services() -> Vec<Body> {
         write(None, Expected::Revision(300), Some(guard)),
         Body::take_back(JOB),
         Body::RejectModel {
-            configuration: configuration(),
+            configuration: common::name(),
             model: BlobHash([0xa1; 32]),
             reason: Note::Text("diverged".to_owned()),
         },
@@ -431,7 +418,7 @@ fn engines() -> Vec<Body> {
     let engines = ["mcts", "gumbel=9,random=1"];
     let reports = engines.map(|engines| Body::ReportMatch {
         id: BlobHash::of(engines.as_bytes()),
-        configuration: configuration(),
+        configuration: common::name(),
         result: result(Player::new(None, engines.parse().unwrap(), 64)),
     });
     let upgrade = Body::UpgradeTo {
@@ -493,7 +480,7 @@ fn attempts() -> Vec<Body> {
         replayed: 9,
     };
     let rejection = Body::RejectModel {
-        configuration: configuration(),
+        configuration: common::name(),
         model: BlobHash([0xa1; 32]),
         reason: Note::Value(ModelReason::WeightsLost),
     };
@@ -507,7 +494,7 @@ fn attempts() -> Vec<Body> {
             difference,
         }])
         .chain([Body::SetWeights {
-            weights: [(configuration(), 600.try_into().unwrap())].into(),
+            weights: [(common::name(), 600.try_into().unwrap())].into(),
         }])
         .chain([Body::SubmitTasks {
             owner: JobOwner::Planner,
@@ -545,51 +532,16 @@ fn preemption() -> Vec<Body> {
     ]
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").unwrap();
-        text
-    })
-}
-
-/// Compares with a recorded file, or rewrites it.
-fn recorded(name: &str, text: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/data")
-        .join(name);
-    if std::env::var_os("RIFTMESH_BLESS").is_some_and(|value| value == "1") {
-        fs::write(&path, text).unwrap();
-        return;
-    }
-    let known = fs::read_to_string(&path).unwrap();
-    assert_eq!(
-        text, known,
-        "{name}: these bytes are in logs on disks; see the top of this test"
-    );
-}
-
 /// A build stops at an upgrade to the level after its own, but not at an upgrade that every build refuses.
 #[test]
 fn unknown_levels_stop_this_build() {
     let upgrade = |level| {
         let advertised = vec![NODE];
-        let body = Body::UpgradeTo { level, advertised };
-        let command = Command { origin: None, body };
-        Batch::new(Millis(5), vec![command])
+        batch(Millis(5), vec![Body::UpgradeTo { level, advertised }])
     };
     let mut state = State::new();
     assert_eq!(state.check(&upgrade(LEVEL + 1)), Ok(()));
-    let admit = Body::AdmitNode(NodeRecord {
-        id: NODE,
-        name: "n1".to_owned(),
-        role: Role::Voter,
-        address: String::new(),
-    });
-    let admit = Command {
-        origin: None,
-        body: admit,
-    };
-    state.apply(LogIndex(1), &Batch::new(Millis(5), vec![admit]));
+    apply(&mut state, Body::AdmitNode(record(NODE.0, Role::Voter)));
     for level in 2..=LEVEL {
         assert_eq!(state.check(&upgrade(level)), Ok(()));
         state.apply(LogIndex(u64::from(level)), &upgrade(level));
@@ -609,19 +561,12 @@ fn unknown_levels_stop_this_build() {
 #[test]
 fn snapshots_keep_their_bytes() {
     let mut state = State::new();
-    let commands = |bodies: &[Body]| {
-        let commands = bodies.iter().map(|body| Command {
-            origin: None,
-            body: body.clone(),
-        });
-        commands.collect::<Vec<_>>()
-    };
     let mut job = spec();
     job.after.clear();
     job.needs.device = DeviceNeed::Any;
     let mut text = String::new();
     for (index, bodies) in (1..).zip([bodies(), vec![Body::submit(vec![job])], bodies()]) {
-        let batch = Batch::new(Millis(index * 100_000), commands(&bodies));
+        let batch = batch(Millis(index * 100_000), bodies);
         let (replies, effects) = state.apply(LogIndex(index), &batch);
         writeln!(
             text,
@@ -633,5 +578,5 @@ fn snapshots_keep_their_bytes() {
         .unwrap();
         assert_eq!(state.validate(), Ok(()));
     }
-    recorded("image.golden", &text);
+    assert_recorded("image.golden", &text);
 }
