@@ -14,21 +14,21 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-use riftmesh_raft::mutants::Mutant;
+use riftmesh_base::duration::parse_duration;
+#[cfg(feature = "mutants")]
+use riftmesh_raft::mutants::plant_named as plant;
 use riftmesh_tests::scenarios::Scenario;
 
-use crate::many::{Job, Soak, Summary};
+use crate::many::Soak;
 
-/// The default number of seeds for the random-fault simulation.
-const SEEDS: u64 = 20;
-/// The number of seeds for [`Scenario::Bridge`].
-const BRIDGES: u64 = 40;
-/// The number of seeds for [`Scenario::Deaf`].
-const DEAF: u64 = 20;
-/// The number of seeds for [`Scenario::Comeback`].
-const COMEBACKS: u64 = 20;
-/// The number of seeds for [`Scenario::Copied`].
-const COPIES: u64 = 20;
+/// The commands that run one seed, each with its number of seeds in `cargo test`.
+const VERBS: [(&str, u64); 5] = [
+    ("run", 20),
+    ("bridge", 40),
+    ("deaf", 20),
+    ("comeback", 20),
+    ("copied", 20),
+];
 /// One seed in this many runs twice, to show that runs are deterministic.
 const REPEAT_EVERY: u64 = 5;
 /// The start of the command that replays a seed.
@@ -69,8 +69,8 @@ struct Run {
     #[arg(long)]
     trace: bool,
     /// Enables a deliberate bug; needs the feature `mutants`.
-    #[arg(long, value_parser = mutant)]
-    mutant: Option<Mutant>,
+    #[arg(long, value_parser = plant)]
+    mutant: Option<()>,
 }
 
 #[derive(Args)]
@@ -79,7 +79,7 @@ struct SoakArguments {
     #[arg(long, default_value = "0..1000", value_parser = seeds)]
     seeds: (u64, u64),
     /// The time limit: `90s`, `30m`, `1h`.
-    #[arg(long = "for", default_value = "1h", value_parser = length)]
+    #[arg(long = "for", default_value = "1h", value_parser = parse_duration)]
     time: Duration,
     /// The number of parallel processes; one per core by default.
     #[arg(long)]
@@ -98,73 +98,36 @@ fn seeds(text: &str) -> Result<(u64, u64), String> {
     }
 }
 
-fn mutant(text: &str) -> Result<Mutant, String> {
-    if cfg!(not(feature = "mutants")) {
-        return Err("this program was built without the feature `mutants`".to_owned());
-    }
-    let mut all = Mutant::ALL.into_iter();
-    all.find(|mutant| mutant.as_str() == text).ok_or_else(|| {
-        let names = Mutant::ALL.map(Mutant::as_str).join(", ");
-        format!("`{text}` is none of {names}")
-    })
-}
-
-#[cfg(feature = "mutants")]
-fn plant(mutant: Option<Mutant>) {
-    mutant.into_iter().for_each(riftmesh_raft::mutants::plant);
-}
-
-/// Does nothing, because the argument parser rejects mutants without the feature.
 #[cfg(not(feature = "mutants"))]
-fn plant(_: Option<Mutant>) {}
-
-fn length(text: &str) -> Result<Duration, String> {
-    let bad = || format!("`{text}` is not a duration; write 90s, 30m or 1h");
-    let at = text.len().checked_sub(1).ok_or_else(bad)?;
-    let (number, unit) = text.split_at_checked(at).ok_or_else(bad)?;
-    let seconds = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3_600,
-        _ => return Err(bad()),
-    };
-    let number: u64 = number.parse().map_err(|_| bad())?;
-    Ok(Duration::from_secs(number.saturating_mul(seconds)))
+fn plant(_: &str) -> Result<(), String> {
+    Err("this program was built without the feature `mutants`".to_owned())
 }
 
 fn main() -> ExitCode {
     let given: Vec<String> = std::env::args().skip(1).collect();
     let commands = [
-        "run", "bridge", "deaf", "comeback", "copied", "soak", "mutants", "help", "--help",
-    ];
-    if !given
-        .first()
-        .is_some_and(|first| commands.contains(&first.as_str()))
-    {
+        &VERBS.map(|it| it.0)[..],
+        &["soak", "mutants", "help", "--help"],
+    ]
+    .concat();
+    if !commands.contains(&given.first().map_or("", String::as_str)) {
         return test(&given);
     }
-    let play = |scenario, run: Run| {
-        plant(run.mutant);
-        one::play(scenario, run.seed, run.trace)
-    };
+    let play = |scenario, run: Run| one::play(scenario, run.seed, run.trace);
     let outcome = match Arguments::parse().command {
-        Command::Run(run) => {
-            plant(run.mutant);
-            one::run(run.seed, run.trace)
-        }
+        Command::Run(run) => one::run(run.seed, run.trace),
         Command::Bridge(run) => play(Scenario::Bridge, run),
         Command::Deaf(run) => play(Scenario::Deaf, run),
         Command::Comeback(run) => play(Scenario::Comeback, run),
         Command::Copied(run) => play(Scenario::Copied, run),
         Command::Mutants => mutants::all(),
         Command::Soak(soak) => many::soak(&Soak {
-            job: Job::Run,
+            verb: "run",
             seeds: soak.seeds,
             time: soak.time,
             jobs: soak.jobs,
             repeat_every: soak.twice.then_some(1),
             mutant: None,
-            first: false,
         })
         .print(),
     };
@@ -182,24 +145,12 @@ fn test(given: &[String]) -> ExitCode {
         println!("test result: ok. 0 passed; 0 failed; 0 ignored; 0 measured; 2 filtered out");
         return ExitCode::SUCCESS;
     }
-    let soak = |job, seeds| {
+    let summaries = VERBS.map(|(verb, seeds)| {
         many::soak(&Soak {
-            job,
-            seeds: (0, seeds),
-            time: Duration::from_secs(600),
-            jobs: None,
             repeat_every: Some(REPEAT_EVERY),
-            mutant: None,
-            first: false,
+            ..Soak::of(verb, seeds)
         })
-    };
-    let summaries = [
-        soak(Job::Run, SEEDS),
-        soak(Job::Bridge, BRIDGES),
-        soak(Job::Deaf, DEAF),
-        soak(Job::Comeback, COMEBACKS),
-        soak(Job::Copied, COPIES),
-    ];
+    });
     let passed = summaries.iter().filter(|summary| summary.print()).count();
     let failed = summaries.len() - passed;
     let word = if failed == 0 { "ok" } else { "FAILED" };
@@ -207,12 +158,4 @@ fn test(given: &[String]) -> ExitCode {
         "test result: {word}. {passed} passed; {failed} failed; 0 ignored; 0 measured; 0 filtered out"
     );
     ExitCode::from(u8::from(failed > 0))
-}
-
-impl Summary {
-    /// Prints the summary. Returns true if the run passed.
-    fn print(&self) -> bool {
-        println!("{self}");
-        self.is_good()
-    }
 }

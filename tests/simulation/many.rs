@@ -1,13 +1,10 @@
 //! Runs many seeds in parallel by re-executing this program once per seed.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::io::{IsTerminal as _, stderr};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-
-use riftmesh_raft::mutants::Mutant;
 
 use crate::REPLAY;
 
@@ -15,30 +12,10 @@ const SHOWN: usize = 10;
 /// The interval between progress lines when stderr is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Job {
-    Run,
-    Bridge,
-    Deaf,
-    Comeback,
-    Copied,
-}
-
-impl Job {
-    fn verb(self) -> &'static str {
-        match self {
-            Self::Run => "run",
-            Self::Bridge => "bridge",
-            Self::Deaf => "deaf",
-            Self::Comeback => "comeback",
-            Self::Copied => "copied",
-        }
-    }
-}
-
 #[derive(Debug, Clone)]
 pub struct Soak {
-    pub job: Job,
+    /// The command that runs one seed.
+    pub verb: &'static str,
     /// The half-open range of seeds.
     pub seeds: (u64, u64),
     /// The time limit. Seeds that have started still finish.
@@ -47,32 +24,53 @@ pub struct Soak {
     pub jobs: Option<usize>,
     /// Runs the multiples of this number twice, and compares their traces.
     pub repeat_every: Option<u64>,
-    pub mutant: Option<Mutant>,
-    /// Stops at the first failure.
-    pub first: bool,
+    /// A deliberate bug, and words of the breach that must show it. The first such breach ends the soak.
+    pub mutant: Option<(&'static str, &'static str)>,
+}
+
+impl Soak {
+    /// Returns a soak of the seeds below `seeds`, each run once.
+    pub fn of(verb: &'static str, seeds: u64) -> Self {
+        Self {
+            verb,
+            seeds: (0, seeds),
+            time: Duration::from_secs(1_800),
+            jobs: None,
+            repeat_every: None,
+            mutant: None,
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
 pub struct Summary {
-    job: Job,
+    verb: &'static str,
     pub seeds: u64,
     asked: u64,
     pub took: Duration,
     /// The recovery time of each scenario run, in simulated milliseconds.
     after: Vec<u64>,
-    pub failures: Vec<(u64, String)>,
+    /// The seeds that failed, with a line for each breach.
+    failures: Vec<(u64, String)>,
 }
 
 impl Summary {
-    /// True if at least one seed ran and none failed.
-    pub fn is_good(&self) -> bool {
+    /// Prints the summary. Returns true if at least one seed ran and none failed.
+    pub fn print(&self) -> bool {
+        println!("{self}");
         self.failures.is_empty() && self.seeds > 0
+    }
+
+    /// Returns the first line of a failure that has these words.
+    pub fn breach(&self, words: &str) -> Option<&str> {
+        let mut lines = self.failures.iter().flat_map(|(_, why)| why.lines());
+        lines.find(|line| line.contains(words))
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = self.job.verb();
+        let verb = self.verb;
         write!(
             f,
             "{verb}: {} of {} seeds in {:.1} s, {} failed",
@@ -90,6 +88,7 @@ impl fmt::Display for Summary {
             )?;
         }
         for (seed, why) in self.failures.iter().take(SHOWN) {
+            let why = why.lines().next().unwrap_or_default();
             write!(
                 f,
                 "\nseed {seed}: {why}\n  replay with: {REPLAY} {verb} --seed {seed} --trace"
@@ -111,7 +110,7 @@ pub fn soak(soak: &Soak) -> Summary {
     let shared = Mutex::new(Shared {
         next: soak.seeds.0,
         summary: Summary {
-            job: soak.job,
+            verb: soak.verb,
             seeds: 0,
             asked: soak.seeds.1 - soak.seeds.0,
             took: Duration::ZERO,
@@ -140,7 +139,9 @@ fn work(soak: &Soak, shared: &Mutex<Shared>, began: Instant) {
     while began.elapsed() < soak.time {
         let seed = {
             let mut shared = lock(shared);
-            let found = soak.first && !shared.summary.failures.is_empty();
+            let found = soak
+                .mutant
+                .is_some_and(|(_, words)| shared.summary.breach(words).is_some());
             if found || shared.next >= soak.seeds.1 {
                 return;
             }
@@ -194,12 +195,8 @@ struct SeedOutput {
 fn run_process(soak: &Soak, seed: u64) -> Result<SeedOutput, String> {
     let program = std::env::current_exe().map_err(|e| format!("this program's path: {e}"))?;
     let output = Command::new(program)
-        .args([soak.job.verb(), "--seed", &seed.to_string()])
-        .args(
-            soak.mutant
-                .into_iter()
-                .flat_map(|mutant| ["--mutant", mutant.as_str()]),
-        )
+        .args([soak.verb, "--seed", &seed.to_string()])
+        .args(soak.mutant.iter().flat_map(|(name, _)| ["--mutant", name]))
         .stdin(Stdio::null())
         .output()
         .map_err(|e| format!("cannot start a process: {e}"))?;
@@ -210,8 +207,12 @@ fn run_process(soak: &Soak, seed: u64) -> Result<SeedOutput, String> {
     };
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
-        let last: VecDeque<&str> = stderr.lines().rev().take(3).collect();
-        let why = after("breach ").unwrap_or_else(|| format!("{}: {last:?}", output.status));
+        let last: Vec<&str> = stderr.lines().rev().take(3).collect();
+        let breaches = text.lines().filter_map(|line| line.strip_prefix("breach "));
+        let mut why = Vec::from_iter(breaches).join("\n");
+        if why.is_empty() {
+            why = format!("{}: {last:?}", output.status);
+        }
         return Err(why);
     }
     Ok(SeedOutput {

@@ -1,23 +1,24 @@
-//! Mutation testing: enables each deliberate Raft bug in turn and checks that the simulation detects it.
+//! Mutation testing: enables each deliberate bug in turn and checks that the simulation detects it.
 
-use std::time::Duration;
+use crate::many::{Soak, soak};
 
-use riftmesh_raft::mutants::Mutant;
-
-use crate::many::{Job, Soak, soak};
-
-/// Returns the scenario that should detect `mutant`, and the number of seeds that it may use.
-fn budget(mutant: Mutant) -> (Job, u64) {
-    match mutant {
-        Mutant::NoProbe => (Job::Bridge, 10),
-        Mutant::NoPreVote => (Job::Comeback, 10),
-        Mutant::CopiedVoter => (Job::Copied, 10),
-        Mutant::LocalRead | Mutant::ForgetPurgePoint | Mutant::ReusedId => (Job::Run, 10),
-        Mutant::AckBeforeSync | Mutant::VoteNotDurable | Mutant::SnapshotNotDurable => {
-            (Job::Run, 100)
-        }
-    }
-}
+/// Each mutant, the command that should detect it, the number of seeds that it may use, and words of the breach if no
+/// other breach counts.
+const MUTANTS: [(&str, &str, u64, &str); 13] = [
+    ("ack-before-sync", "run", 100, ""),
+    ("vote-not-durable", "run", 100, ""),
+    ("forget-purge-point", "run", 10, ""),
+    ("snapshot-not-durable", "run", 100, ""),
+    ("reused-id", "run", 10, ""),
+    ("no-pre-vote", "comeback", 10, ""),
+    ("no-probe", "bridge", 10, ""),
+    ("local-read", "run", 10, ""),
+    ("copied-voter", "copied", 10, ""),
+    ("local-clock", "run", 10, "replicas differ"),
+    ("no-token-check", "run", 100, "a stale completion"),
+    ("no-repeat-check", "run", 10, "invented"),
+    ("loses-submissions", "run", 10, "lost:"),
+];
 
 /// Runs every mutant and prints the check that detected it. Returns true if all were detected.
 pub fn all() -> bool {
@@ -26,30 +27,20 @@ pub fn all() -> bool {
         return false;
     }
     println!("| mutant | seeds | seconds | noticed by |\n|---|---|---|---|");
-    let missed = Mutant::ALL
-        .into_iter()
-        .filter(|mutant| !is_detected(*mutant))
-        .count();
-    missed == 0
-}
-
-fn is_detected(mutant: Mutant) -> bool {
-    let (job, seeds) = budget(mutant);
-    let summary = soak(&Soak {
-        job,
-        seeds: (0, seeds),
-        time: Duration::from_secs(1_800),
-        jobs: None,
-        repeat_every: None,
-        mutant: Some(mutant),
-        first: true,
-    });
-    let noticed = summary.failures.first();
-    println!(
-        "| {mutant} | {} of {seeds} | {:.0} | {} |",
-        summary.seeds,
-        summary.took.as_secs_f64(),
-        noticed.map_or("nothing", |(_, why)| why)
-    );
-    noticed.is_some()
+    let mut are_all_detected = true;
+    for (mutant, verb, seeds, words) in MUTANTS {
+        let summary = soak(&Soak {
+            mutant: Some((mutant, words)),
+            ..Soak::of(verb, seeds)
+        });
+        let noticed = summary.breach(words);
+        println!(
+            "| {mutant} | {} of {seeds} | {:.0} | {} |",
+            summary.seeds,
+            summary.took.as_secs_f64(),
+            noticed.unwrap_or("nothing")
+        );
+        are_all_detected &= noticed.is_some();
+    }
+    are_all_detected
 }

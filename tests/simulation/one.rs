@@ -46,6 +46,7 @@ pub fn run(seed: u64, trace: bool) -> bool {
     }
     println!("plan {plan:?}");
     println!("faults {:?}", report.faults);
+    println!("{} grants resumed from a checkpoint", report.resumed);
     let (submitted, granted, completed, reads) = report.counts;
     println!(
         "{} entries, {} leaders, {submitted} submitted, {granted} granted, {completed} completed, {reads} read, {} \
@@ -53,7 +54,7 @@ pub fn run(seed: u64, trace: bool) -> bool {
         report.committed, report.leaders, report.expired, report.healed_after
     );
     println!("trace {}", report.trace);
-    for breach in report.breaches.iter().take(20) {
+    for breach in &report.breaches {
         println!("breach {breach}");
     }
     let has_served = submitted.min(granted).min(completed).min(reads) > 0;

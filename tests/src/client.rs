@@ -45,7 +45,6 @@ enum ClientRole {
 #[derive(Debug, Clone)]
 struct Pending {
     command: Command,
-    seq: u64,
     sent: Millis,
 }
 
@@ -121,19 +120,8 @@ impl SimulatedClient {
         }
     }
 
-    /// Returns true if the command with this origin is the one whose reply the client waits for.
-    pub fn awaits(&self, origin: Origin) -> bool {
-        let pending = self.pending.as_ref();
-        pending.is_some_and(|pending| pending.command.origin == Some(origin))
-    }
-
     pub fn is_worker(&self) -> bool {
         matches!(self.role, ClientRole::Work { .. })
-    }
-
-    /// True if this client is a worker that believes that it owns `session`.
-    pub fn believes_in(&self, session: SessionId) -> bool {
-        matches!(&self.role, ClientRole::Work { worker, .. } if worker.session() == Some(session))
     }
 
     /// Abandons the pending command. A worker that abandons a claim also abandons its session, because an unknown grant
@@ -201,7 +189,6 @@ impl SimulatedClient {
         };
         self.pending = Some(Pending {
             command: command.clone(),
-            seq: self.seq,
             sent: now,
         });
         ClientStep::Send(command)
@@ -232,18 +219,8 @@ impl SimulatedClient {
         }
     }
 
-    /// Handles the reply to command `seq`, which was applied at `index`. A late reply to an old command is ignored.
-    pub fn take(
-        &mut self,
-        now: Millis,
-        seq: u64,
-        index: LogIndex,
-        reply: Reply,
-        oracle: &mut Oracle,
-    ) {
-        if now < self.asleep_until || self.pending.as_ref().is_none_or(|p| p.seq != seq) {
-            return;
-        }
+    /// Handles the reply to the pending command, which was applied at `index`.
+    pub fn take(&mut self, now: Millis, index: LogIndex, reply: Reply, oracle: &mut Oracle) {
         let Some(pending) = self.pending.take() else {
             return;
         };

@@ -10,11 +10,11 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use riftmesh_base::NodeId;
 use riftmesh_raft::mutants::{Mutant, is_planted};
-use riftmesh_raft::{MemberOrder, MemberProgress};
+use riftmesh_raft::{MemberOrder, MemberProgress, OpenError};
 use tokio::time::sleep;
 
 use crate::users::Users;
-use crate::voters::{FormError, Voters, address, lock};
+use crate::voters::{Voters, address, lock};
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -48,7 +48,7 @@ const VOTERS_MIN: usize = 3;
 pub struct Faults {
     users: Arc<Users>,
     fired: Mutex<BTreeMap<&'static str, usize>>,
-    failure: Mutex<Option<FormError>>,
+    failure: Mutex<Option<OpenError>>,
 }
 
 fn millis(rng: &mut StdRng, range: std::ops::Range<u64>) -> Duration {
@@ -69,11 +69,11 @@ impl Faults {
         lock(&self.fired).clone()
     }
 
-    pub fn failure(&self) -> Option<FormError> {
+    pub fn failure(&self) -> Option<OpenError> {
         lock(&self.failure).clone()
     }
 
-    pub(crate) fn record_failure(&self, error: FormError) {
+    pub(crate) fn record_failure(&self, error: OpenError) {
         lock(&self.failure).get_or_insert(error);
     }
 

@@ -1,11 +1,9 @@
 //! Simulates whole clusters in one process under seeded faults, and checks the guarantees given to clients.
 //!
-//! There are three simulators. Each is single-threaded and deterministic for a given seed.
+//! There are two simulators. Each is single-threaded and deterministic for a given seed.
 //!
-//! - [`log_world`] runs replicas of the state machine behind a simulated log. It can enable deliberate bugs that the
-//!   [`oracle`] must detect.
-//! - [`simulation`] runs real voters, including openraft, on simulated disks, links and time. It uses the same oracle
-//!   and also checks Raft's invariants at every tick. `tests/simulation` runs each seed in its own process.
+//! - [`simulation`] runs real voters, including openraft, on simulated disks, links and time. The [`oracle`] judges the
+//!   replies to clients, and the [`checker`] Raft's invariants. `tests/simulation` runs each seed in its own process.
 //! - `mesh` runs membership agents on a virtual clock.
 
 mod autopilot;
@@ -16,11 +14,9 @@ pub mod disk;
 pub mod faults;
 pub mod gate;
 pub mod jobs;
-pub mod log_world;
 pub mod operator;
 pub mod oracle;
 pub mod replay;
-pub mod replica;
 pub mod scenarios;
 pub mod simulation;
 pub mod trace;
@@ -30,8 +26,6 @@ pub mod worker;
 
 #[cfg(test)]
 mod checker_tests;
-#[cfg(test)]
-mod log_world_tests;
 #[cfg(test)]
 mod mesh;
 #[cfg(test)]

@@ -48,16 +48,7 @@ pub struct ScenarioReport {
 /// Runs a scenario. Must be called on a single-threaded runtime with paused time.
 pub async fn play(scenario: Scenario, seed: u64) -> ScenarioReport {
     let count = if scenario == Scenario::Copied { 3 } else { 5 };
-    let voters = match Voters::form(count, Seed(seed)).await {
-        Ok(voters) => voters,
-        Err(error) => {
-            return ScenarioReport {
-                result: Err(error.to_string()),
-                trace: BlobHash::of(b""),
-                text: String::new(),
-            };
-        }
-    };
+    let voters = Voters::form(count, Seed(seed)).await;
     let plan = Plan {
         workers: 4,
         voters: 5,

@@ -59,6 +59,8 @@ pub struct SimulationReport {
     /// The number of distinct leader ids seen.
     pub leaders: usize,
     pub expired: usize,
+    /// The number of grants that carried a checkpoint.
+    pub resumed: usize,
     /// The newest entry committed.
     pub committed: u64,
     pub faults: BTreeMap<&'static str, usize>,
@@ -71,10 +73,7 @@ pub struct SimulationReport {
 
 /// Runs a plan. Must be called on a single-threaded runtime with paused time.
 pub async fn run(plan: Plan) -> SimulationReport {
-    let voters = match Voters::form(plan.voters, plan.seed).await {
-        Ok(voters) => voters,
-        Err(error) => return failed(format!("the group was not formed: {error}")),
-    };
+    let voters = Voters::form(plan.voters, plan.seed).await;
     let users = Users::of(Arc::clone(&voters));
     let faults = Faults::new(Arc::clone(&users));
     let mut tasks = start_users(&users, plan);
@@ -175,24 +174,11 @@ fn report(
         counts: (submitted, granted, completed, oracle.reads()),
         leaders: checker.leaders(),
         expired: users.expired(),
+        resumed: oracle.resumed(),
         committed: checker.committed(),
         faults: faults.fired(),
         healed_after,
         trace: trace.hash(),
         text: trace.text().to_owned(),
-    }
-}
-
-fn failed(breach: String) -> SimulationReport {
-    SimulationReport {
-        breaches: vec![breach],
-        counts: (0, 0, 0, 0),
-        leaders: 0,
-        expired: 0,
-        committed: 0,
-        faults: BTreeMap::new(),
-        healed_after: Duration::ZERO,
-        trace: BlobHash::of(b""),
-        text: String::new(),
     }
 }

@@ -10,13 +10,11 @@ use riftmesh_raft::RaftStatus;
 #[derive(Debug, Default)]
 pub struct Trace {
     text: String,
-    lines: usize,
     statuses: BTreeMap<u64, String>,
 }
 
 impl Trace {
     pub fn note(&mut self, at: Duration, line: &str) {
-        self.lines += 1;
         // Writing to a string cannot fail.
         writeln!(self.text, "{:>9.3} {line}", at.as_secs_f64()).ok();
     }
@@ -46,10 +44,6 @@ impl Trace {
 
     pub fn text(&self) -> &str {
         &self.text
-    }
-
-    pub fn lines(&self) -> usize {
-        self.lines
     }
 
     pub fn hash(&self) -> BlobHash {

@@ -9,8 +9,9 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use riftmesh_base::limits::{SESSION_GRACE, SESSION_TTL};
 use riftmesh_base::{LogIndex, Millis, NodeId, SessionId, Term};
+use riftmesh_raft::mutants::{Mutant, is_planted};
 use riftmesh_raft::{ProposeError, RaftNode};
-use riftmesh_statemachine::{Body, Command, Loss, Reply};
+use riftmesh_statemachine::{Batch, Body, Command, Loss, Reply};
 use tokio::time::{sleep, timeout};
 
 use crate::client::{ClientStep, SimulatedClient};
@@ -101,6 +102,11 @@ impl Users {
     ) -> Option<Result<(LogIndex, Reply), ProposeError>> {
         let (node, gate) = (self.voters.node(number)?, self.voters.gate(number)?);
         timeout(REPLY_TIMEOUT, gate.pass()).await.ok()?;
+        if is_planted(Mutant::LosesSubmissions)
+            && let Some(answer) = pretend(&node, command)
+        {
+            return Some(Ok(answer));
+        }
         let outcome = node.propose(command.clone(), REPLY_TIMEOUT).await;
         match timeout(REPLY_TIMEOUT, gate.pass()).await {
             Ok(()) => Some(outcome),
@@ -112,12 +118,15 @@ impl Users {
 
     /// Runs a client until the simulation ends.
     pub async fn drive(self: Arc<Self>, mut client: SimulatedClient, mut rng: StdRng) {
+        let mut earlier = None;
         while !self.is_over() {
             let (now, chaos) = (self.voters.now(), self.is_chaos());
             if !chaos {
                 client.stop_submitting();
             } else if client.is_worker() && rng.random_bool(0.003) {
                 client.sleep_until(now + Millis(rng.random_range(1_000..90_000)));
+            } else if client.is_worker() && rng.random_bool(0.001) {
+                client.restart();
             }
             let step = client.step(now, chaos, &mut lock(&self.voters.oracle));
             match step {
@@ -125,7 +134,14 @@ impl Users {
                 ClientStep::KeepAlive(session) => {
                     lock(&self.heard).insert(session, now);
                 }
-                ClientStep::Send(command) => self.send(&mut client, command, &mut rng).await,
+                ClientStep::Send(command) => {
+                    let late = earlier.replace(command.clone());
+                    self.send(&mut client, command, &mut rng).await;
+                    // A duplicate of the command before arrives late, and nobody reads its reply.
+                    if let Some(late) = late.filter(|_| chaos && rng.random_bool(0.05)) {
+                        self.propose(&late, &mut rng).await;
+                    }
+                }
             }
         }
     }
@@ -139,7 +155,7 @@ impl Users {
             .note(&format!("{index} {origin:?} {:?} {reply:?}", command.body));
         let mut oracle = lock(&self.voters.oracle);
         oracle.acknowledged(index);
-        client.take(self.voters.now(), origin.seq, index, reply, &mut oracle);
+        client.take(self.voters.now(), index, reply, &mut oracle);
     }
 
     /// Repeats linearizable reads on random nodes, and checks that each sees all earlier acknowledged writes.
@@ -201,4 +217,12 @@ impl Users {
             .filter(|session| silence(session) > over)
             .collect()
     }
+}
+
+/// Answers some submissions from a copy of the state, without an entry in the log.
+fn pretend(node: &RaftNode, command: &Command) -> Option<(LogIndex, Reply)> {
+    let (index, mut copy) = node.read(|index, state| (index, state.clone()));
+    let is_lost = index.0.is_multiple_of(16) && matches!(command.body, Body::Submit(_));
+    let batch = Batch::new(copy.now(), vec![command.clone()]);
+    is_lost.then(|| (index, copy.apply(LogIndex(index.0 + 1), &batch).0.remove(0)))
 }

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,7 +14,7 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use riftmesh_base::{BlobHash, Clock, LogIndex, Millis, NodeId, Seed};
-use riftmesh_raft::{MemberError, OpenError, RaftNode, RaftSettings, RaftStatus, RaftTimings};
+use riftmesh_raft::{OpenError, RaftNode, RaftSettings, RaftStatus, RaftTimings};
 use riftmesh_statemachine::State;
 use riftmesh_transport::memory::MemoryNetwork;
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link, Peer, Refused};
@@ -34,15 +33,6 @@ pub const SPEED: u64 = 20;
 /// The number of ticks between state comparisons. Hashing is expensive, and diverged states stay diverged.
 const COMPARE_EVERY: u64 = 5;
 
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FormError {
-    #[error(transparent)]
-    Open(#[from] OpenError),
-    /// The first entry was refused.
-    #[error(transparent)]
-    Initialize(#[from] MemberError),
-}
-
 /// Serves a voter's Raft lane until the voter crashes.
 struct Serve(Mutex<Option<RaftNode>>);
 
@@ -55,12 +45,6 @@ impl Handler for Serve {
                 None => Err(Refused("gone".to_owned())),
             }
         })
-    }
-
-    fn datagram(&self, _: Peer, _: Bytes) {}
-
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
     }
 }
 
@@ -129,9 +113,10 @@ pub fn address(number: u64) -> SocketAddr {
 /// a run.
 fn timings(seed: Seed) -> RaftTimings {
     let mut rng = StdRng::seed_from_u64(seed.derive("timings", 0).0);
-    let times = match rng.random_bool(0.5) {
-        true => RaftTimings::patient(),
-        false => RaftTimings::default(),
+    let times = if rng.random_bool(0.5) {
+        RaftTimings::patient()
+    } else {
+        RaftTimings::default()
     };
     RaftTimings {
         snapshot_every: 120,
@@ -142,7 +127,7 @@ fn timings(seed: Seed) -> RaftTimings {
 }
 
 impl Voters {
-    pub async fn form(count: u64, seed: Seed) -> Result<Arc<Self>, FormError> {
+    pub async fn form(count: u64, seed: Seed) -> Arc<Self> {
         let voters = Arc::new(Self {
             network: MemoryNetwork::new(seed.derive("network", 0)),
             oracle: Mutex::default(),
@@ -156,17 +141,19 @@ impl Voters {
             started: Instant::now(),
         });
         for _ in 0..count {
-            voters.add_machine().await?;
+            voters.add_machine().await.expect("an empty disk opens");
         }
         let members = (1..=count).map(|n| (NodeId(n), address(n).to_string()));
-        if let Some(first) = voters.node(1) {
-            first.initialize(members.collect()).await?;
-        }
-        Ok(voters)
+        let first = voters.node(1).expect("it has started");
+        first
+            .initialize(members.collect())
+            .await
+            .expect("it is empty");
+        voters
     }
 
     /// Starts a machine with an empty disk and returns its number. It is not a member of the group yet.
-    pub async fn add_machine(&self) -> Result<u64, FormError> {
+    pub async fn add_machine(&self) -> Result<u64, OpenError> {
         let number = {
             let mut machines = lock(&self.machines);
             let number = machines.last_key_value().map_or(0, |(last, _)| *last) + 1;
@@ -192,7 +179,7 @@ impl Voters {
     }
 
     /// Starts a stopped machine's voter from its disk.
-    pub async fn start(&self, number: u64) -> Result<(), FormError> {
+    pub async fn start(&self, number: u64) -> Result<(), OpenError> {
         let (node, store, gate) = {
             let mut machines = lock(&self.machines);
             let Some(machine) = machines.get_mut(&number) else {

@@ -24,10 +24,8 @@ pub fn run(root: &Path, SoakSubject::Sim { options }: &SoakSubject) -> anyhow::R
     )
 }
 
-/// Checks that the tests detect each deliberate bug. The Raft bugs need the feature `mutants`. The state machine bugs
-/// are always compiled into `log_world`.
+/// Checks that the simulation detects each deliberate bug.
 pub fn mutants(root: &Path) -> anyhow::Result<()> {
-    test(root, "--lib planted_bugs_are_found")?;
     test(root, "--features mutants --test simulation -- mutants")
 }
 
