@@ -111,26 +111,18 @@ impl SimulatedDisk {
 
     /// Returns a new disk with a copy of this disk's durable contents.
     pub fn copy(&self, seed: Seed) -> Self {
-        let snapshots = MemorySnapshots::default();
+        let mut copy = Self::new(seed);
+        let shared = Arc::get_mut(&mut copy.0).expect("it is new");
+        shared.log = Arc::new(MemoryLog::clone(&self.0.log));
+        shared.lives = self.0.lives.copy();
         if let Some(saved) = self.0.snapshots.load().expect("it is in memory") {
-            let copied = snapshots.save(&saved.meta, &saved.image);
+            let copied = shared.snapshots.save(&saved.meta, &saved.image);
             copied.expect("it has fitted before");
         }
         let durable = self.content().durable.clone();
-        Self(Arc::new(Shared {
-            log: Arc::new(MemoryLog::clone(&self.0.log)),
-            snapshots: Arc::new(snapshots),
-            lives: self.0.lives.copy(),
-            content: Mutex::new(Content {
-                generation: 0,
-                rng: StdRng::seed_from_u64(seed.0),
-                speed: HEALTHY,
-                waiting: Vec::new(),
-                accepted: durable.clone(),
-                durable,
-            }),
-            wake: Notify::new(),
-        }))
+        copy.content().accepted = durable.clone();
+        copy.content().durable = durable;
+        copy
     }
 
     /// Starts the writer task and returns the storage for a starting voter.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, NodeId, SessionId};
-use riftmesh_statemachine::job::{Grant, JobPhase, Output, StoredJob};
+use riftmesh_statemachine::job::{JobPhase, Output, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::{State, Violation};
 
@@ -146,10 +146,9 @@ impl Oracle {
         &mut self,
         index: LogIndex,
         (session, node): (SessionId, NodeId),
-        grant: &Grant,
+        (job, token): (JobId, FencingToken),
         from: Option<u64>,
     ) {
-        let (job, token) = (grant.job, grant.token);
         let given_at = LogIndex(token.0 >> 16);
         self.resumed += usize::from(from.is_some());
         let saved = self.saved.get(&job).filter(|(under, _)| *under < token);

@@ -1,7 +1,6 @@
 //! A simulated worker, which claims, checkpoints, completes and releases jobs.
 
 use riftmesh_base::{FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
-use riftmesh_statemachine::job::Grant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::{Body, Loss, Refusal, Reply};
 
@@ -105,23 +104,23 @@ impl Worker {
             (Body::OpenSession { .. }, Reply::Session { session, .. }) => {
                 self.session = Some(session);
             }
-            (Body::Claim { session, .. }, Reply::Granted { grants }) => {
-                self.granted(now, finished_at, (index, *session), &grants, &[], oracle);
-            }
             (
                 Body::Claim { session, .. },
-                Reply::GrantedFrom {
-                    grants,
-                    checkpoints,
-                },
-            ) => self.granted(
-                now,
-                finished_at,
-                (index, *session),
-                &grants,
-                &checkpoints,
-                oracle,
-            ),
+                reply @ (Reply::Granted { .. } | Reply::GrantedFrom { .. }),
+            ) => {
+                for granted in reply.granted().expect("it grants") {
+                    let (grant, from) = (granted.grant, granted.from.map(|from| from.done));
+                    oracle.granted(index, (*session, self.node), (grant.job, grant.token), from);
+                    self.running.push(Running {
+                        job: grant.job,
+                        token: grant.token,
+                        finished_at,
+                        save_at: now + SAVE_EVERY,
+                        saved: from.unwrap_or(0),
+                        preempted: false,
+                    });
+                }
+            }
             // The session expired while this worker was paused. Its jobs keep running.
             (_, Reply::Refused(Refusal::SessionOver(_))) => self.leave_session(),
             (Body::Complete { job, token, .. }, reply) => {
@@ -140,30 +139,6 @@ impl Worker {
                 reply,
             ) => self.saved(now, (*job, *token), checkpoint, &reply, oracle),
             _ => {}
-        }
-    }
-
-    fn granted(
-        &mut self,
-        now: Millis,
-        finished_at: Millis,
-        (index, session): (LogIndex, SessionId),
-        grants: &[Grant],
-        checkpoints: &[(JobId, JobCheckpoint)],
-        oracle: &mut Oracle,
-    ) {
-        for grant in grants {
-            let from = checkpoints.iter().find(|(job, _)| *job == grant.job);
-            let from = from.map(|(_, checkpoint)| checkpoint.done);
-            oracle.granted(index, (session, self.node), grant, from);
-            self.running.push(Running {
-                job: grant.job,
-                token: grant.token,
-                finished_at,
-                save_at: now + SAVE_EVERY,
-                saved: from.unwrap_or(0),
-                preempted: false,
-            });
         }
     }
 

@@ -16,13 +16,12 @@ use riftmesh_statemachine::effect::Effect;
 use riftmesh_statemachine::expiry::{OpenSessionFact, SessionWatch};
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::reply::Reply;
-use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Body, State};
 
 use super::trials::{FailureMode, Pauses};
 use super::world::{World, address};
-use crate::jobs::configuration;
+use crate::jobs::{admission, configuration};
 
 /// The members 1 to `VOTERS` are voters. The others are workers with one job each.
 const VOTERS: u64 = 3;
@@ -123,13 +122,7 @@ impl SimulatedFleet {
         for node in workers {
             let job = JobSpec::plain(JobKind::Selfplay, configuration(), node.to_string());
             fleet.apply(world.now, Body::submit(vec![job]));
-            let record = NodeRecord {
-                id: NodeId(node),
-                name: format!("node-{node}"),
-                role: Role::Worker,
-                address: address(node).to_string(),
-            };
-            fleet.apply(world.now, Body::AdmitNode(record));
+            fleet.apply(world.now, admission(NodeId(node)));
         }
         fleet.work(world);
         fleet

@@ -20,6 +20,14 @@ fn formed(seed: u64) -> World {
     trials::formed(seed, NODES, 0.0)
 }
 
+/// Asserts that no down verdict is about a node other than `nodes`.
+#[track_caller]
+fn assert_only_down(world: &World, nodes: &[u64]) {
+    let mut wrong = down_verdicts(world);
+    wrong.retain(|(_, node)| !nodes.contains(&node.0));
+    assert_eq!(wrong, []);
+}
+
 /// Nodes that start together with three seeds have each other's metadata within seconds. So does a node that joins
 /// later.
 #[test]
@@ -44,16 +52,10 @@ fn silent_host_is_down_after_the_pause_tolerance() {
         world.loss = 0.02;
         world.kill(20);
         let killed = world.now;
-        let took = world.run_until(Millis::from_secs(20), "detection", |world| {
-            world.everybody_sees(20, 1, NodeState::Down)
-        });
+        let took = world.run_until_all_see(20, 20, 1, NodeState::Down);
         let first = down_verdicts(&world).first().unwrap().0.since(killed);
         assert!(first >= world.settings.pause_tolerance);
-        assert!(
-            down_verdicts(&world)
-                .iter()
-                .all(|(_, node)| *node == NodeId(20))
-        );
+        assert_only_down(&world, &[20]);
         println!("seed {seed}: first verdict after {first}, everywhere after {took}");
     }
 }
@@ -66,9 +68,7 @@ fn closed_port_speeds_up_detection() {
         let mut world = formed(seed);
         world.hosts_report_closed_ports = true;
         world.kill(20);
-        let took = world.run_until(Millis::from_secs(6), "detection", |world| {
-            world.everybody_sees(20, 1, NodeState::Down)
-        });
+        let took = world.run_until_all_see(6, 20, 1, NodeState::Down);
         println!("seed {seed}: everywhere after {took}");
         times.push(took);
     }
@@ -174,9 +174,7 @@ fn exit_report_marks_a_member_down_at_once() {
         "a report about an older generation is ignored"
     );
     world.input(7, exit_report(1));
-    let took = world.run_until(Millis::from_secs(3), "spreading", |world| {
-        world.everybody_sees(20, 1, NodeState::Down)
-    });
+    let took = world.run_until_all_see(3, 20, 1, NodeState::Down);
     println!("everywhere after {took}");
 }
 
@@ -230,31 +228,18 @@ fn isolated_member_declares_no_member_down() {
         let mut world = formed(seed);
         let cut_off = [5, 12, 20, 33, 8, 27, 5, 12, 20];
         for node in cut_off {
-            for other in (1..=NODES).filter(|other| *other != node) {
-                world.cut.insert((NodeId(node), NodeId(other)));
-                world.cut.insert((NodeId(other), NodeId(node)));
-            }
+            world.isolate(node);
             world.run(Millis::from_secs(30));
             world.cut.clear();
-            let limit = Millis::from_secs(30);
             let next = world.agent(node).identity().generation + 1;
-            world.run_until(limit, "return", |world| {
-                world.everybody_sees(node, next, NodeState::Alive)
-            });
+            world.run_until_all_see(30, node, next, NodeState::Alive);
         }
-        let is_cut_off = |node: &u64| cut_off.contains(node);
-        assert!(
-            down_verdicts(&world)
-                .iter()
-                .all(|(_, node)| is_cut_off(&node.0))
-        );
-        for node in (1..=NODES).filter(|node| !is_cut_off(node)) {
+        assert_only_down(&world, &cut_off);
+        for node in (1..=NODES).filter(|node| !cut_off.contains(node)) {
             assert_eq!(world.agent(node).identity().generation, 1, "node {node}");
         }
         world.kill(30);
-        let took = world.run_until(Millis::from_secs(20), "detection", |world| {
-            world.everybody_sees(30, 1, NodeState::Down)
-        });
+        let took = world.run_until_all_see(20, 30, 1, NodeState::Down);
         println!("seed {seed}: silence is noticed everywhere after {took}");
     }
 }
@@ -264,10 +249,7 @@ fn isolated_member_declares_no_member_down() {
 fn stray_message_does_not_end_isolation() {
     for from in [5, 9] {
         let mut world = formed(1);
-        for other in (1..=NODES).filter(|other| *other != 5) {
-            world.cut.insert((NodeId(5), NodeId(other)));
-            world.cut.insert((NodeId(other), NodeId(5)));
-        }
+        world.isolate(5);
         world.run(Millis::from_secs(19));
         let stray = Input::Datagram {
             from: NodeId(from),
@@ -290,15 +272,10 @@ fn live_member_declared_down_rejoins() {
     let mut world = formed(2);
     let paused = world.now;
     world.pause(20, Millis::from_secs(40));
-    world.run_until(Millis::from_secs(24), "detection", |world| {
-        let seen = world.seen_by_others(20);
-        seen == [(Some(1), Some(NodeState::Down))].into()
-    });
+    world.run_until_all_see(24, 20, 1, NodeState::Down);
     let woken = paused + Millis::from_secs(40);
     world.run(woken.since(world.now));
-    let took = world.run_until(Millis::from_secs(10), "return", |world| {
-        world.everybody_sees(20, 2, NodeState::Alive)
-    });
+    let took = world.run_until_all_see(10, 20, 2, NodeState::Alive);
     assert_eq!(world.agent(20).identity().generation, 2);
     println!("back {took} after waking");
 }
@@ -312,9 +289,7 @@ fn new_generation_replaces_the_old_one() {
         world.kill(20);
         world.run(Millis::from_secs(wait));
         world.start(20, generation, address(1_000 + generation));
-        let took = world.run_until(Millis::from_secs(4), "rejoin", |world| {
-            world.everybody_sees(20, generation, NodeState::Alive)
-        });
+        let took = world.run_until_all_see(4, 20, generation, NodeState::Alive);
         let seen = world
             .agent(9)
             .view(world.now)
@@ -331,9 +306,7 @@ fn new_generation_replaces_the_old_one() {
 fn leaving_member_is_left_not_down() {
     let mut world = formed(4);
     world.input(20, Input::Leave);
-    let took = world.run_until(Millis::from_secs(4), "leaving", |world| {
-        world.everybody_sees(20, 1, NodeState::Left)
-    });
+    let took = world.run_until_all_see(4, 20, 1, NodeState::Left);
     world.kill(20);
     world.run(MINUTE);
     assert!(world.everybody_sees(20, 1, NodeState::Left));
@@ -444,14 +417,8 @@ fn relayed_nodes_are_full_members() {
         }
         assert_eq!(down_verdicts(&world), [], "seed {seed}");
         world.kill(36);
-        let took = world.run_until(Millis::from_secs(20), "detection", |world| {
-            world.everybody_sees(36, 1, NodeState::Down)
-        });
-        assert!(
-            down_verdicts(&world)
-                .iter()
-                .all(|(_, node)| *node == NodeId(36))
-        );
+        let took = world.run_until_all_see(20, 36, 1, NodeState::Down);
+        assert_only_down(&world, &[36]);
         println!("seed {seed}: a hidden one is down everywhere after {took}");
     }
 }
@@ -466,15 +433,9 @@ fn a_relay_is_replaced() {
             .filter(|node| world.relay_of(*node) == Some(relay))
             .collect();
         world.kill(relay);
-        world.run_until(Millis::from_secs(20), "detection", |world| {
-            world.everybody_sees(relay, 1, NodeState::Down)
-        });
+        world.run_until_all_see(20, relay, 1, NodeState::Down);
         world.run(MINUTE);
-        assert!(
-            down_verdicts(&world)
-                .iter()
-                .all(|(_, node)| node.0 == relay)
-        );
+        assert_only_down(&world, &[relay]);
         for node in behind {
             assert!(world.everybody_sees(node, 1, NodeState::Alive));
             let now = world.relay_of(node).unwrap();
@@ -519,14 +480,9 @@ fn member_without_a_relay_declares_no_member_down() {
     for node in &others {
         world.cut.insert((NodeId(*node), NodeId(36)));
     }
-    let relay = world.relay_of(36).unwrap();
     world.input(36, Input::Relayed { relay: None });
     world.run(MINUTE);
-    let wrong: Vec<_> = down_verdicts(&world)
-        .into_iter()
-        .filter(|(_, node)| node.0 != 36)
-        .collect();
-    assert_eq!(wrong, [], "by one that was attached to {relay}");
+    assert_only_down(&world, &[36]);
     world.cut.clear();
     let took = world.run_until(MINUTE, "return", World::is_complete);
     println!("back after {took}");

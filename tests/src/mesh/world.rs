@@ -1,7 +1,6 @@
 //! A deterministic, single-threaded simulator for membership agents, with a virtual clock, latency, loss and pauses.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -31,31 +30,6 @@ enum Delivery {
         from: NodeId,
         body: Bytes,
     },
-}
-
-struct Event {
-    due: Millis,
-    order: u64,
-    /// The recipient. The event is dropped if that process is no longer running.
-    to: NodeIdentity,
-    delivery: Delivery,
-}
-
-impl PartialEq for Event {
-    fn eq(&self, other: &Self) -> bool {
-        self.order == other.order
-    }
-}
-impl Eq for Event {}
-impl PartialOrd for Event {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for Event {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.due, self.order).cmp(&(other.due, other.order))
-    }
 }
 
 struct Process {
@@ -91,7 +65,8 @@ pub struct World {
     relays: BTreeMap<NodeId, NodeIdentity>,
     processes: BTreeMap<NodeId, Process>,
     seeds: Vec<SocketAddr>,
-    queue: BinaryHeap<Reverse<Event>>,
+    /// Deliveries and their recipients, by due time and order. One to a process that has ended is dropped.
+    queue: BTreeMap<(Millis, u64), (NodeIdentity, Delivery)>,
     tickets: BTreeMap<u64, NodeIdentity>,
     order: u64,
     rng: StdRng,
@@ -129,7 +104,7 @@ impl World {
             relays: BTreeMap::new(),
             processes: BTreeMap::new(),
             seeds: (1..=3).map(address).collect(),
-            queue: BinaryHeap::new(),
+            queue: BTreeMap::new(),
             tickets: BTreeMap::new(),
             order: 0,
             rng: StdRng::seed_from_u64(seed),
@@ -160,16 +135,6 @@ impl World {
 
     /// Starts or restarts a node.
     pub fn start(&mut self, node: u64, generation: u64, address: SocketAddr) {
-        self.prepare(node, generation, address);
-        let now = self.now;
-        if let Some(process) = self.processes.get_mut(&NodeId(node)) {
-            let effects = process.agent.start(now);
-            self.perform(NodeId(node), effects);
-        }
-    }
-
-    /// Creates a node's agent without starting it, and replaces any previous process of that node.
-    fn prepare(&mut self, node: u64, generation: u64, address: SocketAddr) {
         let identity = NodeIdentity {
             node: NodeId(node),
             generation,
@@ -181,14 +146,17 @@ impl World {
             ..self.settings.clone()
         };
         let agent = Agent::new(settings, identity, metadata(node), self.seeds.clone(), seed);
+        let mut agent = agent.expect("a description within its bounds");
+        let effects = agent.start(self.now);
         let process = Process {
-            agent: agent.expect("a description within its bounds"),
+            agent,
             identity,
             paused_until: Millis(0),
         };
         self.kill(node);
         self.processes.insert(identity.node, process);
         self.listeners.insert(address, identity);
+        self.perform(identity.node, effects);
     }
 
     /// Starts or restarts a hidden node, which cannot be dialled and needs a relay.
@@ -311,14 +279,12 @@ impl World {
 
     pub fn run(&mut self, length: Millis) {
         let end = self.now + length;
-        while let Some(Reverse(event)) = self.queue.peek()
-            && event.due <= end
+        while let Some(next) = self.queue.first_entry()
+            && next.key().0 <= end
         {
-            let Some(Reverse(event)) = self.queue.pop() else {
-                break;
-            };
-            self.now = self.now.max(event.due);
-            self.deliver(event);
+            let ((due, order), (to, delivery)) = next.remove_entry();
+            self.now = self.now.max(due);
+            self.deliver(order, to, delivery);
         }
         self.now = end;
     }
@@ -331,6 +297,28 @@ impl World {
             self.run(Millis(50));
         }
         self.now.since(start)
+    }
+
+    /// Runs until every other node sees `node` so, for at most `seconds`. Returns the elapsed time.
+    pub fn run_until_all_see(
+        &mut self,
+        seconds: u64,
+        node: u64,
+        generation: u64,
+        state: NodeState,
+    ) -> Millis {
+        let what = format!("{node}#{generation} is {state} everywhere");
+        self.run_until(Millis::from_secs(seconds), &what, |world| {
+            world.everybody_sees(node, generation, state)
+        })
+    }
+
+    /// Cuts `node` off from all others, in both directions.
+    pub fn isolate(&mut self, node: u64) {
+        let node = NodeId(node);
+        for &other in self.processes.keys().filter(|other| **other != node) {
+            self.cut.extend([(node, other), (other, node)]);
+        }
     }
 
     /// Returns the distinct (generation, state) pairs that the other running nodes see for `node`.
@@ -362,21 +350,21 @@ impl World {
         })
     }
 
-    fn deliver(&mut self, event: Event) {
-        let Some(process) = self.processes.get_mut(&event.to.node) else {
+    fn deliver(&mut self, order: u64, to: NodeIdentity, delivery: Delivery) {
+        let Some(process) = self.processes.get_mut(&to.node) else {
             return;
         };
-        if process.identity != event.to {
+        if process.identity != to {
             return;
         }
         if process.paused_until > self.now {
             // Use the worst order after a pause: overdue timers fire before queued messages arrive.
-            let is_timer = matches!(event.delivery, Delivery::Input(Input::Timer(_)));
+            let is_timer = matches!(delivery, Delivery::Input(Input::Timer(_)));
             let due = process.paused_until + Millis(if is_timer { 0 } else { 50 });
-            self.queue.push(Reverse(Event { due, ..event }));
+            self.queue.insert((due, order), (to, delivery));
             return;
         }
-        let input = match event.delivery {
+        let input = match delivery {
             Delivery::Input(input) => input,
             Delivery::Call { from, body } => {
                 self.order += 1;
@@ -394,7 +382,7 @@ impl World {
             self.recent_messages.truncate(RECENT_MESSAGES_MAX);
             self.recent_messages.push_front(input.clone());
         }
-        self.input(event.to.node.0, input);
+        self.input(to.node.0, input);
     }
 
     fn perform(&mut self, node: NodeId, effects: Vec<MeshEffect>) {
@@ -512,13 +500,8 @@ impl World {
 
     fn push(&mut self, after: Millis, to: NodeIdentity, delivery: Delivery) {
         self.order += 1;
-        let due = self.now + after;
-        self.queue.push(Reverse(Event {
-            due,
-            order: self.order,
-            to,
-            delivery,
-        }));
+        self.queue
+            .insert((self.now + after, self.order), (to, delivery));
     }
 
     fn record_effect(&mut self, node: NodeId, effect: &MeshEffect) {
