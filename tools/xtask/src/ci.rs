@@ -42,7 +42,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     // `cargo test` leaves these out, because burn is slow to build.
     step("burn on the CPU");
     let test = "test --locked --profile burn-check -p riftmesh-learning --features burn-cpu --lib --test suite -- burn";
-    shell::run(root, "cargo", &words(test), &[], "")
+    shell::cargo(root, test, &[])
 }
 
 /// Runs clippy and rustdoc with the comma-separated `features`, and with warnings denied.
@@ -54,18 +54,14 @@ pub fn lint(root: &Path, features: &str) -> anyhow::Result<()> {
     }
     let packages = format!("--locked --workspace --features={features}");
     let clippy = format!("check {packages} --all-targets");
-    shell::run(root, "cargo", &words(&clippy), LINT_VARIABLES, setup)
+    shell::cargo(root, &clippy, LINT_VARIABLES)
         .context("clippy failed; `cargo xtask lint` repeats it without the GPU features")?;
 
     // With the examples, cargo resolves the same features as for clippy, and does not check the dependencies again.
     step("docs");
     let targets = "--lib --examples --bin riftmesh-bench --bin riftmesh-xtask";
     let docs = format!("doc {packages} {targets} --no-deps");
-    shell::run(root, "cargo", &words(&docs), LINT_VARIABLES, "")
-}
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
+    shell::cargo(root, &docs, LINT_VARIABLES)
 }
 
 /// Checks licences, bans and sources with `cargo-deny`. Skipped if it is not installed, because it is not part of the
@@ -75,8 +71,7 @@ fn deny(root: &Path) -> anyhow::Result<()> {
         eprintln!("skipped: cargo-deny is not installed (`cargo install --locked cargo-deny`)");
         return Ok(());
     }
-    let arguments = ["deny", "--offline", "check", "bans", "licenses", "sources"];
-    shell::run(root, "cargo", &arguments, &[], "")
+    shell::cargo(root, "deny --offline check bans licenses sources", &[])
 }
 
 fn step(name: &str) {

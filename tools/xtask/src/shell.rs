@@ -43,6 +43,17 @@ pub fn run(
     Ok(())
 }
 
+/// Runs cargo with the words of `line`.
+pub fn cargo(root: &Path, line: &str, environment: &[(&str, &str)]) -> anyhow::Result<()> {
+    run(
+        root,
+        "cargo",
+        &Vec::from_iter(line.split_whitespace()),
+        environment,
+        "",
+    )
+}
+
 /// Runs `program` and returns its stdout. Its stderr is inherited.
 pub fn capture(root: &Path, program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let line = format!("{program} {}", arguments.join(" "));

@@ -4,6 +4,8 @@ use std::path::Path;
 
 use crate::shell;
 
+const SIMULATION: &str = "test --locked -p riftmesh-tests --test simulation";
+
 #[derive(clap::Subcommand)]
 pub enum SoakSubject {
     /// Voters under simulated faults, one process per seed.
@@ -15,27 +17,15 @@ pub enum SoakSubject {
 }
 
 pub fn run(root: &Path, SoakSubject::Sim { options }: &SoakSubject) -> anyhow::Result<()> {
-    test(
-        root,
-        &format!(
-            "--profile soak --test simulation -- soak {}",
-            options.join(" ")
-        ),
-    )
+    let soak = format!("--profile soak -- soak {}", options.join(" "));
+    shell::cargo(root, &format!("{SIMULATION} {soak}"), &[])
 }
 
 /// Checks that the simulation detects each deliberate bug.
 pub fn mutants(root: &Path) -> anyhow::Result<()> {
-    test(root, "--features mutants --test simulation -- mutants")
-}
-
-fn test(root: &Path, options: &str) -> anyhow::Result<()> {
-    let line = format!("test --locked -p riftmesh-tests {options}");
-    shell::run(
+    shell::cargo(
         root,
-        "cargo",
-        &Vec::from_iter(line.split_whitespace()),
+        &format!("{SIMULATION} --features mutants -- mutants"),
         &[],
-        "",
     )
 }

@@ -33,9 +33,10 @@ impl Architecture {
     }
 
     fn tool(self, name: &str) -> String {
-        match self.is_native() {
-            true => name.to_owned(),
-            false => format!("{}-linux-gnu-{name}", self.gnu),
+        if self.is_native() {
+            name.to_owned()
+        } else {
+            format!("{}-linux-gnu-{name}", self.gnu)
         }
     }
 
@@ -75,19 +76,14 @@ pub fn build(root: &Path, only_native: bool) -> anyhow::Result<Vec<PathBuf>> {
         "the packages would name a revision that they are not; commit these first:\n{changes}"
     );
     let folder = root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
-    let cargo = ["build", "--locked", "--release", "--bin", "riftmesh"];
-    shell::run(root, "cargo", &cargo, &[], "")?;
+    let cargo = "build --locked --release --bin riftmesh";
+    shell::cargo(root, cargo, &[])?;
     let mut files = vec![folder.join("release/riftmesh")];
     for architecture in foreign {
         let target = architecture.target();
         let linker = format!("target.{target}.linker='{}'", architecture.tool("gcc"));
-        shell::run(
-            root,
-            "cargo",
-            &[&cargo[..], &["--target", &target, "--config", &linker]].concat(),
-            &[],
-            "",
-        )?;
+        let build = format!("{cargo} --target {target} --config {linker}");
+        shell::cargo(root, &build, &[])?;
         files.push(folder.join(target).join("release/riftmesh"));
     }
     Ok(files)

@@ -58,13 +58,7 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
         Some(binary) => std::path::absolute(binary)?,
         None => {
             let build = "build --locked --profile gpu-check --package riftmesh --features cuda,wgpu --target-dir target";
-            shell::run(
-                root,
-                "cargo",
-                &build.split(' ').collect::<Vec<_>>(),
-                &[],
-                "",
-            )?;
+            shell::cargo(root, build, &[])?;
             root.join("target/gpu-check/riftmesh")
         }
     };

@@ -135,13 +135,8 @@ pub fn kernels(
     capability: u32,
     device: &str,
 ) -> anyhow::Result<()> {
-    let program = behind_stand_in(
-        root,
-        binary,
-        scratch,
-        &format!("sm{capability}"),
-        capability,
-    )?;
+    let name = format!("sm{capability}");
+    let program = behind_stand_in(root, binary, scratch, &name, capability)?;
     inference(&program, device)?;
     training(&program, device)
 }

@@ -6,15 +6,13 @@ use std::fmt;
 /// The driver calls of one stream for one result: all since its previous read, and the waits that follow the read.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct StreamWork {
-    /// The kernels launched.
     pub launches: u64,
-    /// The convolutions and matrix products among them that have tensor-core instructions.
+    /// The convolutions and matrix products that have tensor-core instructions.
     pub tensor_core_products: u64,
-    /// The convolutions and matrix products among them that have none.
+    /// The convolutions and matrix products that have none.
     pub plain_products: u64,
     /// The bytes sent to the device.
     pub uploaded: u64,
-    /// The bytes of the largest upload.
     pub largest_upload: u64,
     /// The bytes read back.
     pub read: u64,

@@ -66,10 +66,8 @@ const UNBOUNDED: &str =
 const CLOCK: &str = "take a Millis or a Clock as an argument";
 const ENTROPY: &str = "take a Seed or a generator as an argument";
 
+/// Clippy denies more: see `Cargo.toml` and `clippy.toml`.
 const BANS: &[Ban] = &[
-    everywhere("todo!", "finish it, or leave the feature out"),
-    everywhere("unimplemented!", "finish it, or leave the feature out"),
-    everywhere("dbg!", "use tracing"),
     everywhere("unbounded_channel", UNBOUNDED),
     everywhere("mpsc::unbounded", UNBOUNDED),
     everywhere("flume::unbounded", UNBOUNDED),
@@ -81,12 +79,6 @@ const BANS: &[Ban] = &[
         "pass state by argument, or use std's LazyLock for constant tables",
     ),
     everywhere("thread_rng", ENTROPY),
-    Ban {
-        code: "SystemTime::now",
-        instead: CLOCK,
-        within: EVERYWHERE,
-        except: &["cluster/base/src/time.rs"],
-    },
     Ban {
         code: "env::var",
         instead: "settings come from the configuration, which alone reads the environment",
@@ -204,7 +196,7 @@ mod tests {
     #[test]
     fn exceptions_hold() {
         let tree = SourceTree::of(&[
-            ("cluster/base/src/time.rs", "fn f() { SystemTime::now() }"),
+            ("tests/src/operator.rs", "fn f() { BASE_LEVEL }"),
             (
                 "game/learning/src/a.rs",
                 "fn f(x: f32) { mpsc::channel(16) }",

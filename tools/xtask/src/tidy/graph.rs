@@ -5,124 +5,55 @@ use super::tokens::{find, pattern};
 use super::tree::SourceTree;
 
 /// Each member's folder without its group, and the members that it may depend on. A new edge needs an ADR.
-const EDGES: &[(&str, &[&str])] = &[
-    ("base", &[]),
-    ("userio", &["base"]),
-    ("rules", &["base"]),
-    ("rules/fuzz", &["rules"]),
-    ("search", &["base", "rules"]),
-    ("learning", &["base", "userio", "rules", "search"]),
-    ("play", &["base", "rules", "search", "learning"]),
-    ("site", &["base", "rules", "search", "learning", "play"]),
-    ("statemachine", &["base"]),
-    ("storage", &["base"]),
-    ("transport", &["base", "userio"]),
-    ("membership", &["base", "userio", "transport"]),
-    ("membership/fuzz", &["base", "membership"]),
-    ("raft", &["base", "statemachine", "storage", "transport"]),
-    ("tasks", &["base", "userio"]),
+const EDGES: &[(&str, &str)] = &[
+    ("base", ""),
+    ("userio", "base"),
+    ("rules", "base"),
+    ("rules/fuzz", "rules"),
+    ("search", "base rules"),
+    ("learning", "base userio rules search"),
+    ("play", "base rules search learning"),
+    ("site", "base rules search learning play"),
+    ("statemachine", "base"),
+    ("storage", "base"),
+    ("transport", "base userio"),
+    ("membership", "base userio transport"),
+    ("membership/fuzz", "base membership"),
+    ("raft", "base statemachine storage transport"),
+    ("tasks", "base userio"),
     // Every client program compiles these.
-    ("api", &["base", "userio", "statemachine"]),
-    (
-        "httpd",
-        &["api", "base", "userio", "statemachine", "transport"],
-    ),
+    ("api", "base userio statemachine"),
+    ("httpd", "api base userio statemachine transport"),
     // The cluster alone: it must not know the game.
     (
         "node",
-        &[
-            "api",
-            "httpd",
-            "base",
-            "userio",
-            "statemachine",
-            "storage",
-            "transport",
-            "membership",
-            "raft",
-            "tasks",
-        ],
+        "api httpd base userio statemachine storage transport membership raft tasks",
     ),
     (
         "selfplay",
-        &[
-            "api",
-            "httpd",
-            "node",
-            "base",
-            "userio",
-            "rules",
-            "search",
-            "learning",
-            "play",
-            "statemachine",
-            "transport",
-            "raft",
-        ],
+        "api httpd node base userio rules search learning play statemachine transport raft",
     ),
     (
         "",
-        &[
-            "api",
-            "httpd",
-            "node",
-            "selfplay",
-            "base",
-            "userio",
-            "rules",
-            "search",
-            "learning",
-            "statemachine",
-            "storage",
-            "transport",
-            "membership",
-            "raft",
-            "tasks",
-        ],
+        "api httpd node selfplay base userio rules search learning statemachine storage transport membership raft \
+         tasks",
     ),
     // A black-box test, which may share only the basic types.
-    ("jepsen", &["base"]),
+    ("jepsen", "base"),
     // Uses jepsen's faulty disk to test the log.
     (
         "tests",
-        &[
-            "jepsen",
-            "base",
-            "statemachine",
-            "storage",
-            "transport",
-            "membership",
-            "raft",
-        ],
+        "jepsen base statemachine storage transport membership raft",
     ),
     (
         "tests/fuzz",
-        &[
-            "api",
-            "base",
-            "learning",
-            "node",
-            "statemachine",
-            "tasks",
-            "userio",
-        ],
+        "api base learning node statemachine tasks userio",
     ),
     (
         "bench",
-        &[
-            "api",
-            "base",
-            "httpd",
-            "learning",
-            "node",
-            "raft",
-            "rules",
-            "statemachine",
-            "storage",
-            "transport",
-        ],
+        "api base httpd learning node raft rules statemachine storage transport",
     ),
-    ("xtask", &[]),
+    ("xtask", ""),
 ];
 
 /// Crates that take time, randomness and I/O as arguments.
@@ -164,10 +95,10 @@ pub fn crate_edges(tree: &SourceTree) -> Vec<Finding> {
             continue;
         }
         let message = match EDGES.iter().find(|(from, _)| *from == folder) {
-            Some((_, allowed)) if allowed.contains(&to) => continue,
+            Some((_, allowed)) if allowed.split(' ').any(|name| name == to) => continue,
             Some((_, allowed)) => format!(
                 "`{folder}` may not depend on `{to}` (only on: {}); imports go one way, see ARCHITECTURE.md",
-                allowed.join(", ")
+                allowed.replace(' ', ", ")
             ),
             None => format!(
                 "`{folder}` is not in the allowed crate graph; add it to tools/xtask/src/tidy/graph.rs"
@@ -274,9 +205,9 @@ mod tests {
     #[test]
     fn allowed_edges_are_acyclic() {
         for (i, (from, allowed)) in EDGES.iter().enumerate() {
-            for to in *allowed {
+            for to in allowed.split_whitespace() {
                 assert!(
-                    EDGES[..i].iter().any(|(name, _)| name == to),
+                    EDGES[..i].iter().any(|(name, _)| *name == to),
                     "{from} -> {to}"
                 );
             }
@@ -289,7 +220,7 @@ mod tests {
         let mut reached = vec!["node"];
         for (from, allowed) in EDGES.iter().rev() {
             if reached.contains(from) {
-                reached.extend_from_slice(allowed);
+                reached.extend(allowed.split_whitespace());
             }
         }
         for game in ["rules", "search", "learning", "play", "site", "selfplay"] {
