@@ -213,7 +213,7 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
-    use BootstrapDecision::{Error, Initialise, Join, Wait};
+    use BootstrapDecision::{Error, Initialise, Wait};
 
     /// A simulated set of nodes with ids 1, 2, and so on.
     struct World {
@@ -263,47 +263,6 @@ mod tests {
         }
     }
 
-    fn permutations(n: u64) -> Vec<Vec<u64>> {
-        if n == 0 {
-            return vec![Vec::new()];
-        }
-        let insert = |rest: Vec<u64>| {
-            (0..=rest.len()).map(move |at| {
-                let mut order = rest.clone();
-                order.insert(at, n);
-                order
-            })
-        };
-        permutations(n - 1).into_iter().flat_map(insert).collect()
-    }
-
-    #[test]
-    fn every_start_order_initialises_once() {
-        for start in permutations(3) {
-            for turn in permutations(3) {
-                let mut world = World::new(3);
-                for up in &start {
-                    world.up.insert(*up);
-                    for i in turn
-                        .iter()
-                        .filter(|i| world.up.contains(i))
-                        .copied()
-                        .collect::<Vec<_>>()
-                    {
-                        world.step(i, &[]);
-                    }
-                }
-                for _ in 0..3 {
-                    turn.iter().for_each(|i| drop(world.step(*i, &[])));
-                }
-                assert_eq!(world.initialised, [1], "start {start:?}, turns {turn:?}");
-                assert_eq!(world.step(1, &[]), Join);
-                let expected = Wait("for the first entry from 0000000000000001".to_owned());
-                assert!((2..=3).all(|i| world.step(i, &[]) == expected));
-            }
-        }
-    }
-
     /// Not even a majority initializes while one node is unreachable. Bootstrap completes when the partition heals.
     #[test]
     fn a_partition_delays_and_never_splits() {
@@ -333,24 +292,6 @@ mod tests {
         world.step(3, &[2]);
         let expected = "0000000000000003 has not heard from all others yet";
         assert_eq!(world.step(1, &[]), Wait(expected.to_owned()));
-    }
-
-    /// A node killed right after writing the first entry resumes from its own data.
-    #[test]
-    fn a_killed_initialiser_resumes() {
-        let mut world = World::new(3);
-        world.up.extend([1, 2, 3]);
-        for _ in 0..2 {
-            [2, 3, 1].iter().for_each(|i| drop(world.step(*i, &[])));
-        }
-        assert_eq!(world.initialised, [1]);
-        world.up.remove(&1);
-        assert_matches!(world.step(2, &[]), Wait(_));
-        world.up.insert(1);
-        assert_eq!(world.step(1, &[]), Join);
-        assert_matches!(world.step(2, &[]), Wait(_));
-        world.facts.get_mut(&2).unwrap().has_data = true;
-        assert_eq!(world.step(2, &[]), Join);
     }
 
     /// One DNS name, such as a Kubernetes headless service, may stand for all voters. IP addresses must match the

@@ -163,21 +163,18 @@ pub(crate) fn start(inner: &Arc<Inner>) {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_base::Millis;
+    use riftmesh_base::{Millis, NodeId};
 
     use super::*;
     use crate::settings::RaftTimings;
-    use crate::tests::cluster::{Group, SOON, submit, until};
+    use crate::tests::cluster::{Group, SOON, until, without_elections};
 
     /// Timings with election timeouts that never fire, even on a busy machine.
     fn without_timeouts(heartbeat: Millis) -> RaftTimings {
-        RaftTimings {
+        without_elections(RaftTimings {
             heartbeat,
-            election_min: Millis::from_secs(60),
-            election_max: Millis::from_secs(120),
-            quorum_loss_probe: Millis::from_secs(240),
             ..RaftTimings::default()
-        }
+        })
     }
 
     /// Late heartbeats alone do not show that the leader's process is gone.
@@ -191,7 +188,7 @@ mod tests {
             (metrics.current_leader == Some(leader)).then_some(metrics.vote)
         };
         let vote = until("it follows", follows).await;
-        group.isolate(leader);
+        group.network.isolate(NodeId(leader));
         let late = || follower.leader_age().filter(|age| *age > Millis(200));
         until("it hears nothing", late).await;
         assert!(!follower.misses(vote).await);
@@ -202,8 +199,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn failover_needs_a_second_voter_to_confirm() {
         let mut group = Group::of(3, without_timeouts(Millis::from_secs(1))).await;
-        let (index, _) = group.propose(submit(1, 10)).await;
-        group.all_agree_at(index).await;
+        group.commit().await;
         let leader = group.leader().await;
         let node = group.node(group.followers(leader)[0]).clone();
         // A zero heartbeat interval makes the leader look silent.

@@ -8,8 +8,7 @@ use tokio::time::Instant;
 
 use crate::error::MemberError;
 use crate::membership_write::{self, Change};
-use riftmesh_base::consensus::MemberOrder;
-use riftmesh_base::consensus::{MemberStatus, RaftRole, RaftStatus};
+use riftmesh_base::consensus::{MemberOrder, MemberStatus, RaftRole, RaftStatus};
 
 /// A leadership transfer target must lag by fewer entries than this.
 const TRANSFER_LAG_MAX: u64 = 100;
@@ -261,9 +260,10 @@ fn voter_removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberErr
         // Wait instead of refusing: a new leader has had no responses yet, and a recently active voter may only be
         // slow.
         let may_answer = |m: &&MemberStatus| m.contact_age.is_none() || is_responsive(m);
-        return match silent.iter().any(may_answer) {
-            true => Ok(Verdict::Wait(message)),
-            false => Err(MemberError::Refused(message)),
+        return if silent.iter().any(may_answer) {
+            Ok(Verdict::Wait(message))
+        } else {
+            Err(MemberError::Refused(message))
         };
     }
     if node == status.node {
@@ -326,7 +326,7 @@ pub(crate) fn transfer_target(
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::assert_matches;
     use std::time::Duration;
 
@@ -336,7 +336,7 @@ mod tests {
 
     const STEADY: Millis = Millis(10_000);
 
-    fn member(node: u64, voter: bool, lag: u64, age: u64) -> MemberStatus {
+    pub(crate) fn member(node: u64, voter: bool, lag: u64, age: u64) -> MemberStatus {
         MemberStatus {
             node: NodeId(node),
             address: format!("host{node}:7000"),
@@ -348,7 +348,7 @@ mod tests {
     }
 
     /// Returns the status of node 1 as the leader in term 3.
-    fn status(members: Vec<MemberStatus>) -> RaftStatus {
+    pub(crate) fn status(members: Vec<MemberStatus>) -> RaftStatus {
         RaftStatus {
             node: NodeId(1),
             role: RaftRole::Leader,

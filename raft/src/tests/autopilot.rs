@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use crate::autopilot::{
     AutopilotPolicy, AutopilotStep, Presence, SilenceTimers, VoterFact, next_step,
 };
-use riftmesh_base::consensus::MemberOrder;
-use riftmesh_base::consensus::{MemberStatus, RaftRole, RaftStatus};
+use crate::membership_rules::tests::{member, status};
+use riftmesh_base::consensus::{MemberOrder, RaftRole, RaftStatus};
 
 const POLICY: AutopilotPolicy = AutopilotPolicy {
     voters: None,
@@ -54,40 +54,13 @@ impl World {
     }
 
     fn status(&self) -> RaftStatus {
-        let member = |node: &u64, voter| MemberStatus {
-            node: NodeId(*node),
-            address: address(*node),
-            voter,
-            matched: Some(LogIndex(100)),
-            lag: Some(0),
-            contact_age: match self.gone.contains(node) || self.cut_off.contains(node) {
-                true => Some(Millis(60_000)),
-                false => Some(Millis(20)),
-            },
+        let member = |node: &u64, voter| {
+            let is_silent = self.gone.contains(node) || self.cut_off.contains(node);
+            member(*node, voter, 0, if is_silent { 60_000 } else { 20 })
         };
         let voters = self.voters.iter().map(|node| member(node, true));
         let learners = self.learners.iter().map(|node| member(node, false));
-        RaftStatus {
-            node: NodeId(1),
-            role: RaftRole::Leader,
-            epoch: 0,
-            term: Term(3),
-            leader: Some(NodeId(1)),
-            quorum_ack_age: Some(Millis(1)),
-            has_quorum: true,
-            initialised: true,
-            members: voters.chain(learners).collect(),
-            members_index: Some(LogIndex(9)),
-            joint: false,
-            last_log: Some(LogIndex(100)),
-            committed: Some(LogIndex(100)),
-            applied: Some(LogIndex(100)),
-            snapshot: None,
-            purged: None,
-            sync_p50_micros: 0,
-            sync_p99_micros: 0,
-            dead: None,
-        }
+        status(voters.chain(learners).collect())
     }
 
     fn facts(&self) -> Vec<VoterFact> {
@@ -95,9 +68,10 @@ impl World {
             node: NodeId(*node),
             address: address(*node),
             zone: zone.map(str::to_owned),
-            presence: match self.gone.contains(node) {
-                true => Presence::Gone,
-                false => Presence::Here,
+            presence: if self.gone.contains(node) {
+                Presence::Gone
+            } else {
+                Presence::Here
             },
             willing: !self.draining.contains(node),
         };
@@ -174,7 +148,7 @@ impl World {
 }
 
 fn address(node: u64) -> String {
-    format!("10.0.0.{node}:7000")
+    format!("host{node}:7000")
 }
 
 fn learn(node: u64) -> MemberOrder {
@@ -278,7 +252,7 @@ fn one_change_at_a_time() {
         world.step_of(&POLICY, &status, &world.facts())
     };
     assert_matches!(step(|s| s.joint = true), AutopilotStep::Wait(_));
-    let uncommitted = step(|s| s.members_index = Some(LogIndex(101)));
+    let uncommitted = step(|s| s.members_index = Some(LogIndex(5_001)));
     assert_matches!(uncommitted, AutopilotStep::Wait(_));
     let AutopilotStep::Wait(words) = step(|s| s.members[3].lag = Some(5_000)) else {
         panic!()

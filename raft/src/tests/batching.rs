@@ -1,50 +1,17 @@
 //! Tests of how commands are packed into entries.
 
 use std::assert_matches;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use riftmesh_base::NodeId;
-use riftmesh_storage::{LogEngine, LogHead, LogOp, MemoryLog, StorageError};
-use tokio::sync::Mutex;
-
-use super::cluster::{Group, SOON, address, submit, until};
-use crate::{ProposeError, RaftStore, RaftTimings};
-
-/// A log whose writes wait while the test holds the gate.
-#[derive(Default)]
-struct GatedLog {
-    log: MemoryLog,
-    gate: Mutex<()>,
-}
-
-impl LogEngine for GatedLog {
-    fn head(&self) -> Result<LogHead, StorageError> {
-        self.log.head()
-    }
-    fn write(&self, ops: &[LogOp]) -> Result<(), StorageError> {
-        drop(self.gate.blocking_lock());
-        self.log.write(ops)
-    }
-    fn read(&self, from: u64, to: u64, max: usize) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
-        self.log.read(from, to, max)
-    }
-}
+use super::cluster::{Group, SOON, TroubledLog, submit, until};
+use crate::{ProposeError, RaftTimings};
 
 /// Proposes `first` commands together, and three more one by one while their entry cannot commit. Returns how many
 /// entries after the first each of the three is.
 async fn entries_behind(first: usize) -> Vec<u64> {
-    let mut group = Group::empty(0, RaftTimings::default()).await;
-    let log = Arc::new(GatedLog::default());
-    let store = RaftStore {
-        log: log.clone(),
-        ..RaftStore::in_memory()
-    };
-    group.set_store(1, store);
-    group.start(1).await;
-    let voters = BTreeMap::from([(NodeId(1), address(1).to_string())]);
-    group.node(1).initialize(voters).await.unwrap();
+    let log = Arc::new(TroubledLog::default());
+    let group = Group::alone_on(log.clone()).await;
     let before = group.propose(submit(1, 1)).await.0;
     let propose = |count| {
         let (node, commands) = (group.node(1).clone(), vec![submit(1, 1); count]);
@@ -85,8 +52,7 @@ async fn a_lone_command_does_not_wait_for_another() {
 #[tokio::test]
 async fn a_deposed_leader_redirects_although_its_entry_is_undecided() {
     let group = Group::of(3, RaftTimings::patient()).await;
-    let (before, _) = group.propose(submit(1, 1)).await;
-    group.all_agree_at(before).await;
+    let before = group.commit().await;
     let old = group.leader().await;
     let node = group.node(old).clone();
     group.lose_entries(true);

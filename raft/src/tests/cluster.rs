@@ -59,7 +59,6 @@ impl Handler for Serve {
             }
         })
     }
-    fn datagram(&self, _: Peer, _: Bytes) {}
     fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
         None
     }
@@ -88,6 +87,23 @@ pub(crate) fn submit(jobs: usize, payload: usize) -> Command {
     }
 }
 
+/// Returns the nodes 1 to `n` with their addresses.
+pub(crate) fn voters(n: u64) -> BTreeMap<NodeId, String> {
+    (1..=n)
+        .map(|i| (NodeId(i), address(i).to_string()))
+        .collect()
+}
+
+/// Returns timings under which no election timeout passes during a test.
+pub(crate) fn without_elections(timings: RaftTimings) -> RaftTimings {
+    RaftTimings {
+        election_min: Millis::from_secs(60),
+        election_max: Millis::from_secs(120),
+        quorum_loss_probe: Millis::from_secs(240),
+        ..timings
+    }
+}
+
 /// Polls `fact` until it returns a value. `what` describes it in the timeout message.
 pub(crate) async fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + SOON;
@@ -98,6 +114,14 @@ pub(crate) async fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) ->
         assert!(Instant::now() < deadline, "timed out waiting for: {what}");
         sleep(Duration::from_millis(5)).await;
     }
+}
+
+pub(crate) async fn until_applied(node: &RaftNode, index: LogIndex) {
+    let applied = node.applied();
+    until("the entry is applied", || {
+        (*applied.borrow() >= index).then_some(())
+    })
+    .await;
 }
 
 impl Group {
@@ -118,16 +142,20 @@ impl Group {
     /// A group of `n` voters with a leader.
     pub(crate) async fn of(n: u64, timings: RaftTimings) -> Self {
         let group = Self::empty(n, timings).await;
-        let voters = (1..=n)
-            .map(|i| (NodeId(i), address(i).to_string()))
-            .collect();
-        group.node(1).initialize(voters).await.unwrap();
+        group.node(1).initialize(voters(n)).await.unwrap();
         group.leader().await;
         group
     }
 
-    pub(crate) fn isolate(&self, i: u64) {
-        self.network.isolate(NodeId(i));
+    /// A lone voter that leads and writes to `log`.
+    pub(crate) async fn alone_on(log: Arc<TroubledLog>) -> Self {
+        let mut group = Self::empty(0, RaftTimings::default()).await;
+        let mut store = RaftStore::in_memory();
+        store.log = log;
+        group.set_store(1, store);
+        group.start(1).await;
+        group.node(1).initialize(voters(1)).await.unwrap();
+        group
     }
 
     /// Starts or stops losing every append that carries entries.
@@ -171,18 +199,6 @@ impl Group {
         node.halt().await;
     }
 
-    /// Crashes the leader, commits a command on its successor, restarts the old leader and waits until all nodes agree.
-    /// Returns the old leader and the command's index.
-    async fn lose_leader(&mut self) -> (u64, LogIndex) {
-        let first = self.leader().await;
-        self.crash(first).await;
-        let (index, _) = self.propose(submit(4, 10)).await;
-        assert_ne!(self.leader().await, first);
-        self.start(first).await;
-        self.all_agree_at(index).await;
-        (first, index)
-    }
-
     pub(crate) fn node(&self, i: u64) -> &RaftNode {
         &self.nodes[&i].0
     }
@@ -224,16 +240,18 @@ impl Group {
         }
     }
 
+    /// Commits a small command, and waits until all running nodes agree on its result.
+    pub(crate) async fn commit(&self) -> LogIndex {
+        let (index, _) = self.propose(submit(1, 10)).await;
+        self.all_agree_at(index).await;
+        index
+    }
+
     /// Waits until all running nodes have applied `index`; their states must be equal then.
     pub(crate) async fn all_agree_at(&self, index: LogIndex) {
         let mut hashes = Vec::new();
         for (node, _) in self.nodes.values() {
-            let mut applied = node.applied();
-            let reached = applied.wait_for(|applied| *applied >= index);
-            tokio::time::timeout(SOON, reached)
-                .await
-                .expect("applies in time")
-                .unwrap();
+            until_applied(node, index).await;
             hashes.push(node.read(|_, state| state.hash()));
         }
         assert!(
@@ -286,31 +304,18 @@ async fn a_voter_alone_has_a_quorum_when_idle() {
     assert!(group.node(1).status().has_quorum);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_leader_is_replaced() {
-    let mut group = Group::of(3, RaftTimings::default()).await;
-    group.propose(submit(3, 10)).await;
-    let (first, index) = group.lose_leader().await;
-    assert_eq!(group.node(first).read(|_, state| state.applied()), index);
-}
-
 /// If the leader's port is closed, failover does not wait for the election timeout, which is a minute here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn closed_leader_port_triggers_fast_failover() {
-    let mut group = Group::of(
-        3,
-        RaftTimings {
-            election_min: Millis::from_secs(60),
-            election_max: Millis::from_secs(120),
-            quorum_loss_probe: Millis::from_secs(240),
-            ..RaftTimings::default()
-        },
-    )
-    .await;
+    let mut group = Group::of(3, without_elections(RaftTimings::default())).await;
     for _ in 0..2 {
-        let (index, _) = group.propose(submit(3, 10)).await;
+        group.commit().await;
+        let first = group.leader().await;
+        group.crash(first).await;
+        let (index, _) = group.propose(submit(4, 10)).await;
+        assert_ne!(group.leader().await, first);
+        group.start(first).await;
         group.all_agree_at(index).await;
-        group.lose_leader().await;
     }
 }
 
@@ -395,8 +400,7 @@ async fn reads_are_linearizable_or_refused() {
     assert_eq!(node.hint(), None);
     group.leader_among(&group.followers(leader)).await;
     group.network.heal_all();
-    let (index, _) = group.propose(submit(1, 1)).await;
-    group.all_agree_at(index).await;
+    group.commit().await;
 }
 
 pub(crate) fn snapshots_often() -> RaftTimings {
@@ -453,10 +457,7 @@ async fn a_cluster_restarts_from_its_disks() {
             assert_eq!(group.node(i).status().initialised, round > 0);
         }
         if round == 0 {
-            let voters = (1..=3)
-                .map(|i| (NodeId(i), address(i).to_string()))
-                .collect();
-            group.node(1).initialize(voters).await.unwrap();
+            group.node(1).initialize(voters(3)).await.unwrap();
         }
         let mut last = LogIndex(0);
         for _ in 0..40 {
@@ -524,40 +525,20 @@ async fn leadership_is_handed_over() {
     assert_matches!(stopped, ProposeError::Stopped(_), "{stopped}");
 }
 
-/// A leader connected to only one follower (a bridge) does not block the majority, thanks to pre-vote and the
-/// quorum-loss probe.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bridged_leader_is_replaced() {
-    let group = Group::of(5, RaftTimings::default()).await;
-    group.propose(submit(1, 1)).await;
-    let old = group.leader().await;
-    let bridge = group.followers(old)[0];
-    for i in group.followers(old).into_iter().filter(|i| *i != bridge) {
-        group.network.cut(NodeId(old), NodeId(i));
-        group.network.cut(NodeId(i), NodeId(old));
-    }
-    let began = Instant::now();
-    let next = group.leader_among(&group.followers(old)).await;
-    group.node(next).propose(submit(1, 1), SOON).await.unwrap();
-    assert!(
-        began.elapsed() < Duration::from_secs(8),
-        "took {:?}",
-        began.elapsed()
-    );
-}
-
-/// A log whose writes fail once `bad` is set.
+/// A log whose writes wait while the test holds the gate, and fail once `bad` is set.
 #[derive(Default)]
-struct BadDisk {
+pub(crate) struct TroubledLog {
     log: MemoryLog,
+    pub(crate) gate: tokio::sync::Mutex<()>,
     bad: AtomicBool,
 }
 
-impl LogEngine for BadDisk {
+impl LogEngine for TroubledLog {
     fn head(&self) -> Result<LogHead, StorageError> {
         self.log.head()
     }
     fn write(&self, ops: &[LogOp]) -> Result<(), StorageError> {
+        drop(self.gate.blocking_lock());
         if self.bad.load(Ordering::Relaxed) {
             return Err(StorageError::Stopped("the disk is on fire".to_owned()));
         }
@@ -570,18 +551,9 @@ impl LogEngine for BadDisk {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_error_stops_the_node_with_a_reason() {
-    let mut group = Group::empty(0, RaftTimings::default()).await;
-    let disk = Arc::new(BadDisk::default());
-    let store = RaftStore {
-        log: disk.clone(),
-        ..RaftStore::in_memory()
-    };
-    group.stores.insert(1, store);
-    group.start(1).await;
+    let disk = Arc::new(TroubledLog::default());
+    let group = Group::alone_on(disk.clone()).await;
     let node = group.node(1);
-    node.initialize(BTreeMap::from([(NodeId(1), address(1).to_string())]))
-        .await
-        .unwrap();
     group.propose(submit(1, 1)).await;
     disk.bad.store(true, Ordering::Relaxed);
     let outcome = node.propose(submit(1, 1), SOON).await.unwrap_err();

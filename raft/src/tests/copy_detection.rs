@@ -25,8 +25,7 @@ async fn a_directory_from_a_backup_does_not_vote() {
     };
     group.crash(victim).await;
     group.start(victim).await;
-    let (index, _) = group.propose(submit(1, 10)).await;
-    group.all_agree_at(index).await;
+    group.commit().await;
     group.crash(victim).await;
     group.set_store(victim, backup);
     group.start(victim).await;
@@ -46,24 +45,15 @@ async fn copied_files_vote_only_after_both_other_voters_accept_them() {
     let mut group = Group::of(3, RaftTimings::default()).await;
     let copy_files = async |group: &mut Group| {
         group.crash(1).await;
-        let lives = group.store(1).lives.copy_files();
-        group.set_store(
-            1,
-            RaftStore {
-                lives,
-                ..group.store(1)
-            },
-        );
+        let mut store = group.store(1);
+        store.lives = store.lives.copy_files();
+        group.set_store(1, store);
         group.start(1).await;
     };
-    let commit = async |group: &Group| {
-        let (index, _) = group.propose(submit(1, 10)).await;
-        group.all_agree_at(index).await;
-    };
-    commit(&group).await;
+    group.commit().await;
     // An in-memory store has no creation time until it is copied once.
     copy_files(&mut group).await;
-    commit(&group).await;
+    group.commit().await;
 
     group.crash(3).await;
     copy_files(&mut group).await;
@@ -78,7 +68,7 @@ async fn copied_files_vote_only_after_both_other_voters_accept_them() {
         );
     }
     group.start(3).await;
-    commit(&group).await;
+    group.commit().await;
     assert!(!group.store(1).lives.is_relocated());
 }
 
@@ -93,16 +83,14 @@ async fn restarted_voter_is_not_taken_for_a_copy() {
         for i in 1..=3 {
             group.start(i).await;
         }
-        let (index, _) = group.propose(submit(1, 10)).await;
-        group.all_agree_at(index).await;
+        group.commit().await;
     }
     let alone = group.followers(group.leader().await)[0];
     for _ in 0..5 {
         group.crash(alone).await;
         group.start(alone).await;
     }
-    let (index, _) = group.propose(submit(1, 10)).await;
-    group.all_agree_at(index).await;
+    group.commit().await;
 }
 
 /// After a split brain, the losing side must not continue the other side's log on top of its own state.

@@ -2,8 +2,8 @@
 
 use std::assert_matches;
 
+use riftmesh_base::NodeId;
 use riftmesh_base::consensus::MemberOrder;
-use riftmesh_base::{LogIndex, NodeId};
 
 use crate::append_ordering::Append;
 use crate::members::MemberProgress;
@@ -53,8 +53,7 @@ async fn a_follower_refuses_the_commit_index_of_a_later_term() {
 #[tokio::test]
 async fn a_new_leader_changes_members_only_after_committing_an_entry_of_its_term() {
     let group = Group::of(3, RaftTimings::patient()).await;
-    let (index, _): (LogIndex, _) = group.propose(submit(1, 10)).await;
-    group.all_agree_at(index).await;
+    group.commit().await;
     let old = group.leader().await;
     let new = group.followers(old)[0];
     group.lose_entries(true);

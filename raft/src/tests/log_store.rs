@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::{EntryPayload, LogId, StorageError};
+use openraft::{EntryPayload, StorageError};
 use riftmesh_base::Millis;
 use riftmesh_statemachine::Batch;
 use riftmesh_storage::{LogEngine, SegmentLog, SledLog};
@@ -14,6 +14,7 @@ use crate::applier::Applier;
 use crate::disk::Disk;
 use crate::log_store::LogStore;
 use crate::settings::RaftStore;
+use crate::tests::malformed_requests::id;
 use crate::types::{Entry, Payload, TypeConfig, Vote};
 
 fn stores(store: RaftStore) -> (LogStore, Applier) {
@@ -85,16 +86,6 @@ fn engines() -> [(tempfile::TempDir, Opener); 2] {
         (dir(), |path| Arc::new(SledLog::open(path).unwrap())),
         (dir(), |path| Arc::new(SegmentLog::open(path).unwrap())),
     ]
-}
-
-fn id(index: u64) -> LogId<openraft::impls::leader_id_adv::LeaderId<u64, u64>> {
-    LogId::new(
-        openraft::impls::leader_id_adv::LeaderId {
-            term: 1,
-            node_id: 1,
-        },
-        index,
-    )
 }
 
 fn entry(index: u64, bytes: usize) -> Entry {

@@ -2,13 +2,13 @@
 
 use std::assert_matches;
 
-use riftmesh_base::{Millis, NodeId};
+use riftmesh_base::NodeId;
 use riftmesh_storage::{LogHead, LogOp};
 use tokio::time::timeout;
 
 use crate::error::OpenError;
 use crate::settings::{RaftStore, RaftTimings};
-use crate::tests::cluster::{Group, SOON, submit, until};
+use crate::tests::cluster::{Group, SOON, submit, until, without_elections};
 
 /// Rolls a log back to an earlier head without its voter knowing.
 fn roll_back(store: &RaftStore, to: LogHead) {
@@ -21,8 +21,7 @@ fn roll_back(store: &RaftStore, to: LogHead) {
 /// Commits an entry and waits until `follower` has applied and acknowledged it. Applying alone is not enough, because a
 /// follower can apply an entry that its disk thread has yet to write.
 async fn replicate_to(group: &Group, leader: u64, follower: u64) {
-    let (index, _) = group.propose(submit(1, 10)).await;
-    group.all_agree_at(index).await;
+    let index = group.commit().await;
     until("the follower's ack", || {
         let mut members = group.node(leader).status().members.into_iter();
         members.find(|member| member.node == NodeId(follower) && member.matched >= Some(index))
@@ -35,12 +34,7 @@ async fn replicate_to(group: &Group, leader: u64, follower: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_that_lost_acked_entries_stops_permanently() {
     // Only the leader that received the ack can detect the loss, so it must stay leader even on a busy machine.
-    let timings = RaftTimings {
-        election_min: Millis::from_secs(5),
-        election_max: Millis::from_secs(10),
-        quorum_loss_probe: Millis::from_secs(20),
-        ..RaftTimings::default()
-    };
+    let timings = without_elections(RaftTimings::default());
     let mut group = Group::of(3, timings).await;
     let leader = group.leader().await;
     let victim = group.followers(leader)[0];

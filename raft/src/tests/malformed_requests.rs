@@ -232,8 +232,7 @@ async fn corrupt_requests_from_a_non_member_are_rejected() {
         }
         group.propose(submit(1, 10)).await;
     }
-    let (last, _) = group.propose(submit(1, 10)).await;
-    group.all_agree_at(last).await;
+    group.commit().await;
     assert_eq!(group.node(victim).status().dead, None);
 }
 

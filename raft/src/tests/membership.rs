@@ -10,6 +10,7 @@ use riftmesh_base::{FencingToken, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::{Body, Command, Reply};
+use riftmesh_storage::SavedSnapshot;
 use tokio::time::{Instant, sleep};
 
 use crate::epoch;
@@ -18,7 +19,7 @@ use crate::inspect;
 use crate::members::MemberProgress;
 use crate::recovery;
 use crate::settings::{RaftStore, RaftTimings};
-use crate::tests::cluster::{Group, SOON, address, submit, until};
+use crate::tests::cluster::{Group, SOON, address, submit, until, until_applied, voters};
 use crate::types::Address;
 use crate::wire::{Envelope, Request};
 use riftmesh_base::consensus::{MemberOrder, RaftRole};
@@ -34,11 +35,8 @@ fn timings() -> RaftTimings {
 /// Starts nodes 1 to 4, with 1 to 3 as voters.
 async fn three_of_four() -> Group {
     let group = Group::empty(4, timings()).await;
-    let voters: BTreeMap<_, _> = (1..=3)
-        .map(|i| (NodeId(i), address(i).to_string()))
-        .collect();
-    group.node(1).initialize(voters.clone()).await.unwrap();
-    let again = group.node(1).initialize(voters).await.unwrap_err();
+    group.node(1).initialize(voters(3)).await.unwrap();
+    let again = group.node(1).initialize(voters(3)).await.unwrap_err();
     assert_matches!(again, MemberError::Refused(reason) if reason.contains("has data"));
     group.leader_among(&[1, 2, 3]).await;
     group
@@ -76,6 +74,15 @@ async fn run_order_among(group: &Group, ids: &[u64], order: MemberOrder) -> Vec<
         assert!(Instant::now() < deadline, "{order:?}: {waits:?}");
         sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Restores `saved` on the new node 5, starts it, and returns the snapshot's index.
+async fn restore_on_5(group: &mut Group, saved: &SavedSnapshot) -> LogIndex {
+    let (store, own) = (RaftStore::in_memory(), address(5).to_string());
+    let restored = recovery::restore(&store, saved, 0, NodeId(5), own, 7, Millis(0));
+    group.set_store(5, store);
+    group.start(5).await;
+    restored.unwrap()
 }
 
 fn voters_of(group: &Group, i: u64) -> Vec<u64> {
@@ -152,7 +159,7 @@ async fn order_with_stale_membership_index_is_rejected() {
 async fn deposed_leader_does_not_report_an_order_done() {
     let group = three_of_four().await;
     let old = group.leader().await;
-    group.isolate(old);
+    group.network.isolate(NodeId(old));
     let others: Vec<u64> = (1..=3).filter(|i| *i != old).collect();
     run_order_among(&group, &others, remove(old)).await;
     assert!(voters_of(&group, old).contains(&old), "it has not heard");
@@ -199,11 +206,9 @@ async fn a_new_leader_finishes_a_joint_change() {
 async fn forced_recovery_fences_off_the_lost_voters() {
     let mut group = three_of_four().await;
     let (index, _) = group.propose(submit(5, 10)).await;
-    until("all three have it", || {
-        let have = |i| *group.node(i).applied().borrow() >= index;
-        (1..=3).all(have).then_some(())
-    })
-    .await;
+    for i in 1..=3 {
+        until_applied(group.node(i), index).await;
+    }
     let jobs = group.node(1).read(|_, state| state.summary().jobs);
     for i in 1..=3 {
         group.crash(i).await;
@@ -213,8 +218,7 @@ async fn forced_recovery_fences_off_the_lost_voters() {
     assert_eq!(before.voters.len(), 3);
     assert!(before.last >= index, "{before:?}");
     let after = recovery::recover(&store, NodeId(1), address(1).to_string(), 7, Millis(0)).unwrap();
-    let alone = BTreeMap::from([(NodeId(1), address(1).to_string())]);
-    assert_eq!((epoch::count(after.epoch), after.voters), (1, alone));
+    assert_eq!((epoch::count(after.epoch), after.voters), (1, voters(1)));
 
     group.start(1).await;
     assert_eq!(group.leader_among(&[1]).await, 1);
@@ -256,15 +260,8 @@ async fn forced_recovery_fences_off_the_lost_voters() {
             .read(|_, state| state.jobs_in(JobPhase::Ready)),
         6
     );
-    let again = recovery::restore(
-        &store,
-        &store.snapshots.load().unwrap().unwrap(),
-        1,
-        NodeId(9),
-        String::new(),
-        7,
-        Millis(0),
-    );
+    let saved = store.snapshots.load().unwrap().unwrap();
+    let again = recovery::restore(&store, &saved, 1, NodeId(9), String::new(), 7, Millis(0));
     assert_eq!(again, Err(RecoverError::NotEmpty));
 }
 
@@ -273,8 +270,7 @@ async fn forced_recovery_fences_off_the_lost_voters() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_recoveries_of_one_cluster_do_not_mix() {
     let mut group = Group::of(3, timings()).await;
-    let (index, _) = group.propose(submit(5, 10)).await;
-    group.all_agree_at(index).await;
+    group.commit().await;
     for i in 1..=3 {
         group.crash(i).await;
     }
@@ -305,11 +301,9 @@ async fn a_snapshot_is_restored_into_an_empty_store() {
     let mut group = three_of_four().await;
     // Move past the first term, as nearly every real snapshot has.
     let (before, _) = group.propose(submit(5, 9)).await;
-    until("all three have it", || {
-        let have = |i| *group.node(i).applied().borrow() >= before;
-        (1..=3).all(have).then_some(())
-    })
-    .await;
+    for i in 1..=3 {
+        until_applied(group.node(i), before).await;
+    }
     let first = group.leader().await;
     group.node(first).transfer_leader(None, SOON).await.unwrap();
     group.propose(submit(6, 1)).await;
@@ -325,19 +319,7 @@ async fn a_snapshot_is_restored_into_an_empty_store() {
     for i in 1..=4 {
         group.crash(i).await;
     }
-    let store = RaftStore::in_memory();
-    let restored = recovery::restore(
-        &store,
-        &saved,
-        0,
-        NodeId(5),
-        address(5).to_string(),
-        7,
-        Millis(0),
-    );
-    assert_eq!(restored, Ok(index));
-    group.set_store(5, store);
-    group.start(5).await;
+    assert_eq!(restore_on_5(&mut group, &saved).await, index);
     assert_eq!(group.leader_among(&[5]).await, 5);
     assert_eq!(group.node(5).read(|_, state| state.summary().jobs), jobs);
     let (index, _) = group.node(5).propose(submit(1, 1), SOON).await.unwrap();
@@ -345,10 +327,7 @@ async fn a_snapshot_is_restored_into_an_empty_store() {
     group.crash(5).await;
     group.start(5).await;
     assert_eq!(group.leader_among(&[5]).await, 5);
-    until("it has what it acknowledged", || {
-        (*group.node(5).applied().borrow() >= index).then_some(())
-    })
-    .await;
+    until_applied(group.node(5), index).await;
     group.set_store(4, RaftStore::in_memory());
     group.start(4).await;
     run_order_among(&group, &[5], add_voter(4)).await;
@@ -398,19 +377,7 @@ async fn tokens_rise_over_a_recovery_and_a_restored_backup() {
     assert!(recovered > before, "{recovered} after {before}");
     group.crash(survivor).await;
 
-    let store = RaftStore::in_memory();
-    recovery::restore(
-        &store,
-        &backup,
-        0,
-        NodeId(5),
-        address(5).to_string(),
-        7,
-        Millis(0),
-    )
-    .unwrap();
-    group.set_store(5, store);
-    group.start(5).await;
+    restore_on_5(&mut group, &backup).await;
     let restored = locked(&group, "restored").await;
     assert!(restored > before, "{restored} after {before}");
 }

@@ -18,7 +18,9 @@ use crate::network::PART_BYTES;
 use crate::node::RaftNode;
 use crate::recovery;
 use crate::settings::{RaftSettings, RaftStore, RaftTimings};
-use crate::tests::cluster::{Group, SOON, address, snapshots_often, submit, until};
+use crate::tests::cluster::{
+    Group, SOON, address, snapshots_often, submit, until, until_applied, without_elections,
+};
 use crate::tests::malformed_requests::{answer, append, member, member_with, message, request};
 use crate::types::Vote;
 use crate::wire::{Appended, Request, Response, read_request};
@@ -63,7 +65,6 @@ impl Handler for FlakyFollower {
         }
         Box::pin(self.node.handle(from.node, request))
     }
-    fn datagram(&self, _: Peer, _: Bytes) {}
     fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
         None
     }
@@ -73,12 +74,7 @@ impl Handler for FlakyFollower {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_snapshot_transfer_resumes() {
     // Prevent elections, so that one leader sends the whole snapshot.
-    let timings = RaftTimings {
-        election_min: Millis::from_secs(60),
-        election_max: Millis::from_secs(120),
-        quorum_loss_probe: Millis::from_secs(240),
-        ..snapshots_often()
-    };
+    let timings = without_elections(snapshots_often());
     let mut group = Group::of(3, timings).await;
     let leader = group.leader().await;
     let away = group.followers(leader)[0];
@@ -114,12 +110,7 @@ async fn interrupted_snapshot_transfer_resumes() {
     .await;
     let link = group.network.link(NodeId(away), address(away));
     link.serve(flaky.clone());
-    let mut applied = node.applied();
-    let caught_up = applied.wait_for(|applied| *applied >= last);
-    tokio::time::timeout(SOON, caught_up)
-        .await
-        .expect("it catches up")
-        .unwrap();
+    until_applied(&node, last).await;
 
     let (before, after) = (flaky.parts(false), flaky.parts(true));
     assert_eq!(before.iter().max(), Some(&(BREAK_AT - PART_BYTES as u64)));
@@ -143,9 +134,7 @@ async fn late_snapshot_keeps_newer_entries() {
     send(Request::Append(append(7..11))).await;
     let image = send(request("snapshot")).await;
     assert_matches!(image, Response::Installed(_));
-    let mut applied = node.applied();
-    let covered = applied.wait_for(|applied| *applied >= LogIndex(9));
-    tokio::time::timeout(SOON, covered).await.unwrap().unwrap();
+    until_applied(&node, LogIndex(9)).await;
     let more = send(Request::Append(append(11..12))).await;
     assert_matches!(more, Response::Append(Appended::Success));
 }
