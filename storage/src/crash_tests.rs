@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-use crate::log::{LogEngine, LogOp, PurgePoint};
-use crate::log_suite::Model;
+use crate::log::{LogEngine, LogOp};
+use crate::log_suite::{Model, append, purge};
 use crate::segments::SegmentLog;
 use crate::sled_log::SledLog;
 use crate::writer::LogWriter;
@@ -47,7 +47,7 @@ fn small_writes_keep_the_length_of_the_files() {
         let dir = tempfile::tempdir().unwrap();
         let length_after = |log: &dyn LogEngine, index| -> u64 {
             let bytes = vec![7; 100];
-            log.write(&[LogOp::Append { index, bytes }]).unwrap();
+            log.write(&[append(index, bytes)]).unwrap();
             let files = fs::read_dir(dir.path()).unwrap();
             let lengths = files.map(|file| file.unwrap().metadata().unwrap().len());
             lengths.sum()
@@ -73,26 +73,17 @@ fn stops_after_any_write(open: Open) {
     let dir = tempfile::tempdir().unwrap();
     let live = dir.path().join("log");
     let engine = open(&live);
-    let append = |index: u64| LogOp::Append {
-        index,
-        bytes: format!("entry {index}").into_bytes(),
-    };
-    let mut writes: Vec<Vec<LogOp>> = (1..=12).map(|index| vec![append(index)]).collect();
+    let entry = |index: u64| append(index, format!("entry {index}"));
+    let mut writes: Vec<Vec<LogOp>> = (1..=12).map(|index| vec![entry(index)]).collect();
     writes.push(vec![
         LogOp::Vote(b"term 2".to_vec()),
         LogOp::TruncateFrom(9),
-        append(9),
+        entry(9),
     ]);
-    writes.push(vec![LogOp::Purge(PurgePoint {
-        index: 5,
-        mark: b"five".to_vec(),
-    })]);
-    writes.push(vec![append(10), LogOp::Committed(b"ten".to_vec())]);
-    writes.push(vec![LogOp::Purge(PurgePoint {
-        index: 20,
-        mark: b"twenty".to_vec(),
-    })]);
-    writes.push(vec![append(21)]);
+    writes.push(vec![purge(5, "five")]);
+    writes.push(vec![entry(10), LogOp::Committed(b"ten".to_vec())]);
+    writes.push(vec![purge(20, "twenty")]);
+    writes.push(vec![entry(21)]);
     for (i, ops) in writes.iter().enumerate() {
         engine.write(ops).unwrap();
         let image = dir.path().join(format!("image{i}"));
@@ -125,13 +116,9 @@ fn child_that_writes_until_it_is_killed() {
         for _ in 0..8 {
             index += 1;
             let bytes = index.to_be_bytes().repeat(40);
-            let mut ops = vec![LogOp::Append { index, bytes }];
+            let mut ops = vec![append(index, bytes)];
             if index.is_multiple_of(100) {
-                let mark = Vec::new();
-                ops.push(LogOp::Purge(PurgePoint {
-                    index: index - 50,
-                    mark,
-                }));
+                ops.push(purge(index - 50, ""));
             }
             let acked = acked.clone();
             let ack = Box::new(move |result: Result<(), _>| {

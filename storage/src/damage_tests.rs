@@ -10,8 +10,8 @@ use std::sync::Arc;
 use crate::crash_tests::copy_directory;
 use crate::error::StorageError;
 use crate::faulty_disk::TestRng;
-use crate::log::{LogEngine, LogOp, PurgePoint};
-use crate::log_suite::Model;
+use crate::log::{LogEngine, LogOp};
+use crate::log_suite::{Model, append, purge};
 use crate::segments::SegmentLog;
 use crate::sled_log::SledLog;
 
@@ -30,19 +30,13 @@ fn stopped_log(path: &Path, open: fn(&Path) -> Opened) -> Model {
     let log = open(path).unwrap();
     for batch in 0..60_u64 {
         let mut ops: Vec<LogOp> = (batch * 5 + 1..batch * 5 + 6)
-            .map(|index| LogOp::Append {
-                index,
-                bytes: index.to_be_bytes().repeat(30),
-            })
+            .map(|index| append(index, index.to_be_bytes().repeat(30)))
             .collect();
         if batch.is_multiple_of(20) {
             ops.push(LogOp::Vote(format!("term {batch}").into_bytes()));
         }
         if batch == 40 {
-            ops.push(LogOp::Purge(PurgePoint {
-                index: 50,
-                mark: b"fifty".to_vec(),
-            }));
+            ops.push(purge(50, "fifty"));
         }
         log.write(&ops).unwrap();
     }
@@ -139,10 +133,9 @@ fn sled_panic_on_corruption_becomes_an_error() {
     let log = sled(&live).unwrap();
     for index in 1..4_000_u64 {
         let bytes = vec![index as u8; 1_000];
-        let mut ops = vec![LogOp::Append { index, bytes }];
+        let mut ops = vec![append(index, bytes)];
         if index.is_multiple_of(500) {
-            let (index, mark) = (index - 300, Vec::new());
-            ops.push(LogOp::Purge(PurgePoint { index, mark }));
+            ops.push(purge(index - 300, ""));
         }
         log.write(&ops).unwrap();
     }

@@ -96,25 +96,21 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::log::PurgePoint;
-    use crate::log_suite::Model;
+
+    use crate::log_suite::{Model, append, purge};
 
     const KINDS: [LogKind; 2] = [LogKind::Sled, LogKind::Segments];
 
     fn filled(path: &Path, kind: LogKind) -> Model {
         let log = open_log(path, Some(kind)).unwrap();
-        let entry = |index| LogOp::Append {
-            index,
-            bytes: vec![index as u8; 1 << 20],
-        };
+        let entry = |index| append(index, vec![index as u8; 1 << 20]);
         for index in 1..=12 {
             log.write(&[entry(index)]).unwrap();
         }
-        let mark = b"three".to_vec();
         log.write(&[
             LogOp::Vote(b"term 2".to_vec()),
             LogOp::Committed(b"nine".to_vec()),
-            LogOp::Purge(PurgePoint { index: 3, mark }),
+            purge(3, "three"),
         ])
         .unwrap();
         Model::of(&*log)

@@ -57,11 +57,8 @@ enum Effect {
     Directory {
         path: PathBuf,
     },
-    Write {
-        inode: usize,
-        offset: usize,
-        bytes: Vec<u8>,
-    },
+    /// The inode, the offset and the bytes.
+    Write(usize, usize, Vec<u8>),
     SetLength {
         inode: usize,
         len: usize,
@@ -173,11 +170,7 @@ impl Content {
                 self.names.insert(path.clone(), *inode);
             }
             Effect::Directory { path } => drop(self.directories.insert(path.clone())),
-            Effect::Write {
-                inode,
-                offset,
-                bytes,
-            } => self.write(*inode, *offset, bytes),
+            Effect::Write(inode, offset, bytes) => self.write(*inode, *offset, bytes),
             Effect::SetLength { inode, len } => self.inodes[*inode].resize(*len, 0),
             Effect::Rename { from, to, inode } => {
                 // The new name may be durable although the old one never was.
@@ -191,12 +184,7 @@ impl Content {
 
     /// Applies a random subset of a write's sectors, some of them only partly.
     fn apply_some(&mut self, effect: &Effect, rng: &mut TestRng) {
-        let Effect::Write {
-            inode,
-            offset,
-            bytes,
-        } = effect
-        else {
+        let Effect::Write(inode, offset, bytes) = effect else {
             if rng.below(2) == 0 {
                 self.apply(effect);
             }
@@ -233,7 +221,7 @@ fn durable(trace: &[Effect]) -> Vec<bool> {
                 good: true,
             } => directories.insert(directory.clone()),
             Effect::SyncNames { good: false, .. } => false,
-            Effect::Write { inode, .. } | Effect::SetLength { inode, .. } => inodes.contains(inode),
+            Effect::Write(inode, ..) | Effect::SetLength { inode, .. } => inodes.contains(inode),
             Effect::Create { path, .. }
             | Effect::Directory { path }
             | Effect::Rename { to: path, .. }
@@ -267,7 +255,7 @@ impl FaultyDisk {
     /// Returns the length of effect `step - 1` if it is a write.
     pub fn written_before(&self, step: usize) -> Option<usize> {
         match self.world().trace.get(step.checked_sub(1)?)? {
-            Effect::Write { bytes, .. } => Some(bytes.len()),
+            Effect::Write(.., bytes) => Some(bytes.len()),
             _ => None,
         }
     }
@@ -293,24 +281,10 @@ impl FaultyDisk {
                 _ if durable[at] => content.apply(effect),
                 (PowerLoss::Unsynced, _) => {}
                 (PowerLoss::Some(_), _) => content.apply_some(effect, &mut rng),
-                (
-                    PowerLoss::Torn(cut),
-                    Effect::Write {
-                        inode,
-                        offset,
-                        bytes,
-                    },
-                ) if last => {
+                (PowerLoss::Torn(cut), Effect::Write(inode, offset, bytes)) if last => {
                     content.write(*inode, *offset, &bytes[..cut]);
                 }
-                (
-                    PowerLoss::Zeroed(cut),
-                    Effect::Write {
-                        inode,
-                        offset,
-                        bytes,
-                    },
-                ) if last => {
+                (PowerLoss::Zeroed(cut), Effect::Write(inode, offset, bytes)) if last => {
                     let mut torn = bytes.clone();
                     torn[cut..].fill(0);
                     content.write(*inode, *offset, &torn);
@@ -362,7 +336,7 @@ impl World {
     fn check_space(&mut self, effect: &Effect) -> io::Result<()> {
         let takes_space = matches!(
             effect,
-            Effect::Create { .. } | Effect::Directory { .. } | Effect::Write { .. }
+            Effect::Create { .. } | Effect::Directory { .. } | Effect::Write(..)
         );
         if takes_space && self.due(DiskFault::NoSpace) {
             self.full = true;
@@ -459,11 +433,7 @@ impl FileSystem for FaultyDisk {
             directory: path.to_owned(),
             good,
         })?;
-        if good {
-            Ok(())
-        } else {
-            Err(io::Error::other("the disk is broken"))
-        }
+        good.ok_or_else(|| io::Error::other("the disk is broken"))
     }
 
     fn modified(&self, path: &Path) -> io::Result<Millis> {
@@ -504,11 +474,8 @@ impl DiskFile for OpenFile {
             world.fault = None;
         }
         drop(world);
-        self.disk.act(Effect::Write {
-            inode: self.inode,
-            offset: offset as usize,
-            bytes: bytes[..len].to_vec(),
-        })?;
+        let write = Effect::Write(self.inode, offset as usize, bytes[..len].to_vec());
+        self.disk.act(write)?;
         if space_ends {
             self.disk.world().full = true;
         }
@@ -528,10 +495,6 @@ impl DiskFile for OpenFile {
             inode: self.inode,
             good,
         })?;
-        if good {
-            Ok(())
-        } else {
-            Err(io::Error::other("the disk is broken"))
-        }
+        good.ok_or_else(|| io::Error::other("the disk is broken"))
     }
 }

@@ -273,8 +273,10 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
+    use crate::engine_choice::open_log;
     use crate::format::DataDir;
-    use crate::log::{LogOp, PurgePoint};
+    use crate::log::LogOp;
+    use crate::log_suite::{append, purge};
     use crate::snapshots::SnapshotSlot as _;
 
     /// Every file below `path` with its bytes.
@@ -293,29 +295,15 @@ mod tests {
         found
     }
 
-    fn sled(path: &Path) -> Box<dyn LogEngine> {
-        Box::new(SledLog::open(path).unwrap())
-    }
-
-    fn segments(path: &Path) -> Box<dyn LogEngine> {
-        Box::new(SegmentLog::open(path).unwrap())
-    }
-
-    fn node_with_data(path: &Path, open: fn(&Path) -> Box<dyn LogEngine>) -> LogHead {
+    fn node_with_data(path: &Path, kind: LogKind) -> LogHead {
         let mut data = DataDir::open(path, || NodeId(7)).unwrap();
         data.join_cluster(ClusterId([1; 16])).unwrap();
-        let log = open(&data.raft().join(format::LOG));
+        let log = open_log(&data.raft().join(format::LOG), Some(kind)).unwrap();
         let mut ops: Vec<LogOp> = (1..=9)
-            .map(|index| LogOp::Append {
-                index,
-                bytes: vec![index as u8; index as usize],
-            })
+            .map(|index| append(index, vec![index as u8; index as usize]))
             .collect();
         ops.push(LogOp::Vote(b"term 2".to_vec()));
-        ops.push(LogOp::Purge(PurgePoint {
-            index: 4,
-            mark: b"four".to_vec(),
-        }));
+        ops.push(purge(4, "four"));
         log.write(&ops).unwrap();
         let slot = DiskSnapshots::open(&data.raft().join(format::SNAPSHOTS)).unwrap();
         slot.save(b"meta", b"image").unwrap();
@@ -324,13 +312,13 @@ mod tests {
 
     #[test]
     fn inspection_is_complete_and_read_only() {
-        check_inspection(sled, LogKind::Sled);
-        check_inspection(segments, LogKind::Segments);
+        check_inspection(LogKind::Sled);
+        check_inspection(LogKind::Segments);
     }
 
-    fn check_inspection(open: fn(&Path) -> Box<dyn LogEngine>, kind: LogKind) {
+    fn check_inspection(kind: LogKind) {
         let dir = tempfile::tempdir().unwrap();
-        let head = node_with_data(dir.path(), open);
+        let head = node_with_data(dir.path(), kind);
         let before = files(dir.path());
         let node = StoppedNode::open(dir.path()).unwrap();
         assert_eq!(
@@ -395,7 +383,7 @@ mod tests {
     #[test]
     fn damage_error_names_the_original_file() {
         let dir = tempfile::tempdir().unwrap();
-        node_with_data(dir.path(), segments);
+        node_with_data(dir.path(), LogKind::Segments);
         let snapshot = dir.path().join("raft/snapshots/snapshot");
         let mut bytes = fs::read(&snapshot).unwrap();
         *bytes.last_mut().unwrap() ^= 1;

@@ -39,6 +39,16 @@ fn segments() -> Reopen {
     })
 }
 
+pub fn append(index: u64, bytes: impl Into<Vec<u8>>) -> LogOp {
+    let bytes = bytes.into();
+    LogOp::Append { index, bytes }
+}
+
+pub fn purge(index: u64, mark: impl Into<Vec<u8>>) -> LogOp {
+    let mark = mark.into();
+    LogOp::Purge(PurgePoint { index, mark })
+}
+
 /// A simple reference model of a log's content.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Model {
@@ -123,17 +133,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 fn change(step: &Step, model: &Model) -> Option<LogOp> {
     let next = model.next();
     Some(match *step {
-        Step::Append(byte, len) => LogOp::Append {
-            index: next,
-            bytes: vec![byte; len],
-        },
+        Step::Append(byte, len) => append(next, vec![byte; len]),
         Step::Truncate(back) => LogOp::TruncateFrom(next.saturating_sub(back)),
         Step::Purge(ahead) => {
             let index = next.saturating_add_signed(ahead);
-            LogOp::Purge(PurgePoint {
-                index,
-                mark: index.to_string().into_bytes(),
-            })
+            purge(index, index.to_string().into_bytes())
         }
         Step::Vote(byte) => LogOp::Vote(vec![byte]),
         Step::Committed(byte) => LogOp::Committed(vec![byte]),
@@ -174,10 +178,7 @@ fn behaves_like_the_model(make: fn() -> Reopen, cases: u32) {
 
 fn refuses_misuse(make: fn() -> Reopen) {
     let engine = make()(None);
-    let append = |index, len| LogOp::Append {
-        index,
-        bytes: vec![1; len],
-    };
+    let append = |index, len| append(index, vec![1; len]);
     engine.write(&[append(5, 1), append(6, 1)]).unwrap();
     let before = engine.head().unwrap();
     for bad in [append(8, 1), append(6, 1), append(7, ENTRY_BYTES_MAX + 1)] {
@@ -191,11 +192,7 @@ fn refuses_misuse(make: fn() -> Reopen) {
         );
         assert_eq!(engine.head().unwrap(), before, "all or none");
     }
-    let point = PurgePoint {
-        index: 9,
-        mark: Vec::new(),
-    };
-    engine.write(&[LogOp::Purge(point)]).unwrap();
+    engine.write(&[purge(9, "")]).unwrap();
     assert!(
         engine.write(&[append(9, 1)]).is_err(),
         "a purged index is gone for good"
@@ -205,12 +202,7 @@ fn refuses_misuse(make: fn() -> Reopen) {
 
 fn reads_are_bounded(make: fn() -> Reopen) {
     let engine = make()(None);
-    let ops: Vec<LogOp> = (1..=50)
-        .map(|index| LogOp::Append {
-            index,
-            bytes: vec![7; 100],
-        })
-        .collect();
+    let ops: Vec<LogOp> = (1..=50).map(|index| append(index, vec![7; 100])).collect();
     engine.write(&ops).unwrap();
     let indexes = |from, to, max| -> Vec<u64> {
         engine
@@ -232,18 +224,10 @@ fn purges_in_steps(make: fn() -> Reopen) {
     let mut reopen = make();
     let engine = reopen(None);
     let ops: Vec<LogOp> = (1..=2_000)
-        .map(|index| LogOp::Append {
-            index,
-            bytes: vec![7; 20],
-        })
+        .map(|index| append(index, vec![7; 20]))
         .collect();
     engine.write(&ops).unwrap();
-    engine
-        .write(&[LogOp::Purge(PurgePoint {
-            index: 1_900,
-            mark: vec![1],
-        })])
-        .unwrap();
+    engine.write(&[purge(1_900, vec![1])]).unwrap();
     let engine = reopen(Some(engine));
     for i in 0..10 {
         assert_eq!(engine.head().unwrap().entries, Some((1_901, 2_000)));

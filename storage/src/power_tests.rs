@@ -9,8 +9,8 @@ use crate::blobs::BlobStore;
 use crate::disk::FileSystem as _;
 use crate::error::StorageError;
 use crate::faulty_disk::{DiskFault, FaultyDisk, Image, PowerLoss, TestRng};
-use crate::log::{LogEngine, LogOp, PurgePoint};
-use crate::log_suite::Model;
+use crate::log::{LogEngine, LogOp};
+use crate::log_suite::{Model, append, purge};
 use crate::segments::SegmentLog;
 use crate::snapshots::{DiskSnapshots, SnapshotSlot};
 
@@ -32,10 +32,10 @@ fn random_write(rng: &mut TestRng, model: &mut Model) -> Vec<LogOp> {
             0 => LogOp::Vote(rng.next().to_be_bytes().to_vec()),
             1 => LogOp::Committed(rng.next().to_be_bytes().to_vec()),
             2 => LogOp::TruncateFrom(next.saturating_sub(rng.below(3) as u64)),
-            3 => LogOp::Purge(PurgePoint {
-                index: next.saturating_sub(rng.below(6) as u64).max(1),
-                mark: vec![7; rng.below(30)],
-            }),
+            3 => purge(
+                next.saturating_sub(rng.below(6) as u64).max(1),
+                vec![7; rng.below(30)],
+            ),
             _ => {
                 let len = if rng.below(3) == 0 {
                     rng.below(2_500)
@@ -47,10 +47,7 @@ fn random_write(rng: &mut TestRng, model: &mut Model) -> Vec<LogOp> {
                 } else {
                     rng.next() as u8
                 };
-                LogOp::Append {
-                    index: next,
-                    bytes: vec![byte; len],
-                }
+                append(next, vec![byte; len])
             }
         };
         model.apply(&op);

@@ -178,18 +178,13 @@ impl<'a> Reader<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log_suite::{append, purge};
 
     fn all_kinds() -> Vec<LogOp> {
         vec![
-            LogOp::Append {
-                index: 3,
-                bytes: b"three".to_vec(),
-            },
+            append(3, "three"),
             LogOp::TruncateFrom(2),
-            LogOp::Purge(PurgePoint {
-                index: 1,
-                mark: b"one".to_vec(),
-            }),
+            purge(1, "one"),
             LogOp::Vote(b"v".to_vec()),
             LogOp::Committed(Vec::new()),
         ]

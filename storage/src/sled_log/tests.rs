@@ -4,11 +4,7 @@ use std::assert_matches;
 use std::fs;
 
 use super::*;
-use crate::log::PurgePoint;
-
-fn append(index: u64, bytes: Vec<u8>) -> LogOp {
-    LogOp::Append { index, bytes }
-}
+use crate::log_suite::{append, purge};
 
 /// sled by itself fails to open if a crash left a partial snapshot of its page table.
 #[test]
@@ -139,10 +135,7 @@ fn the_directory_stays_within_its_bound() {
             .collect();
         if batch % 25 == 24 {
             let index = first.saturating_sub(400);
-            ops.push(LogOp::Purge(PurgePoint {
-                index,
-                mark: Vec::new(),
-            }));
+            ops.push(purge(index, ""));
         }
         log.write(&ops).unwrap();
         let now = log.disk_bytes().unwrap();
@@ -183,10 +176,7 @@ fn a_directory_that_cannot_be_rewritten_stays() {
     let obstacle = path.with_extension("fresh");
     fs::write(&obstacle, b"no directory").unwrap();
     for index in 1..=2 * SIZE_CHECK_EVERY {
-        let purged = LogOp::Purge(PurgePoint {
-            index: index - 1,
-            mark: Vec::new(),
-        });
+        let purged = purge(index - 1, "");
         log.write(&[append(index, vec![1; 50_000]), purged])
             .unwrap();
     }

@@ -139,12 +139,8 @@ fn read_entry(bytes: &[u8]) -> Option<(&[u8], u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::PurgePoint;
 
-    fn append(index: u64, bytes: &[u8]) -> LogOp {
-        let bytes = bytes.to_vec();
-        LogOp::Append { index, bytes }
-    }
+    use crate::log_suite::{append, purge};
 
     /// These bytes are the on-disk format. Changing them requires a new version.
     #[test]
@@ -167,17 +163,13 @@ mod tests {
 
     #[test]
     fn entries_removed_by_the_same_write_are_omitted() {
-        let purge = |index| {
-            let mark = Vec::new();
-            LogOp::Purge(PurgePoint { index, mark })
-        };
         let ops = [
             append(5, b"5"),
             append(6, b"six"),
             LogOp::TruncateFrom(6),
             append(6, b"6"),
             append(7, b"7"),
-            purge(5),
+            purge(5, ""),
         ];
         let (bytes, spans) = pack(&LogHead::default(), &ops);
         let stored: Vec<_> = spans.iter().map(|s| &bytes[s.skip..][..s.len]).collect();
@@ -188,7 +180,7 @@ mod tests {
     #[test]
     fn entries_are_extracted_across_part_boundaries() {
         for len in [0, 1, PART_BYTES - 30, PART_BYTES, 3 * PART_BYTES] {
-            let ops = [append(1, &vec![1; len]), append(2, b"two")];
+            let ops = [append(1, vec![1; len]), append(2, b"two")];
             let (write, spans) = pack(&LogHead::default(), &ops);
             for (span, expected) in spans.iter().zip([&vec![1; len][..], b"two"]) {
                 let (first, last) = span.parts();
