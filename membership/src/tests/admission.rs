@@ -4,25 +4,12 @@ use std::net::SocketAddr;
 
 use bytes::BufMut;
 use foca::{Codec, Header, Member, Message, PostcardCodec, State};
-use riftmesh_base::{Millis, NodeId, encode};
+use riftmesh_base::{Millis, NodeId};
 
-use super::{agent, identity_of};
-use crate::message::{MeshReply, MeshRequest, WholeView};
+use super::{agent, exchanged, identity_of, requested, view};
+use crate::message::MeshRequest;
 use crate::metadata::NODES_MAX;
 use crate::{Agent, Input, MeshEffect, NodeIdentity};
-
-fn view(sender: u64, members: Vec<Member<NodeIdentity>>) -> WholeView {
-    WholeView {
-        sender: identity_of(sender),
-        members,
-        announcements: Vec::new(),
-    }
-}
-
-fn exchanged(view: WholeView) -> Input {
-    let body = encode(&MeshReply::View(view)).into();
-    Input::Exchanged { body }
-}
 
 fn view_of(nodes: std::ops::Range<u64>) -> Input {
     let members = nodes.clone().map(|node| Member::alive(identity_of(node)));
@@ -104,12 +91,7 @@ fn full_mesh_evicts_down_members() {
         "it is not answered"
     );
     let request = MeshRequest::Exchange(view(2, Vec::new()));
-    let exchange = Input::Request {
-        from: NodeId(2),
-        ticket: 1,
-        body: encode(&request).into(),
-    };
-    full.step(Millis(5), exchange);
+    full.step(Millis(5), requested(2, &request));
     let knows = |full: &Agent, nodes: [u64; 5]| {
         let view = full.view(Millis(5));
         nodes.map(|node| view.get(NodeId(node)).is_some())

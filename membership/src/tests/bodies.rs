@@ -1,49 +1,29 @@
 //! Tests of fetching and verifying metadata bodies.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use foca::{Member, State};
-use riftmesh_base::{BlobHash, Millis, NodeId, decode, encode};
+use riftmesh_base::{BlobHash, Millis, NodeId, decode};
 use riftmesh_transport::Target;
 
-use super::{agent, identity_of};
+use super::{agent, announcement, ask, exchanged, identity_of, replied, requested};
 use crate::bodies::{BODIES_PER_CALL, BODY_BYTES_MAX};
-use crate::message::{MeshReply, MeshRequest, WholeView};
-use crate::metadata::Announcement;
+use crate::message::{MeshReply, MeshRequest};
 use crate::{Agent, Input, MeshEffect, TimerId};
 
 const OWNER: u64 = 2;
 
 /// Returns a view from `OWNER` that announces a body with `hash` and lists `others` as alive.
 fn view(version: u32, hash: BlobHash, others: std::ops::Range<u64>) -> Input {
-    let announcement = Announcement {
-        node: NodeId(OWNER),
-        generation: 1,
-        version,
-        left: false,
-        relay: None,
-        metadata: Arc::new(super::metadata(OWNER)),
-        body: Some(hash),
-    };
-    let view = WholeView {
-        sender: identity_of(OWNER),
-        members: others
-            .map(|node| Member::alive(identity_of(node)))
-            .collect(),
-        announcements: vec![announcement],
-    };
-    exchanged(&MeshReply::View(view))
-}
-
-fn exchanged(reply: &MeshReply) -> Input {
-    let body = encode(reply).into();
-    Input::Exchanged { body }
+    let members = others.map(|node| Member::alive(identity_of(node)));
+    let mut view = super::view(OWNER, members.collect());
+    view.announcements.push(announcement(OWNER, 1, version));
+    view.announcements[0].body = Some(hash);
+    exchanged(view)
 }
 
 fn bodies(bodies: &[&[u8]]) -> Input {
     let bodies = bodies.iter().map(|bytes| bytes.to_vec()).collect();
-    exchanged(&MeshReply::Bodies(bodies))
+    replied(&MeshReply::Bodies(bodies))
 }
 
 fn known(agent: &Agent) -> Option<Bytes> {
@@ -148,17 +128,10 @@ fn sizes_are_bounded() {
     assert_eq!(one.digest(), before, "nothing was announced");
 
     let hashes = vec![BlobHash::of(b"busy"); BODIES_PER_CALL + 1];
-    let effects = one.step(
-        Millis(5),
-        Input::Request {
-            from: NodeId(3),
-            ticket: 9,
-            body: encode(&MeshRequest::Bodies { hashes }).into(),
-        },
-    );
+    let effects = one.step(Millis(5), requested(3, &MeshRequest::Bodies { hashes }));
     let refused = "65 bodies were requested; the limit per call is 64".to_owned();
     let refusal = MeshEffect::Reply {
-        ticket: 9,
+        ticket: 1,
         body: Err(refused),
     };
     assert!(effects.contains(&refusal), "{effects:?}");
@@ -171,17 +144,8 @@ fn bodies_are_passed_on() {
     one.step(Millis(1), view(1, BlobHash::of(b"busy"), 0..0));
     one.step(Millis(2), bodies(&[b"busy"]));
     let hashes = [b"busy".as_slice(), b"mine", b"nobody's"].map(BlobHash::of);
-    let body = encode(&MeshRequest::Bodies {
-        hashes: hashes.to_vec(),
-    })
-    .into();
-    let (from, ticket) = (NodeId(3), 1);
-    let effects = one.step(Millis(3), Input::Request { from, ticket, body });
-    let given = effects.into_iter().find_map(|effect| match effect {
-        MeshEffect::Reply { body: Ok(body), .. } => Some(body),
-        _ => None,
-    });
-    let MeshReply::Bodies(mut given) = decode(&given.unwrap()).unwrap() else {
+    let hashes = hashes.to_vec();
+    let MeshReply::Bodies(mut given) = ask(&mut one, 3, &MeshRequest::Bodies { hashes }) else {
         panic!("another answer");
     };
     given.sort();
@@ -201,12 +165,8 @@ fn body_requests_back_off() {
         .iter()
         .filter(|(_, to, _)| to.node != Some(NodeId(OWNER)));
     assert!(others.count() > 0, "others may have it");
-    let gone = WholeView {
-        sender: identity_of(3),
-        members: vec![Member::new(identity_of(OWNER), 0, State::Down)],
-        announcements: Vec::new(),
-    };
-    one.step(exchanged(&MeshReply::View(gone)));
+    let gone = Member::new(identity_of(OWNER), 0, State::Down);
+    one.step(exchanged(super::view(3, vec![gone])));
     one.asked.clear();
     one.run(Millis::from_secs(10));
     assert_eq!(one.asked, []);

@@ -1,16 +1,15 @@
 //! Tests of the driver over the in-memory network and over QUIC on loopback. Each node has its own runtime.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role, Seed};
+use riftmesh_base::{ClusterId, Millis, NodeId, Role, Seed};
 use riftmesh_transport::{
-    BoxFuture, ClusterAuthority, Handler, Lane, MemoryNetwork, NodeCredential, Peer, QuicLink,
-    QuicSettings, Refused, SharedLink, Target,
+    BoxFuture, ClusterAuthority, Handler, Lane, MemoryNetwork, Peer, QuicLink, QuicSettings,
+    Refused, SharedLink, Target,
 };
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -48,53 +47,69 @@ impl Handler for MeshHandler {
     fn datagram(&self, from: Peer, payload: Bytes) {
         self.0.get().unwrap().handle_datagram(from, payload);
     }
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
-    }
 }
 
-trait TestNetwork {
-    fn link(&self, node: NodeId, address: Option<SocketAddr>) -> SharedLink;
-    fn stop(&self, node: NodeId);
-    /// Blocks incoming connections to a node, if the network supports that.
-    fn hide(&self, _node: NodeId) {}
+enum Network {
+    Memory(MemoryNetwork),
+    Quic(Box<ClusterAuthority>),
 }
 
-struct Memory(MemoryNetwork);
-
-impl TestNetwork for Memory {
-    fn link(&self, node: NodeId, address: Option<SocketAddr>) -> SharedLink {
-        let address = address.unwrap_or_else(|| ([10, 1, 1, node.0 as u8], 7_000).into());
-        self.0.link(node, address)
+impl Network {
+    fn memory(seed: u64) -> Self {
+        Self::Memory(MemoryNetwork::new(Seed(seed)))
     }
+
+    fn quic(cluster: u8) -> Self {
+        let authority = ClusterAuthority::create(ClusterId([cluster; 16]), wall_clock());
+        Self::Quic(authority.unwrap().into())
+    }
+
+    /// Only the network in memory takes `port`. QUIC takes any free one.
+    fn link(&self, node: NodeId, port: u16) -> SharedLink {
+        match self {
+            Self::Memory(network) => network.link(node, ([10, 1, 1, node.0 as u8], port).into()),
+            Self::Quic(authority) => {
+                let credential =
+                    authority.issue(node, Role::Voter, Millis::from_secs(3_600), wall_clock());
+                let address = (Ipv4Addr::LOCALHOST, 0).into();
+                QuicLink::bind(address, &credential.unwrap(), QuicSettings::default()).unwrap()
+            }
+        }
+    }
+
     fn stop(&self, node: NodeId) {
-        self.0.stop(node);
+        if let Self::Memory(network) = self {
+            network.stop(node);
+        }
     }
+
+    /// Blocks incoming connections to a node, if the network supports that.
     fn hide(&self, node: NodeId) {
-        self.0.hide(node);
+        if let Self::Memory(network) = self {
+            network.hide(node);
+        }
     }
-}
-
-struct Quic(ClusterAuthority);
-
-impl Quic {
-    fn credential(&self, node: NodeId) -> NodeCredential {
-        self.0
-            .issue(node, Role::Voter, Millis::from_secs(3_600), wall_clock())
-            .unwrap()
-    }
-}
-
-impl TestNetwork for Quic {
-    fn link(&self, node: NodeId, address: Option<SocketAddr>) -> SharedLink {
-        let address = address.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
-        QuicLink::bind(address, &self.credential(node), QuicSettings::default()).unwrap()
-    }
-    fn stop(&self, _: NodeId) {}
 }
 
 fn peers(folder: &TempDir, node: u64) -> PeerFile {
     PeerFile::eager(folder.path().join(format!("peers-{node}")))
+}
+
+struct Options {
+    settings: MembershipSettings,
+    port: u16,
+    /// An address that the node advertises before its real one.
+    first_address: Option<SocketAddr>,
+}
+
+impl Options {
+    fn of(settings: MembershipSettings) -> Self {
+        Self {
+            settings,
+            port: 7_000,
+            first_address: None,
+        }
+    }
 }
 
 struct Process {
@@ -105,35 +120,15 @@ struct Process {
 }
 
 impl Process {
-    fn start(
-        network: &impl TestNetwork,
-        folder: &TempDir,
-        node: u64,
-        address: Option<SocketAddr>,
-        seeds: &[SocketAddr],
-    ) -> Self {
-        Self::with(settings(), network, folder, node, address, seeds)
+    fn start(network: &Network, folder: &TempDir, node: u64, seeds: &[SocketAddr]) -> Self {
+        Self::with(Options::of(settings()), network, folder, node, seeds)
     }
 
     fn with(
-        settings: MembershipSettings,
-        network: &impl TestNetwork,
+        options: Options,
+        network: &Network,
         folder: &TempDir,
         node: u64,
-        address: Option<SocketAddr>,
-        seeds: &[SocketAddr],
-    ) -> Self {
-        Self::reached_at(&[], settings, network, folder, node, address, seeds)
-    }
-
-    /// Starts a node that advertises the addresses in `before`, followed by its real address.
-    fn reached_at(
-        before: &[SocketAddr],
-        settings: MembershipSettings,
-        network: &impl TestNetwork,
-        folder: &TempDir,
-        node: u64,
-        address: Option<SocketAddr>,
         seeds: &[SocketAddr],
     ) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -142,20 +137,20 @@ impl Process {
             .build()
             .unwrap();
         let _inside = runtime.enter();
-        let link = network.link(NodeId(node), address);
+        let link = network.link(NodeId(node), options.port);
         let peers = peers(folder, node);
         let seeds = Seeds {
             named: seeds.to_vec(),
             met: peers.read(),
         };
-        let mut addresses = before.to_vec();
+        let mut addresses = Vec::from_iter(options.first_address);
         addresses.push(link.local_address());
         let described = NodeMetadata {
             advertised: addresses.split_off(1),
             ..metadata(node)
         };
         let membership = Membership::start(
-            settings,
+            options.settings,
             link.clone(),
             NodeId(node),
             addresses[0],
@@ -175,6 +170,11 @@ impl Process {
             link,
             address,
         }
+    }
+
+    async fn sees_as(&self, node: u64, state: NodeState) {
+        let what = format!("{node} as {state}");
+        self.sees(&what, |view| is(view, node, state)).await;
     }
 
     async fn sees(&self, what: &str, predicate: impl Fn(&MembershipView) -> bool) {
@@ -201,31 +201,19 @@ fn is(view: &MembershipView, node: u64, state: NodeState) -> bool {
     view.get(NodeId(node)).is_some_and(|n| n.state == state)
 }
 
-/// Three nodes join through one seed. They then observe a metadata change, a crash, a restart at another address and a
+/// Three nodes join through one seed. They then observe a published body, a crash, a restart at another address and a
 /// graceful leave.
-async fn member_lifecycle(network: impl TestNetwork) {
+async fn member_lifecycle(network: Network) {
     let folder = tempfile::tempdir().unwrap();
-    let one = Process::start(&network, &folder, 1, None, &[]);
+    let one = Process::start(&network, &folder, 1, &[]);
     let seeds = [one.address];
-    let two = Process::start(&network, &folder, 2, None, &seeds);
-    let three = Process::start(&network, &folder, 3, None, &seeds);
+    let two = Process::start(&network, &folder, 2, &seeds);
+    let three = Process::start(&network, &folder, 3, &seeds);
     let is_complete =
         |view: &MembershipView| view.active().filter(|node| node.metadata.is_some()).count() == 3;
     for process in [&one, &two, &three] {
         process.sees("all three", is_complete).await;
     }
-
-    let mut described = metadata(2);
-    described.name = "renamed".to_owned();
-    two.membership
-        .update_metadata(described.clone())
-        .await
-        .unwrap();
-    three
-        .sees("two's new description", |view| {
-            view.get(NodeId(2)).unwrap().metadata.as_deref() == Some(&described)
-        })
-        .await;
 
     let body = Bytes::from_static(b"what takes more words");
     two.membership.publish(body.clone()).await.unwrap();
@@ -244,23 +232,12 @@ async fn member_lifecycle(network: impl TestNetwork) {
     let first_generation = one.membership.view().get(NodeId(3)).unwrap().generation;
     drop(three);
     network.stop(NodeId(3));
-    let started = tokio::time::Instant::now();
-    one.sees("three down", |view| is(view, 3, NodeState::Down))
-        .await;
-    two.sees("three down", |view| is(view, 3, NodeState::Down))
-        .await;
-    println!(
-        "down everywhere after {:?} of {:?} ms",
-        started.elapsed(),
-        settings().suspicion().0
-    );
+    one.sees_as(3, NodeState::Down).await;
+    two.sees_as(3, NodeState::Down).await;
 
-    let elsewhere = if seeds[0].ip().is_loopback() {
-        None
-    } else {
-        Some(([10, 1, 1, 3], 8_000).into())
-    };
-    let three = Process::start(&network, &folder, 3, elsewhere, &seeds);
+    let mut elsewhere = Options::of(settings());
+    elsewhere.port += 1;
+    let three = Process::with(elsewhere, &network, &folder, 3, &seeds);
     for process in [&one, &two] {
         process
             .sees("three's new generation", |view| {
@@ -274,9 +251,7 @@ async fn member_lifecycle(network: impl TestNetwork) {
 
     two.membership.leave().await;
     for process in [&one, &three] {
-        process
-            .sees("two leave", |view| is(view, 2, NodeState::Left))
-            .await;
+        process.sees_as(2, NodeState::Left).await;
     }
     // A busy machine makes members suspect each other for a moment.
     one.sees("two leave, and nothing else", |view| {
@@ -291,13 +266,12 @@ async fn member_lifecycle(network: impl TestNetwork) {
 /// ordinary restart is not reported as a duplicate.
 #[tokio::test]
 async fn duplicate_processes_detect_each_other() {
-    let cluster = ClusterId([1; 16]);
-    let network = Quic(ClusterAuthority::create(cluster, wall_clock()).unwrap());
+    let network = Network::quic(1);
     let (folder, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let one = Process::start(&network, &folder, 1, None, &[]);
+    let one = Process::start(&network, &folder, 1, &[]);
     let seeds = [one.address];
-    drop(Process::start(&network, &folder, 2, None, &seeds));
-    let first = Process::start(&network, &folder, 2, None, &seeds);
+    drop(Process::start(&network, &folder, 2, &seeds));
+    let first = Process::start(&network, &folder, 2, &seeds);
     let is_there = |view: &MembershipView| is(view, 2, NodeState::Alive);
     one.sees("two", is_there).await;
     assert_eq!(*first.membership.twin().borrow(), None);
@@ -305,7 +279,7 @@ async fn duplicate_processes_detect_each_other() {
         // The peer file may not exist yet.
         std::fs::copy(folder.path().join(file), copied.path().join(file)).ok();
     }
-    let second = Process::start(&network, &copied, 2, None, &seeds);
+    let second = Process::start(&network, &copied, 2, &seeds);
     for (process, other) in [(&first, &second), (&second, &first)] {
         let mut met = process.membership.twin();
         let met = timeout(TIMEOUT, met.wait_for(Option::is_some)).await;
@@ -319,12 +293,14 @@ async fn duplicate_processes_detect_each_other() {
 }
 
 /// A node whose first address is unreachable is reached at its second address.
-async fn reach_second_address(network: impl TestNetwork, nowhere: SocketAddr) {
+async fn reach_second_address(network: Network, nowhere: SocketAddr) {
     let folder = tempfile::tempdir().unwrap();
-    let one = Process::start(&network, &folder, 1, None, &[]);
-    let two = Process::start(&network, &folder, 2, None, &[one.address]);
+    let one = Process::start(&network, &folder, 1, &[]);
+    let two = Process::start(&network, &folder, 2, &[one.address]);
     let seeds = [one.address];
-    let three = Process::reached_at(&[nowhere], settings(), &network, &folder, 3, None, &seeds);
+    let mut options = Options::of(settings());
+    options.first_address = Some(nowhere);
+    let three = Process::with(options, &network, &folder, 3, &seeds);
     let is_complete =
         |view: &MembershipView| view.active().filter(|node| node.metadata.is_some()).count() == 3;
     for process in [&one, &two, &three] {
@@ -345,7 +321,7 @@ async fn reach_second_address(network: impl TestNetwork, nowhere: SocketAddr) {
 
 /// A dial-out node joins through the seeds and is probed through its relay. It switches relays when the first one dies,
 /// and is declared down when it dies itself.
-async fn relayed_lifecycle(network: impl TestNetwork) {
+async fn relayed_lifecycle(network: Network) {
     let folder = tempfile::tempdir().unwrap();
     // Detecting a lost relay takes a few seconds, during which the node must not be declared down.
     let patient = MembershipSettings {
@@ -356,14 +332,15 @@ async fn relayed_lifecycle(network: impl TestNetwork) {
         dial_out: true,
         ..patient.clone()
     };
-    let start =
-        |node, seeds: &[_]| Process::with(patient.clone(), &network, &folder, node, None, seeds);
+    let start = |node, seeds: &[_]| {
+        Process::with(Options::of(patient.clone()), &network, &folder, node, seeds)
+    };
     let one = start(1, &[]);
     let two = start(2, &[one.address]);
     let three = start(3, &[one.address]);
     let seeds = [one.address, two.address, three.address];
     network.hide(NodeId(4));
-    let four = Process::with(hidden, &network, &folder, 4, None, &seeds);
+    let four = Process::with(Options::of(hidden), &network, &folder, 4, &seeds);
     let relay_in = |view: &MembershipView| view.get(NodeId(4))?.relay;
     for process in [&one, &two, &three, &four] {
         let is_seen = |view: &MembershipView| {
@@ -398,26 +375,24 @@ async fn relayed_lifecycle(network: impl TestNetwork) {
     drop(four);
     network.stop(NodeId(4));
     for process in &living {
-        process
-            .sees("the node as down", |view| is(view, 4, NodeState::Down))
-            .await;
+        process.sees_as(4, NodeState::Down).await;
     }
 }
 
 /// A node whose only seed is gone rejoins through its saved peers. With `hidden`, it is a dial-out node.
-async fn rejoin_without_seeds(network: impl TestNetwork, hidden: bool) {
+async fn rejoin_without_seeds(network: Network, hidden: bool) {
     let folder = tempfile::tempdir().unwrap();
     let settings = MembershipSettings {
         dial_out: hidden,
         ..settings()
     };
-    let seed = Process::start(&network, &folder, 1, None, &[]);
+    let seed = Process::start(&network, &folder, 1, &[]);
     let seeds = [seed.address];
-    let other = Process::start(&network, &folder, 2, None, &seeds);
+    let other = Process::start(&network, &folder, 2, &seeds);
     if hidden {
         network.hide(NodeId(3));
     }
-    let start = || Process::with(settings.clone(), &network, &folder, 3, None, &seeds);
+    let start = || Process::with(Options::of(settings.clone()), &network, &folder, 3, &seeds);
     let is_there = |view: &MembershipView| is(view, 3, NodeState::Alive);
     let before = start();
     other.sees("three", is_there).await;
@@ -431,66 +406,58 @@ async fn rejoin_without_seeds(network: impl TestNetwork, hidden: bool) {
     for (process, node) in [(before, NodeId(3)), (seed, NodeId(1))] {
         drop(process);
         network.stop(node);
-        other
-            .sees("the node as down", |view| is(view, node.0, NodeState::Down))
-            .await;
+        other.sees_as(node.0, NodeState::Down).await;
     }
     let after = start();
     other.sees("three again", is_there).await;
-    after
-        .sees("two", |view| is(view, 2, NodeState::Alive))
-        .await;
+    after.sees_as(2, NodeState::Alive).await;
 }
 
 #[tokio::test]
 async fn rejoin_without_seeds_in_memory() {
-    rejoin_without_seeds(Memory(MemoryNetwork::new(Seed(3))), false).await;
+    rejoin_without_seeds(Network::memory(3), false).await;
 }
 
 #[tokio::test]
 async fn rejoin_without_seeds_through_a_relay() {
-    rejoin_without_seeds(Memory(MemoryNetwork::new(Seed(4))), true).await;
+    rejoin_without_seeds(Network::memory(4), true).await;
 }
 
 #[tokio::test]
 async fn rejoin_without_seeds_over_quic() {
-    let authority = ClusterAuthority::create(ClusterId([5; 16]), wall_clock()).unwrap();
-    rejoin_without_seeds(Quic(authority), false).await;
+    rejoin_without_seeds(Network::quic(5), false).await;
 }
 
 #[tokio::test]
 async fn second_address_is_used_in_memory() {
     let nowhere = ([10, 99, 0, 1], 7_000).into();
-    reach_second_address(Memory(MemoryNetwork::new(Seed(5))), nowhere).await;
+    reach_second_address(Network::memory(5), nowhere).await;
 }
 
 #[tokio::test]
 async fn second_address_is_used_over_quic() {
-    let authority = ClusterAuthority::create(ClusterId([6; 16]), wall_clock()).unwrap();
     // This socket neither responds nor causes "port unreachable" errors.
     let silent = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let nowhere = silent.local_addr().unwrap();
-    reach_second_address(Quic(authority), nowhere).await;
+    reach_second_address(Network::quic(6), nowhere).await;
 }
 
 #[tokio::test]
 async fn relayed_lifecycle_in_memory() {
-    relayed_lifecycle(Memory(MemoryNetwork::new(Seed(2)))).await;
+    relayed_lifecycle(Network::memory(2)).await;
 }
 
 #[tokio::test]
 async fn relayed_lifecycle_over_quic() {
-    let authority = ClusterAuthority::create(ClusterId([4; 16]), wall_clock()).unwrap();
-    relayed_lifecycle(Quic(authority)).await;
+    relayed_lifecycle(Network::quic(4)).await;
 }
 
 #[tokio::test]
 async fn member_lifecycle_in_memory() {
-    member_lifecycle(Memory(MemoryNetwork::new(Seed(1)))).await;
+    member_lifecycle(Network::memory(1)).await;
 }
 
 #[tokio::test]
 async fn member_lifecycle_over_quic() {
-    let authority = ClusterAuthority::create(ClusterId([3; 16]), wall_clock()).unwrap();
-    member_lifecycle(Quic(authority)).await;
+    member_lifecycle(Network::quic(3)).await;
 }

@@ -10,9 +10,14 @@ mod suspects;
 
 use std::net::SocketAddr;
 
-use riftmesh_base::{Millis, NodeId, Seed};
+use foca::Member;
+use riftmesh_base::{Millis, NodeId, Seed, decode, encode};
 
-use crate::{AdvertisedRole, Agent, MembershipSettings, NodeIdentity, NodeMetadata};
+use crate::message::{MeshReply, MeshRequest, WholeView};
+use crate::metadata::Announcement;
+use crate::{
+    AdvertisedRole, Agent, Input, MembershipSettings, MeshEffect, NodeIdentity, NodeMetadata,
+};
 
 fn metadata(node: u64) -> NodeMetadata {
     NodeMetadata {
@@ -42,4 +47,60 @@ fn agent(node: u64) -> Agent {
     .unwrap();
     agent.start(Millis(0));
     agent
+}
+
+fn announcement(node: u64, generation: u64, version: u32) -> Announcement {
+    Announcement {
+        node: NodeId(node),
+        generation,
+        version,
+        left: false,
+        relay: None,
+        metadata: metadata(node).into(),
+        body: None,
+    }
+}
+
+fn view(sender: u64, members: Vec<Member<NodeIdentity>>) -> WholeView {
+    WholeView {
+        sender: identity_of(sender),
+        members,
+        announcements: Vec::new(),
+    }
+}
+
+/// Returns the input with which a peer's reply arrives.
+fn replied(reply: &MeshReply) -> Input {
+    let body = encode(reply).into();
+    Input::Exchanged { body }
+}
+
+fn exchanged(view: WholeView) -> Input {
+    replied(&MeshReply::View(view))
+}
+
+/// Returns the input with which a request of `from` arrives, under ticket 1.
+fn requested(from: u64, request: &MeshRequest) -> Input {
+    Input::Request {
+        from: NodeId(from),
+        ticket: 1,
+        body: encode(request).into(),
+    }
+}
+
+fn requests(effects: &[MeshEffect]) -> impl Iterator<Item = MeshRequest> {
+    effects.iter().filter_map(|effect| match effect {
+        MeshEffect::Exchange { body, .. } => decode(body).ok(),
+        _ => None,
+    })
+}
+
+/// Returns the reply of `agent` to a request of `from`.
+fn ask(agent: &mut Agent, from: u64, request: &MeshRequest) -> MeshReply {
+    let effects = agent.step(Millis(3), requested(from, request));
+    let reply = effects.into_iter().find_map(|effect| match effect {
+        MeshEffect::Reply { body, .. } => body.ok(),
+        _ => None,
+    });
+    decode(&reply.unwrap()).unwrap()
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use foca::BroadcastHandler;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use riftmesh_base::{Millis, NodeId, decode, encode};
+use riftmesh_base::{Millis, NodeId, encode};
 
-use super::{agent, identity_of, metadata};
+use super::{agent, announcement, ask, exchanged, metadata, requested, view};
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::metadata::{Announcement, Announcements};
 use crate::{Agent, Input, MeshEffect, NodeMetadata};
@@ -15,26 +15,15 @@ use crate::{Agent, Input, MeshEffect, NodeMetadata};
 const NODE: u64 = 1;
 
 fn forgery(generation: u64, version: u32) -> Announcement {
-    Announcement {
-        node: NodeId(NODE),
-        generation,
-        version,
-        left: false,
-        relay: None,
-        metadata: Arc::new(NodeMetadata {
-            name: "impostor".to_owned(),
-            ..metadata(NODE)
-        }),
-        body: None,
-    }
+    let mut forgery = announcement(NODE, generation, version);
+    Arc::make_mut(&mut forgery.metadata).name = "impostor".to_owned();
+    forgery
 }
 
 fn view_with(announcement: Announcement) -> WholeView {
-    WholeView {
-        sender: identity_of(2),
-        members: Vec::new(),
-        announcements: vec![announcement],
-    }
+    let mut view = view(2, Vec::new());
+    view.announcements.push(announcement);
+    view
 }
 
 /// Steps the agent and grants new generations as the driver would.
@@ -51,22 +40,7 @@ fn step(agent: &mut Agent, input: Input) {
 
 /// Returns the node's own announcement, obtained through a view exchange.
 fn announcement_of(agent: &mut Agent) -> Announcement {
-    let body = encode(&MeshRequest::Exchange(WholeView {
-        sender: identity_of(3),
-        members: Vec::new(),
-        announcements: Vec::new(),
-    }));
-    let request = Input::Request {
-        from: NodeId(3),
-        ticket: 1,
-        body: body.into(),
-    };
-    let replies = agent.step(Millis(1), request);
-    let reply = replies.into_iter().find_map(|effect| match effect {
-        MeshEffect::Reply { body, .. } => body.ok(),
-        _ => None,
-    });
-    let Ok(MeshReply::View(view)) = decode(&reply.unwrap()) else {
+    let MeshReply::View(view) = ask(agent, 3, &MeshRequest::Exchange(view(3, Vec::new()))) else {
         panic!("no view");
     };
     let mut own = view.announcements.into_iter();
@@ -99,13 +73,11 @@ fn forged_announcements_are_superseded() {
             listener.receive_item(&encode(&forgery), None).unwrap();
             match rng.random_range(0..4) {
                 0 => {
-                    let body = encode(&MeshReply::View(view_with(forgery))).into();
-                    step(&mut node, Input::Exchanged { body });
+                    step(&mut node, exchanged(view_with(forgery)));
                 }
                 1 => {
-                    let body = encode(&MeshRequest::Exchange(view_with(forgery))).into();
-                    let (from, ticket) = (NodeId(2), 9);
-                    step(&mut node, Input::Request { from, ticket, body });
+                    let request = MeshRequest::Exchange(view_with(forgery));
+                    step(&mut node, requested(2, &request));
                 }
                 2 => {
                     // Deliver the forgery by gossip.
@@ -126,8 +98,7 @@ fn forged_announcements_are_superseded() {
                         ..metadata(NODE)
                     };
                     step(&mut node, Input::Describe(described));
-                    let body = encode(&MeshReply::View(view_with(forgery))).into();
-                    step(&mut node, Input::Exchanged { body });
+                    step(&mut node, exchanged(view_with(forgery)));
                 }
             }
             let announced = announcement_of(&mut node);
@@ -147,8 +118,7 @@ fn own_and_older_announcements_are_not_refuted() {
     let own = announcement_of(&mut node);
     let older = forgery(own.generation - 1, u32::MAX);
     for echo in [own.clone(), older] {
-        let body = encode(&MeshReply::View(view_with(echo))).into();
-        step(&mut node, Input::Exchanged { body });
+        step(&mut node, exchanged(view_with(echo)));
         assert_eq!(announcement_of(&mut node), own);
     }
     step(&mut node, Input::Leave);
@@ -164,8 +134,7 @@ fn implausible_generations_are_ignored() {
     let mut node = agent(NODE);
     let own = announcement_of(&mut node);
     for generation in [u64::MAX, u64::MAX - 1, own.generation + (1 << 40)] {
-        let body = encode(&MeshReply::View(view_with(forgery(generation, 0)))).into();
-        let effects = node.step(Millis(1), Input::Exchanged { body });
+        let effects = node.step(Millis(1), exchanged(view_with(forgery(generation, 0))));
         let is_renewal = |effect: &MeshEffect| matches!(effect, MeshEffect::Renew { .. });
         assert!(!effects.iter().any(is_renewal), "{generation}");
         assert_eq!(announcement_of(&mut node), own);

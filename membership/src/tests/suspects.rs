@@ -3,49 +3,15 @@
 use std::collections::BTreeMap;
 
 use foca::{Member, State};
-use riftmesh_base::{Millis, NodeId, decode, encode};
+use riftmesh_base::{Millis, NodeId};
 
-use super::{agent, identity_of};
-use crate::message::{MeshReply, MeshRequest, WholeView};
+use super::{agent, ask, exchanged, identity_of, replied, requests, view};
+use crate::message::MeshRequest;
 use crate::{Agent, Input, KnownMembers, MeshEffect, NodeState, TimerId};
 
 fn view_reporting(of: impl Iterator<Item = u64>, incarnation: u16, state: State) -> Input {
-    let view = WholeView {
-        sender: identity_of(2),
-        members: of
-            .map(|node| Member::new(identity_of(node), incarnation, state))
-            .collect(),
-        announcements: Vec::new(),
-    };
-    let body = encode(&MeshReply::View(view)).into();
-    Input::Exchanged { body }
-}
-
-fn requests(effects: &[MeshEffect]) -> impl Iterator<Item = MeshRequest> {
-    effects.iter().filter_map(|effect| match effect {
-        MeshEffect::Exchange { body, .. } => decode(body).ok(),
-        _ => None,
-    })
-}
-
-/// Delivers the requests in `effects` to `answerer`, and the responses to `caller`.
-fn deliver_requests(caller: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEffect>) {
-    for effect in effects {
-        let MeshEffect::Exchange { body, .. } = effect else {
-            continue;
-        };
-        let from = caller.identity().node;
-        let request = Input::Request {
-            from,
-            ticket: 1,
-            body,
-        };
-        for reply in answerer.step(Millis(2), request) {
-            if let MeshEffect::Reply { body: Ok(body), .. } = reply {
-                caller.step(Millis(3), Input::Exchanged { body });
-            }
-        }
-    }
+    let members = of.map(|node| Member::new(identity_of(node), incarnation, state));
+    exchanged(view(2, members.collect()))
 }
 
 /// The suspect's response alone refutes the suspicion, and the request stays small in a large mesh.
@@ -77,7 +43,9 @@ fn notified_suspect_refutes_in_its_response() {
     assert!(bytes.max().unwrap() < 32);
     let state = |agent: &Agent| agent.view(Millis(4)).get(NodeId(2)).unwrap().state;
     assert_eq!(state(&one), NodeState::Suspect);
-    deliver_requests(&mut one, &mut two, notified);
+    for request in requests(&notified) {
+        one.step(Millis(3), replied(&ask(&mut two, 1, &request)));
+    }
     assert_eq!(state(&one), NodeState::Alive);
 }
 
