@@ -104,9 +104,10 @@ impl Membership {
         metadata: NodeMetadata,
         seeds: impl Into<Seeds>,
     ) -> Result<Self, StartError> {
-        let advertised = match settings.dial_out {
-            true => relayed::nowhere(node),
-            false => can_advertise(advertised).map(|()| advertised)?,
+        let advertised = if settings.dial_out {
+            relayed::nowhere(node)
+        } else {
+            can_advertise(advertised).map(|()| advertised)?
         };
         metadata.check()?;
         let identity = NodeIdentity {
@@ -174,18 +175,6 @@ impl Membership {
     /// Returns the current time on the mesh clock, which the view's timestamps use.
     pub fn now(&self) -> Millis {
         self.clock.now()
-    }
-
-    /// Replaces this node's metadata. Other members see the change within seconds. Invalid or oversized metadata
-    /// changes nothing.
-    pub async fn update_metadata(&self, metadata: NodeMetadata) -> Result<(), MetadataError> {
-        metadata.check()?;
-        // The send fails only after leaving, when the update no longer matters.
-        self.inputs
-            .send(Command::Input(Input::Describe(metadata)))
-            .await
-            .ok();
-        Ok(())
     }
 
     pub async fn update_seeds(&self, addresses: Vec<SocketAddr>) {
