@@ -299,9 +299,10 @@ impl Cluster {
         // Keep the folder itself, because it may be a mount point.
         for entry in std::fs::read_dir(&folder)? {
             let path = entry?.path();
-            match path.is_dir() {
-                true => std::fs::remove_dir_all(&path)?,
-                false => std::fs::remove_file(&path)?,
+            if path.is_dir() {
+                std::fs::remove_dir_all(&path)?
+            } else {
+                std::fs::remove_file(&path)?
             }
         }
         lock(&self.wiped).insert(number);
@@ -349,8 +350,7 @@ impl Cluster {
         let child = children[number]
             .as_ref()
             .context("the node is not running")?;
-        let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-        kill_process(pid.context("the process has no usable id")?, signal)?;
+        kill_process(Pid::from_child(child), signal)?;
         Ok(())
     }
 }

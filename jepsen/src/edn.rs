@@ -79,6 +79,19 @@ impl Edn {
         }
     }
 
+    pub fn int_at(&self, name: &str) -> Option<i64> {
+        self.get(name)?.int()
+    }
+
+    pub fn text_at(&self, name: &str) -> Option<&str> {
+        self.get(name)?.text()
+    }
+
+    /// Returns the items of the vector at `name`, or none if there is no such vector.
+    pub fn items_at(&self, name: &str) -> &[Edn] {
+        self.get(name).and_then(Self::items).unwrap_or_default()
+    }
+
     /// Converts JSON, turning field names into keywords.
     pub fn from_json(value: &Value) -> Self {
         match value {

@@ -109,8 +109,8 @@ impl Event {
             index: usize::try_from(index).ok()?,
             time_ns: value.get("time").map_or(Some(at), Edn::int)?,
             actor: Actor::from_edn(value.get("process")?)?,
-            kind: Kind::parse(value.get("type")?.text()?)?,
-            f: value.get("f")?.text()?.to_owned(),
+            kind: Kind::parse(value.text_at("type")?)?,
+            f: value.text_at("f")?.to_owned(),
             value: value.get("value").cloned().unwrap_or(Edn::Nil),
             error: value.get("error").map(|error| match error.text() {
                 Some(text) => text.to_owned(),

@@ -8,11 +8,10 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use crate::attempt::{Attempt, Runner};
+use crate::campaign::kinds::{RunKind, SETTINGS, kind};
 use crate::nemesis::{Fault, Schedule, length};
-use crate::net::Isolation;
 use crate::plan::RunPlan;
 use crate::report::RESULTS_FILE;
-use crate::site::SiteLayout;
 use crate::verdict::Validity;
 use crate::workload::WorkloadKind;
 
@@ -25,132 +24,62 @@ const MUTANT_LOG_MARKER: &str = "breaks a rule on purpose";
 pub struct MutantTest {
     /// The mutant's name in `RIFTMESH_MUTANT`.
     pub mutant: &'static str,
-    voters: u16,
-    workers: u16,
     clients: usize,
-    workloads: &'static [WorkloadKind],
-    faults: &'static str,
+    kind: RunKind,
+}
+
+const fn test(mutant: &'static str, clients: usize, kind: RunKind) -> MutantTest {
+    MutantTest {
+        mutant,
+        clients,
+        kind,
+    }
 }
 
 /// The tests for all mutants that real processes have. `docs/internals/mutants.md` describes each mutant.
 pub const MUTANT_TESTS: &[MutantTest] = &[
     // A leader that was replaced answers reads from its old state.
-    MutantTest {
-        mutant: "local-read",
-        voters: 3,
-        workers: 0,
-        clients: 6,
-        workloads: &[Register],
-        faults: "isolate-leader,pause-leader",
-    },
+    test(
+        "local-read",
+        6,
+        kind(3, 0, &[Register], "isolate-leader,pause-leader"),
+    ),
     // All voters lose unsynced data, including acknowledged writes.
-    MutantTest {
-        mutant: "ack-before-sync",
-        voters: 3,
-        workers: 0,
-        clients: 6,
-        workloads: &[Register, Lock, Repeat],
-        faults: "power-cut-all",
-    },
+    test("ack-before-sync", 6, kind(3, 0, SETTINGS, "power-cut-all")),
     // A leader is elected although no vote can be synced.
-    MutantTest {
-        mutant: "vote-not-durable",
-        voters: 3,
-        workers: 0,
-        clients: 6,
-        workloads: &[Register],
-        faults: "held-votes",
-    },
+    test("vote-not-durable", 6, kind(3, 0, &[Register], "held-votes")),
     // A voter whose log was purged does not start again.
-    MutantTest {
-        mutant: "forget-purge-point",
-        voters: 3,
-        workers: 0,
-        clients: 6,
-        workloads: &[Register, Repeat],
-        faults: "kill-follower,kill-leader",
-    },
+    test(
+        "forget-purge-point",
+        6,
+        kind(3, 0, &[Register, Repeat], "kill-follower,kill-leader"),
+    ),
     // A leader without a quorum blocks the majority from electing another.
-    MutantTest {
-        mutant: "no-probe",
-        voters: 5,
-        workers: 0,
-        clients: 4,
-        workloads: &[Register],
-        faults: "single-link",
-    },
+    test("no-probe", 4, kind(5, 0, &[Register], "single-link")),
     // A voter that is cut off raises its term again and again.
-    MutantTest {
-        mutant: "no-pre-vote",
-        voters: 3,
-        workers: 0,
-        clients: 4,
-        workloads: &[Register],
-        faults: "halves",
-    },
+    test("no-pre-vote", 4, kind(3, 0, &[Register], "halves")),
     // Two processes with one id vote for two leaders.
-    MutantTest {
-        mutant: "copied-voter",
-        voters: 3,
-        workers: 0,
-        clients: 6,
-        workloads: &[Register],
-        faults: "copy",
-    },
+    test("copied-voter", 6, kind(3, 0, &[Register], "copy")),
     // An acknowledged membership change is lost, and watched entries are replaced.
-    MutantTest {
-        mutant: "ack-before-sync",
-        voters: 5,
-        workers: 0,
-        clients: 4,
-        workloads: &[Members, Watch],
-        faults: "power-cut-all",
-    },
+    test(
+        "ack-before-sync",
+        4,
+        kind(5, 0, &[Members, Watch], "power-cut-all"),
+    ),
     // Cluster time differs between the voters' states.
-    MutantTest {
-        mutant: "local-clock",
-        voters: 3,
-        workers: 1,
-        clients: 4,
-        workloads: &[Queue],
-        faults: "kill-leader",
-    },
+    test("local-clock", 4, kind(3, 1, &[Queue], "kill-leader")),
     // An order repeated after its job is done creates a second job.
-    MutantTest {
-        mutant: "no-repeat-check",
-        voters: 3,
-        workers: 1,
-        clients: 4,
-        workloads: &[Queue],
-        faults: "kill-leader",
-    },
+    test("no-repeat-check", 4, kind(3, 1, &[Queue], "kill-leader")),
     // All stores delete their copies of the same file.
-    MutantTest {
-        mutant: "drop-unasked",
-        voters: 3,
-        workers: 2,
-        clients: 4,
-        workloads: &[Files],
-        faults: "wipe-worker",
-    },
+    test("drop-unasked", 4, kind(3, 2, &[Files], "wipe-worker")),
     // A job that ends during an election stays leased.
-    MutantTest {
-        mutant: "uncommitted-endings",
-        voters: 3,
-        workers: 1,
-        clients: 4,
-        workloads: &[Queue],
-        faults: "kill-leader,pause-leader",
-    },
+    test(
+        "uncommitted-endings",
+        4,
+        kind(3, 1, &[Queue], "kill-leader,pause-leader"),
+    ),
     // Stale fencing tokens are accepted.
-    MutantTest {
-        mutant: "no-token-check",
-        voters: 3,
-        workers: 2,
-        clients: 4,
-        workloads: &[Queue, Lock],
-        faults: "drain",
-    },
+    test("no-token-check", 4, kind(3, 2, &[Queue, Lock], "drain")),
 ];
 
 pub struct MutantRow {
@@ -173,27 +102,13 @@ pub struct MutantBudget {
 impl MutantTest {
     /// Plans a run long enough for three rounds of the faults and for each workload's minimum time.
     fn plan(&self, seed: u64) -> anyhow::Result<RunPlan> {
-        let faults = Fault::parse_list(self.faults)?;
+        let faults = Fault::parse_list(self.kind.faults)?;
         let turns: Vec<_> = Schedule::new(&faults, seed)
             .take(3 * faults.len())
             .collect();
-        let work = self.workloads.iter().map(|workload| workload.time_min());
         Ok(RunPlan {
-            layout: SiteLayout {
-                voters: self.voters,
-                workers: self.workers,
-                net: Isolation::Namespaces,
-                port: 17_700,
-            },
-            time: work.fold(length(&turns), Duration::max),
-            seed,
-            workloads: self.workloads.to_vec(),
             clients: self.clients,
-            faults,
-            schedule: Vec::new(),
-            configuration: "hex8_2p".to_owned(),
-            other: None,
-            old: None,
+            ..self.kind.plan(faults, length(&turns), seed)
         })
     }
 
@@ -246,13 +161,8 @@ pub const HEAD: &str =
 
 impl fmt::Display for MutantRow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let MutantTest {
-            mutant,
-            workloads,
-            faults,
-            ..
-        } = self.test;
-        let workloads: Vec<_> = workloads.iter().map(ToString::to_string).collect();
+        let MutantTest { mutant, kind, .. } = self.test;
+        let workloads: Vec<_> = kind.workloads.iter().map(ToString::to_string).collect();
         let noticed = if self.is_missed() {
             "nothing".to_owned()
         } else {
@@ -261,8 +171,9 @@ impl fmt::Display for MutantRow {
         let seconds = self.time.as_secs();
         write!(
             f,
-            "| `{mutant}` | `{}` | `{faults}` | {noticed} | {} | {seconds} |",
+            "| `{mutant}` | `{}` | `{}` | {noticed} | {} | {seconds} |",
             workloads.join(","),
+            kind.faults,
             self.runs
         )
     }

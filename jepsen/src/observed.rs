@@ -289,20 +289,20 @@ impl ObservedJob {
 
     fn from_edn(value: &Edn) -> Option<Self> {
         Some(Self {
-            since: value.get("since").and_then(Edn::int),
-            not_before: value.get("not-before")?.int()?,
-            failures: value.get("failures")?.int()?,
-            changed: value.get("changed")?.int()?,
-            id: value.get("id")?.int()?,
-            key: value.get("key")?.text().map(str::to_owned),
-            kind: value.get("kind")?.text()?.to_owned(),
-            configuration: value.get("configuration")?.text()?.to_owned(),
-            state: value.get("state")?.text()?.to_owned(),
-            token: value.get("token")?.int(),
-            losses: value.get("losses")?.int()?,
-            output_count: value.get("outputs")?.int()?,
-            games: value.get("games")?.int()?,
-            made: value.get("made")?.text()?.to_owned(),
+            since: value.int_at("since"),
+            not_before: value.int_at("not-before")?,
+            failures: value.int_at("failures")?,
+            changed: value.int_at("changed")?,
+            id: value.int_at("id")?,
+            key: value.text_at("key").map(str::to_owned),
+            kind: value.text_at("kind")?.to_owned(),
+            configuration: value.text_at("configuration")?.to_owned(),
+            state: value.text_at("state")?.to_owned(),
+            token: value.int_at("token"),
+            losses: value.int_at("losses")?,
+            output_count: value.int_at("outputs")?,
+            games: value.int_at("games")?,
+            made: value.text_at("made")?.to_owned(),
         })
     }
 }

@@ -64,9 +64,8 @@ impl Tampering {
             return Ok(());
         };
         if tracer.try_wait()?.is_none() {
-            let pid = i32::try_from(tracer.id()).ok().and_then(Pid::from_raw);
             // SIGTERM lets `strace` detach cleanly; SIGKILL would not.
-            kill_process(pid.context("strace has no usable id")?, Signal::TERM)?;
+            kill_process(Pid::from_child(&tracer), Signal::TERM)?;
         }
         tracer.wait().context("strace does not end")?;
         Ok(())

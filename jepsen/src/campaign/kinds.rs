@@ -1,22 +1,50 @@
 //! The kinds of run in one round of a campaign.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::cluster::Binaries;
 use crate::nemesis::{Fault, missing};
 use crate::net::Isolation;
+use crate::plan::RunPlan;
+use crate::site::SiteLayout;
 use crate::workload::WorkloadKind;
 
+#[derive(Debug)]
 pub struct RunKind {
     pub voters: u16,
     pub workers: u16,
     pub workloads: &'static [WorkloadKind],
-    faults: &'static str,
+    pub faults: &'static str,
+}
+
+impl RunKind {
+    /// Plans a run that lasts for `time`, or for each workload's minimum time if that is longer.
+    pub fn plan(&self, faults: Vec<Fault>, time: Duration, seed: u64) -> RunPlan {
+        let work = self.workloads.iter().map(|workload| workload.time_min());
+        RunPlan {
+            layout: SiteLayout {
+                voters: self.voters,
+                workers: self.workers,
+                net: Isolation::Namespaces,
+                port: 17_700,
+            },
+            time: work.fold(time, Duration::max),
+            seed,
+            workloads: self.workloads.to_vec(),
+            clients: 4,
+            faults,
+            schedule: Vec::new(),
+            configuration: "hex8_2p".to_owned(),
+            other: None,
+            old: None,
+        }
+    }
 }
 
 use WorkloadKind::{Files, Lock, Members, Model, Queue, Register, Repeat, Tasks, Watch};
 
-const fn kind(
+pub const fn kind(
     voters: u16,
     workers: u16,
     workloads: &'static [WorkloadKind],
@@ -30,7 +58,7 @@ const fn kind(
     }
 }
 
-const SETTINGS: &[WorkloadKind] = &[Register, Lock, Repeat];
+pub const SETTINGS: &[WorkloadKind] = &[Register, Lock, Repeat];
 /// The groups of faults that need disks of their own, which nodes on loopback lack.
 const ON_DISKS: [&str; 5] = ["disk", "copies", "power", "decay", "leader-disk"];
 

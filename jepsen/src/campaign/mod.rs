@@ -1,6 +1,6 @@
 //! Campaigns: runs that cycle through all workloads and faults until a time limit.
 
-mod kinds;
+pub(crate) mod kinds;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -12,7 +12,6 @@ use crate::cluster::Binaries;
 use crate::nemesis::{Fault, Schedule, length};
 use crate::net::Isolation;
 use crate::plan::RunPlan;
-use crate::site::SiteLayout;
 use crate::verdict::Validity;
 
 use kinds::{RunKind, impossible, possible};
@@ -62,28 +61,15 @@ pub fn run(campaign: &Campaign, report: &dyn Fn(&str)) -> anyhow::Result<Validit
 /// A lone worker gets a second one for the old build.
 fn plan(campaign: &Campaign, kind: &RunKind, faults: &[Fault], seed: u64) -> RunPlan {
     let turn: Vec<_> = Schedule::new(faults, seed).take(faults.len()).collect();
-    let work = kind.workloads.iter().map(|workload| workload.time_min());
-    let least = work.fold(campaign.time, Duration::max);
-    RunPlan {
-        layout: SiteLayout {
-            voters: kind.voters,
-            workers: match kind.workers {
-                1 if campaign.binaries.old.is_some() => 2,
-                workers => workers,
-            },
-            net: campaign.net,
-            port: 17_700,
-        },
-        time: Duration::from_secs(length(&turn).max(least).as_secs() + 1),
-        seed,
-        workloads: kind.workloads.to_vec(),
-        clients: 4,
-        faults: faults.to_vec(),
-        schedule: Vec::new(),
-        configuration: "hex8_2p".to_owned(),
-        other: campaign.binaries.other.clone(),
-        old: campaign.binaries.old.clone(),
+    let mut plan = kind.plan(faults.to_vec(), length(&turn).max(campaign.time), seed);
+    plan.time = Duration::from_secs(plan.time.as_secs() + 1);
+    plan.layout.net = campaign.net;
+    plan.other.clone_from(&campaign.binaries.other);
+    plan.old.clone_from(&campaign.binaries.old);
+    if plan.old.is_some() && plan.layout.workers == 1 {
+        plan.layout.workers = 2;
     }
+    plan
 }
 
 #[cfg(test)]

@@ -109,11 +109,11 @@ impl HistoryBuilder {
         )
     }
 
-    /// Appends an operation that definitely had no effect.
-    pub fn refused(self, f: &str, value: Edn) -> Self {
+    /// Appends an operation whose invocation and outcome both carry `value`.
+    pub fn ended(self, outcome: Kind, f: &str, value: Edn) -> Self {
         let client = Actor::Client(0);
         self.event(client, Kind::Invoke, f, value.clone())
-            .event(client, Kind::Fail, f, value)
+            .event(client, outcome, f, value)
     }
 
     /// Appends a read of the cluster time, answered by node `by`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::reads;
+use super::all_reads;
 use crate::edn::Edn;
 use crate::history::History;
 use crate::observed::ObservedJob;
@@ -25,8 +25,7 @@ pub fn parents_come_first(history: &History) -> Finding {
     let parents: BTreeMap<i64, i64> = chains
         .filter_map(|operation| pair(operation.ok_value()?))
         .collect();
-    let mut all = reads(&operations, "jobs");
-    all.extend(reads(&operations, "final-jobs"));
+    let all = all_reads(&operations);
     let mut seen = 0;
     for (operation, queue) in &all {
         let jobs: BTreeMap<i64, &ObservedJob> =

@@ -1,6 +1,5 @@
 //! Bounds cluster time in terms of the harness's clock.
 
-use crate::edn::Edn;
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::{Fault, HEAL, RATE_OFF_MAX};
 
@@ -14,11 +13,7 @@ impl FastClocks {
     /// voter is restarted before either step is recorded as complete.
     pub fn of(history: &History) -> Self {
         let name = |event: &crate::history::Event| match event.f.as_str() {
-            HEAL => event
-                .value
-                .get("fault")
-                .and_then(Edn::text)
-                .map(str::to_owned),
+            HEAL => event.value.text_at("fault").map(str::to_owned),
             own => Some(own.to_owned()),
         };
         let is_rate = |name: &str| {
@@ -57,6 +52,7 @@ impl FastClocks {
 mod tests {
     use super::*;
     use crate::checker::builder::HistoryBuilder;
+    use crate::edn::Edn;
 
     #[test]
     fn only_a_fast_clock_makes_time_pass_faster() {

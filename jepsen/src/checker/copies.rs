@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::edn::Edn;
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::Fault;
 use crate::verdict::Finding;
@@ -24,8 +23,8 @@ pub fn two_copies_survive(history: &History) -> Finding {
             (_, Kind::Invoke) if event.f == "copies" => before_count = disks_gone,
             (_, Kind::Ok) if event.f == "copies" => {
                 for copies in event.value.items().unwrap_or_default() {
-                    let file = copies.get("file").and_then(Edn::text).unwrap_or_default();
-                    match (copies.get("voters").and_then(Edn::int), doubled.get(file)) {
+                    let file = copies.text_at("file").unwrap_or_default();
+                    match (copies.int_at("voters"), doubled.get(file)) {
                         (Some(2..), _) => doubled.extend([(file, before_count)]),
                         (Some(0), Some(then)) if disks_lost - then < 2 => {
                             let detail = format!(
@@ -51,8 +50,10 @@ pub fn two_copies_survive(history: &History) -> Finding {
 mod tests {
     use super::*;
     use crate::checker::builder::HistoryBuilder;
+    use crate::edn::Edn;
     use crate::nemesis::Fault;
-    use crate::verdict::Validity;
+
+    use crate::verdict::Validity::{Invalid, Unknown, Valid};
 
     fn seen(voters: i64) -> Edn {
         Edn::Vector(vec![Edn::map([
@@ -70,15 +71,9 @@ mod tests {
             }
             two_copies_survive(&history.ok("copies", seen(0)).0).validity
         };
-        assert_eq!(verdict(1, &[]), Validity::Unknown);
-        assert_eq!(
-            verdict(2, &[Fault::Wipe, Fault::WipeWorker]),
-            Validity::Invalid
-        );
-        assert_eq!(
-            verdict(2, &[Fault::Wipe, Fault::WipeLeader]),
-            Validity::Valid
-        );
+        assert_eq!(verdict(1, &[]), Unknown);
+        assert_eq!(verdict(2, &[Fault::Wipe, Fault::WipeWorker]), Invalid);
+        assert_eq!(verdict(2, &[Fault::Wipe, Fault::WipeLeader]), Valid);
     }
 
     #[test]
@@ -96,9 +91,6 @@ mod tests {
                 .ok("copies", seen(0));
             two_copies_survive(&history.0).validity
         };
-        assert_eq!(
-            [false, true].map(verdict),
-            [Validity::Valid, Validity::Invalid]
-        );
+        assert_eq!([false, true].map(verdict), [Valid, Invalid]);
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::edn::Edn;
 use crate::history::{Actor, Event, History, Kind};
 use crate::nemesis::{Fault, HEAL};
 use crate::verdict::Finding;
@@ -20,7 +19,7 @@ fn fired(history: &History, fault: Fault) -> FaultCounts {
     let (name, mut fired) = (fault.to_string(), FaultCounts::default());
     let events = history.events.iter();
     for event in events.filter(|event| event.actor == Actor::Nemesis) {
-        let says = |field: &str| event.value.get(field).and_then(Edn::text);
+        let says = |field: &str| event.value.text_at(field);
         if event.f == name && event.kind == Kind::Fail {
             fired.why.clone_from(&event.error);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::reads;
+use super::all_reads;
 use crate::edn::Edn;
 use crate::history::History;
 use crate::observed::ObservedPosition;
@@ -16,7 +16,7 @@ pub fn nothing_begins_early(history: &History) -> Finding {
     let delays = operations.iter().filter(|one| one.invoke.f == "delay");
     let delay = |value: &Edn| {
         let job = value.get("jobs")?.items()?.last()?.int()?;
-        Some((job, value.get("not-before")?.int()?))
+        Some((job, value.int_at("not-before")?))
     };
     let times: BTreeMap<i64, i64> = delays.filter_map(|one| delay(one.ok_value()?)).collect();
     // Cluster time is monotonic, so the first read after an event gives an upper bound for the event's time.
@@ -31,8 +31,7 @@ pub fn nothing_begins_early(history: &History) -> Finding {
         .filter(|(_, position)| position.linearizable)
         .map(|(at, position)| (at, position.now))
         .collect();
-    let mut all = reads(&operations, "jobs");
-    all.extend(reads(&operations, "final-jobs"));
+    let all = all_reads(&operations);
     let (mut waited, mut begun) = (BTreeSet::new(), BTreeSet::new());
     for (operation, queue) in &all {
         let returned = operation.outcome.map_or(usize::MAX, |event| event.index);
@@ -67,7 +66,8 @@ mod tests {
     use super::*;
     use crate::checker::builder::{HistoryBuilder, job};
     use crate::observed::ObservedJob;
-    use crate::verdict::Validity;
+
+    use crate::verdict::Validity::{Invalid, Unknown, Valid};
 
     /// Either the cluster time or the job's own record can reveal an early grant.
     #[test]
@@ -86,16 +86,13 @@ mod tests {
             let builder = entered().read("jobs", "v1", &[job]).looked("0a", true, now);
             nothing_begins_early(&builder.0).validity
         };
-        assert_eq!(seen(job(1, "leased", 7), 500), Validity::Valid);
-        assert_eq!(seen(job(1, "leased", 7), 499), Validity::Invalid);
+        assert_eq!(seen(job(1, "leased", 7), 500), Valid);
+        assert_eq!(seen(job(1, "leased", 7), 499), Invalid);
         let early = ObservedJob {
             since: Some(400),
             ..job(1, "leased", 7)
         };
-        assert_eq!(seen(early, 900), Validity::Invalid);
-        assert_eq!(
-            nothing_begins_early(&entered().0).validity,
-            Validity::Unknown
-        );
+        assert_eq!(seen(early, 900), Invalid);
+        assert_eq!(nothing_begins_early(&entered().0).validity, Unknown);
     }
 }

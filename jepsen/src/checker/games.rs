@@ -25,11 +25,10 @@ pub fn counted_once(history: &History) -> Finding {
         else {
             continue;
         };
-        let (Some(games), Some(outcome)) = (value.get("games").and_then(Edn::int), count.outcome)
-        else {
+        let (Some(games), Some(outcome)) = (value.int_at("games"), count.outcome) else {
             continue;
         };
-        let configuration = value.get("configuration").and_then(Edn::text);
+        let configuration = value.text_at("configuration");
         let made = |queue: &ObservedQueue| made(queue, configuration.unwrap_or_default());
         let ended = |read: &&(crate::history::Operation<'_>, ObservedQueue)| {
             read.0

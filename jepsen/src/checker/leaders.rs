@@ -18,8 +18,8 @@ pub fn leaderless_gaps(history: &History) -> Finding {
         let value = operation
             .ok_value()
             .filter(|_| operation.invoke.f == "leader")?;
-        let leads = value.get("confirmed") == Some(&Edn::Bool(true))
-            && value.get("leader").and_then(Edn::text).is_some();
+        let leads =
+            value.get("confirmed") == Some(&Edn::Bool(true)) && value.text_at("leader").is_some();
         operation
             .outcome
             .filter(|_| leads)
@@ -54,11 +54,7 @@ pub fn terms_are_not_wasted(history: &History) -> Finding {
     const PROPERTY: &str = "terms are not wasted";
     let term = |event: &Event| {
         let confirmed = event.value.get("confirmed") == Some(&Edn::Bool(true));
-        event
-            .value
-            .get("term")
-            .and_then(Edn::int)
-            .filter(|_| confirmed)
+        event.value.int_at("term").filter(|_| confirmed)
     };
     let observed = history.events.iter();
     let observed = observed.filter(|event| event.f == "leader" && event.kind == Kind::Ok);

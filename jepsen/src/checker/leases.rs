@@ -169,7 +169,8 @@ fn adds_up(job: &ObservedJob, grants: &Grants, leases: &LeaseHistory) -> Result<
 mod tests {
     use super::*;
     use crate::checker::builder::{HistoryBuilder, job};
-    use crate::verdict::Validity;
+
+    use crate::verdict::Validity::{Invalid, Unknown, Valid};
 
     const OPENED: &str = "session-opened session=s1 node=0a";
     const GRANTED: &str = "job-granted job=j1 token=t5 session=s1";
@@ -183,18 +184,14 @@ mod tests {
         let of = |observed: &[&str]| {
             are_exclusive(&HistoryBuilder::default().watched(0, observed).0).validity
         };
-        assert_eq!(of(&[GRANTED, LOST, AGAIN, DONE]), Validity::Valid);
-        assert_eq!(of(&[GRANTED, AGAIN, DONE]), Validity::Invalid);
-        assert_eq!(of(&[GRANTED, LOST, LOST]), Validity::Invalid);
-        assert_eq!(of(&[GRANTED, LOST, AGAIN, LOST]), Validity::Invalid);
-        assert_eq!(of(&[GRANTED, LOST, DONE]), Validity::Invalid);
-        assert_eq!(of(&[GRANTED, DONE, AGAIN]), Validity::Invalid);
-        assert_eq!(of(&[OPENED]), Validity::Unknown);
-        assert_eq!(
-            of(&[GRANTED, "gap", AGAIN]),
-            Validity::Valid,
-            "its end is missing"
-        );
+        assert_eq!(of(&[GRANTED, LOST, AGAIN, DONE]), Valid);
+        assert_eq!(of(&[GRANTED, AGAIN, DONE]), Invalid);
+        assert_eq!(of(&[GRANTED, LOST, LOST]), Invalid);
+        assert_eq!(of(&[GRANTED, LOST, AGAIN, LOST]), Invalid);
+        assert_eq!(of(&[GRANTED, LOST, DONE]), Invalid);
+        assert_eq!(of(&[GRANTED, DONE, AGAIN]), Invalid);
+        assert_eq!(of(&[OPENED]), Unknown);
+        assert_eq!(of(&[GRANTED, "gap", AGAIN]), Valid, "its end is missing");
     }
 
     /// Covers an uncounted loss, a wrong last token, and output from a node that had lost the job.
@@ -211,22 +208,22 @@ mod tests {
             let builder = builder.read("final-jobs", "v1", std::slice::from_ref(job));
             attempts_add_up(&builder.0).validity
         };
-        assert_eq!(of(&whole), Validity::Valid);
+        assert_eq!(of(&whole), Valid);
         let uncounted = ObservedJob {
             losses: 0,
             ..whole.clone()
         };
-        assert_eq!(of(&uncounted), Validity::Invalid);
+        assert_eq!(of(&uncounted), Invalid);
         let other = ObservedJob {
             token: Some(5),
             ..whole.clone()
         };
-        assert_eq!(of(&other), Validity::Invalid);
+        assert_eq!(of(&other), Invalid);
         let late = ObservedJob {
             made: whole.made.replace("0a", "0b"),
             ..whole
         };
-        assert_eq!(of(&late), Validity::Invalid);
-        assert_eq!(of(&job(2, "done", 9)), Validity::Unknown);
+        assert_eq!(of(&late), Invalid);
+        assert_eq!(of(&job(2, "done", 9)), Unknown);
     }
 }

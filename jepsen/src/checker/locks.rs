@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::clocks::FastClocks;
 use super::repeats::changes;
-use crate::edn::Edn;
 use crate::history::{History, Kind, Operation};
 use crate::verdict::Finding;
 
@@ -78,22 +77,22 @@ fn holdings(history: &History) -> BTreeMap<String, Vec<Holding>> {
         .iter()
         .filter(|operation| operation.invoke.f == "release" && operation.kind() != Kind::Fail)
     {
-        if let Some(token) = operation.invoke.value.get("token").and_then(Edn::int) {
+        if let Some(token) = operation.invoke.value.int_at("token") {
             releases.entry(token).or_insert(operation.invoke.time_ns);
         }
     }
     let mut locks: BTreeMap<String, Vec<Holding>> = BTreeMap::new();
     let holding = |operation: &Operation<'_>| {
         let value = operation.ok_value()?;
-        let token = value.get("token")?.int()?;
+        let token = value.int_at("token")?;
         let holding = Holding {
             token,
             requested: operation.invoke.time_ns,
             granted: operation.outcome?.time_ns,
-            ttl_ns: value.get("ttl")?.int()?.checked_mul(1_000_000)?,
+            ttl_ns: value.int_at("ttl")?.checked_mul(1_000_000)?,
             released: releases.get(&token).copied(),
         };
-        Some((value.get("lock")?.text()?.to_owned(), holding))
+        Some((value.text_at("lock")?.to_owned(), holding))
     };
     for operation in operations
         .iter()
@@ -118,23 +117,14 @@ pub fn fenced_counts_hold(history: &History) -> Finding {
         .iter()
         .filter(|event| event.f == "count" && event.kind == Kind::Ok);
     for event in counts {
-        let lock = event
-            .value
-            .get("lock")
-            .and_then(Edn::text)
-            .unwrap_or_default();
-        match event.value.get("fenced").and_then(Edn::int) {
+        let lock = event.value.text_at("lock").unwrap_or_default();
+        match event.value.int_at("fenced") {
             Some(count) => fenced.entry(lock).or_default().push(count),
             None => refused += 1,
         }
         let (times, highest) = bare.entry(lock).or_default();
         *times += 1;
-        *highest = event
-            .value
-            .get("bare")
-            .and_then(Edn::int)
-            .unwrap_or(0)
-            .max(*highest);
+        *highest = event.value.int_at("bare").unwrap_or(0).max(*highest);
     }
     for (lock, counts) in &fenced {
         let distinct: BTreeSet<_> = counts.iter().collect();

@@ -31,7 +31,7 @@ impl<'a> Change<'a> {
 
     /// Returns the index of the membership entry in the acknowledgement, if any.
     fn done_at(&self) -> Option<i64> {
-        self.operation.ok_value()?.get("index")?.int()
+        self.operation.ok_value()?.int_at("index")
     }
 
     fn began(&self) -> usize {
@@ -70,7 +70,7 @@ impl<'a> Shown<'a> {
         let voters = value.get("voters")?.items()?;
         let ended = operation.outcome?.index;
         Some(Self {
-            index: value.get("index")?.int()?,
+            index: value.int_at("index")?,
             voters: voters.iter().filter_map(Edn::text).collect(),
             at: operation.invoke.index,
             ended,
@@ -186,29 +186,13 @@ fn outdated(changes: &[Change<'_>]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Actor, Event};
+    use crate::checker::builder::HistoryBuilder;
     use crate::verdict::Validity;
+    use crate::verdict::Validity::{Invalid, Unknown, Valid};
 
     const ALL: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-    #[derive(Default)]
-    struct HistoryBuilder(History);
-
     impl HistoryBuilder {
-        fn event(mut self, kind: Kind, f: &str, value: Edn) -> Self {
-            let index = self.0.events.len();
-            self.0.events.push(Event {
-                index,
-                time_ns: 0,
-                actor: Actor::Client(0),
-                kind,
-                f: f.to_owned(),
-                value,
-                error: None,
-            });
-            self
-        }
-
         /// Appends an order that ends with `outcome` and names membership entry `index`.
         fn order(self, f: &str, targets: &[(&str, bool)], outcome: Kind, index: i64) -> Self {
             let target = |(node, votes): &(&str, bool)| {
@@ -216,8 +200,7 @@ mod tests {
             };
             let targets = Edn::Vector(targets.iter().map(target).collect());
             let value = Edn::map([("wishes", targets), ("index", Edn::Int(index))]);
-            self.event(Kind::Invoke, f, value.clone())
-                .event(outcome, f, value)
+            self.ended(outcome, f, value)
         }
 
         fn remove(self, node: &str, index: i64) -> Self {
@@ -233,8 +216,7 @@ mod tests {
             let voters = ALL.iter().filter(|id| !without.contains(id));
             let voters = Edn::Vector(voters.map(|id| Edn::from(*id)).collect());
             let value = Edn::map([("index", Edn::Int(index)), ("voters", voters)]);
-            self.event(Kind::Invoke, "members", Edn::Nil)
-                .event(Kind::Ok, "members", value)
+            self.ok("members", value)
         }
 
         fn validity(&self) -> Validity {
@@ -258,22 +240,19 @@ mod tests {
             Kind::Ok,
             15,
         );
-        assert_eq!(replaced.shows(15, &["c"]).validity(), Validity::Valid);
-        assert_eq!(
-            HistoryBuilder::default().shows(1, &[]).validity(),
-            Validity::Unknown
-        );
+        assert_eq!(replaced.shows(15, &["c"]).validity(), Valid);
+        assert_eq!(HistoryBuilder::default().shows(1, &[]).validity(), Unknown);
     }
 
     #[test]
     fn an_order_that_was_acknowledged_and_not_carried_out_is_found() {
         assert_eq!(
             valid_history().remove("b", 12).shows(12, &[]).validity(),
-            Validity::Invalid
+            Invalid
         );
         assert_eq!(
             valid_history().remove("b", 12).shows(14, &[]).validity(),
-            Validity::Invalid
+            Invalid
         );
         // A refused order changes nothing. An order with an unknown outcome may take effect at any time.
         let contrary = |outcome| {
@@ -282,16 +261,13 @@ mod tests {
                 .order("add-voter", &[("b", true)], outcome, 12)
                 .shows(14, &[])
         };
-        assert_eq!(contrary(Kind::Fail).validity(), Validity::Invalid);
-        assert_eq!(contrary(Kind::Info).validity(), Validity::Valid);
+        assert_eq!(contrary(Kind::Fail).validity(), Invalid);
+        assert_eq!(contrary(Kind::Info).validity(), Valid);
     }
 
     #[test]
     fn voters_that_show_different_members_are_found() {
-        assert_eq!(
-            valid_history().shows(9, &["a"]).validity(),
-            Validity::Invalid
-        );
+        assert_eq!(valid_history().shows(9, &["a"]).validity(), Invalid);
     }
 
     /// A deposed leader acknowledges an order based on its stale membership.
@@ -299,7 +275,7 @@ mod tests {
     fn stale_acknowledgement_is_found() {
         assert_eq!(
             valid_history().remove("b", 12).add("b", 9).validity(),
-            Validity::Invalid
+            Invalid
         );
     }
 
@@ -308,6 +284,6 @@ mod tests {
     fn two_missing_voters_are_found() {
         let builder = valid_history().remove("b", 12);
         let builder = builder.order("remove-voter", &[("c", false)], Kind::Info, 12);
-        assert_eq!(builder.shows(14, &["b", "c"]).validity(), Validity::Invalid);
+        assert_eq!(builder.shows(14, &["b", "c"]).validity(), Invalid);
     }
 }

@@ -5,7 +5,6 @@ mod clocks;
 mod copies;
 pub mod coverage;
 mod delays;
-mod disks;
 mod games;
 mod leaders;
 mod leases;
@@ -14,7 +13,7 @@ mod members;
 mod models;
 mod monotonic_reads;
 mod outages;
-mod packets;
+mod reactions;
 mod repeats;
 mod replicas;
 mod submissions;
@@ -23,10 +22,9 @@ mod tokens;
 mod watched_log;
 mod watches;
 
-use crate::edn::Edn;
 use crate::history::{Event, History, Operation};
 use crate::linear::Budget;
-use crate::nemesis::{Fault, HEAL, NOT_UPGRADED};
+use crate::nemesis::{Fault, HEAL};
 use crate::objects::{Keys, registers_are_linearizable};
 use crate::observed::ObservedQueue;
 use crate::verdict::Finding;
@@ -48,36 +46,7 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[WorkloadKind]) ->
     if faults.contains(&Fault::Halves) {
         findings.push(leaders::terms_are_not_wasted(history));
     }
-    if faults
-        .iter()
-        .any(|fault| disks::SYNC_ERRORS.contains(fault))
-    {
-        findings.push(disks::failed_syncs_end_the_process(history));
-    }
-    if faults.iter().any(|fault| disks::POWER_CUTS.contains(fault)) {
-        findings.push(disks::power_cuts_are_survived(history));
-    }
-    if faults.iter().any(|fault| disks::FULL_DISKS.contains(fault)) {
-        findings.push(disks::full_disks_are_survived(history));
-    }
-    if faults.contains(&Fault::HeldVotes) {
-        findings.push(disks::votes_are_durable(history));
-    }
-    if faults.contains(&Fault::HangJob) {
-        findings.push(disks::hung_jobs_are_ended(history));
-    }
-    if faults.contains(&Fault::Copy) {
-        findings.push(disks::duplicate_voter_exits(history));
-    }
-    if faults.contains(&Fault::Mtu) {
-        findings.push(packets::long_writes_come_through(history));
-    }
-    if faults.contains(&Fault::Upgrade) {
-        findings.push(never(history, &[Fault::Upgrade], NOT_UPGRADED, "upgrades"));
-    }
-    if faults.contains(&Fault::Rollout) {
-        findings.push(never(history, &[Fault::Rollout], NOT_UPGRADED, "rollouts"));
-    }
+    findings.extend(reactions::are_right(history, faults));
     for workload in workloads {
         match workload {
             WorkloadKind::Queue => findings.extend([
@@ -128,28 +97,15 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[WorkloadKind]) ->
 fn installed(history: &History, fault: Fault) -> Vec<(usize, &str)> {
     let name = fault.to_string();
     let took = |event: &&Event| {
-        let says = |field: &str| event.value.get(field).and_then(Edn::text);
+        let says = |field: &str| event.value.text_at(field);
         event.f == HEAL && says("fault") == Some(&name) && says("outcome") == Some("installed")
     };
     let found = history.events.iter().filter(took);
     let detailed = found.map(|event| {
-        let detail = event.value.get("detail").and_then(Edn::text);
+        let detail = event.value.text_at("detail");
         (event.index, detail.unwrap_or_default())
     });
     detailed.collect()
-}
-
-/// Checks that no outcome of `faults` ends with `mark`. The verdict is unknown if none of them took effect.
-fn never(history: &History, faults: &[Fault], mark: &str, property: &'static str) -> Finding {
-    let met = faults.iter().flat_map(|fault| installed(history, *fault));
-    let met: Vec<_> = met.collect();
-    if let Some((index, detail)) = met.iter().find(|(_, detail)| detail.ends_with(mark)) {
-        return Finding::invalid(property, format!("event {index}: {detail}"));
-    }
-    match met.len() {
-        0 => Finding::unknown(property, "the fault never took effect"),
-        count => Finding::valid(property, format!("each of {count} times")),
-    }
 }
 
 /// Returns the successful reads of the queue, in invocation order.
@@ -159,6 +115,12 @@ fn reads<'a>(operations: &[Operation<'a>], f: &str) -> Vec<(Operation<'a>, Obser
         .filter(|operation| operation.invoke.f == f)
         .filter_map(|operation| Some((*operation, ObservedQueue::from_edn(operation.ok_value()?)?)))
         .collect()
+}
+
+/// Returns the successful reads of the queue during the run, and then those at its end.
+fn all_reads<'a>(operations: &[Operation<'a>]) -> Vec<(Operation<'a>, ObservedQueue)> {
+    let names = ["jobs", "final-jobs"].into_iter();
+    names.flat_map(|f| reads(operations, f)).collect()
 }
 
 #[cfg(test)]

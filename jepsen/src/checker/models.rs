@@ -6,7 +6,6 @@ use serde_json::Value;
 
 use super::reads;
 use super::watched_log::WatchedLog;
-use crate::edn::Edn;
 use crate::history::{History, Operation};
 use crate::observed::{ObservedEffect, ObservedModel};
 use crate::verdict::Finding;
@@ -84,7 +83,7 @@ pub fn champions_follow_each_other(history: &History) -> Finding {
     let operations = history.operations();
     let judged = operations.iter().filter(|one| one.invoke.f == "judge");
     for value in judged.filter_map(Operation::ok_value) {
-        let text = |field: &str| value.get(field).and_then(Edn::text);
+        let text = |field: &str| value.text_at(field);
         let observed = text("model").filter(|_| text("verdict") == Some("promoted"));
         let Some(previous) = observed.and_then(|model| all.promoted.get(model)) else {
             continue;
@@ -211,8 +210,10 @@ fn suffices(wins: i64, losses: i64, openings: &[i64]) -> bool {
 mod tests {
     use super::*;
     use crate::checker::builder::{HistoryBuilder, job};
+    use crate::edn::Edn;
     use crate::observed::ObservedJob;
-    use crate::verdict::Validity;
+
+    use crate::verdict::Validity::{Invalid, Unknown, Valid};
 
     const A: &str = "model-promoted configuration=c model=a";
     const B: &str = "model-promoted configuration=c model=b previous=a";
@@ -225,25 +226,16 @@ mod tests {
             let builder = HistoryBuilder::default().watched(0, observed);
             champions_follow_each_other(&builder.0).validity
         };
-        assert_eq!(of(&[A, B, BACK]), Validity::Valid);
-        assert_eq!(
-            of(&[A, "model-promoted configuration=c model=b"]),
-            Validity::Invalid
-        );
-        assert_eq!(of(&[A, B, BACK, B]), Validity::Invalid, "twice");
-        assert_eq!(
-            of(&["model-rejected configuration=c model=a", A]),
-            Validity::Invalid
-        );
+        assert_eq!(of(&[A, B, BACK]), Valid);
+        assert_eq!(of(&[A, "model-promoted configuration=c model=b"]), Invalid);
+        assert_eq!(of(&[A, B, BACK, B]), Invalid, "twice");
+        assert_eq!(of(&["model-rejected configuration=c model=a", A]), Invalid);
         assert_eq!(
             of(&[A, "model-rolled-back configuration=c from=a to=x"]),
-            Validity::Invalid
+            Invalid
         );
-        assert_eq!(
-            of(&[A, "model-promoted configuration=d model=x"]),
-            Validity::Valid
-        );
-        assert_eq!(of(&[]), Validity::Unknown);
+        assert_eq!(of(&[A, "model-promoted configuration=d model=x"]), Valid);
+        assert_eq!(of(&[]), Unknown);
     }
 
     #[test]
@@ -259,8 +251,8 @@ mod tests {
                 .ok("judge", verdict);
             champions_follow_each_other(&builder.0).validity
         };
-        assert_eq!(judged("a"), Validity::Valid);
-        assert_eq!(judged("x"), Validity::Invalid);
+        assert_eq!(judged("a"), Valid);
+        assert_eq!(judged("x"), Invalid);
     }
 
     /// Covers too few games, a wrong opponent, and games that no job played.
@@ -292,9 +284,9 @@ mod tests {
             let builder = builder.read("final-jobs", "v1", &[played]);
             promotions_have_evidence(&builder.0).validity
         };
-        assert_eq!(of(42, None, 42), Validity::Valid);
-        assert_eq!(of(40, None, 42), Validity::Invalid, "too few");
-        assert_eq!(of(42, Some("x"), 42), Validity::Invalid);
-        assert_eq!(of(42, None, 40), Validity::Invalid);
+        assert_eq!(of(42, None, 42), Valid);
+        assert_eq!(of(40, None, 42), Invalid, "too few");
+        assert_eq!(of(42, Some("x"), 42), Invalid);
+        assert_eq!(of(42, None, 40), Invalid);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::disks::FULL_DISKS;
+use super::reactions::FULL_DISKS;
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::{Fault, HEAL};
 use crate::observed::ObservedPosition;
@@ -99,33 +99,34 @@ pub fn never_go_back(history: &History) -> Finding {
 mod tests {
     use super::*;
     use crate::checker::builder::HistoryBuilder;
-    use crate::verdict::Validity;
+
+    use crate::verdict::Validity::{Invalid, Valid};
 
     /// Covers a linearizable read older than another node's earlier read, and a node whose own state goes back.
     #[test]
     fn non_monotonic_read_is_found() {
         let of = |builder: HistoryBuilder| never_go_back(&builder.0).validity;
         let shown = || HistoryBuilder::default().looked("0a", true, 50);
-        assert_eq!(of(shown().looked("0b", true, 50)), Validity::Valid);
-        assert_eq!(of(shown().looked("0b", true, 49)), Validity::Invalid);
+        assert_eq!(of(shown().looked("0b", true, 50)), Valid);
+        assert_eq!(of(shown().looked("0b", true, 49)), Invalid);
         assert_eq!(
             of(shown().looked("0b", false, 40)),
-            Validity::Valid,
+            Valid,
             "the read is marked stale"
         );
-        assert_eq!(of(shown().looked("0a", false, 40)), Validity::Invalid);
+        assert_eq!(of(shown().looked("0a", false, 40)), Invalid);
         let restarted = shown().fault(Fault::KillAll).looked("0a", false, 40);
-        assert_eq!(of(restarted), Validity::Valid);
+        assert_eq!(of(restarted), Valid);
         for fault in ["rollout", "upgrade", "disk-full"] {
             let rolling = || {
                 shown()
                     .event(Actor::Nemesis, Kind::Info, fault, crate::edn::Edn::Nil)
                     .looked("0a", false, 60)
             };
-            assert_eq!(of(rolling().looked("0a", false, 55)), Validity::Valid);
-            assert_eq!(of(rolling().looked("0a", true, 55)), Validity::Invalid);
+            assert_eq!(of(rolling().looked("0a", false, 55)), Valid);
+            assert_eq!(of(rolling().looked("0a", true, 55)), Invalid);
         }
-        for (has_confirmed, verdict) in [(false, Validity::Valid), (true, Validity::Invalid)] {
+        for (has_confirmed, verdict) in [(false, Valid), (true, Invalid)] {
             let freed = shown()
                 .fault(Fault::DiskFull)
                 .looked("0a", has_confirmed, 60);
@@ -133,10 +134,10 @@ mod tests {
         }
         let recovered = shown().fault(Fault::DiskFull).looked("0a", true, 60);
         let later = recovered.fault(Fault::KillAll).looked("0a", false, 60);
-        assert_eq!(of(later.looked("0a", false, 55)), Validity::Invalid);
+        assert_eq!(of(later.looked("0a", false, 55)), Invalid);
         let rolled = shown().fault(Fault::Rollout).looked("0a", false, 60);
-        assert_eq!(of(rolled.looked("0b", true, 55)), Validity::Invalid);
+        assert_eq!(of(rolled.looked("0b", true, 55)), Invalid);
         let stale = HistoryBuilder::default().looked("0a", false, 50);
-        assert_eq!(of(stale.looked("0b", true, 40)), Validity::Invalid);
+        assert_eq!(of(stale.looked("0b", true, 40)), Invalid);
     }
 }

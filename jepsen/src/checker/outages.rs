@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::edn::Edn;
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::{Fault, HEAL};
 use crate::verdict::Finding;
@@ -119,7 +118,7 @@ fn longest_refusal(history: &History) -> Option<(&str, i64)> {
     let last = probes.clone().map(|event| event.time_ns).max()?;
     let mut since: BTreeMap<&str, i64> = BTreeMap::new();
     for event in probes.filter(|event| event.kind == Kind::Invoke) {
-        if let Some(voter) = event.value.get("node").and_then(Edn::text) {
+        if let Some(voter) = event.value.text_at("node") {
             since.entry(voter).or_insert(event.time_ns);
         }
     }
@@ -150,7 +149,7 @@ fn writes(history: &History) -> Vec<(i64, &str)> {
         .iter()
         .filter(|event| event.f == "probe" && event.kind == Kind::Ok);
     acknowledged
-        .filter_map(|event| Some((event.time_ns, event.value.get("node")?.text()?)))
+        .filter_map(|event| Some((event.time_ns, event.value.text_at("node")?)))
         .collect()
 }
 
@@ -165,11 +164,7 @@ fn windows(history: &History) -> Vec<(Fault, i64, i64)> {
             began = Some(event.time_ns);
             continue;
         }
-        let name = event
-            .value
-            .get("fault")
-            .and_then(Edn::text)
-            .unwrap_or_default();
+        let name = event.value.text_at("fault").unwrap_or_default();
         if let (Some(began), Ok(fault)) = (began.take(), Fault::parse_list(name))
             && let [fault] = fault.as_slice()
         {

@@ -14,11 +14,7 @@ pub fn get_the_same_reply(history: &History) -> Finding {
         .iter()
         .filter(|event| event.f == "repeat" && event.kind == Kind::Ok)
     {
-        let replies = event
-            .value
-            .get("replies")
-            .and_then(Edn::items)
-            .unwrap_or_default();
+        let replies = event.value.items_at("replies");
         if let [first, rest @ ..] = replies
             && let Some(other) = rest.iter().find(|reply| *reply != first)
         {
@@ -60,12 +56,7 @@ pub fn changes(history: &History) -> BTreeMap<i64, (String, String)> {
         .iter()
         .filter(|event| event.f == "changes" && event.kind == Kind::Ok);
     for event in reads {
-        for change in event
-            .value
-            .get("changes")
-            .and_then(Edn::items)
-            .unwrap_or_default()
-        {
+        for change in event.value.items_at("changes") {
             if let Some([Edn::Int(revision), Edn::Str(key), Edn::Str(value)]) = change.items() {
                 all.insert(*revision, (key.clone(), value.clone()));
             }

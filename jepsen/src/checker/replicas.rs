@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::reads;
+use super::all_reads;
 use crate::edn::Edn;
 use crate::history::{History, Kind, Operation};
 use crate::observed::ObservedJob;
@@ -13,15 +13,9 @@ pub fn agree_on_finished_jobs(history: &History) -> Finding {
     const PROPERTY: &str = "replicas agree";
     let operations = history.operations();
     let mut known: BTreeMap<i64, (ObservedJob, BTreeSet<String>)> = BTreeMap::new();
-    let mut all = reads(&operations, "jobs");
-    all.extend(reads(&operations, "final-jobs"));
+    let all = all_reads(&operations);
     for (operation, queue) in all {
-        let node = operation
-            .invoke
-            .value
-            .get("node")
-            .and_then(Edn::text)
-            .unwrap_or_default();
+        let node = operation.invoke.value.text_at("node").unwrap_or_default();
         for job in queue.jobs.into_iter().filter(|job| job.state == "done") {
             let (first, nodes) = known
                 .entry(job.id)
@@ -54,7 +48,7 @@ pub fn agree_on_settings(history: &History) -> Finding {
         .iter()
         .filter(|event| event.f == "final-settings" && event.kind == Kind::Ok);
     for event in reads {
-        let of = |field: &str| event.value.get(field).and_then(Edn::text);
+        let of = |field: &str| event.value.text_at(field);
         if let (Some(node), Some(settings)) = (of("node"), of("settings")) {
             shown.entry(settings).or_default().push(node);
         }
@@ -79,7 +73,7 @@ pub fn have_the_same_state(history: &History) -> Finding {
         .filter(|one| one.invoke.f == "final-state");
     let mut states: BTreeMap<i64, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for state in examined.filter_map(Operation::ok_value) {
-        let of = |field: &str| state.get(field).and_then(Edn::text);
+        let of = |field: &str| state.text_at(field);
         let (Some(node), Some(hash)) = (of("node"), of("hash")) else {
             continue;
         };
@@ -87,7 +81,7 @@ pub fn have_the_same_state(history: &History) -> Finding {
         if let Some([first, ..]) = violations {
             return Finding::invalid(PROPERTY, format!("the state of {node}: {first}"));
         }
-        let index = state.get("index").and_then(Edn::int).unwrap_or(0);
+        let index = state.int_at("index").unwrap_or(0);
         let hashes = states.entry(index).or_default();
         hashes.entry(hash).or_default().push(node);
     }
@@ -109,7 +103,8 @@ pub fn have_the_same_state(history: &History) -> Finding {
 mod tests {
     use super::*;
     use crate::checker::builder::HistoryBuilder;
-    use crate::verdict::Validity;
+
+    use crate::verdict::Validity::{Invalid, Unknown, Valid};
 
     /// States must be equal at the same entry. States at different entries cannot be compared.
     #[test]
@@ -118,15 +113,15 @@ mod tests {
             let builder = HistoryBuilder::default().examined("v1", 70, "a");
             have_the_same_state(&builder.examined("v2", index, hash).0).validity
         };
-        assert_eq!(of(70, "a"), Validity::Valid);
-        assert_eq!(of(70, "b"), Validity::Invalid);
-        assert_eq!(of(71, "b"), Validity::Unknown);
+        assert_eq!(of(70, "a"), Valid);
+        assert_eq!(of(70, "b"), Invalid);
+        assert_eq!(of(71, "b"), Unknown);
         let broken = Edn::map([
             ("node", Edn::from("v1")),
             ("hash", Edn::from("a")),
             ("violations", Edn::Vector(vec![Edn::from("two leases")])),
         ]);
         let builder = HistoryBuilder::default().ok("final-state", broken);
-        assert_eq!(have_the_same_state(&builder.0).validity, Validity::Invalid);
+        assert_eq!(have_the_same_state(&builder.0).validity, Invalid);
     }
 }

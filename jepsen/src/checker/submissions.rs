@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::reads;
+use super::{all_reads, reads};
 use crate::edn::Edn;
 use crate::history::{History, Kind, Operation};
 use crate::observed::ObservedJob;
@@ -72,8 +72,8 @@ fn acknowledged(operations: &[Operation<'_>]) -> Result<BTreeMap<i64, String>, S
         let Some(value) = operation.ok_value() else {
             continue;
         };
-        let key = value.get("key").and_then(Edn::text).unwrap_or_default();
-        let named = value.get("jobs").and_then(Edn::items).unwrap_or_default();
+        let key = value.text_at("key").unwrap_or_default();
+        let named = value.items_at("jobs");
         // Parent jobs come first; the submitted job is last.
         let own = match operation.invoke.f.as_str() {
             "submit" => named,
@@ -97,7 +97,7 @@ const SUBMISSIONS: [&str; 4] = ["submit", "parent", "chain", "delay"];
 pub fn no_job_is_invented(history: &History) -> Finding {
     const PROPERTY: &str = "no job invented";
     let operations = history.operations();
-    let key = |value: &Edn| value.get("key").and_then(Edn::text).map(str::to_owned);
+    let key = |value: &Edn| value.text_at("key").map(str::to_owned);
     let asked = operations
         .iter()
         .filter(|one| SUBMISSIONS.contains(&one.invoke.f.as_str()));
@@ -105,8 +105,7 @@ pub fn no_job_is_invented(history: &History) -> Finding {
         .filter_map(|one| Some((key(&one.invoke.value)?, one.kind())))
         .collect();
     let mut made: BTreeMap<String, i64> = BTreeMap::new();
-    let mut all = reads(&operations, "jobs");
-    all.extend(reads(&operations, "final-jobs"));
+    let all = all_reads(&operations);
     for (operation, queue) in &all {
         for job in &queue.jobs {
             let Some(key) = job.key.as_deref().and_then(own_key) else {
@@ -211,7 +210,8 @@ mod tests {
     use super::*;
     use crate::checker::builder::{HistoryBuilder, job};
     use crate::history::Actor;
-    use crate::verdict::Validity;
+
+    use crate::verdict::Validity::{Invalid, Unknown, Valid};
 
     /// Covers a job that was never submitted, a refused job, and two jobs for one order.
     #[test]
@@ -231,24 +231,20 @@ mod tests {
             );
             asked.read("jobs", "v1", jobs)
         };
-        assert_eq!(of(list(&[shown(4, "asked/jepsen-1/0")])), Validity::Valid);
-        assert_eq!(of(list(&[shown(4, "asked/jepsen-2/0")])), Validity::Invalid);
-        assert_eq!(
-            of(list(&[shown(4, "selfplay/7")])),
-            Validity::Unknown,
-            "not ours"
-        );
+        assert_eq!(of(list(&[shown(4, "asked/jepsen-1/0")])), Valid);
+        assert_eq!(of(list(&[shown(4, "asked/jepsen-2/0")])), Invalid);
+        assert_eq!(of(list(&[shown(4, "selfplay/7")])), Unknown, "not ours");
         let twice = list(&[shown(4, "jepsen-1"), shown(5, "jepsen-1")]);
-        assert_eq!(of(twice), Validity::Invalid);
-        let refused = HistoryBuilder::default().refused("chain", key("jepsen-1"));
+        assert_eq!(of(twice), Invalid);
+        let refused = HistoryBuilder::default().ended(Kind::Fail, "chain", key("jepsen-1"));
         let refused = refused.read("jobs", "v1", &[shown(4, "jepsen-1")]);
-        assert_eq!(of(refused), Validity::Invalid);
+        assert_eq!(of(refused), Invalid);
         let again = |job| {
             let jobs = Edn::Vector(vec![Edn::Int(job)]);
             let value = Edn::map([("key", Edn::from("jepsen-1")), ("jobs", jobs)]);
             of(list(&[shown(4, "jepsen-1")]).ok("again", value))
         };
-        assert_eq!(again(4), Validity::Valid);
-        assert_eq!(again(5), Validity::Invalid);
+        assert_eq!(again(4), Valid);
+        assert_eq!(again(5), Invalid);
     }
 }

@@ -45,9 +45,7 @@ fn reads<'a>(all: &[Operation<'a>], names: &[&str], task: TaskSubmission) -> Vec
 }
 
 fn is_completed(read: &Operation<'_>) -> bool {
-    read.ok_value()
-        .and_then(|value| value.get("status")?.text())
-        == Some("completed")
+    read.ok_value().and_then(|value| value.text_at("status")) == Some("completed")
 }
 
 fn describe(operation: &Operation<'_>) -> String {

@@ -6,6 +6,7 @@ use crate::edn::Edn;
 use crate::history::{Actor, Event, Kind};
 use crate::nemesis::HEAL;
 use crate::observed::ObservedJob;
+use crate::verdict::Validity::{Invalid, Unknown, Valid};
 use crate::verdict::{Validity, worst};
 
 const ALL: [WorkloadKind; 7] = [
@@ -57,9 +58,7 @@ fn valid_history() -> HistoryBuilder {
             ("not-before", Edn::Int(5)),
             ("jobs", Edn::Vector(vec![Edn::Int(4)])),
         ]);
-        builder
-            .event(Actor::Client(0), Kind::Invoke, f, value.clone())
-            .event(Actor::Client(0), Kind::Ok, f, value)
+        builder.ended(Kind::Ok, f, value)
     };
     let begun = [later("delayed"), child("waiting"), job(1, "leased", 100)];
     let ended = [later("done"), child("done"), job(1, "done", 200)];
@@ -101,13 +100,13 @@ fn correct_history_is_valid() {
         &[Fault::KillLeader],
         &[WorkloadKind::Queue],
     );
-    assert_eq!(worst(&findings), Validity::Valid, "{findings:#?}");
+    assert_eq!(worst(&findings), Valid, "{findings:#?}");
 }
 
 #[test]
 fn empty_history_is_unknown() {
     for finding in judge(&History::default(), &[Fault::Pause], &ALL) {
-        assert_eq!(finding.validity, Validity::Unknown, "{finding}");
+        assert_eq!(finding.validity, Unknown, "{finding}");
     }
 }
 
@@ -118,7 +117,7 @@ fn missing_fault_makes_the_verdict_unknown() {
         &[Fault::KillLeader, Fault::Pause],
         &[WorkloadKind::Queue],
     );
-    assert_eq!(worst(&findings), Validity::Unknown);
+    assert_eq!(worst(&findings), Unknown);
 }
 
 #[test]
@@ -126,15 +125,15 @@ fn a_lost_job_is_found() {
     let lost = valid_history()
         .submitted("b", 2)
         .read("final-jobs", "v1", &[job(1, "done", 200)]);
-    assert_eq!(validity_of(lost, "no acked job lost"), Validity::Invalid);
+    assert_eq!(validity_of(lost, "no acked job lost"), Invalid);
     let dead = valid_history().submitted("b", 2).read(
         "final-jobs",
         "v1",
         &[job(2, "dead", 300), job(1, "done", 200)],
     );
-    assert_eq!(validity_of(dead, "no acked job lost"), Validity::Invalid);
+    assert_eq!(validity_of(dead, "no acked job lost"), Invalid);
     let shared = valid_history().submitted("b", 1);
-    assert_eq!(validity_of(shared, "no acked job lost"), Validity::Invalid);
+    assert_eq!(validity_of(shared, "no acked job lost"), Invalid);
 }
 
 #[test]
@@ -142,11 +141,11 @@ fn a_child_before_its_parent_is_found() {
     for (above, below) in [("leased", "leased"), ("ready", "done"), ("dead", "ready")] {
         let early = valid_history().read("jobs", "v1", &[child(below), job(1, above, 200)]);
         let found = validity_of(early, "parents before children");
-        assert_eq!(found, Validity::Invalid, "{above} {below}");
+        assert_eq!(found, Invalid, "{above} {below}");
     }
     let waits = valid_history().read("jobs", "v1", &[child("waiting"), job(1, "leased", 200)]);
     let found = validity_of(waits, "parents before children");
-    assert_eq!(found, Validity::Valid);
+    assert_eq!(found, Valid);
 }
 
 /// Each fault-specific checker recognises its failure marker in the detail of the heal event.
@@ -166,28 +165,25 @@ fn violations_in_fault_outcomes_are_found() {
         finding.unwrap().validity
     };
     let synced = |detail| healed(Fault::SyncError, "failed syncs end the process", detail);
-    assert_eq!(synced("3 of them; it ended"), Validity::Valid);
-    assert_eq!(synced("3 of them; it went on"), Validity::Invalid);
+    assert_eq!(synced("3 of them; it ended"), Valid);
+    assert_eq!(synced("3 of them; it went on"), Invalid);
     let written = |detail| healed(Fault::Mtu, "long writes come through", detail);
-    assert_eq!(written("3 of 9"), Validity::Valid);
-    assert_eq!(written("0 of 9; none came through"), Validity::Invalid);
+    assert_eq!(written("3 of 9"), Valid);
+    assert_eq!(written("0 of 9; none came through"), Invalid);
     let cut = |detail| healed(Fault::PowerCutAll, "power cuts are survived", detail);
-    assert_eq!(cut("2 of 4 unsynced sectors lost"), Validity::Valid);
+    assert_eq!(cut("2 of 4 unsynced sectors lost"), Valid);
     let refused = "2 of 4 unsynced sectors lost; v1 said: no; it did not start again";
-    assert_eq!(cut(refused), Validity::Invalid);
+    assert_eq!(cut(refused), Invalid);
     let hung = |detail| healed(Fault::HangJob, "hung jobs are ended", detail);
-    assert_eq!(hung("stopped; its worker ended it"), Validity::Valid);
-    assert_eq!(hung("stopped; it still hangs"), Validity::Invalid);
+    assert_eq!(hung("stopped; its worker ended it"), Valid);
+    assert_eq!(hung("stopped; it still hangs"), Invalid);
     let copied = |detail| healed(Fault::Copy, "copies end", detail);
-    assert_eq!(copied("the copy said: it was copied"), Validity::Valid);
-    assert_eq!(
-        copied("the copy went on; it was not detected"),
-        Validity::Invalid
-    );
+    assert_eq!(copied("the copy said: it was copied"), Valid);
+    assert_eq!(copied("the copy went on; it was not detected"), Invalid);
     let held = |detail| healed(Fault::HeldVotes, "votes last", detail);
-    assert_eq!(held("4 of 4 unsynced sectors lost"), Validity::Valid);
+    assert_eq!(held("4 of 4 unsynced sectors lost"), Valid);
     let elected = "v2 had no durable vote; it was elected all the same";
-    assert_eq!(held(elected), Validity::Invalid);
+    assert_eq!(held(elected), Invalid);
 }
 
 /// Without pre-vote, a partitioned voter raises the term far more than one election would.
@@ -203,8 +199,8 @@ fn missing_pre_vote_is_found() {
         let about = |finding: &&Finding| finding.property == "terms are not wasted";
         findings.iter().find(about).unwrap().validity
     };
-    assert_eq!(after(5), Validity::Valid);
-    assert_eq!(after(25), Validity::Invalid);
+    assert_eq!(after(5), Valid);
+    assert_eq!(after(25), Invalid);
 }
 
 #[test]
@@ -218,10 +214,10 @@ fn a_second_completion_is_found() {
             valid_history().read("final-jobs", "v1", &[twice]),
             "jobs complete once"
         ),
-        Validity::Invalid
+        Invalid
     );
     let back = valid_history().read("final-jobs", "v1", &[job(1, "ready", 200)]);
-    assert_eq!(validity_of(back, "jobs complete once"), Validity::Invalid);
+    assert_eq!(validity_of(back, "jobs complete once"), Invalid);
     let other = ObservedJob {
         made: "something else".to_owned(),
         ..job(1, "done", 200)
@@ -231,20 +227,20 @@ fn a_second_completion_is_found() {
             valid_history().read("final-jobs", "v1", &[other]),
             "jobs complete once"
         ),
-        Validity::Invalid
+        Invalid
     );
 }
 
 #[test]
 fn a_falling_or_shared_token_is_found() {
     let falls = valid_history().read("final-jobs", "v1", &[job(1, "done", 150)]);
-    assert_eq!(validity_of(falls, "tokens rise"), Validity::Invalid);
+    assert_eq!(validity_of(falls, "tokens rise"), Invalid);
     let shared = valid_history().read(
         "final-jobs",
         "v1",
         &[job(1, "done", 200), job(2, "leased", 200)],
     );
-    assert_eq!(validity_of(shared, "tokens rise"), Validity::Invalid);
+    assert_eq!(validity_of(shared, "tokens rise"), Invalid);
 }
 
 #[test]
@@ -252,7 +248,7 @@ fn a_game_counted_twice_is_found() {
     let twice = valid_history()
         .games(16)
         .read("final-jobs", "v1", &[job(1, "done", 200)]);
-    assert_eq!(validity_of(twice, "games counted once"), Validity::Invalid);
+    assert_eq!(validity_of(twice, "games counted once"), Invalid);
     let other = ObservedJob {
         configuration: "square8_2p".to_owned(),
         ..job(9, "done", 300)
@@ -261,7 +257,7 @@ fn a_game_counted_twice_is_found() {
     let counted = elsewhere
         .games(8)
         .read("final-jobs", "v1", &[job(1, "done", 200)]);
-    assert_eq!(validity_of(counted, "games counted once"), Validity::Valid);
+    assert_eq!(validity_of(counted, "games counted once"), Valid);
 }
 
 #[test]
@@ -275,7 +271,7 @@ fn a_diverged_replica_is_found() {
             valid_history().read("final-jobs", "v3", &[other]),
             "replicas agree"
         ),
-        Validity::Invalid
+        Invalid
     );
 }
 
@@ -304,10 +300,10 @@ fn a_long_outage_is_found() {
             .event(Actor::Nemesis, Kind::Info, HEAL, healed);
         validity_of(builder.seconds(after).probed("v1"), "writes go on")
     };
-    assert_eq!(outage(Fault::KillLeader, 21, 1), Validity::Invalid);
-    assert_eq!(outage(Fault::KillLeader, 10, 1), Validity::Valid);
-    assert_eq!(outage(Fault::KillAll, 21, 1), Validity::Valid);
-    assert_eq!(outage(Fault::KillAll, 1, 61), Validity::Invalid);
+    assert_eq!(outage(Fault::KillLeader, 21, 1), Invalid);
+    assert_eq!(outage(Fault::KillLeader, 10, 1), Valid);
+    assert_eq!(outage(Fault::KillAll, 21, 1), Valid);
+    assert_eq!(outage(Fault::KillAll, 1, 61), Invalid);
 }
 
 /// One voter accepts no writes although the others do and no fault is active.
@@ -321,17 +317,14 @@ fn a_voter_that_does_not_come_back_is_found() {
         }
         validity_of(builder, "writes go on")
     };
-    assert_eq!(after(45), Validity::Valid);
-    assert_eq!(after(61), Validity::Invalid);
+    assert_eq!(after(45), Valid);
+    assert_eq!(after(61), Invalid);
 }
 
 #[test]
 fn diverged_settings_are_found() {
     let builder = valid_history().settings("v3", "b");
-    assert_eq!(
-        validity_of(builder, "replicas agree on settings"),
-        Validity::Invalid
-    );
+    assert_eq!(validity_of(builder, "replicas agree on settings"), Invalid);
 }
 
 fn locked(token: i64, requested: usize, acked: usize, released: Option<usize>) -> [Event; 3] {
@@ -367,23 +360,23 @@ fn a_lock_held_by_two_is_found() {
     };
     assert_eq!(
         judged(locked(10, 1, 1, None), locked(20, 2, 4, None)),
-        Validity::Valid
+        Valid
     );
     assert_eq!(
         judged(locked(10, 1, 1, None), locked(20, 2, 2, None)),
-        Validity::Invalid
+        Invalid
     );
     assert_eq!(
         judged(locked(10, 1, 1, Some(2)), locked(20, 2, 2, None)),
-        Validity::Valid
+        Valid
     );
     assert_eq!(
         judged(locked(20, 1, 1, None), locked(10, 4, 4, None)),
-        Validity::Invalid
+        Invalid
     );
     assert_eq!(
         judged(locked(10, 1, 1, None), locked(10, 4, 4, None)),
-        Validity::Invalid
+        Invalid
     );
 }
 
@@ -397,7 +390,7 @@ fn failed_release_does_not_free_the_lock() {
     });
     let events = [first, locked(20, 2, 2, None).to_vec()].concat();
     let found = validity_of(HistoryBuilder(History { events }), "locks are held by one");
-    assert_eq!(found, Validity::Invalid);
+    assert_eq!(found, Invalid);
 }
 
 /// Cluster time follows the leader's clock, so a two-second lock may expire after 1.54 s under a fast clock.
@@ -418,9 +411,9 @@ fn a_fast_clock_ends_a_lock_early() {
         }
         validity_of(builder, "locks are held by one")
     };
-    assert_eq!(after(1_550, Fault::ClockRate), Validity::Valid);
-    assert_eq!(after(1_500, Fault::ClockRate), Validity::Invalid);
-    assert_eq!(after(1_550, Fault::ClockBase), Validity::Invalid);
+    assert_eq!(after(1_550, Fault::ClockRate), Valid);
+    assert_eq!(after(1_500, Fault::ClockRate), Invalid);
+    assert_eq!(after(1_550, Fault::ClockBase), Invalid);
 }
 
 fn counted(token: i64, bare: i64, fenced: Option<i64>) -> Edn {
@@ -439,14 +432,11 @@ fn lost_update_on_fenced_counter_is_found() {
             .ok("count", counted(20, 1, Some(1)))
             .ok("count", counted(10, 1, None))
     };
-    assert_eq!(
-        validity_of(valid_history(), "fenced counts hold"),
-        Validity::Valid
-    );
+    assert_eq!(validity_of(valid_history(), "fenced counts hold"), Valid);
     let lost = valid_history().ok("count", counted(30, 2, Some(1)));
-    assert_eq!(validity_of(lost, "fenced counts hold"), Validity::Invalid);
+    assert_eq!(validity_of(lost, "fenced counts hold"), Invalid);
     let easy = HistoryBuilder::default().ok("count", counted(20, 1, Some(1)));
-    assert_eq!(validity_of(easy, "fenced counts hold"), Validity::Unknown);
+    assert_eq!(validity_of(easy, "fenced counts hold"), Unknown);
 }
 
 fn changed(changes: &[(i64, &str, &str)]) -> Edn {
@@ -478,14 +468,8 @@ fn a_setting_written_by_a_former_holder_is_found() {
         }
         builder
     };
-    assert_eq!(
-        validity_of(lists("20"), "guarded settings"),
-        Validity::Valid
-    );
-    assert_eq!(
-        validity_of(lists("9"), "guarded settings"),
-        Validity::Invalid
-    );
+    assert_eq!(validity_of(lists("20"), "guarded settings"), Valid);
+    assert_eq!(validity_of(lists("9"), "guarded settings"), Invalid);
 }
 
 #[test]
@@ -494,24 +478,12 @@ fn a_repeat_with_two_effects_or_replies_is_found() {
         let replies = vec![Edn::from("a"), Edn::from(second)];
         HistoryBuilder::default().ok("repeat", Edn::map([("replies", Edn::Vector(replies))]))
     };
-    assert_eq!(
-        validity_of(replies("a"), "same reply to a repeat"),
-        Validity::Valid
-    );
-    assert_eq!(
-        validity_of(replies("b"), "same reply to a repeat"),
-        Validity::Invalid
-    );
+    assert_eq!(validity_of(replies("a"), "same reply to a repeat"), Valid);
+    assert_eq!(validity_of(replies("b"), "same reply to a repeat"), Invalid);
     let effects = |order| {
         let list = changed(&[(5, "once-1", "77"), (6, "once-1", order)]);
         HistoryBuilder::default().ok("changes", list)
     };
-    assert_eq!(
-        validity_of(effects("78"), "each effect once"),
-        Validity::Valid
-    );
-    assert_eq!(
-        validity_of(effects("77"), "each effect once"),
-        Validity::Invalid
-    );
+    assert_eq!(validity_of(effects("78"), "each effect once"), Valid);
+    assert_eq!(validity_of(effects("77"), "each effect once"), Invalid);
 }

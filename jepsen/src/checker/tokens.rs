@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::reads;
+use super::all_reads;
 use crate::history::History;
 use crate::verdict::Finding;
 
@@ -12,8 +12,7 @@ use crate::verdict::Finding;
 pub fn tokens_rise(history: &History) -> Finding {
     const PROPERTY: &str = "tokens rise";
     let operations = history.operations();
-    let mut reads: Vec<_> = reads(&operations, "jobs");
-    reads.extend(super::reads(&operations, "final-jobs"));
+    let mut reads = all_reads(&operations);
     reads.retain(|(_, queue)| queue.linearizable);
     reads.sort_by_key(|(operation, _)| operation.outcome.map(|event| event.index));
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::edn::Edn;
 use crate::history::History;
 use crate::observed::{ObservedChange, ObservedEffect};
 
@@ -19,9 +18,9 @@ impl WatchedLog {
         let operations = history.operations();
         let observed = operations.iter().filter(|one| one.invoke.f == "watch");
         for value in observed.filter_map(|one| one.ok_value()) {
-            let mut from = value.get("after").and_then(Edn::int);
+            let mut from = value.int_at("after");
             let mut last = from;
-            let lines = value.get("lines").and_then(Edn::items).unwrap_or_default();
+            let lines = value.items_at("lines");
             for line in lines.iter().filter_map(ObservedChange::from_edn) {
                 let Some(change) = line else {
                     covered.extend(from.take().zip(last));
@@ -34,10 +33,8 @@ impl WatchedLog {
             covered.extend(from.zip(last));
         }
         covered.sort_unstable();
-        let reach = |whole: i64, (from, to): (i64, i64)| match from <= whole {
-            true => whole.max(to),
-            false => whole,
-        };
+        let reach =
+            |whole: i64, (from, to): (i64, i64)| if from <= whole { whole.max(to) } else { whole };
         Self {
             steps,
             complete_until: covered.into_iter().fold(0, reach),
@@ -52,12 +49,13 @@ impl WatchedLog {
 
     pub fn extent(&self) -> String {
         let last = self.steps.keys().next_back().copied().unwrap_or(0);
-        match last > self.complete_until {
-            true => format!(
+        if last > self.complete_until {
+            format!(
                 "up to entry {} of {last}, where some are missing",
                 self.complete_until
-            ),
-            false => format!("up to entry {last}"),
+            )
+        } else {
+            format!("up to entry {last}")
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::edn::Edn;
 use crate::history::History;
 use crate::observed::ObservedChange;
 use crate::verdict::Finding;
@@ -21,14 +20,14 @@ pub fn deliver_each_event_once(history: &History) -> Finding {
             .filter(|_| operation.invoke.f == "watch");
         let Some(value) = observed else { continue };
         let at = operation.outcome.map_or(0, |event| event.index);
-        let number = |field: &str| value.get(field).and_then(Edn::int);
+        let number = |field: &str| value.int_at(field);
         let (mut last, mut revision) = (number("after"), number("revision"));
-        let changes = value.get("lines").and_then(Edn::items).unwrap_or_default();
+        let changes = value.items_at("lines");
         let changes: Vec<_> = changes
             .iter()
             .filter_map(ObservedChange::from_edn)
             .collect();
-        let text = |field: &str| value.get(field).and_then(Edn::text);
+        let text = |field: &str| value.text_at(field);
         let elsewhere = text("from").is_some() && text("from") != text("node");
         resumed += usize::from(elsewhere && changes.first().is_some_and(Option::is_some));
         for change in changes {
@@ -73,8 +72,10 @@ pub fn deliver_each_event_once(history: &History) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Actor, Event, Kind};
+    use crate::checker::builder::HistoryBuilder;
+    use crate::edn::Edn;
     use crate::verdict::Validity;
+    use crate::verdict::Validity::{Invalid, Unknown, Valid};
 
     fn line(index: i64, revisions: &[i64]) -> Option<ObservedChange> {
         Some(ObservedChange {
@@ -87,11 +88,11 @@ mod tests {
 
     /// Appends a watch on `node` that resumes after the entry and revision `after`, received from another voter.
     fn append_watch(
-        history: &mut History,
+        history: HistoryBuilder,
         node: &str,
         after: Option<(i64, i64)>,
         changes: &[Option<ObservedChange>],
-    ) {
+    ) -> HistoryBuilder {
         let lines = changes.iter().map(Option::as_ref);
         let lines = lines.map(ObservedChange::to_edn).collect();
         let value = Edn::map([
@@ -101,72 +102,60 @@ mod tests {
             ("revision", after.map(|(_, revision)| revision).into()),
             ("lines", Edn::Vector(lines)),
         ]);
-        for kind in [Kind::Invoke, Kind::Ok] {
-            history.events.push(Event {
-                index: history.events.len(),
-                time_ns: 0,
-                actor: Actor::Client(0),
-                kind,
-                f: "watch".to_owned(),
-                value: value.clone(),
-                error: None,
-            });
-        }
+        history.ok("watch", value)
     }
 
     /// Returns a history with one watch up to entry 12 and revision 3, resumed on another voter with `second`.
-    fn watched(second: &[Option<ObservedChange>]) -> History {
-        let mut history = History::default();
+    fn watched(second: &[Option<ObservedChange>]) -> HistoryBuilder {
         let first = [line(10, &[1, 2]), line(12, &[3])];
-        append_watch(&mut history, "v1", None, &first);
-        append_watch(&mut history, "v2", Some((12, 3)), second);
-        history
+        let history = append_watch(HistoryBuilder::default(), "v1", None, &first);
+        append_watch(history, "v2", Some((12, 3)), second)
+    }
+
+    fn of(second: &[Option<ObservedChange>]) -> Validity {
+        deliver_each_event_once(&watched(second).0).validity
     }
 
     /// Events may be missing only where the stream reports a gap.
     #[test]
     fn missing_or_duplicate_event_is_found() {
-        let of =
-            |second: &[Option<ObservedChange>]| deliver_each_event_once(&watched(second)).validity;
-        assert_eq!(of(&[line(13, &[]), line(15, &[4, 5])]), Validity::Valid);
-        assert_eq!(of(&[line(15, &[5])]), Validity::Invalid, "lost");
-        assert_eq!(of(&[line(12, &[3])]), Validity::Invalid, "twice");
-        assert_eq!(of(&[line(14, &[4]), line(13, &[])]), Validity::Invalid);
-        assert_eq!(of(&[line(13, &[4]), None, line(19, &[9])]), Validity::Valid);
+        assert_eq!(of(&[line(13, &[]), line(15, &[4, 5])]), Valid);
+        assert_eq!(of(&[line(15, &[5])]), Invalid, "lost");
+        assert_eq!(of(&[line(12, &[3])]), Invalid, "twice");
+        assert_eq!(of(&[line(14, &[4]), line(13, &[])]), Invalid);
+        assert_eq!(of(&[line(13, &[4]), None, line(19, &[9])]), Valid);
         let late = [None, line(19, &[9]), line(20, &[11])];
-        assert_eq!(of(&late), Validity::Invalid, "lost behind a gap");
+        assert_eq!(of(&late), Invalid, "lost behind a gap");
     }
 
     /// A record takes a revision of the settings at level 8, and none at level 9.
     #[test]
     fn a_record_of_the_leader_is_not_a_hole() {
-        let of = |revisions: &[i64]| {
+        let after_record = |revisions: &[i64]| {
             let mut record = line(13, &[]).unwrap();
             record.revisions.push(None);
-            deliver_each_event_once(&watched(&[Some(record), line(14, revisions)])).validity
+            of(&[Some(record), line(14, revisions)])
         };
-        assert_eq!(of(&[5, 6]), Validity::Valid, "level 8");
-        assert_eq!(of(&[4, 5]), Validity::Valid, "level 9");
-        assert_eq!(of(&[5, 7]), Validity::Invalid, "lost behind a record");
+        assert_eq!(after_record(&[5, 6]), Valid, "level 8");
+        assert_eq!(after_record(&[4, 5]), Valid, "level 9");
+        assert_eq!(after_record(&[5, 7]), Invalid, "lost behind a record");
     }
 
     #[test]
     fn voters_that_disagree_are_found() {
         let observed = |revisions| {
-            let mut history = watched(&[line(13, &[4])]);
-            append_watch(&mut history, "v3", None, &[line(13, revisions)]);
-            deliver_each_event_once(&history).validity
+            let history = watched(&[line(13, &[4])]);
+            let history = append_watch(history, "v3", None, &[line(13, revisions)]);
+            deliver_each_event_once(&history.0).validity
         };
-        assert_eq!(observed(&[4]), Validity::Valid);
-        assert_eq!(observed(&[5]), Validity::Invalid);
+        assert_eq!(observed(&[4]), Valid);
+        assert_eq!(observed(&[5]), Invalid);
     }
 
     /// The verdict is unknown unless a watch was resumed on another voter.
     #[test]
     fn a_watch_at_one_voter_is_not_enough() {
-        let of =
-            |second: &[Option<ObservedChange>]| deliver_each_event_once(&watched(second)).validity;
-        assert_eq!(of(&[]), Validity::Unknown);
-        assert_eq!(of(&[None]), Validity::Unknown);
+        assert_eq!(of(&[]), Unknown);
+        assert_eq!(of(&[None]), Unknown);
     }
 }

@@ -37,7 +37,7 @@ pub struct ObservedEffect {
 impl ObservedEffect {
     /// Returns a text field, such as `job`.
     pub fn text(&self, field: &str) -> Option<&str> {
-        self.about.get(field)?.text()
+        self.about.text_at(field)
     }
 
     fn from_json(effect: &Value) -> Option<Self> {

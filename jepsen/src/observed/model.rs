@@ -71,8 +71,8 @@ impl ObservedModel {
     }
 
     pub fn from_edn(value: &Edn) -> Option<Self> {
-        let text = |name: &str| Some(value.get(name)?.text()?.to_owned());
-        let number = |name: &str| value.get(name)?.int();
+        let text = |name: &str| Some(value.text_at(name)?.to_owned());
+        let number = |name: &str| value.int_at(name);
         let counts = value
             .get("openings")
             .and_then(Edn::items)

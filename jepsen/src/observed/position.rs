@@ -47,10 +47,10 @@ impl ObservedPosition {
 
     pub fn from_edn(value: &Edn) -> Option<Self> {
         Some(Self {
-            by: value.get("by")?.text()?.to_owned(),
+            by: value.text_at("by")?.to_owned(),
             linearizable: *value.get("linearizable")? == Edn::Bool(true),
-            applied: value.get("applied")?.int()?,
-            now: value.get("now")?.int()?,
+            applied: value.int_at("applied")?,
+            now: value.int_at("now")?,
         })
     }
 }

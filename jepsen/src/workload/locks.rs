@@ -68,9 +68,10 @@ impl Process<'_> {
             };
             let read = self.clients.counters.read(&lock, token);
             let outlives = self.rng.random_bool(0.25);
-            let works = match outlives {
-                true => ttl + self.rng.random_range(200..1_500),
-                false => self.rng.random_range(10..400),
+            let works = if outlives {
+                ttl + self.rng.random_range(200..1_500)
+            } else {
+                self.rng.random_range(10..400)
             };
             phase.wait(Duration::from_millis(works));
             self.count(&lock, token, read)?;
@@ -97,7 +98,7 @@ impl Process<'_> {
                 ("token", Edn::Int(token)),
             ]))
         })?;
-        Ok(held.as_ref().and_then(|held| held.get("token")?.int()))
+        Ok(held.as_ref().and_then(|held| held.int_at("token")))
     }
 
     /// Increments both counters, based on the earlier `read`.

@@ -45,7 +45,7 @@ impl TaskSubmission {
         let events = history.events.iter();
         let acknowledged = events.filter(|event| event.f == "task" && event.kind == Kind::Ok);
         let parsed = acknowledged.filter_map(|event| {
-            let int = |field| event.value.get(field)?.int();
+            let int = |field| event.value.int_at(field);
             let (number, members) = (int("number")?, int("members")?);
             Some((event.index, Self { number, members }, int("id")?))
         });
@@ -158,7 +158,7 @@ impl Process<'_> {
             let id = id.and_then(|id| id.strip_prefix('j')?.parse().ok());
             Ok(task.to_edn(Some(id.ok_or_else(|| unreadable(&answer))?)))
         })?;
-        Ok(accepted.and_then(|value| value.get("id")?.int()))
+        Ok(accepted.and_then(|value| value.int_at("id")))
     }
 
     /// Records a job's status, and the digest of each result and file that it has so far. Returns whether the job has
