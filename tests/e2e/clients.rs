@@ -1,12 +1,11 @@
 //! Requests into and out of a voter: with the system's authorities, and to the webhook.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use crate::command::{Folder, Shell, assert_has};
 use crate::machine::Machine;
+use crate::mock;
 
 /// Starts a cluster of one voter with an `--api` listener at its spare address and only `variables` set.
 pub fn lone_voter(folder: &Folder, variables: &[(&str, &str)]) -> Machine {
@@ -35,37 +34,13 @@ pub fn run(node: &Machine, line: &str, code: i32) -> String {
 
 /// Starts a proxy that forwards nothing. It accepts plain requests, refuses tunnels, and reports each request.
 fn mock_proxy() -> (String, Receiver<String>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = format!("http://pro:x%21y@{}", listener.local_addr().unwrap());
     let (sender, requests) = sync_channel(16);
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let mut stream = BufReader::new(stream.unwrap());
-            let lines = stream.by_ref().lines().map(Result::unwrap);
-            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-            let length = head
-                .iter()
-                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-            let mut request = head.join("\n");
-            stream
-                .by_ref()
-                .take(length.unwrap_or(0))
-                .read_to_string(&mut request)
-                .unwrap();
-            let status = if request.starts_with("CONNECT") {
-                403
-            } else {
-                200
-            };
-            sender.send(request).unwrap();
-            write!(
-                stream.get_mut(),
-                "HTTP/1.1 {status} -\r\ncontent-length: 0\r\n\r\n"
-            )
-            .unwrap();
-        }
+    let address = mock::serve(move |request| {
+        sender.send(request.head.clone() + &request.body).unwrap();
+        let is_tunnel = request.head.starts_with("CONNECT");
+        request.answer(if is_tunnel { 403 } else { 200 }, "")
     });
-    (address, requests)
+    (format!("http://pro:x%21y@{address}"), requests)
 }
 
 #[test]

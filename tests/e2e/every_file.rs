@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -25,7 +24,7 @@ use riftmesh_transport::{ClusterAuthority, QuicLink, QuicSettings, Target};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::command::Shell;
+use crate::command::{Shell, assert_has};
 use crate::machine::{Machine, TRUSTED, WORKER, wait};
 
 /// The size of each file. It exceeds the voter's store, and the eight files together fill the store of the node `nas`.
@@ -113,9 +112,9 @@ fn every_class_of_file_counts() {
     a_full_store_deletes_nothing_and_refuses_uploads(&site, &planted);
     the_risk_names_all(&site, "--without nas", &planted);
     site.run("backup create whole", 0);
-    assert!(
-        site.run("backup verify whole --drill", 0)
-            .contains("fetched 1 result")
+    assert_has(
+        &site.run("backup verify whole --drill", 0),
+        "fetched 1 result",
     );
     the_last_holder_stays(&site);
     site.nas.kill();
@@ -127,7 +126,7 @@ fn every_class_of_file_counts() {
 type Planted = [(FileClass, Vec<u8>)];
 
 fn a_full_store_deletes_nothing_and_refuses_uploads(site: &Site, planted: &Planted) {
-    let stray = blob(&site.nas.dir.join("data"), site.put_bytes(b"stray"));
+    let stray = site.nas.blob(site.put_bytes(b"stray"));
     let long_ago = UNIX_EPOCH + wall_clock().duration() - Duration::from_secs(3_600);
     fs::File::open(&stray)
         .unwrap()
@@ -136,15 +135,13 @@ fn a_full_store_deletes_nothing_and_refuses_uploads(site: &Site, planted: &Plant
     site.wait("a sweep for room", || (!stray.exists()).then_some(()));
     let full = site.wait("store-full", || site.problem("store-full", "nas"));
     assert_eq!(full["severity"], "warning", "{full}");
-    assert_has(&site.nas.dir.join("data"), planted);
+    assert_stores(&site.nas, planted);
 
     site.run("config set tasks.quota-mib 100", 0);
     fs::write(site.voter.folder.join("more"), contents("more")).unwrap();
     let refusal = site.run("job submit --task copy --input more", 1);
-    assert!(
-        refusal.contains("the stores are full") && refusal.contains("--store"),
-        "{refusal}"
-    );
+    assert_has(&refusal, "the stores are full");
+    assert_has(&refusal, "--store");
 }
 
 fn the_risk_names_all(site: &Site, options: &str, planted: &Planted) {
@@ -176,10 +173,7 @@ fn the_last_holder_stays(site: &Site) {
     );
     let (client, order) = (site.voter.client(), Order::ForgetNode(site.id("nas")));
     let refusal = client.order(client.new_id(&order), &order).unwrap_err();
-    assert!(
-        refusal.to_string().contains("has the last copy"),
-        "{refusal}"
-    );
+    assert_has(&refusal.to_string(), "has the last copy");
 }
 
 fn a_loss_is_named(site: &Site, planted: &Planted) {
@@ -195,18 +189,15 @@ fn a_loss_is_named(site: &Site, planted: &Planted) {
 }
 
 fn the_last_holder_goes_if_the_order_says_so(site: &Site) {
-    assert!(
-        site.run("node retire nas --reason sold", 1)
-            .contains("--lose-files")
+    assert_has(
+        &site.run("node retire nas --reason sold", 1),
+        "--lose-files",
     );
     site.run("node retire nas --reason sold --lose-files", 0);
-    assert!(
-        site.run(&format!("job show {}", site.task), 0)
-            .contains("lost")
-    );
-    assert!(
-        site.run(&format!("job fetch {} --out none", site.task), 1)
-            .contains("is lost")
+    assert_has(&site.run(&format!("job show {}", site.task), 0), "lost");
+    assert_has(
+        &site.run(&format!("job fetch {} --out none", site.task), 1),
+        "is lost",
     );
     let left = site.run("data write-off", 1);
     assert!(
@@ -223,7 +214,7 @@ fn the_backup_has_all(site: &mut Site, planted: &Planted) {
         &format!("backup restore whole --dir v/data --listen {address}"),
         0,
     );
-    assert_has(&data, planted);
+    assert_stores(&site.voter, planted);
     site.voter.start(&address, TRUSTED);
     site.run("status --wait quorum", 0);
     site.run("data risk", 0);
@@ -231,9 +222,9 @@ fn the_backup_has_all(site: &mut Site, planted: &Planted) {
     assert!(fs::read(site.voter.folder.join("fetched/input")).unwrap() == task_file());
 }
 
-fn assert_has(data: &Path, planted: &Planted) {
+fn assert_stores(machine: &Machine, planted: &Planted) {
     for (class, file) in planted {
-        let found = fs::read(blob(data, BlobHash::of(file)));
+        let found = fs::read(machine.blob(BlobHash::of(file)));
         assert!(found.is_ok_and(|found| found == *file), "{class:?}");
     }
 }
@@ -250,11 +241,6 @@ fn contents(name: &str) -> Vec<u8> {
 /// The contents begin like a batch of the archive, which must make no difference.
 fn task_file() -> Vec<u8> {
     contents("RMja is how this text happens to begin. ")
-}
-
-fn blob(data: &Path, hash: BlobHash) -> PathBuf {
-    let name = hash.to_string();
-    data.join("blobs").join(&name[..2]).join(name)
 }
 
 struct OneVoter(Target);
@@ -346,7 +332,7 @@ impl Site {
     fn put_bytes(&self, bytes: &[u8]) -> BlobHash {
         let (hash, scratch) = (BlobHash::of(bytes), self.nas.dir.join("new"));
         fs::write(&scratch, bytes).unwrap();
-        fs::rename(scratch, blob(&self.nas.dir.join("data"), hash)).unwrap();
+        fs::rename(scratch, self.nas.blob(hash)).unwrap();
         hash
     }
 
@@ -442,11 +428,9 @@ impl Site {
     }
 
     fn problem(&self, code: &str, subject: &str) -> Option<Value> {
-        let status = self.voter.ask("/v1/status")?;
-        let mut problems = status["problem_details"].as_array()?.iter();
-        problems
-            .find(|it| it["code"] == code && it["subject"] == subject)
-            .cloned()
+        self.voter
+            .problems(code)
+            .find(|it| it["subject"] == subject)
     }
 
     fn wait<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> T {

@@ -4,9 +4,9 @@
 //! run.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use riftmesh_base::BlobHash;
 use riftmesh_learning::games::segment::Segment;
@@ -206,17 +206,18 @@ fn stopped_match_has_no_checkpoint() {
     assert_eq!(part, json!({"say": "stopped", "saved": null}));
 }
 
+/// Starts endless self-play, and waits for its first line.
+fn start_endless(folder: &Path) -> (Child, ChildStdin, Lines<BufReader<ChildStdout>>) {
+    let (mut child, stdin) = start(&assignment(folder, "games", &self_play(ENDLESS), None));
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    lines.next().unwrap().unwrap();
+    (child, stdin, lines)
+}
+
 #[test]
 fn a_job_saves_its_work_after_a_signal_to_all_processes() {
     let work_dir = tempfile::tempdir().unwrap();
-    let (mut child, mut stdin) = start(&assignment(
-        work_dir.path(),
-        "games",
-        &self_play(ENDLESS),
-        None,
-    ));
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    lines.next().unwrap().unwrap();
+    let (mut child, mut stdin, lines) = start_endless(work_dir.path());
     for signal in [Signal::INT, Signal::TERM] {
         kill_process(Pid::from_child(&child), signal).unwrap();
     }
@@ -230,14 +231,7 @@ fn a_job_saves_its_work_after_a_signal_to_all_processes() {
 #[test]
 fn job_process_has_high_oom_score() {
     let work_dir = tempfile::tempdir().unwrap();
-    let (mut child, _stdin) = start(&assignment(
-        work_dir.path(),
-        "games",
-        &self_play(ENDLESS),
-        None,
-    ));
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    lines.next().unwrap().unwrap();
+    let (mut child, _stdin, _lines) = start_endless(work_dir.path());
     let score = fs::read_to_string(format!("/proc/{}/oom_score_adj", child.id()));
     child.kill().unwrap();
     child.wait().unwrap();

@@ -1,7 +1,7 @@
 //! Copies, scrubs, stops and backups, with real nodes that learn.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -11,10 +11,6 @@ use crate::machine::{Machine, TRUSTED, WORKER, wait};
 /// Returns the JSON that a command prints, whatever its exit code.
 fn json(machine: &Machine, line: &str) -> Value {
     serde_json::from_str(&stdout(&machine.output(&format!("{line} --json")))).unwrap()
-}
-
-fn blob(machine: &Machine, hash: &str) -> PathBuf {
-    machine.dir.join("data/blobs").join(&hash[..2]).join(hash)
 }
 
 /// One voter, a worker that only stores, and a rental.
@@ -76,8 +72,8 @@ impl Site {
     }
 
     fn wait_for_copies(&self, what: &str, files: &[String]) {
-        let is_whole = |machine, hash: &String| {
-            fs::read(blob(machine, hash))
+        let is_whole = |machine: &Machine, hash: &String| {
+            fs::read(machine.blob(hash))
                 .is_ok_and(|bytes| blake3::hash(&bytes).to_hex().as_str() == hash)
         };
         self.wait(what, || {
@@ -94,12 +90,7 @@ impl Site {
     }
 
     fn problem(&self, code: &str) -> Option<Value> {
-        let status = self.voter.ask("/v1/status")?;
-        status["problem_details"]
-            .as_array()?
-            .iter()
-            .find(|problem| problem["code"] == code)
-            .cloned()
+        self.voter.problems(code).next()
     }
 }
 
@@ -115,9 +106,9 @@ fn what_was_learned_survives_its_machines() {
     site.rental.kill();
     let files = site.files();
     site.wait_for_copies("two copies of everything", &files);
-    assert!(
-        site.order("data risk --without cellar")
-            .contains("nothing would be lost without cellar")
+    assert_has(
+        &site.order("data risk --without cellar"),
+        "nothing would be lost without cellar",
     );
     let risk = site.voter.exits("data risk --without cellar,v", 1);
     assert_has(&risk, "rows in the training window");
@@ -131,7 +122,7 @@ fn what_was_learned_survives_its_machines() {
 
 fn repairs_damage(site: &Site, files: &[String]) {
     for (at, hash) in files.iter().enumerate() {
-        let path = blob([&site.voter, &site.nas][at % 2], hash);
+        let path = [&site.voter, &site.nas][at % 2].blob(hash);
         let mut bytes = fs::read(&path).unwrap();
         bytes[40] ^= 1;
         match at % 3 {
@@ -196,17 +187,14 @@ fn backs_up(site: &Site, backups: &Path, files: &[String]) {
 fn names_a_loss_that_a_backup_mends(site: &Site, backups: &Path, files: &[String]) {
     for hash in files {
         for machine in [&site.voter, &site.nas] {
-            fs::remove_file(blob(machine, hash)).unwrap();
+            fs::remove_file(machine.blob(hash)).unwrap();
         }
     }
     let lost = site.wait("data-lost", || {
         site.problem("data-lost")
             .filter(|lost| lost["severity"] == "critical")
     });
-    assert!(
-        lost["summary"].as_str().unwrap().contains("the champion"),
-        "{lost}"
-    );
+    assert_has(lost["summary"].as_str().unwrap(), "the champion");
     // A new backup must name what only the folder still has, or pruning would delete it.
     site.order(&format!("backup create {}", backups.display()));
     let manifests = fs::read_dir(backups.join("backups")).unwrap();
@@ -219,7 +207,7 @@ fn names_a_loss_that_a_backup_mends(site: &Site, backups: &Path, files: &[String
             site.voter.dir.join("copy"),
         )
         .unwrap();
-        fs::rename(site.voter.dir.join("copy"), blob(&site.voter, hash)).unwrap();
+        fs::rename(site.voter.dir.join("copy"), site.voter.blob(hash)).unwrap();
     }
     site.wait_for_copies("the files of the backup", files);
     site.wait("its end", || {

@@ -8,7 +8,7 @@ use riftmesh_base::JobId;
 use riftmesh_learning::games::segment::{Segment, SegmentWriter};
 use serde_json::{Value, json};
 
-use crate::command::Shell;
+use crate::command::{Shell, assert_has};
 use crate::machine::{Machine, wait};
 
 /// A voter that learns `hex8_2p`, followed by its workers.
@@ -121,7 +121,7 @@ fn unequal_workers_complete_a_round_and_its_results_can_be_read() {
     group.run("data inspect pulled", 0);
 }
 
-fn write(segment: &Segment, path: &Path) {
+pub fn write_segment(segment: &Segment, path: &Path) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     let mut writer = SegmentWriter::create(path, &segment.header).unwrap();
     segment
@@ -151,18 +151,15 @@ fn pushed_games_are_checked_merged_trained_on_and_pulled_unchanged() {
     let mut segment = Segment::read(&at(played["segments"][0].as_str().unwrap())).unwrap();
     for job in 1..=FILES {
         segment.header.job = JobId(job);
-        write(&segment, &at(&format!("good/{job}")));
+        write_segment(&segment, &at(&format!("good/{job}")));
     }
     segment.games[0].winner ^= 1;
-    write(&segment, &at("bad/winner"));
+    write_segment(&segment, &at("bad/winner"));
 
     let mixed = group.run("data push bad good/1", 1);
-    assert!(
-        mixed["refused"][0]["reason"]
-            .as_str()
-            .unwrap()
-            .contains("winner-differs"),
-        "{mixed}"
+    assert_has(
+        mixed["refused"][0]["reason"].as_str().unwrap(),
+        "winner-differs",
     );
     let pushed = group.run("data push good", 0);
     assert_eq!(

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::cluster::Process;
-use crate::command::{Folder, Shell, stderr, stdout};
+use crate::command::{Folder, Shell, assert_fails, stderr, stdout};
 use crate::machine::{Machine, wait};
 
 const BATCH_TIME: &str = "RIFTMESH_SIMULATED_BATCH_TIME";
@@ -181,11 +181,6 @@ fn a_local_command_reports_a_failed_gpu() {
         .env("RIFTMESH_SIMULATED_FAULT", "0")
         .output()
         .unwrap();
-    let stderr = stderr(&output);
-    assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert!(
-        stderr.contains("simulated:0 failed: RIFTMESH_SIMULATED_FAULT")
-            && !stderr.contains("panicked"),
-        "{stderr}"
-    );
+    assert_fails(&output, 1, "simulated:0 failed: RIFTMESH_SIMULATED_FAULT");
+    assert!(!stderr(&output).contains("panicked"), "{output:?}");
 }

@@ -1,59 +1,36 @@
 //! Problems, silences and the webhook, on three real voters.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
-use crate::command::Shell;
+use crate::command::{Shell, assert_has};
 use crate::machine::{Machine, ONE_OF_THREE, wait};
+use crate::mock;
 
 const SECRET: &str = "s3cret-of-the-hook";
 
 /// Starts a webhook that refuses its first message. Returns its address, and lines such as `firing no-quorum`.
 fn mock_webhook() -> (String, Arc<Mutex<Vec<String>>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = format!("http://{}/{SECRET}", listener.local_addr().unwrap());
     let received = Arc::new(Mutex::new(Vec::new()));
-    let lines = Arc::clone(&received);
-    std::thread::spawn(move || {
-        for (number, stream) in listener.incoming().enumerate() {
-            let mut stream = BufReader::new(stream.unwrap());
-            let head: Vec<_> = stream
-                .by_ref()
-                .lines()
-                .map(Result::unwrap)
-                .take_while(|line| !line.is_empty())
-                .collect();
-            let length = head
-                .iter()
-                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-            let body: Value =
-                serde_json::from_reader(stream.by_ref().take(length.unwrap())).unwrap();
-            let is_accepted = number > 0 && head[0].contains(SECRET);
-            for list in ["firing", "resolved"].into_iter().filter(|_| is_accepted) {
-                let codes = body[list]
-                    .as_array()
-                    .unwrap()
-                    .iter()
-                    .map(|problem| problem["code"].as_str().unwrap());
-                lines
-                    .lock()
-                    .unwrap()
-                    .extend(codes.map(|code| format!("{list} {code}")));
-            }
-            let status = if is_accepted { 200 } else { 500 };
-            write!(
-                stream.get_mut(),
-                "HTTP/1.1 {status} -\r\ncontent-length: 0\r\n\r\n"
-            )
-            .unwrap();
+    let (lines, is_first) = (Arc::clone(&received), AtomicBool::new(true));
+    let address = mock::serve(move |request| {
+        if is_first.swap(false, Ordering::Relaxed) || !request.path().contains(SECRET) {
+            return request.answer(500, "");
         }
+        let body: Value = request.body.parse()?;
+        for list in ["firing", "resolved"] {
+            for problem in body[list].as_array().unwrap() {
+                let code = problem["code"].as_str().unwrap();
+                lines.lock().unwrap().push(format!("{list} {code}"));
+            }
+        }
+        request.answer(200, "")
     });
-    (address, received)
+    (format!("http://{address}/{SECRET}"), received)
 }
 
 fn run(machine: &Machine, line: &str, code: i32) -> String {
@@ -64,10 +41,7 @@ fn run(machine: &Machine, line: &str, code: i32) -> String {
 
 fn silences_make_it_healthy(voter: &Machine) {
     let status = run(voter, "status --wait healthy --timeout 1s", 1);
-    assert!(
-        status.contains("warning no-workers cluster, since "),
-        "{status}"
-    );
+    assert_has(&status, "warning no-workers cluster, since ");
     run(voter, "silence add no-worker --for 1h --reason weekend", 64);
     run(voter, "silence add no-workers --for 1h --reason weekend", 0);
     assert!(run(voter, "status --wait healthy --timeout 1m", 0).contains("more: weekend"));

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::command::{Shell, stderr};
+use crate::command::{Shell, assert_has, stderr};
 use crate::machine::{Machine, wait};
 
 /// A voter that runs no jobs, with a `submit` key called `ana` for the tenant `lab`.
@@ -176,10 +176,8 @@ fn filters_and_long_lists_change_many_jobs() {
     let unconfirmed = node.voter.output("job cancel --tenant lab");
     let stderr = stderr(&unconfirmed);
     assert_eq!(unconfirmed.status.code(), Some(1), "{stderr}");
-    assert!(
-        stderr.contains("8 waiting, 300 ready") && stderr.contains("--yes"),
-        "{stderr}"
-    );
+    assert_has(&stderr, "8 waiting, 300 ready");
+    assert_has(&stderr, "--yes");
     assert!(stderr.contains("308 evaluate\n  308 of lab"), "{stderr}");
     assert_eq!(node.count("state=cancelled"), 0);
     for wrong in [

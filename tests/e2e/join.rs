@@ -9,7 +9,7 @@ use riftmesh_base::{BlobHash, ClusterId, JoinTokenId, Millis};
 use riftmesh_transport::{JoinToken, TokenSecret, request_join};
 use serde_json::{Value, json};
 
-use crate::command::Shell;
+use crate::command::{Shell, assert_has};
 use crate::machine::{Machine, WORKER, wait};
 
 /// Test fixture: three running voters, and three machines whose nodes are not started yet.
@@ -271,10 +271,7 @@ fn invalid_join_attempts_are_rejected() {
     assert_eq!(cluster.refused("malformed"), before + 1);
     // A voter needs the cluster's credential, and a node's credential cannot be copied to another node.
     let stderr = cluster.intruder.refused(&seeds, "--role voter");
-    assert!(
-        stderr.contains("a voter needs the cluster's credential"),
-        "{stderr}"
-    );
+    assert_has(&stderr, "a voter needs the cluster's credential");
     let stderr = cluster.intruder.refused(&seeds, "");
     assert!(stderr.contains("holds no certificate"), "{stderr}");
     fs::copy(came, cluster.intruder.dir.join("data/node.credential")).unwrap();

@@ -4,13 +4,13 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use riftmesh_learning::games::segment::{SEGMENT_MAGIC, Segment};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::command::{BINARY, Folder, Shell, stderr};
+use crate::command::{BINARY, Folder, Shell, assert_has, stderr};
+use crate::machine::wait;
 
 /// Runs a command that must fail, and returns its stderr.
 fn refusal(folder: &Folder, line: &str) -> String {
@@ -229,15 +229,8 @@ fn assert_games_kept_after(signals: &[Signal]) {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let begin = Instant::now();
-    while !has_game(&work_dir) {
-        assert!(
-            begin.elapsed() < Duration::from_secs(120),
-            "no game was played"
-        );
-        std::thread::park_timeout(Duration::from_millis(50));
-    }
-    let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
+    wait("a game", &[], || has_game(&work_dir).then_some(()));
+    let pid = Pid::from_child(&child);
     for signal in signals {
         kill_process(pid, *signal).unwrap();
     }
@@ -262,12 +255,10 @@ fn a_second_interrupt_ends_a_command_at_once() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let begin = Instant::now();
-    while !catches_interrupts(child.id()) {
-        assert!(begin.elapsed() < Duration::from_secs(120), "not started");
-        std::thread::park_timeout(Duration::from_millis(10));
-    }
-    let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
+    wait("its signal handler", &[], || {
+        catches_interrupts(child.id()).then_some(())
+    });
+    let pid = Pid::from_child(&child);
     kill_process(pid, Signal::INT).unwrap();
     let mut stderr = BufReader::new(child.stderr.take().unwrap()).lines();
     assert!(stderr.any(|line| line.unwrap().contains("stopping")));
@@ -434,8 +425,5 @@ fn builtin_is_a_trained_player_unless_a_model_has_that_name() {
 
     work_dir.json("transfer builtin hex8_2p --out builtin");
     let message = refusal(&work_dir, "up --from builtin --configuration square8_2p");
-    assert!(
-        message.contains("--from: a network for hex8_2p"),
-        "{message}"
-    );
+    assert_has(&message, "--from: a network for hex8_2p");
 }

@@ -1,5 +1,6 @@
 //! Test fixture: one machine, made of a directory, a port and a `riftmesh node run` process.
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 use crate::cluster::{Process, free_ports};
 use crate::command::{BINARY, Folder, Shell, stderr};
-use crate::running::RunningCommand;
+use crate::running::{RunningCommand, exit_within};
 
 // The options of a node that has the credential in the folder of all machines.
 pub const TRUSTED: &str = "--credential ../credential";
@@ -151,15 +152,7 @@ impl Machine {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let begin = Instant::now();
-        while node.try_wait().unwrap().is_none() {
-            if begin.elapsed() > EXIT_TIMEOUT {
-                node.kill().unwrap();
-                let output = node.wait_with_output().unwrap();
-                panic!("the node did not exit: {}", stderr(&output));
-            }
-            std::thread::park_timeout(POLL_INTERVAL);
-        }
+        exit_within(&mut node, EXIT_TIMEOUT);
         let output = node.wait_with_output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         stderr(&output)
@@ -192,18 +185,8 @@ impl Machine {
     }
 
     pub fn wait_for_exit(&mut self) -> ExitStatus {
-        let mut node = self.node.take().unwrap();
-        let begin = Instant::now();
-        loop {
-            if let Some(status) = node.try_wait().unwrap() {
-                return status;
-            }
-            if begin.elapsed() > EXIT_TIMEOUT {
-                node.kill().unwrap();
-                panic!("the node did not exit: {}", self.log());
-            }
-            std::thread::park_timeout(POLL_INTERVAL);
-        }
+        let status = exit_within(&mut self.node.take().unwrap(), EXIT_TIMEOUT);
+        status.unwrap_or_else(|| panic!("the node did not exit: {}", self.log()))
     }
 
     /// Starts a long-running command. This machine's node is the last of its addresses.
@@ -238,6 +221,19 @@ impl Machine {
         let members = self.ask("/v1/members")?;
         let mut members = members.as_array()?.iter();
         members.find(|member| member["name"] == name).cloned()
+    }
+
+    /// Returns the problems with `code` in this node's status.
+    pub fn problems(&self, code: &str) -> impl Iterator<Item = Value> {
+        let status = self.ask("/v1/status").unwrap_or_default();
+        let all = status["problem_details"].as_array().cloned().into_iter();
+        all.flatten().filter(move |problem| problem["code"] == code)
+    }
+
+    /// Returns where this node's store keeps the file with `hash`.
+    pub fn blob(&self, hash: impl Display) -> PathBuf {
+        let name = hash.to_string();
+        self.dir.join("data/blobs").join(&name[..2]).join(name)
     }
 
     /// Sends `GET path` and returns the plain text response.

@@ -19,6 +19,7 @@ mod leave;
 mod local;
 mod machine;
 mod metadata;
+mod mock;
 mod monitoring;
 mod old_state;
 mod operating;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::command::{Shell, stdout};
+use crate::command::{Shell, assert_has, stdout};
 use crate::join::ManualCluster;
 use crate::machine::Machine;
 
@@ -57,19 +57,11 @@ fn every_node_reports_metadata_of_all_members() {
         "{chosen}"
     );
     let shown = stdout(&cluster.late.output("node show w"));
-    assert!(
-        shown.contains("rack-7") && shown.contains("cores"),
-        "{shown}"
-    );
+    assert_has(&shown, "rack-7");
+    assert_has(&shown, "cores");
     let numbers = cluster.late.text("/metrics").unwrap();
-    assert!(
-        numbers.contains("riftmesh_certificate_expiry_timestamp_seconds 1"),
-        "{numbers}"
-    );
-    assert!(
-        numbers.contains("riftmesh_mesh_members{state=\"up\"} 5"),
-        "{numbers}"
-    );
+    assert_has(&numbers, "riftmesh_certificate_expiry_timestamp_seconds 1");
+    assert_has(&numbers, "riftmesh_mesh_members{state=\"up\"} 5");
 
     let watching = cluster
         .late

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 
 use serde_json::Value;
 
-use crate::command::Shell;
+use crate::command::{Shell, assert_has};
 use crate::machine::{FOUNDER, Machine, wait};
 
 const MATCH: &str = r#"{"do":"evaluate","seed":987654321,"shape":"tiny","candidate":"heuristic","opponent":"random","games":2}"#;
@@ -56,11 +56,7 @@ fn a_voter_tells_what_happened_on_a_hidden_worker() {
 
     serves_metrics(&voter, &worker);
     filters_events(&voter, &worker);
-    assert!(
-        voter
-            .run("node logs gpu-7 -n 5000")
-            .contains(r#"name="gpu-7""#)
-    );
+    assert_has(&voter.run("node logs gpu-7 -n 5000"), r#"name="gpu-7""#);
     assert_eq!(voter.run("node logs gpu-7 -n 1").lines().count(), 1);
     voter.refuses("node logs gpu-8", 1, "no node \"gpu-8\"");
     worker.refuses("node logs v", 1, "ask a voter");

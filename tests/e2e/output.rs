@@ -3,12 +3,11 @@
 //! The recording also pins the HTTP API: a build that cannot parse it has changed the API.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
 
 use serde_json::Value;
 
 use crate::command::{command, stderr, stdout};
+use crate::mock;
 
 /// Responses by path, recorded from `riftmesh up --preset smoke`. Some were assembled from other recorded responses.
 const ANSWERS: &str = include_str!("data/answers.json");
@@ -39,26 +38,6 @@ const COMMANDS: [&str; 23] = [
     "job show j404",
 ];
 
-fn answer(answers: &BTreeMap<String, Value>, mut stream: TcpStream) -> std::io::Result<()> {
-    let mut lines = BufReader::new(stream.try_clone()?).lines();
-    let asked = lines.next().transpose()?.unwrap_or_default();
-    while lines
-        .next()
-        .transpose()?
-        .is_some_and(|line| !line.is_empty())
-    {}
-    let path = asked.split(' ').nth(1).unwrap_or_default();
-    let (status, body) = match answers.get(path) {
-        Some(answer) => ("200 OK", answer.to_string()),
-        None => ("404 Not Found", format!("nothing was recorded for {path}")),
-    };
-    let length = body.len();
-    write!(
-        stream,
-        "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
-    )
-}
-
 /// Starts a fake node that serves the recorded responses, and returns its address.
 pub fn node() -> String {
     node_with(recorded())
@@ -69,15 +48,13 @@ pub fn recorded() -> BTreeMap<String, Value> {
 }
 
 pub fn node_with(answers: BTreeMap<String, Value>) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            // The client may have disconnected.
-            answer(&answers, stream).ok();
-        }
-    });
-    address
+    mock::serve(move |request| {
+        let (status, body) = match answers.get(request.path()) {
+            Some(answer) => (200, answer.to_string()),
+            None => (404, format!("nothing was recorded for {}", request.path())),
+        };
+        request.answer(status, &body)
+    })
 }
 
 #[test]

@@ -51,9 +51,7 @@ fn blobs(cluster: &ManualCluster) -> BTreeSet<PathBuf> {
 
 /// Writes an unreferenced blob with an old modification time into the worker's store.
 fn write_old_blob(cluster: &ManualCluster, bytes: &[u8]) -> PathBuf {
-    let name = BlobHash::of(bytes).to_string();
-    let shard = cluster.worker.dir.join("data/blobs").join(&name[..2]);
-    let path = shard.join(name);
+    let path = cluster.worker.blob(BlobHash::of(bytes));
     std::fs::write(&path, bytes).unwrap();
     let file = std::fs::File::open(&path).unwrap();
     file.set_modified(UNIX_EPOCH).unwrap();

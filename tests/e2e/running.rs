@@ -1,9 +1,9 @@
 //! Test fixture: a command that runs beside the test, and may wait for something that never happens.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The longest silence of a command before the test fails.
 const LINE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -48,4 +48,17 @@ impl Drop for RunningCommand {
         self.process.kill().ok();
         self.process.wait().ok();
     }
+}
+
+/// Waits for a process to exit. After `timeout`, kills it and returns `None`.
+pub fn exit_within(process: &mut Child, timeout: Duration) -> Option<ExitStatus> {
+    let begin = Instant::now();
+    while begin.elapsed() < timeout {
+        if let Some(status) = process.try_wait().unwrap() {
+            return Some(status);
+        }
+        std::thread::park_timeout(Duration::from_millis(20));
+    }
+    process.kill().unwrap();
+    None
 }

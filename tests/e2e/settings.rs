@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::command::Shell;
+use crate::command::{Shell, assert_has};
 use crate::machine::{Machine, wait};
 
 const SECRET: &str = "s3cret-of-the-hook";
@@ -100,15 +100,13 @@ fn keeps_records_apart(voter: &Machine) {
             "{text}"
         );
     }
-    assert!(
-        voter
-            .exits(&format!("config history {DRAINED}"), 0)
-            .contains("trusted")
+    assert_has(
+        &voter.exits(&format!("config history {DRAINED}"), 0),
+        "trusted",
     );
-    assert!(
-        voter
-            .exits(&format!("config show {DRAINED}"), 1)
-            .contains("config history")
+    assert_has(
+        &voter.exits(&format!("config show {DRAINED}"), 1),
+        "config history",
     );
     wait("the silence", &[voter], || {
         voter.exits("silence list", 0).find("weekend")

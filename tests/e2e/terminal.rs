@@ -2,14 +2,14 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::net::TcpListener;
+use std::process::{Output, Stdio};
 
-use crate::command::{command, stderr};
+use crate::SHORT_TIMEOUT;
+use crate::command::{assert_fails, command};
+use crate::mock;
 use crate::output::node;
-
-const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::running::exit_within;
 
 fn code(output: &Output) -> Option<i32> {
     output.status.code()
@@ -53,18 +53,14 @@ fn an_address_works_or_is_refused_at_once() {
         assert_eq!(code(&by_environment.unwrap()), healthy, "{typed:?}");
     }
     let output = command("status --addr ::1:7900").output().unwrap();
-    assert_eq!(code(&output), Some(64), "{output:?}");
-    assert!(
-        stderr(&output).contains("--addr: \"::1:7900\" is not the address of a node")
-            && stderr(&output).contains("write [::1]:7900")
+    assert_fails(
+        &output,
+        64,
+        "--addr: \"::1:7900\" is not the address of a node",
     );
+    assert_fails(&output, 64, "write [::1]:7900");
     let output = command("status").env("RIFTMESH_ADDR", "a:b").output();
-    let output = output.unwrap();
-    assert_eq!(code(&output), Some(64), "{output:?}");
-    assert!(
-        stderr(&output).contains("RIFTMESH_ADDR: \"a:b\""),
-        "{output:?}"
-    );
+    assert_fails(&output.unwrap(), 64, "RIFTMESH_ADDR: \"a:b\"");
 }
 
 /// Otherwise `token create > /dev/full` would succeed and lose the token.
@@ -81,56 +77,22 @@ fn failed_write_to_stdout_is_an_error() {
     ] {
         let full = File::options().write(true).open("/dev/full").unwrap();
         let output = command(line).stdout(full).output().unwrap();
-        assert_eq!(code(&output), Some(1), "{line}: {output:?}");
-        let stderr = stderr(&output);
-        assert!(
-            stderr.contains("cannot write to stdout: No space left"),
-            "{line}: {stderr}"
-        );
+        assert_fails(&output, 1, "cannot write to stdout: No space left");
     }
 }
 
 /// Starts a fake node whose event streams send one line and then stall. Queries return an empty list.
 fn quiet_node() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let answer = |mut stream: TcpStream| {
-        let mut request = BufReader::new(stream.try_clone()?);
-        let mut path = String::new();
-        request.read_line(&mut path)?;
-        let mut line = String::new();
-        while request.read_line(&mut line)? > 2 {
-            line.clear();
+    const EMPTY_LIST: &str = r#"{"node":"1397eb7b15c749b0","name":"v1","mode":"linearizable","applied_index":1,"term":1,"leader_contact_ms":1,"answer":[]}"#;
+    mock::serve(|mut request| {
+        if !request.path().contains("events") {
+            return request.answer(200, EMPTY_LIST);
         }
         let head = "HTTP/1.1 200 OK\r\nconnection: close\r\n";
-        if path.contains("events") {
-            write!(stream, "{head}\r\n\"gap\"\n")?;
-            // Block until the client disconnects.
-            request.read_to_end(&mut Vec::new())?;
-            return Ok(());
-        }
-        let body = r#"{"node":"1397eb7b15c749b0","name":"v1","mode":"linearizable","applied_index":1,"term":1,"leader_contact_ms":1,"answer":[]}"#;
-        let length = body.len();
-        write!(stream, "{head}content-length: {length}\r\n\r\n{body}")
-    };
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            std::thread::spawn(move || answer(stream).ok());
-        }
-    });
-    address
-}
-
-fn ends(mut child: Child, line: &str) -> Option<i32> {
-    let begin = Instant::now();
-    while begin.elapsed() < SHORT_TIMEOUT {
-        if let Some(status) = child.try_wait().unwrap() {
-            return status.code();
-        }
-        std::thread::park_timeout(Duration::from_millis(20));
-    }
-    child.kill().unwrap();
-    panic!("{line} did not exit");
+        write!(request.stream, "{head}\r\n\"gap\"\n")?;
+        // Block until the client disconnects.
+        request.stream.read_to_end(&mut Vec::new()).map(drop)
+    })
 }
 
 /// A pipeline such as `events tail | head -1` must end even if no further event arrives.
@@ -157,15 +119,17 @@ fn streaming_command_exits_when_its_pipe_closes() {
         }
         drop(stdout);
         let mut stderr = child.stderr.take().unwrap();
-        assert_eq!(ends(child, &line), Some(0), "{line}");
+        let status = exit_within(&mut child, SHORT_TIMEOUT).expect(&line);
+        assert_eq!(status.code(), Some(0), "{line}");
         let mut printed = String::new();
         stderr.read_to_string(&mut printed).unwrap();
         assert_eq!(printed, "", "{line}");
     }
     let full = File::options().write(true).open("/dev/full").unwrap();
     let line = format!("events tail --addr {address}");
-    let tail = command(&line).stdout(full).spawn().unwrap();
-    assert_eq!(ends(tail, &line), Some(1));
+    let mut tail = command(&line).stdout(full).spawn().unwrap();
+    let status = exit_within(&mut tail, SHORT_TIMEOUT).expect(&line);
+    assert_eq!(status.code(), Some(1));
 }
 
 /// `riftmesh help` is what people type first.

@@ -4,11 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::JobId;
-use riftmesh_learning::games::segment::{Segment, SegmentWriter};
+use riftmesh_learning::games::segment::Segment;
 use serde_json::{Value, json};
 
 use crate::clients::{lone_voter, run, run_with};
 use crate::command::{Folder, assert_has};
+use crate::games::write_segment;
 use crate::machine::{Machine, wait};
 
 /// Starts a voter and a worker that only trains, and writes four files of one game each into `a` and into `b`.
@@ -26,11 +27,7 @@ fn start() -> [Machine; 2] {
     let mut segment = Segment::read(&played[0]).unwrap();
     for (job, name) in (1..).zip(["a", "b"].repeat(4)) {
         segment.header.job = JobId(job);
-        fs::create_dir_all(folder.join(name)).unwrap();
-        let mut writer =
-            SegmentWriter::create(&folder.join(&format!("{name}/{job}")), &segment.header).unwrap();
-        writer.push(&segment.games[0]).unwrap();
-        writer.finish().unwrap();
+        write_segment(&segment, &folder.join(&format!("{name}/{job}")));
     }
     wait("the worker", &[&voter, &worker], || {
         (voter.ask("/v1/queue")?["sessions"] == 1).then_some(())

@@ -9,6 +9,8 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
+use crate::command::assert_has;
+
 const PLAY: &str = "--games 2 --simulations 2 --shape tiny";
 
 /// A scratch folder in which commands run, with a home folder of its own.
@@ -92,10 +94,9 @@ fn an_export_says_how_many_games_it_leaves_out() {
     assert_eq!(other["games"], 3);
     assert_eq!(other["other_configurations"]["square8_2p"], 1);
     let trained = desk.done("train a b --out net --steps 1").stdout;
-    assert!(
-        String::from_utf8(trained)
-            .unwrap()
-            .contains("3 refused: wrong-configuration")
+    assert_has(
+        &String::from_utf8(trained).unwrap(),
+        "3 refused: wrong-configuration",
     );
 }
 

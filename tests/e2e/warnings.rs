@@ -6,7 +6,7 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ClusterId, Millis};
 use riftmesh_transport::ClusterAuthority;
 
-use crate::command::{Folder, Shell};
+use crate::command::{Folder, Shell, assert_has};
 use crate::machine::{FOUNDER, Machine, ONE_OF_THREE, wait};
 
 fn run(machine: &Machine, line: &str) -> String {
@@ -54,11 +54,7 @@ fn an_old_certificate_lost_workers_and_a_deleted_directory_are_reported() {
         "status",
         "v serves HTTPS with a certificate that expired",
     );
-    assert!(
-        voter
-            .log()
-            .contains("the certificate of --api-cert expired")
-    );
+    assert_has(&voter.log(), "the certificate of --api-cert expired");
     assert!(run(&voter, "cert show").contains("the certificate of --api-cert expired"));
     wait_for_metric(&voter, "riftmesh_api_certificate_expiry_timestamp_seconds");
 
@@ -90,9 +86,5 @@ fn an_old_certificate_lost_workers_and_a_deleted_directory_are_reported() {
 
     fs::rename(voter.dir.join("data"), voter.dir.join("elsewhere")).unwrap();
     assert_eq!(voter.wait_for_exit().code(), Some(1));
-    assert!(
-        voter
-            .log()
-            .contains("was deleted or moved while the node ran")
-    );
+    assert_has(&voter.log(), "was deleted or moved while the node ran");
 }
