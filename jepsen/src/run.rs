@@ -145,18 +145,17 @@ fn title(plan: &RunPlan) -> String {
 fn check_recovery(admin: &Process<'_>) -> Finding {
     const PROPERTY: &str = "heals";
     let began = Instant::now();
-    match admin.wait_until_caught_up(HEAL_MAX, None) {
-        true => {
-            let detail = format!(
-                "every voter has caught up after {:.1} s",
-                began.elapsed().as_secs_f64()
-            );
-            Finding::valid(PROPERTY, detail)
-        }
-        false => Finding::invalid(
+    if admin.wait_until_caught_up(HEAL_MAX, None) {
+        let detail = format!(
+            "every voter has caught up after {:.1} s",
+            began.elapsed().as_secs_f64()
+        );
+        Finding::valid(PROPERTY, detail)
+    } else {
+        Finding::invalid(
             PROPERTY,
             format!("not every voter has caught up after {HEAL_MAX:?}"),
-        ),
+        )
     }
 }
 

@@ -67,9 +67,10 @@ impl Record {
             .is_some_and(|announced| announced.left && announced.generation == identity.generation);
         MemberSummary {
             generation: identity.generation,
-            state: match has_left {
-                true => NodeState::Left,
-                false => self.state,
+            state: if has_left {
+                NodeState::Left
+            } else {
+                self.state
             },
             address: reach(identity, relay_of(identity, announced)).address,
         }

@@ -104,9 +104,10 @@ impl Network {
         if known.is_some_and(|known| known.is_same_run(run)) {
             return Ok(());
         }
-        let other = match asked == known {
-            true => self.switch_run(node, known, run).await,
-            false => Ok(known.map(|run| OtherRun::of(run, Vec::new()))),
+        let other = if asked == known {
+            self.switch_run(node, known, run).await
+        } else {
+            Ok(known.map(|run| OtherRun::of(run, Vec::new())))
         };
         let reason = match other {
             Ok(None) => return Ok(()),

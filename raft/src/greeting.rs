@@ -35,12 +35,11 @@ async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
         if node.0.stopping.load(Ordering::Relaxed) {
             return;
         }
-        let has_greeted = match has_entered {
-            true => node.greet_again().await,
-            false => {
-                has_entered = node.enter().await;
-                false
-            }
+        let has_greeted = if has_entered {
+            node.greet_again().await
+        } else {
+            has_entered = node.enter().await;
+            false
         };
         // Check again soon if there are no other voters yet, because the node may be about to join a group.
         let pause = if has_greeted { ROUND } else { ROUND_MIN };

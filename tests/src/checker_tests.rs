@@ -37,9 +37,10 @@ fn status(node: u64, leader_id: LeaderId, committed: u64) -> RaftStatus {
     let index = Some(LogIndex(committed));
     RaftStatus {
         node: NodeId(node),
-        role: match leader_id.1 == NodeId(node) {
-            true => RaftRole::Leader,
-            false => RaftRole::Follower,
+        role: if leader_id.1 == NodeId(node) {
+            RaftRole::Leader
+        } else {
+            RaftRole::Follower
         },
         epoch: 0,
         term: leader_id.0,

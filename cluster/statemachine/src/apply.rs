@@ -257,9 +257,10 @@ impl State {
         node: NodeId,
     ) -> Result<Reply, Cause> {
         let reply = self.forget(context, node)?;
-        match self.has_level_9() {
-            true => self.files.forget_node(node),
-            false => level8::holders::retain(self, |holder| *holder != node),
+        if self.has_level_9() {
+            self.files.forget_node(node)
+        } else {
+            level8::holders::retain(self, |holder| *holder != node)
         }
         self.finish_merges();
         Ok(reply)

@@ -15,20 +15,21 @@ use crate::state::State;
 impl State {
     /// Returns the table of files. Below level 9 it is built for the call, and its stores are the voters.
     pub fn file_table(&self) -> FileTable {
-        match self.has_level_9() {
-            true => FileTable::clone(&self.files),
-            false => level8::holders::as_table(self),
+        if self.has_level_9() {
+            FileTable::clone(&self.files)
+        } else {
+            level8::holders::as_table(self)
         }
     }
 
     pub fn holders(&self, blob: BlobHash) -> Vec<NodeId> {
-        match self.has_level_9() {
-            true => self
-                .files
+        if self.has_level_9() {
+            self.files
                 .get(blob)
                 .map(|record| record.holders.clone())
-                .unwrap_or_default(),
-            false => level8::holders::of(self, blob),
+                .unwrap_or_default()
+        } else {
+            level8::holders::of(self, blob)
         }
     }
 
@@ -78,9 +79,10 @@ impl State {
 
     /// Returns false if the file is unknown.
     pub(crate) fn list_holder(&mut self, blob: BlobHash, node: NodeId) -> bool {
-        match self.has_level_9() {
-            true => self.files.add_holder(blob, node),
-            false => level8::holders::add(self, blob, node),
+        if self.has_level_9() {
+            self.files.add_holder(blob, node)
+        } else {
+            level8::holders::add(self, blob, node)
         }
     }
 }

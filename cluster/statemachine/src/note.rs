@@ -153,9 +153,10 @@ impl Display for JobEvent {
                 if let Some(node) = node {
                     write!(f, " at {node}")?;
                 }
-                f.write_str(match timed_out {
-                    true => "; its worker did not answer in time",
-                    false => " while it ran",
+                f.write_str(if *timed_out {
+                    "; its worker did not answer in time"
+                } else {
+                    " while it ran"
                 })
             }
             Self::Lost(reason) => write!(f, "lost: {reason}"),

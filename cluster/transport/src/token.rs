@@ -103,9 +103,10 @@ impl JoinToken {
     /// Returns the text to give to a joining node. It contains the secret.
     pub fn to_text(&self) -> Zeroizing<String> {
         let seeds: Vec<_> = self.seeds.iter().map(ToString::to_string).collect();
-        let (version, bytes) = match seeds.is_empty() {
-            true => (PLAIN_VERSION, encode(self)),
-            false => (VERSION, encode(&(self, seeds))),
+        let (version, bytes) = if seeds.is_empty() {
+            (PLAIN_VERSION, encode(self))
+        } else {
+            (VERSION, encode(&(self, seeds)))
         };
         let sealed = Zeroizing::new(seal(MAGIC, version, &Zeroizing::new(bytes)));
         Zeroizing::new(format!("{PREFIX}{}", BASE64URL_NOPAD.encode(&sealed)))

@@ -241,9 +241,10 @@ impl Volume {
         }
         names.insert(name.to_vec(), id);
         self.next += 1;
-        let content = match is_folder {
-            true => Content::Folder(BTreeMap::new()),
-            false => Content::File(FileData::default()),
+        let content = if is_folder {
+            Content::Folder(BTreeMap::new())
+        } else {
+            Content::File(FileData::default())
         };
         let entry = Entry {
             content,

@@ -40,9 +40,10 @@ pub fn clock(
         }
         Fault::ClockRate => {
             let off = rng.random_range(50..RATE_OFF_MAX);
-            let rate = match rng.random_bool(0.5) {
-                true => 1_000 + off,
-                false => 1_000 - off,
+            let rate = if rng.random_bool(0.5) {
+                1_000 + off
+            } else {
+                1_000 - off
             };
             (LaunchMode::Rate(rate), None)
         }

@@ -69,9 +69,12 @@ pub fn links(
     order.shuffle(rng);
     let place = |node: usize| order.iter().position(|of| *of == node);
     let needs_leader = || leader.ok_or_else(|| "no leader is known".to_owned());
-    let needs_voters = |least: usize| match voters >= least {
-        true => Ok(()),
-        false => Err(format!("needs {least} voters")),
+    let needs_voters = |least: usize| {
+        if voters >= least {
+            Ok(())
+        } else {
+            Err(format!("needs {least} voters"))
+        }
     };
     // Workers are assigned to a side by the parity of their number.
     let side =
@@ -130,9 +133,10 @@ pub fn links(
         }
         Fault::OneWay => {
             let leader = needs_leader()?;
-            let (what, deaf) = match rng.random_bool(0.5) {
-                true => ("incoming frames dropped", true),
-                false => ("outgoing frames dropped", false),
+            let (what, deaf) = if rng.random_bool(0.5) {
+                ("incoming frames dropped", true)
+            } else {
+                ("outgoing frames dropped", false)
             };
             Ok(Links::cutting(nodes, vec![leader], what, |from, to| {
                 if deaf { to == leader } else { from == leader }

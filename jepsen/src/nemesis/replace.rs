@@ -35,13 +35,14 @@ pub fn replace(
         outcome.map_err(|why| last_error = why).is_ok()
     });
     let seconds = began.elapsed().as_secs_f64();
-    Ok(match done {
-        true => FaultOutcome::Installed(format!(
+    Ok(if done {
+        FaultOutcome::Installed(format!(
             "killed and wiped; a new voter in its place after {seconds:.1} s"
-        )),
-        false => FaultOutcome::Indeterminate(format!(
+        ))
+    } else {
+        FaultOutcome::Indeterminate(format!(
             "killed and wiped; no voter in its place after {seconds:.1} s: {last_error}"
-        )),
+        ))
     })
 }
 

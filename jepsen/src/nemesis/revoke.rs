@@ -30,17 +30,19 @@ pub fn readmit(
     // that brief overload is not mistaken for rejection.
     let mut refused = 0;
     let turned_away = RunPhase::default().wait_until(REJECTION_MAX, || {
-        refused = match admin.confirms_a_leader(plan) {
-            true => 0,
-            false => refused + 1,
+        refused = if admin.confirms_a_leader(plan) {
+            0
+        } else {
+            refused + 1
         };
         refused >= 10
     });
     cluster.end(number)?;
     cluster.wipe(number)?;
     cluster.start(number)?;
-    Ok(match turned_away {
-        true => FaultOutcome::Installed("rejected, then replaced by a new node".to_owned()),
-        false => FaultOutcome::Indeterminate("voters still answered the revoked node".to_owned()),
+    Ok(if turned_away {
+        FaultOutcome::Installed("rejected, then replaced by a new node".to_owned())
+    } else {
+        FaultOutcome::Indeterminate("voters still answered the revoked node".to_owned())
     })
 }

@@ -114,10 +114,13 @@ impl Iterator for Schedule {
         let fault = self.turn.pop()?;
         let quiet = Duration::from_millis(self.rng.random_range(2_000..5_000));
         let hold = match fault.kind() {
-            Fault::Pause | Fault::PauseLeader => match self.rng.random_bool(0.2) {
-                true => 12_000..30_000,
-                false => 1_000..12_000,
-            },
+            Fault::Pause | Fault::PauseLeader => {
+                if self.rng.random_bool(0.2) {
+                    12_000..30_000
+                } else {
+                    1_000..12_000
+                }
+            }
             // Longer than the session TTL of 30 s plus the grace period of 10 s.
             Fault::PauseWorker => 42_000..50_000,
             Fault::KillLeader | Fault::KillFollower | Fault::KillWorker => 500..4_000,

@@ -55,9 +55,10 @@ pub fn roll_out(cluster: &Cluster) -> anyhow::Result<FaultOutcome> {
     let output = voter.within(|| command.output())??;
     let [nodes, message] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     Ok(FaultOutcome::Installed(
-        match output.status.success() && nodes.lines().count() == cluster.nodes().len() {
-            true => message.trim().to_owned(),
-            false => format!("{nodes}{message}{NOT_UPGRADED}"),
+        if output.status.success() && nodes.lines().count() == cluster.nodes().len() {
+            message.trim().to_owned()
+        } else {
+            format!("{nodes}{message}{NOT_UPGRADED}")
         },
     ))
 }

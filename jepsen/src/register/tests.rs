@@ -119,9 +119,10 @@ fn the_search_agrees_with_brute_force() {
         if rng.random_bool(0.6) {
             let victim = rng.random_range(0..history.len());
             let value = rng.random_range(0..3);
-            history[victim].op = match rng.random_bool(0.7) {
-                true => RegisterOp::Read(Some(value)),
-                false => RegisterOp::Mismatch(value),
+            history[victim].op = if rng.random_bool(0.7) {
+                RegisterOp::Read(Some(value))
+            } else {
+                RegisterOp::Mismatch(value)
             };
         }
         let expected = brute_force(&history, &mut Vec::new(), &None);

@@ -36,9 +36,10 @@ impl Process<'_> {
             }
             let key = format!("{KEY_PREFIX}-chain-{}-{count}", self.number);
             let is_preemptible = self.rng.random_bool(0.5);
-            let (kind, payload) = match self.rng.random_bool(0.5) {
-                true => ("selfplay", selfplay(PARENT_GAMES)),
-                false => ("evaluate", short_match()),
+            let (kind, payload) = if self.rng.random_bool(0.5) {
+                ("selfplay", selfplay(PARENT_GAMES))
+            } else {
+                ("evaluate", short_match())
             };
             let parent = JobOrder {
                 key: &key,

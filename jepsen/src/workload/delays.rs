@@ -20,9 +20,10 @@ impl Process<'_> {
     /// Reads the cluster time from each voter in turn until the phase ends. Half of the reads may be stale.
     pub fn look_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for voter in self.voters().iter().cycle() {
-            let path = match self.rng.random_bool(0.5) {
-                true => NEWEST,
-                false => "/v1/queue?read=stale",
+            let path = if self.rng.random_bool(0.5) {
+                NEWEST
+            } else {
+                "/v1/queue?read=stale"
             };
             self.look(voter, path)?;
             if !phase.wait(Duration::from_millis(200)) {

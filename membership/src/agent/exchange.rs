@@ -135,9 +135,10 @@ impl Agent {
     }
 
     pub(super) fn own_state(&self) -> NodeState {
-        match self.left {
-            true => NodeState::Left,
-            false => NodeState::Alive,
+        if self.left {
+            NodeState::Left
+        } else {
+            NodeState::Alive
         }
     }
 

@@ -123,9 +123,10 @@ impl Agent {
     /// Returns the suspicion timeout, scaled by local health.
     pub(super) fn suspicion_timeout(&self) -> Millis {
         let suspicion_timeout = self.settings.suspicion();
-        match self.settings.local_health {
-            true => self.health.stretch(suspicion_timeout),
-            false => suspicion_timeout,
+        if self.settings.local_health {
+            self.health.stretch(suspicion_timeout)
+        } else {
+            suspicion_timeout
         }
     }
 }

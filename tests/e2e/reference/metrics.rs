@@ -103,9 +103,10 @@ pub fn check_rare_metrics(cluster: &Cluster) {
 }
 
 fn rare_kind(name: &str) -> &'static str {
-    match name.ends_with("_total") {
-        true => "counter",
-        false => "gauge",
+    if name.ends_with("_total") {
+        "counter"
+    } else {
+        "gauge"
     }
 }
 

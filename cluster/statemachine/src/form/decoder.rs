@@ -57,9 +57,10 @@ impl<'de> Decoder<'de> {
     }
 
     fn unsigned(&mut self) -> Result<u64, Error> {
-        match self.in_binary {
-            true => Ok(self.take(1)?[0].into()),
-            false => self.read("an unsigned number", decode::read_int),
+        if self.in_binary {
+            Ok(self.take(1)?[0].into())
+        } else {
+            self.read("an unsigned number", decode::read_int)
         }
     }
 
@@ -75,9 +76,10 @@ impl<'de> Decoder<'de> {
 
     fn sequence(&mut self) -> Result<Items<'_, 'de>, Error> {
         let is_binary = self.is_at_binary();
-        let left = match is_binary {
-            true => self.read("a sequence", decode::read_bin_len)?,
-            false => self.read("a sequence", decode::read_array_len)?,
+        let left = if is_binary {
+            self.read("a sequence", decode::read_bin_len)?
+        } else {
+            self.read("a sequence", decode::read_array_len)?
         };
         self.in_binary = is_binary;
         Ok(Items {
@@ -215,10 +217,7 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
         deserialize_identifier() => |decoder, visitor| visitor.visit_borrowed_bytes(decoder.name()?);
         deserialize_bytes() | deserialize_byte_buf() => |decoder, visitor| {
             // A `Note` writes either, and reads both as bytes.
-            let length = match decoder.is_at_binary() {
-                true => decoder.read("bytes", decode::read_bin_len)?,
-                false => decoder.read("bytes or a string", decode::read_str_len)?,
-            };
+            let length = if decoder.is_at_binary() { decoder.read("bytes", decode::read_bin_len)? } else { decoder.read("bytes or a string", decode::read_str_len)? };
             visitor.visit_borrowed_bytes(decoder.take(length)?)
         };
         deserialize_unit() => |decoder, visitor| {

@@ -62,9 +62,10 @@ pub mod added {
 
     /// Writes the field as a tuple of one, or as itself in JSON.
     pub fn serialize<T: Serialize, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
-        match to.is_human_readable() {
-            true => value.serialize(to),
-            false => (value,).serialize(to),
+        if to.is_human_readable() {
+            value.serialize(to)
+        } else {
+            (value,).serialize(to)
         }
     }
 
@@ -74,9 +75,10 @@ pub mod added {
         T: Deserialize<'de> + Default,
         D: Deserializer<'de>,
     {
-        match from.is_human_readable() {
-            true => T::deserialize(from),
-            false => from.deserialize_tuple(0, FirstOrDefault(PhantomData)),
+        if from.is_human_readable() {
+            T::deserialize(from)
+        } else {
+            from.deserialize_tuple(0, FirstOrDefault(PhantomData))
         }
     }
 

@@ -55,14 +55,18 @@ impl State {
         found.extend(unknown.map(|node| Violation::WorkRecord(*node)));
         let finished = self.ended().filter(|job| job.purpose.is_some());
         found.extend(finished.map(|job| Violation::Purpose(job.id)));
-        let misowned = self.queue.records().filter(|job| match self.has_level_9() {
-            true => job.purpose.is_some() && !job.is_planned(),
-            false => job.owner != level8::owner(&job.spec),
+        let misowned = self.queue.records().filter(|job| {
+            if self.has_level_9() {
+                job.purpose.is_some() && !job.is_planned()
+            } else {
+                job.owner != level8::owner(&job.spec)
+            }
         });
         found.extend(misowned.map(|job| Violation::Owner(job.id)));
-        let is_of_its_level = match self.has_level_9() {
-            true => self.tenants.stride == Stride::default() && self.time_accounts().is_empty(),
-            false => *self.accounts == Accounts::default(),
+        let is_of_its_level = if self.has_level_9() {
+            self.tenants.stride == Stride::default() && self.time_accounts().is_empty()
+        } else {
+            *self.accounts == Accounts::default()
         };
         if !is_of_its_level || !self.accounts.is_sound() {
             found.push(Violation::Accounts);

@@ -212,9 +212,10 @@ impl Ledger {
                 entry.filter(|entry| entry.serial > after && entry.record.holder == merge.holder);
             parts.push(Arc::clone(entry.ok_or(Cause::UnknownBlob { blob })?));
         }
-        match parts.is_empty() {
-            true => Err(Cause::EmptySegment),
-            false => Ok(parts),
+        if parts.is_empty() {
+            Err(Cause::EmptySegment)
+        } else {
+            Ok(parts)
         }
     }
 

@@ -91,8 +91,9 @@ pub(crate) fn owner(
     entry: &SegmentEntry,
     window_start: u64,
 ) -> FileOwner {
-    match entry.serial < window_start {
-        true => FileOwner::OldGames(name.clone()),
-        false => FileOwner::Games(name.clone()),
+    if entry.serial < window_start {
+        FileOwner::OldGames(name.clone())
+    } else {
+        FileOwner::Games(name.clone())
     }
 }

@@ -120,17 +120,21 @@ impl State {
 
     /// Returns a tenant's place in line; the lowest is served next.
     pub(crate) fn tenant_place(&self, tenant: &str) -> u64 {
-        match self.has_level_9() {
-            true => self.place(&Account::Tenant(TenantKey::new(tenant))),
-            false => self.tenants.stride.pass(tenant),
+        if self.has_level_9() {
+            self.place(&Account::Tenant(TenantKey::new(tenant)))
+        } else {
+            self.tenants.stride.pass(tenant)
         }
     }
 
     /// Returns true if `tenant` has received less of its share than `other`.
     pub(crate) fn has_received_less(&self, tenant: &str, other: &str) -> bool {
-        let received = |tenant: &str| match self.has_level_9() {
-            true => self.lead(&Account::Tenant(TenantKey::new(tenant))),
-            false => self.tenants.stride.pass(tenant),
+        let received = |tenant: &str| {
+            if self.has_level_9() {
+                self.lead(&Account::Tenant(TenantKey::new(tenant)))
+            } else {
+                self.tenants.stride.pass(tenant)
+            }
         };
         received(tenant) < received(other)
     }

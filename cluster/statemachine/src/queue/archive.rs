@@ -15,8 +15,7 @@ use crate::bounds::{
     ARCHIVE_BATCH_BYTES, ARCHIVE_BATCH_JOBS, ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9, ARCHIVE_COPIES,
     ARCHIVE_COPY_TIMEOUT, ARCHIVE_OUTBOX_MAX,
 };
-use crate::cluster::roster::Role;
-use crate::cluster::roster::add_holder;
+use crate::cluster::roster::{Role, add_holder};
 use crate::effect::Effect;
 use crate::form::{self, added};
 use crate::legacy::level8;
@@ -295,9 +294,10 @@ impl State {
             };
             self.attempts.forget_job(record.id);
             self.slicing.forget(record.id);
-            let record = match self.has_level_9() {
-                true => record,
-                false => level8::jobs::archived(Arc::unwrap_or_clone(record)).into(),
+            let record = if self.has_level_9() {
+                record
+            } else {
+                level8::jobs::archived(Arc::unwrap_or_clone(record)).into()
             };
             self.archive.open_bytes += weight(&record);
             self.archive.open.push(record);

@@ -28,9 +28,10 @@ impl IdleWorker {
     fn takes(&self, job: &StoredJob) -> usize {
         let needs = &job.spec.needs;
         let has_whole_device = needs.device == DeviceNeed::Cuda && job.terms.gpu_memory_mib == 0;
-        match has_whole_device {
-            true => 1,
-            false => usize::from(self.slots / needs.slots.max(1)).max(1),
+        if has_whole_device {
+            1
+        } else {
+            usize::from(self.slots / needs.slots.max(1)).max(1)
         }
     }
 }

@@ -104,9 +104,10 @@ impl Reference {
             .preemption
             .filter(|preemption| preemption.until <= self.now)
         {
-            match self.needs_slots(&preemption) {
-                true => self.preempt(preemption.job),
-                false => self.preemption = None,
+            if self.needs_slots(&preemption) {
+                self.preempt(preemption.job)
+            } else {
+                self.preemption = None
             }
         }
         self.end_drains();

@@ -83,10 +83,7 @@ fn put_chunk(mut message: Message, buffer: &mut BytesMut) -> Option<Message> {
     let body = message
         .body
         .split_to(message.body.len().min(CHUNK_BYTES_MAX));
-    let more = match message.body.is_empty() {
-        true => 0,
-        false => MORE,
-    };
+    let more = if message.body.is_empty() { 0 } else { MORE };
     buffer.reserve(HEADER_BYTES + body.len());
     buffer.put_u8(message.tag | more);
     buffer.put_u32(message.number);

@@ -156,9 +156,10 @@ impl DialFailure {
             format!("{address}: {reason}")
         });
         let reasons = reasons.collect::<Vec<_>>().join("; ");
-        match is_final {
-            true => Self::Untrusted(reasons),
-            false => Self::Unreachable(reasons),
+        if is_final {
+            Self::Untrusted(reasons)
+        } else {
+            Self::Unreachable(reasons)
         }
     }
 }

@@ -66,9 +66,10 @@ impl Abilities {
 impl SessionRecord {
     /// Returns the worker's abilities, at any level.
     pub fn abilities(&self) -> Cow<'_, Abilities> {
-        match self.abilities == Abilities::default() {
-            true => Cow::Owned(Abilities::in_labels(&self.labels)),
-            false => Cow::Borrowed(&self.abilities),
+        if self.abilities == Abilities::default() {
+            Cow::Owned(Abilities::in_labels(&self.labels))
+        } else {
+            Cow::Borrowed(&self.abilities)
         }
     }
 

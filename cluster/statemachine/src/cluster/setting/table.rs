@@ -77,9 +77,10 @@ impl State {
     }
 
     pub(crate) fn settings_table(&self, key: &str) -> &Settings {
-        match self.is_kept_apart(key) {
-            true => &self.leader_records,
-            false => &self.settings,
+        if self.is_kept_apart(key) {
+            &self.leader_records
+        } else {
+            &self.settings
         }
     }
 
@@ -108,9 +109,10 @@ impl State {
             });
         }
         self.check_guard(write.guard.as_ref())?;
-        let table = match self.is_kept_apart(&write.key) {
-            true => &mut self.leader_records,
-            false => &mut self.settings,
+        let table = if self.is_kept_apart(&write.key) {
+            &mut self.leader_records
+        } else {
+            &mut self.settings
         };
         let known = table.get(&write.key);
         check_expected(write, known)?;

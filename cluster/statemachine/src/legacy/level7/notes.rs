@@ -2,8 +2,7 @@
 
 use super::elo::signed_elo;
 use crate::command::Loss;
-use crate::learning::models::sprt;
-use crate::learning::models::{Evidence, RejectReason};
+use crate::learning::models::{Evidence, RejectReason, sprt};
 use crate::legacy::level8;
 use crate::note::{JobEvent, ModelReason, Regression};
 use crate::queue::order::Ordered;
@@ -25,9 +24,10 @@ pub(crate) fn job_event(event: &JobEvent) -> String {
             let at = node
                 .as_ref()
                 .map_or_else(String::new, |node| format!(" at {node}"));
-            match timed_out {
-                true => format!("cancelled{at}; its holder did not answer in time"),
-                false => format!("cancelled{at} while it ran"),
+            if *timed_out {
+                format!("cancelled{at}; its holder did not answer in time")
+            } else {
+                format!("cancelled{at} while it ran")
             }
         }
         JobEvent::Lost(reason) | JobEvent::Returned(reason) => format!("lost: {}", loss(*reason)),

@@ -133,12 +133,11 @@ impl State {
         check_workload(&fresh)?;
         // From level 9 on, jobs that wait for the archive only keep their room, so a burst of endings stops nobody.
         let (more_jobs, more_bytes) = self.queue.unarchived(bounds);
-        let is_behind = match self.has_level_9() {
-            true => {
-                jobs + more_jobs > bounds.jobs_live_max
-                    || bytes + more_bytes > bounds.jobs_live_bytes_max
-            }
-            false => self.queue.has_too_many_finished(bounds),
+        let is_behind = if self.has_level_9() {
+            jobs + more_jobs > bounds.jobs_live_max
+                || bytes + more_bytes > bounds.jobs_live_bytes_max
+        } else {
+            self.queue.has_too_many_finished(bounds)
         };
         if !fresh.is_empty() && is_behind {
             return Err(Cause::Full {

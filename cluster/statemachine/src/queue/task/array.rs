@@ -157,9 +157,10 @@ impl State {
     /// nearly full. The last quarter of the queue stays free for submissions.
     pub fn is_held_back(&self, job: JobId) -> bool {
         let bounds = &self.head.bounds;
-        let unpaged_max = match self.tasks.array_bytes.pageable < KEPT_BYTES_MAX / 2 {
-            true => UNPAGED_BYTES_MAX,
-            false => UNPAGED_BYTES_MIN,
+        let unpaged_max = if self.tasks.array_bytes.pageable < KEPT_BYTES_MAX / 2 {
+            UNPAGED_BYTES_MAX
+        } else {
+            UNPAGED_BYTES_MIN
         };
         self.array(job).is_some_and(|run| {
             run.unpaged_bytes > unpaged_max

@@ -309,9 +309,10 @@ impl State {
                 upload
             });
             // The same bytes may have come first as a user's file, and only now as a manifest.
-            let parts = match upload.parts.is_empty() {
-                true => file.parts.as_slice(),
-                false => &[],
+            let parts = if upload.parts.is_empty() {
+                file.parts.as_slice()
+            } else {
+                &[]
             };
             let is_free = |sha256: &BlobHash| {
                 let named = (tenant.clone(), *sha256);

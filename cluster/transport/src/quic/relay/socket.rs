@@ -94,9 +94,10 @@ impl AsyncUdpSocket for RelaySocket {
     fn try_send(&self, transmit: &Transmit) -> io::Result<()> {
         let Some(route) = relayed::route(transmit.destination) else {
             self.udp.try_send(&Transmit {
-                destination: match self.takes_ipv6 {
-                    true => transmit.destination,
-                    false => canonical(transmit.destination),
+                destination: if self.takes_ipv6 {
+                    transmit.destination
+                } else {
+                    canonical(transmit.destination)
                 },
                 ecn: transmit.ecn,
                 contents: transmit.contents,
