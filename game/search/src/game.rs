@@ -58,6 +58,27 @@ pub struct SiftLimits {
     pub is_thorough: bool,
 }
 
+impl SiftLimits {
+    const QUICK_STEPS: u64 = 4_000;
+
+    pub fn quick(wanted: usize) -> Self {
+        Self {
+            wanted,
+            steps: Self::QUICK_STEPS,
+            is_thorough: false,
+        }
+    }
+
+    /// Returns the limits for finding one move, with at least as many steps as a quick sifting has.
+    pub fn thorough(steps: u64) -> Self {
+        Self {
+            wanted: 1,
+            steps: steps.max(Self::QUICK_STEPS),
+            is_thorough: true,
+        }
+    }
+}
+
 /// What the rules show about the moves of a position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sifted {

@@ -9,7 +9,7 @@ mod ringrift;
 pub mod server;
 
 use riftmesh_learning::decision::Decision;
-use riftmesh_learning::{Backend, NetEvaluator};
+use riftmesh_learning::{Backend, CpuPrecision, NetEvaluator};
 use riftmesh_rules::{Position, RuleOptions, notation};
 use riftmesh_search::{Evaluator, Leaf};
 use rustix::process::{Pid, Signal, kill_process};
@@ -64,7 +64,7 @@ fn plays_a_game_and_predicts_what_the_network_computes() {
         &network.weights,
         position.configuration(),
         Backend::Cpu,
-        riftmesh_learning::CpuPrecision::F32,
+        CpuPrecision::F32,
     );
     for (game, found) in decisions
         .iter()

@@ -272,11 +272,7 @@ impl Analysis {
     fn second_step(&self, slide: &Decision, expected: Option<&Choice>) -> Choice {
         let mut order: Vec<_> = (0..slide.choices().len()).collect();
         order.sort_by_key(|index| Some(&slide.choices()[*index]) != expected);
-        let limits = SiftLimits {
-            wanted: 1,
-            steps: self.check_steps(),
-            is_thorough: true,
-        };
+        let limits = SiftLimits::thorough(self.check_steps());
         if self.task.effort.simulations > 0
             && let Sifted::Safe(kept) | Sifted::Winning(kept) = slide.sift(&order, limits)
         {

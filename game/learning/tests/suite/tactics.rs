@@ -2,16 +2,23 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use riftmesh_learning::decision::Decision;
+use riftmesh_learning::decision::{Choice, Decision};
 use riftmesh_rules::{Phase, Position, RuleOptions};
 use riftmesh_search::proofs::TurnGoal;
 use riftmesh_search::turns::is_between_turns;
 use riftmesh_search::{
-    Algorithm, GumbelSettings, Search, SearchSettings, Tactics, UniformEvaluator, run,
+    Algorithm, GumbelSettings, Search, SearchOutcome, SearchSettings, Tactics, UniformEvaluator,
+    run,
 };
 
-/// Plays a turn with searches of four simulations, and returns its end.
-fn turn(position: &Position, tactics: Tactics) -> Position {
+fn parse(text: &str) -> Decision {
+    Decision::after(
+        Position::parse(text, RuleOptions::default()).unwrap(),
+        &mut |_| {},
+    )
+}
+
+fn search(decision: &Decision, tactics: Tactics) -> SearchOutcome<Choice> {
     let algorithm = Algorithm::Gumbel(GumbelSettings {
         tactics,
         ..GumbelSettings::default()
@@ -20,6 +27,14 @@ fn turn(position: &Position, tactics: Tactics) -> Position {
         simulations: 4,
         algorithm,
     };
+    run(
+        &mut Search::with_noise(decision.clone(), settings, Vec::new()),
+        &mut UniformEvaluator,
+    )
+}
+
+/// Plays a turn, and returns its end.
+fn turn(position: &Position, tactics: Tactics) -> Position {
     let (mut end, mut played) = (position.clone(), Vec::new());
     let mut decision = Decision::after(position.clone(), &mut |action| played.push(action));
     loop {
@@ -29,8 +44,7 @@ fn turn(position: &Position, tactics: Tactics) -> Position {
                 return end;
             }
         }
-        let mut search = Search::with_noise(decision.clone(), settings, Vec::new());
-        let choice = run(&mut search, &mut UniformEvaluator).action();
+        let choice = search(&decision, tactics).action();
         decision.choose(choice, &mut |action| played.push(action));
     }
 }
@@ -73,25 +87,24 @@ fn a_thorough_search_takes_every_win_and_stops_every_one_that_it_can() {
 
 #[test]
 fn the_policy_of_a_quick_search_holds_only_winning_moves() {
-    let text =
-        "RR1;hex8;2;A;1;RP;-;-;2:1+2+:0:0;0;9,9,2/3,8,2;49:2,50:2,56:2,57:2222;/8,52;18,35/23,44";
-    let position = Position::parse(text, RuleOptions::default()).unwrap();
-    let decision = Decision::after(position, &mut |_| {});
-    let settings = SearchSettings {
-        simulations: 8,
-        algorithm: Algorithm::Gumbel(GumbelSettings::of(&Default::default())),
-    };
-    let mut search = Search::with_noise(decision.clone(), settings, Vec::new());
-    let outcome = run(&mut search, &mut UniformEvaluator);
-    for (choice, _) in outcome
-        .actions
-        .iter()
-        .zip(&outcome.policy)
-        .filter(|it| *it.1 > 0.0)
-    {
+    let decision = parse(
+        "RR1;hex8;2;A;1;RP;-;-;2:1+2+:0:0;0;9,9,2/3,8,2;49:2,50:2,56:2,57:2222;/8,52;18,35/23,44",
+    );
+    let outcome = search(&decision, Tactics::Quick);
+    for index in (0..outcome.policy.len()).filter(|it| outcome.policy[*it] > 0.0) {
         let mut next = decision.clone();
-        next.choose(*choice, &mut |_| {});
+        next.choose(outcome.actions[index], &mut |_| {});
         assert_eq!(TurnGoal::Win.can_be_met(next.position()), Some(true));
+        assert_eq!(outcome.move_values[index].unwrap()[0], 1.0);
     }
-    assert_eq!(outcome.move_values[outcome.chosen].unwrap()[0], 1.0);
+}
+
+/// The opponent needs one ring, and has four markers to land on. A quick search runs out of steps before it knows.
+#[test]
+fn a_lost_position_makes_no_favourite_and_is_reported_as_lost() {
+    let decision = parse("RR1;square8;2;A;1;RP;-;-;0::0:0;0;14,2,0/1,17,0;27:1,45:1;/0,7,56,63;/");
+    let policy = search(&decision, Tactics::Quick).policy;
+    assert!(policy.iter().all(|share| *share < 0.5), "{policy:?}");
+    let outcome = search(&decision, Tactics::Thorough);
+    assert_eq!(outcome.move_values[outcome.chosen].unwrap()[0], 0.0);
 }

@@ -7,7 +7,7 @@ use riftmesh_learning::decision::Decision;
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::net::transfer::{TransferError, transfer};
 use riftmesh_learning::train::{TrainJob, TrainSettings, untrained};
-use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, NetShape};
+use riftmesh_learning::{Backend, Checkpoint, CpuPrecision, NetEvaluator, NetShape};
 use riftmesh_rules::{Board, Configuration, RuleOptions};
 use riftmesh_search::{Evaluation, Evaluator, Leaf};
 
@@ -29,7 +29,7 @@ fn evaluations(checkpoint: &Checkpoint, configuration: Configuration) -> Vec<Eva
         &checkpoint.weights,
         configuration,
         Backend::Cpu,
-        riftmesh_learning::CpuPrecision::F32,
+        CpuPrecision::F32,
     );
     let mut game = Decision::start(configuration, RuleOptions::default());
     let mut all = Vec::new();

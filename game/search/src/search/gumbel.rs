@@ -16,9 +16,6 @@ use crate::tree::{EdgeStatistics, ROOT, is_allowed, is_open};
 /// The budget of the first halving of a search that deepens. Each further one doubles the tree.
 const FIRST_BUDGET: u32 = 16;
 
-/// The most work for sifting the root's moves before a search, in actions that are played.
-const QUICK_STEPS: u64 = 4_000;
-
 thread_local! {
     /// All searches of a thread share this memory, so it stays in the processor's cache.
     static SHORTLIST: Cell<Shortlist> = Cell::default();
@@ -66,15 +63,7 @@ impl<G: Game> Search<G> {
         let width = budget.checked_div(settings.root_visits).unwrap_or(u32::MAX);
         let width = settings.considered_max.min(width.max(2));
         if settings.tactics != Tactics::Off && !self.is_won() {
-            let (wanted, steps) = (width as usize, QUICK_STEPS);
-            self.sift(
-                settings,
-                SiftLimits {
-                    wanted,
-                    steps,
-                    is_thorough: false,
-                },
-            );
+            self.sift(settings, SiftLimits::quick(width as usize));
         }
         let mut room = EdgeStatistics::default();
         let root = self.tree.view(ROOT, &mut room);
@@ -148,22 +137,10 @@ impl<G: Game> Search<G> {
             && !(self.leaves.is_empty() || self.halving.is_checked || self.is_won())
         {
             self.halving.is_checked = true;
-            let is_thorough = settings.tactics == Tactics::Thorough;
-            let is_refuted = !self.tree.logits(ROOT).iter().copied().any(is_open);
-            if is_thorough || is_refuted {
-                let steps = if is_thorough {
-                    settings.check_steps.max(QUICK_STEPS)
-                } else {
-                    QUICK_STEPS
-                };
-                self.sift(
-                    &settings,
-                    SiftLimits {
-                        wanted: 1,
-                        steps,
-                        is_thorough,
-                    },
-                );
+            if settings.tactics == Tactics::Thorough {
+                self.sift(&settings, SiftLimits::thorough(settings.check_steps));
+            } else if !self.tree.logits(ROOT).iter().copied().any(is_open) {
+                self.sift(&settings, SiftLimits::quick(1));
             }
         }
     }
@@ -177,9 +154,7 @@ impl<G: Game> Search<G> {
     fn sift(&mut self, settings: &GumbelSettings, limits: SiftLimits) {
         let mut room = EdgeStatistics::default();
         let root = self.tree.view(ROOT, &mut room);
-        let moves = 0..root.logits.len();
-        let mut order: Vec<_> = moves
-            .clone()
+        let mut order: Vec<_> = (0..root.logits.len())
             .filter(|edge| is_allowed(root.logits[*edge]))
             .collect();
         order.sort_unstable_by(self.best_first(settings, root));
@@ -189,24 +164,23 @@ impl<G: Game> Search<G> {
         if self.halving.is_checked {
             order.extend(refuted);
         }
-        let sifted = self.tree.game(ROOT).sift(&order, limits);
-        let kept = match sifted {
+        match self.tree.game(ROOT).sift(&order, limits) {
             Sifted::Nothing => {
-                return order
-                    .iter()
-                    .take(1)
-                    .for_each(|best| self.tree.set_open(ROOT, *best, true));
+                if let Some(best) = order.first() {
+                    self.tree.set_open(ROOT, *best, true);
+                }
             }
-            Sifted::Lost { winner } => {
-                return self.halving.winner = Some(winner).filter(|_| self.halving.is_checked);
-            }
-            Sifted::Safe(kept) => kept,
+            Sifted::Safe(kept) => self.keep_only(&kept),
             Sifted::Winning(kept) => {
+                self.keep_only(&kept);
                 self.halving.winner = self.tree.node(ROOT).mover;
-                kept
             }
-        };
-        moves.for_each(|edge| self.tree.set_open(ROOT, edge, false));
+            Sifted::Lost { winner } => self.halving.winner = Some(winner),
+        }
+    }
+
+    fn keep_only(&mut self, kept: &[usize]) {
+        (0..self.tree.node(ROOT).moves).for_each(|edge| self.tree.set_open(ROOT, edge, false));
         kept.iter()
             .for_each(|edge| self.tree.set_open(ROOT, *edge, true));
     }
