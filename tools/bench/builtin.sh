@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Trains the networks of src/builtin in 267 minutes of one core:  bash tools/bench/builtin.sh target/release/riftmesh runs/builtin
-# It writes them to the folder `networks` there. Timing decides the order of jobs, so every run gives other weights.
-# Without a folder, it measures the binary's networks at the budget of level 8, in about 7 processor minutes.
+# Trains the binary's built-in networks on, each on one core, and writes them to the folder `networks` of a new folder:
+#     bash tools/bench/builtin.sh target/release/riftmesh runs/builtin MINUTES CONFIGURATION...
+# Timing decides the order of jobs, so every run gives other weights. Copy those that win a match to src/builtin.
+# Without a folder, it measures the binary's networks at the budget of level 8.
 set -euo pipefail
-binary="${1:?usage: bash tools/bench/builtin.sh BINARY [NEW_FOLDER]}" runs="${2:-}"
+binary="${1:?usage: bash tools/bench/builtin.sh BINARY [NEW_FOLDER MINUTES CONFIGURATION...]}" runs="${2:-}"
 
 if [[ -z "$runs" ]]; then
     for configuration in {square8,hex8,square19,hexagonal}_{2,3,4}p; do
@@ -18,24 +19,25 @@ if [[ -z "$runs" ]]; then
     done
     exit
 fi
-mkdir -p "$runs/networks"
+minutes="${3:?give the minutes to train}"
 
-# Takes a configuration, the network to start from or nothing, and the minutes to learn. A second call learns on.
+# Takes a configuration and a port.
 learn() {
-    RAYON_NUM_THREADS=1 "$binary" up --voters 1 --slots 1 --configuration "$1" --dir "$runs/$1" --port 7900 \
-        ${2:+--from "$runs/networks/$2"} &
-    sleep "$3m"
-    rm -rf "${runs:?}/networks/$1"
-    "$binary" model export latest --out "$runs/networks/$1" --addr 127.0.0.1:7900
+    RAYON_NUM_THREADS=1 "$binary" up --voters 1 --slots 1 --configuration "$1" --from builtin --batch 128 \
+        --dir "$runs/$1" --port "$2" >"$runs/$1.log" 2>&1 &
+    sleep 5
+    # The match at the end replaces the verdicts.
+    "$binary" learn set all verdict-rows 1000000000 --addr "127.0.0.1:$2"
+    sleep "${minutes}m"
+    "$binary" model export latest --out "$runs/networks/$1" --addr "127.0.0.1:$2"
     kill $! && wait
+    "$binary" match "$1" "$runs/networks/$1@16" builtin@16 --games 180 --device cpu
 }
 
-learn hex8_2p "" 10
-learn hex8_3p hex8_2p 15
-learn hex8_4p hex8_3p 10
-learn square8_2p "" 40
-learn square8_3p square8_2p 6
-learn square8_4p square8_3p 6
-learn square8_2p "" 60
-learn square19_2p "" 60
-learn hexagonal_2p "" 60
+mkdir -p "$runs/networks"
+port=7900
+for configuration in "${@:4}"; do
+    learn "$configuration" "$port" &
+    port=$((port + 10))
+done
+wait
