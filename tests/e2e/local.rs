@@ -317,7 +317,7 @@ fn proven_positions_are_made_and_scored() {
 
 #[test]
 fn a_lone_player_that_wins_more_than_chance_gives_has_a_lead_in_elo() {
-    let played = Folder::new().json("match hex8_4p builtin@0 heuristic --games 8");
+    let played = Folder::new().json("match hex8_4p builtin@0 heuristic --games 40");
     let [rate, elo] = ["rate", "elo"].map(|name| played[name].as_f64().unwrap());
     let lead = 400.0 * (3.0 * rate / (1.0 - rate)).log10();
     assert!((elo - lead).abs() < 100.0, "{played}");
@@ -400,8 +400,8 @@ fn invalid_arguments_are_named_in_the_error() {
 fn a_seed_gives_the_recorded_games() {
     let work_dir = Folder::new();
     for (configuration, expected) in [
-        ("hex8_3p", "e83c954162137d3c"),
-        ("square8_2p", "7e62951c1526fa09"),
+        ("hex8_3p", "bee8dba8e8951916"),
+        ("square8_2p", "d088605b49482fd7"),
     ] {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";

@@ -6,9 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::transform::ValueTransform;
 
-/// Thorough tactics would take several times as long as a smaller search, such as those of the loop's verdicts.
-const THOROUGH_SIMULATIONS_MIN: u32 = 32;
-
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SearchSettings {
@@ -21,13 +18,19 @@ pub struct SearchSettings {
 impl SearchSettings {
     /// Returns the search of a match.
     pub fn gumbel(simulations: u32) -> Self {
-        let mut settings = GumbelSettings::default();
-        if simulations < THOROUGH_SIMULATIONS_MIN {
-            settings.tactics = Tactics::Quick;
-        }
+        let tactics = match simulations {
+            // Tactics and not the networks would decide such a match.
+            0..4 => Tactics::Off,
+            // The final check would take several times as long as the search.
+            4..32 => Tactics::Quick,
+            32.. => Tactics::Thorough,
+        };
         Self {
             simulations,
-            algorithm: Algorithm::Gumbel(settings),
+            algorithm: Algorithm::Gumbel(GumbelSettings {
+                tactics,
+                ..GumbelSettings::default()
+            }),
         }
     }
 
@@ -127,11 +130,13 @@ impl GumbelSettings {
     }
 }
 
-/// The search of people's games: that of the usual recipe, with thorough tactics.
+/// The search of people's games: that of the usual recipe, with thorough tactics. Values count once, because more weight
+/// only sharpens the targets of training.
 impl Default for GumbelSettings {
     fn default() -> Self {
         Self::of(&Recipe {
             tactics: Tactics::Thorough,
+            value_weight: 1,
             ..Recipe::default()
         })
     }

@@ -29,9 +29,12 @@ pub fn sift(
         return Sifted::Nothing;
     };
     let segments = if limits.is_thorough { u16::MAX } else { 2 };
+    // Tall stacks on a large board use up any limit, and stay for many turns.
+    let is_endless = limits.is_thorough && position.geometry().cells() > 64;
+    let share = if is_endless { 50 } else { 10 };
     let mut sieve = Sieve {
         seat,
-        finder: WinFinder::new(segments, limits.steps / 10),
+        finder: WinFinder::new(segments, limits.steps / share),
         endings: 0,
         limits,
         winner: seat,
