@@ -130,8 +130,8 @@ impl GumbelSettings {
     }
 }
 
-/// The search of people's games: that of the usual recipe, with thorough tactics. Values count once, because more weight
-/// only sharpens the targets of training.
+/// The search of people's games: that of the usual recipe, with thorough tactics. Values count once, because more
+/// weight only sharpens the targets of training.
 impl Default for GumbelSettings {
     fn default() -> Self {
         Self::of(&Recipe {

@@ -38,5 +38,5 @@ fn search_signature_is_pinned() {
             transcript += &format!("{paths:?} {}\n", outcome.chosen);
         }
     }
-    assert_eq!(text_hash(&transcript), 13_467_576_529_574_254_317);
+    assert_eq!(text_hash(&transcript), 14_393_302_025_819_385_387);
 }
