@@ -400,8 +400,8 @@ fn invalid_arguments_are_named_in_the_error() {
 fn a_seed_gives_the_recorded_games() {
     let work_dir = Folder::new();
     for (configuration, expected) in [
-        ("hex8_3p", "bee8dba8e8951916"),
-        ("square8_2p", "d088605b49482fd7"),
+        ("hex8_3p", "0fb23deb4b515cb3"),
+        ("square8_2p", "49e10dd0161f8c3c"),
     ] {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";

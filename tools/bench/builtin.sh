@@ -26,6 +26,7 @@ learn() {
     RAYON_NUM_THREADS=1 "$binary" up --voters 1 --slots 1 --configuration "$1" --from builtin --batch 128 \
         --dir "$runs/$1" --port "$2" >"$runs/$1.log" 2>&1 &
     sleep 5
+    "$binary" learn set all tactics quick --addr "127.0.0.1:$2"
     # The match at the end replaces the verdicts.
     "$binary" learn set all verdict-rows 1000000000 --addr "127.0.0.1:$2"
     sleep "${minutes}m"

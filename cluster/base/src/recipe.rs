@@ -71,7 +71,7 @@ impl Default for Recipe {
             opening: 15,
             root_visits: 4,
             value_weight: 3,
-            tactics: Tactics::Quick,
+            tactics: Tactics::Off,
             quick_percent: 25,
             material_percent: 0,
             search_target_percent: 85,

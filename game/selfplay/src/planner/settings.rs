@@ -1,6 +1,6 @@
 //! The parameters of the learning loop, and their presets.
 
-use riftmesh_base::{ConfigurationName, EngineMix, Millis, NetShape, Recipe, Seed, Tactics};
+use riftmesh_base::{ConfigurationName, EngineMix, Millis, NetShape, Recipe, Seed};
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_rules::{Board, Configuration};
 use riftmesh_search::TemperatureSchedule;
@@ -252,10 +252,6 @@ impl LoopSettings {
             },
             Preset::Smoke => Self {
                 beginner: InitialPlayer::Untrained,
-                recipe: Recipe {
-                    tactics: Tactics::Off,
-                    ..tiny.recipe
-                },
                 games_per_job: Some(2),
                 selfplay_simulations: 4,
                 raises_budget: false,

@@ -1,7 +1,7 @@
 //! Reads jobs that carry no recipe, as 47a9616 stored them: their rules followed from the board and the network.
 
 use riftmesh_api::payload::InitialPlayer;
-use riftmesh_base::{NetShape, Recipe, Tactics};
+use riftmesh_base::{NetShape, Recipe};
 use riftmesh_learning::Manifest;
 use riftmesh_learning::selfplay::SelfPlaySettings;
 use riftmesh_learning::train::TrainSettings;
@@ -19,7 +19,6 @@ pub(super) fn imply_recipe(
     let (opening, until) = if is_large { (32, 40) } else { (12, 15) };
     let recipe = &mut settings.recipe;
     (recipe.opening, recipe.root_visits, recipe.value_weight) = (0, 1, 1);
-    recipe.tactics = Tactics::Off;
     if let Some(network) = network {
         let (is_version_2, is_trained) = (network.version >= 2, network.steps > 0);
         let is_trusted = is_version_2 && network.steps >= 300 && network.data.games > 0;

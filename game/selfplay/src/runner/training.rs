@@ -337,7 +337,7 @@ mod tests {
         assert_eq!(unnamed.weights, usual.weights);
         assert_ne!(usual.weights, other.weights);
         // Stored jobs and manifests hold these bytes.
-        let stored = r#"{"opening":15,"root_visits":4,"value_weight":3,"tactics":"quick","quick_percent":25,"material_percent":0,"search_target_percent":85,"side_heads_percent":100,"optimizer":"soap"}"#;
+        let stored = r#"{"opening":15,"root_visits":4,"value_weight":3,"tactics":"off","quick_percent":25,"material_percent":0,"search_target_percent":85,"side_heads_percent":100,"optimizer":"soap"}"#;
         assert_eq!(serde_json::to_string(&usual.recipe).unwrap(), stored);
     }
 
