@@ -31,7 +31,7 @@ pub struct Recipe {
     pub optimizer: OptimizerKind,
 }
 
-/// How far a search relies on what the rules can prove.
+/// Tactics are the wins in one turn that the rules prove for a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Tactics {

@@ -1,4 +1,4 @@
-//! What the tests of this crate share.
+//! The tests of this crate share these fixtures.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -79,7 +79,7 @@ impl SiftLimits {
     }
 }
 
-/// What the rules show about the moves of a position.
+/// The result of sifting: the moves of a position that the rules show to win, or not to lose.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sifted {
     /// None of the preferred moves was found to lose.
