@@ -113,10 +113,8 @@ fn unequal_workers_complete_a_round_and_its_results_can_be_read() {
         items(&all[0]["points"]).iter().any(is_whole)
     });
     group.run("report --cluster --out charts", 0);
-    for kind in ["loss", "speed", "length", "outcome"] {
-        let chart = format!("charts/{kind}-hex8_2p.svg");
-        assert!(group.machines[0].folder.join(&chart).exists(), "{kind}");
-    }
+    let page = fs::read_to_string(group.machines[0].folder.join("charts/index.html")).unwrap();
+    assert!(page.contains(r#"{"cluster":[{"configuration":"hex8_2p""#));
     assert!(group.run("data pull hex8_2p --rows 50 --out pulled", 0)["rows"].as_u64() >= Some(50));
     group.run("data inspect pulled", 0);
 }

@@ -116,13 +116,9 @@ fn check_report(work_dir: &Folder) {
     let mut names: Vec<_> = trainings.iter().map(|one| &one["name"]).collect();
     names.sort_by_key(|name| name.as_str());
     assert_eq!(names, ["net", "net-2"], "each has a line of its own");
-    let kinds: Vec<String> = ["calibration", "length", "loss", "rating"]
-        .map(|kind| format!("{kind}-hex8_2p.svg"))
-        .into();
-    for kind in kinds {
-        let drawing = fs::read_to_string(work_dir.join("runs/report").join(&kind)).unwrap();
-        assert!(drawing.starts_with("<svg"), "{kind}");
-    }
+    assert_eq!(report["drawings"][0], "runs/report/index.html");
+    let page = fs::read_to_string(work_dir.join("runs/report/index.html")).unwrap();
+    assert!(page.contains(r#"{"name":"net-2","training":{"#));
 }
 
 /// The same seed plays the same games. Games from different seeds are never treated as duplicates.

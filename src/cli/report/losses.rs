@@ -8,8 +8,7 @@ use riftmesh_learning::net::checkpoint::Manifest;
 use serde::Serialize;
 
 /// The losses that are charted. The other heads have much lower weights.
-pub const HEADS: [&str; 3] = ["policy", "value", "policy_entropy"];
-pub const HEAD_TITLES: [&str; 3] = ["Policy loss", "Value loss", "Policy entropy"];
+const HEADS: [&str; 3] = ["policy", "value", "policy_entropy"];
 
 /// The name of the single curve for a cluster's networks, which have no folders and are each trained from the previous
 /// network.
@@ -96,11 +95,6 @@ impl Training {
     }
 }
 
-pub fn curve(heads: &Heads, head: &str) -> Vec<(f64, f64)> {
-    let losses = heads.get(head).into_iter().flatten();
-    losses.map(|(step, loss)| (*step as f64, *loss)).collect()
-}
-
 fn note<'a>(heads: &mut Heads, step: u64, loss: impl Fn(&str) -> Option<&'a f64>) {
     for head in HEADS {
         if let Some(loss) = loss(head).filter(|loss| loss.is_finite()) {
@@ -130,14 +124,19 @@ mod tests {
         let ranked = trainings.ranked();
         let lines: Vec<_> = ranked
             .iter()
-            .map(|one| (one.name.as_str(), curve(&one.training, "policy")))
+            .map(|one| {
+                (
+                    one.name.as_str(),
+                    Vec::from_iter(one.training["policy"].clone()),
+                )
+            })
             .collect();
         let expected = [
-            ("b", vec![(20.0, 1.0)]),
-            ("a (2)", vec![(20.0, 2.0)]),
-            ("a", vec![(20.0, 4.0), (40.0, 3.5)]),
+            ("b", vec![(20, 1.0)]),
+            ("a (2)", vec![(20, 2.0)]),
+            ("a", vec![(20, 4.0), (40, 3.5)]),
         ];
         assert_eq!(lines, expected);
-        assert!(curve(&ranked[0].training, "value").is_empty());
+        assert!(!ranked[0].training.contains_key("value"));
     }
 }

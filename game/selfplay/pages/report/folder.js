@@ -1,5 +1,6 @@
 // The report on a folder of games, networks and matches.
 
+/** @import { Chart } from "../chart.js" */
 /** @import { FolderFacts } from "./types" */
 import { chart, intervalBar } from "../chart.js";
 import { Z_95 } from "../curves.js";
@@ -8,6 +9,46 @@ import { count, counted, rounded } from "../format.js";
 
 /** More lines cannot be told apart. */
 const TRAININGS_DRAWN = 6;
+const HEAD_TITLES = { policy: "Policy loss", value: "Value loss", policy_entropy: "Policy entropy" };
+
+/**
+ * Returns a chart for each head, with one colour for each training.
+ * @type {(trainings: FolderFacts["losses"], set: "training" | "validation") => Chart[]}
+ */
+const lossCharts = (trainings, set) =>
+  Object.entries(HEAD_TITLES).map(([head, title]) => ({
+    title: `${title} in ${set}`,
+    x: { name: "step" },
+    series: trainings.slice(0, TRAININGS_DRAWN).map((training) => ({
+      name: training.name,
+      points: Object.entries(training[set][head] ?? {}).map(([step, y]) => ({ x: Number(step), y })),
+    })),
+  }));
+
+/** @type {(bins: FolderFacts["lengths"]) => Chart} */
+function lengthChart(bins) {
+  const points = bins.map(([start, end, games]) => ({ x: (start + end) / 2, y: games }));
+  return {
+    title: "Length of games",
+    x: { name: "moves", range: [bins[0]?.[0], bins[bins.length - 1]?.[1]] },
+    y: { hasZero: true },
+    series: [{ name: "games", mark: "bars", points }],
+  };
+}
+
+/** @type {(bins: FolderFacts["calibration"]) => Chart} */
+function calibrationChart(bins) {
+  const points = bins.map(({ expected, won }) => ({ x: Math.round(100 * expected), y: 100 * won }));
+  return {
+    title: "Calibration",
+    x: { name: "expected chance", range: [0, 100] },
+    y: { range: [0, 100], unit: "%" },
+    series: [
+      { name: "won", mark: "dots", points },
+      { name: "expected", points: points.map(({ x }) => ({ x, y: x })) },
+    ],
+  };
+}
 
 /** @param {FolderFacts["ratings"]} ratings */
 function ratingTable(ratings) {
@@ -28,9 +69,14 @@ function ratingTable(ratings) {
 /** @param {FolderFacts} facts */
 export function folderContents(facts) {
   const { configuration, games, moves_mean, networks, matches, losses, ratings } = facts;
-  const charts = facts.charts.map((one) =>
-    chart({ ...one, series: one.series.slice(0, TRAININGS_DRAWN), key: configuration + one.title }),
-  );
+  const charts = [
+    ...lossCharts(losses, "training"),
+    ...lossCharts(losses, "validation"),
+    lengthChart(facts.lengths),
+    calibrationChart(facts.calibration),
+  ]
+    .filter(({ series }) => series.some(({ points }) => points.length))
+    .map((one) => chart({ ...one, key: configuration + one.title }));
   const summary = [
     counted(games, "game"),
     games && `${rounded(moves_mean)} moves on average`,

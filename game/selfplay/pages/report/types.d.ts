@@ -1,7 +1,9 @@
 // The data that `riftmesh report` puts into its page.
 
-import type { Chart } from "../chart.js";
 import type { Curve } from "../curves.js";
+
+/** Losses by head and step. */
+type Losses = Record<string, Record<string, number>>;
 
 export interface FolderFacts {
   configuration: string;
@@ -9,11 +11,13 @@ export interface FolderFacts {
   moves_mean: number;
   networks: number;
   matches: number;
-  /** One for each training. */
-  losses: unknown[];
+  /** One for each training, the best first. */
+  losses: { name: string; training: Losses; validation: Losses }[];
   /** An infinite error is null. */
   ratings: { player: string; elo: number; standard_error: number | null; games: number }[];
-  charts: Chart[];
+  /** The start, the end and the games of each bin. */
+  lengths: [number, number, number][];
+  calibration: { expected: number; won: number }[];
 }
 
 export interface Report {
