@@ -150,10 +150,7 @@ pub fn set_state(args: &ListChangeArgs, state: ListState) -> anyhow::Result<Exit
     let is_all = named.names().count() == Configuration::ALL.len();
     let mut settings = Vec::new();
     for name in named.names() {
-        if known
-            .iter()
-            .all(|known| known.progress.configuration != *name)
-        {
+        if known.iter().all(|known| known.configuration != *name) {
             ensure!(
                 is_all,
                 "this cluster does not learn {name}; see `riftmesh learn list`"

@@ -2,9 +2,7 @@
 
 use anyhow::ensure;
 use indicatif::HumanCount;
-use riftmesh_api::answers::{
-    Envelope, LearningAnswer, LearningState, ProgressAnswer, ProgressDetails, ValueSource,
-};
+use riftmesh_api::answers::{Envelope, LearningAnswer, LearningState, ProgressAnswer, ValueSource};
 use riftmesh_api::client::AskError;
 use riftmesh_base::ConfigurationName;
 
@@ -13,25 +11,25 @@ use crate::cli::common::query::{AskArgs, print_envelope};
 use crate::output::status::{champion_number, percent};
 use crate::output::{Table, or_dash, print_line, wrapped};
 
-pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressDetails>>, AskError> {
-    let mut envelope: Envelope<Vec<ProgressDetails>> = ask.client().get("/v1/progress")?;
+pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressAnswer>>, AskError> {
+    let mut envelope: Envelope<Vec<ProgressAnswer>> = ask.client().get("/v1/progress")?;
     let is_listed = |learning: &LearningAnswer| learning.state != LearningState::Removed;
     envelope
         .answer
-        .retain(|details| details.progress.learning.as_ref().is_some_and(is_listed));
+        .retain(|progress| progress.learning.as_ref().is_some_and(is_listed));
     Ok(envelope)
 }
 
 /// Prints the answer as JSON, or as the lines that `lines` makes of the configurations.
-pub fn print(
+fn print(
     ask: &AskArgs,
-    envelope: &Envelope<Vec<ProgressDetails>>,
-    lines: fn(&[(&ProgressDetails, &LearningAnswer)]) -> Vec<String>,
+    envelope: &Envelope<Vec<ProgressAnswer>>,
+    lines: fn(&[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String>,
 ) -> anyhow::Result<Exit> {
     print_envelope(ask, envelope, |all| {
         let all = all.iter();
         let all: Vec<_> = all
-            .filter_map(|details| Some((details, details.progress.learning.as_ref()?)))
+            .filter_map(|progress| Some((progress, progress.learning.as_ref()?)))
             .collect();
         if all.is_empty() {
             print_line(
@@ -44,18 +42,17 @@ pub fn print(
 }
 
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope = listed(ask)?;
-    print(ask, &envelope, table)
+    print(ask, &listed(ask)?, table)
 }
 
-fn table(all: &[(&ProgressDetails, &LearningAnswer)]) -> Vec<String> {
+fn table(all: &[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String> {
     let teacher = |it: &LearningAnswer| or_dash(it.transferred_from.map(|model| model.short()));
     Table::of(all)
-        .whole("CONFIGURATION", |(it, _)| &it.progress.configuration)
+        .whole("CONFIGURATION", |(it, _)| &it.configuration)
         .whole("SHARE", |(_, learning)| percent(learning.share))
         .whole("USED", |(_, learning)| or_dash(learning.used.map(percent)))
-        .wide("GAMES", |(it, _)| it.progress.games)
-        .wide("CHAMPION", |(it, _)| champion_number(&it.progress))
+        .wide("GAMES", |(it, _)| it.games)
+        .wide("CHAMPION", |(it, _)| champion_number(it))
         .wide("TRANSFERRED FROM", |(_, learning)| teacher(learning))
         .whole("ROWS DUE", |(_, learning)| {
             or_dash(learning.rows_to_training)
@@ -70,7 +67,7 @@ pub fn show(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<E
     if let Some(name) = only {
         envelope
             .answer
-            .retain(|details| details.progress.configuration == *name);
+            .retain(|progress| progress.configuration == *name);
         ensure!(
             !envelope.answer.is_empty(),
             "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
@@ -79,7 +76,7 @@ pub fn show(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<E
     print(ask, &envelope, |all| {
         let each = all
             .iter()
-            .map(|(details, learning)| lines(&details.progress, learning));
+            .map(|(progress, learning)| lines(progress, learning));
         each.flatten().collect()
     })
 }

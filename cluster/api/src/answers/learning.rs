@@ -57,6 +57,10 @@ pub struct ProgressAnswer {
     /// The share and settings. `None` if the configuration was never on the cluster's list.
     #[serde(default)]
     pub learning: Option<super::LearningAnswer>,
+    /// The share of recent rows that training draws at least once, from 0 to 1. It is estimated from the steps of the
+    /// latest trainings, and `None` until two have ended since the last change of shape, budget, batch or engines.
+    #[serde(default)]
+    pub trained: Option<f64>,
 }
 
 /// The result of importing a network into the registry.
@@ -130,26 +134,4 @@ pub struct MatchRequest {
     pub games: u32,
     /// An idempotency key: a repeated request returns the jobs that the first one created.
     pub key: String,
-}
-
-/// The progress of one configuration, with the figures that the cluster's status leaves out.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct ProgressDetails {
-    /// The part that the status has too.
-    #[serde(flatten)]
-    pub progress: ProgressAnswer,
-    /// The share of recent rows that training draws at least once, from 0 to 1. It is estimated from the steps of the
-    /// latest trainings, and `None` until two have ended since the last change of shape, budget, batch or engines.
-    #[serde(default)]
-    pub trained: Option<f64>,
-}
-
-impl From<ProgressAnswer> for ProgressDetails {
-    fn from(progress: ProgressAnswer) -> Self {
-        Self {
-            progress,
-            trained: None,
-        }
-    }
 }

@@ -23,8 +23,8 @@ pub use job::{
     AnyJob, AttemptAnswer, JobAnswer, LockAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer,
 };
 pub use learning::{
-    ChampionAnswer, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, ProgressDetails,
-    RunningAnswer, VerdictAnswer,
+    ChampionAnswer, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, RunningAnswer,
+    VerdictAnswer,
 };
 pub use machine::{DEVICES_MAX, DeviceReport, LoadReport, NodeReport, REPORT_EVERY, ReportAnswer};
 pub use mesh::{
@@ -52,7 +52,7 @@ pub enum Query {
     Models,
     /// Returns the `ModelAnswer` of the model with this hash prefix or number.
     Model(String),
-    /// Returns a `Vec<ProgressDetails>`, one per configuration.
+    /// Returns a `Vec<ProgressAnswer>`, one per configuration.
     Progress,
     /// Returns a `QueueView`.
     Queue,

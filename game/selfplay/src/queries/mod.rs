@@ -7,7 +7,7 @@ mod progress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, ProgressDetails, Query};
+use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, Query};
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_node::runtime::mutex::Mutex;
@@ -65,7 +65,7 @@ impl LearningView {
         }
     }
 
-    fn all_progress(&self) -> Vec<ProgressDetails> {
+    fn all_progress(&self) -> Vec<ProgressAnswer> {
         let facts = StateFacts::gather(&self.raft, &self.progress, &self.ratings);
         progress::all(&facts, &self.blobs, &self.raft)
     }
@@ -145,8 +145,7 @@ impl WorkloadView for LearningView {
 
     /// Leaves out the long lists of values.
     fn progress(&self) -> Vec<ProgressAnswer> {
-        let details = self.all_progress().into_iter();
-        let mut answers: Vec<_> = details.map(|details| details.progress).collect();
+        let mut answers = self.all_progress();
         let learning = answers
             .iter_mut()
             .filter_map(|answer| answer.learning.as_mut());

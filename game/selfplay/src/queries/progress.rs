@@ -13,16 +13,14 @@ use super::facts::{RatedConfiguration, StateFacts};
 use crate::data::ratings::{Ratings, milli};
 use crate::planner::overview::overview;
 use crate::planner::round::RoundInput;
-use riftmesh_api::answers::{
-    ChampionAnswer, ProgressAnswer, ProgressDetails, RunningAnswer, VerdictAnswer,
-};
+use riftmesh_api::answers::{ChampionAnswer, ProgressAnswer, RunningAnswer, VerdictAnswer};
 use riftmesh_node::files::BlobAccess;
 
 /// The prefix of the manifest metrics to show: each head's mean loss over the last training steps.
 const LOSS_PREFIX: &str = "training_";
 
 /// Describes each configuration with the scheduler's view of it, also a listed one that has had no job yet.
-pub fn all(facts: &StateFacts, blobs: &BlobAccess, raft: &RaftNode) -> Vec<ProgressDetails> {
+pub fn all(facts: &StateFacts, blobs: &BlobAccess, raft: &RaftNode) -> Vec<ProgressAnswer> {
     let views = facts.configurations.iter();
     let mut answers = Vec::from_iter(views.map(|view| one(facts, view, blobs)));
     let (round, now) = raft.read(|_, state| (RoundInput::of(state, &BTreeSet::new()), state.now()));
@@ -40,19 +38,18 @@ pub fn all(facts: &StateFacts, blobs: &BlobAccess, raft: &RaftNode) -> Vec<Progr
         }
     }
     answers.sort_by(|a, b| a.configuration.cmp(&b.configuration));
-    let detailed = |answer: ProgressAnswer| {
+    for answer in &mut answers {
         let input = (round.loops.iter()).find(|input| input.effort.name == answer.configuration);
-        let mut details = ProgressDetails::from(answer);
-        details.trained = input.and_then(|input| input.usage.trained_share());
-        details
-    };
-    answers.into_iter().map(detailed).collect()
+        answer.trained = input.and_then(|input| input.usage.trained_share());
+    }
+    answers
 }
 
 fn not_started(configuration: ConfigurationName, now_ms: u64) -> ProgressAnswer {
     ProgressAnswer {
         configuration,
         learning: None,
+        trained: None,
         phase: phase(&[]),
         games: 0,
         rows: 0,
@@ -73,6 +70,7 @@ fn one(facts: &StateFacts, view: &RatedConfiguration, blobs: &BlobAccess) -> Pro
     ProgressAnswer {
         configuration: view.name.clone(),
         learning: None,
+        trained: None,
         phase: phase(&running),
         games: view.ledger.games,
         rows: view.ledger.rows,

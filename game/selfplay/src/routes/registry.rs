@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use bytes::Bytes;
 use riftmesh_api::answers::{
-    Envelope, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressDetails, Query,
+    Envelope, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query,
 };
 use riftmesh_api::filter::meets;
 use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
@@ -28,7 +28,7 @@ use riftmesh_node::http::lists::Since;
 pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
     let (api, files) = (RouteMaker(node.clone()), RouteMaker(Arc::clone(models)));
     vec![
-        node.route::<Vec<ProgressDetails>>("/v1/progress", Read, Query::Progress)
+        node.route::<Vec<ProgressAnswer>>("/v1/progress", Read, Query::Progress)
             .summary("Returns the progress of learning."),
         files
             .post("/v1/models", Admin, import_model)
