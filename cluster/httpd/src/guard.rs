@@ -27,7 +27,7 @@ use super::context::with_key;
 use super::error::ApiError;
 use super::keys::ring::{KeyRefusal, KeyRing};
 use super::limits::KeyLimits;
-use super::route::{Access, Route, RouteSpec};
+use super::route::{Access, Route, RouteMaker, RouteSpec};
 use super::slow_clients::run_with_body_deadline;
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -303,14 +303,10 @@ impl From<KeyRefusal> for ApiError {
 
 pub fn whoami_route() -> Route {
     let handler = |Extension(caller): Extension<WhoAmI>| async { Json(caller) };
-    Route::get(
-        "/v1/whoami",
-        Access::Public,
-        "Returns the caller's rights.",
-        handler,
-        (),
-    )
-    .answers::<WhoAmI>()
+    RouteMaker(())
+        .get("/v1/whoami", Access::Public, handler)
+        .summary("Returns the caller's rights.")
+        .answers::<WhoAmI>()
 }
 
 #[cfg(test)]

@@ -32,9 +32,10 @@ impl Server {
         let (ring, source) = test_keys::ring(true, vec![first, second]);
         let endless = || async { Body::from_stream(stream::pending::<Result<Bytes, !>>()) };
         let routes = vec![
-            Route::post("/echo", Scope::Read, "", |body: Bytes| async { body }, ())
+            RouteMaker(())
+                .post("/echo", Scope::Read, |body: Bytes| async { body })
                 .body_limit(BODY_BYTES_MAX),
-            Route::post("/stream", Scope::Read, "", endless, ()),
+            RouteMaker(()).post("/stream", Scope::Read, endless),
         ];
         let guard = Guard::new(ring);
         let router = route::router(routes, |spec, handler| guard.wrap(spec, handler));

@@ -15,7 +15,7 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::error::ErrorBody;
-use super::route::{Access, BodySpec, EVENT_STREAM, JSON, Route, RouteSpec};
+use super::route::{Access, BodySpec, EVENT_STREAM, JSON, Route, RouteMaker, RouteSpec};
 
 /// The tags that group operations, each with the words that its paths start with. Any other word is its own tag.
 const TAGS: [(&str, &[&str]); 7] = [
@@ -83,14 +83,10 @@ fn description_route(
         Bytes::from(document(title, &names, &specs).to_string())
     }));
     let handler = move || async move { ([(header::CONTENT_TYPE, JSON)], Bytes::clone(&text)) };
-    Route::get(
-        "/v1/openapi.json",
-        Access::Public,
-        "Describes the API in OpenAPI 3.1.",
-        handler,
-        (),
-    )
-    .answers::<Map<String, Value>>()
+    RouteMaker(())
+        .get("/v1/openapi.json", Access::Public, handler)
+        .summary("Describes the API in OpenAPI 3.1.")
+        .answers::<Map<String, Value>>()
 }
 
 fn document(title: &str, names: &[ConfigurationName], specs: &[RouteSpec]) -> Value {

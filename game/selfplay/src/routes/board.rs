@@ -4,15 +4,16 @@ use axum::Json;
 use axum::http::StatusCode;
 use riftmesh_base::Scope;
 use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::Route;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_play::board::{BoardRequest, BoardView, describe};
 
 const BODY_BYTES_MAX: usize = 256 << 10;
 
 /// Returns the route, which keeps no state.
 pub fn route() -> Route {
-    let summary = "Describes a game's position and legal choices.";
-    Route::post("/v1/board", Scope::Play, summary, board, ())
+    RouteMaker(())
+        .post("/v1/board", Scope::Play, board)
+        .summary("Describes a game's position and legal choices.")
         .body::<BoardRequest>()
         .body_limit(BODY_BYTES_MAX)
         .answers::<BoardView>()

@@ -7,7 +7,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
 use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::{Access, Route};
+use riftmesh_httpd::route::{Access, Route, RouteMaker};
 
 /// Forbids other origins, inline code, framing, and turning strings into markup.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -96,10 +96,11 @@ pub fn routes() -> Vec<Route> {
 /// Returns the game board alone. It also needs `/v1/whoami` and `/v1/move` on the same listener.
 pub fn play_routes() -> Vec<Route> {
     let html = include_str!("../../pages/play/index.html");
-    let summary = "Returns a file of the pages.";
     vec![
         page("/play", "Shows the game board.", html),
-        Route::get("/assets/{*path}", Access::Public, summary, asset, ())
+        RouteMaker(())
+            .get("/assets/{*path}", Access::Public, asset)
+            .summary("Returns a file of the pages.")
             .answers_with(CSS)
             .answers_with(JAVASCRIPT)
             .answers_with(SVG),
@@ -109,7 +110,10 @@ pub fn play_routes() -> Vec<Route> {
 
 fn page(path: &'static str, summary: &'static str, html: &'static str) -> Route {
     let handler = move || async move { respond(HTML, html) };
-    Route::get(path, Access::Public, summary, handler, ()).answers_with(HTML)
+    RouteMaker(())
+        .get(path, Access::Public, handler)
+        .summary(summary)
+        .answers_with(HTML)
 }
 
 async fn asset(Path(path): Path<String>) -> Result<Response, ApiError> {
