@@ -162,7 +162,6 @@ impl Handler for Voter {
             .await
         })
     }
-    fn datagram(&self, _: Peer, _: Bytes) {}
     fn blob(&self, _: Peer, hash: BlobHash) -> Option<PathBuf> {
         self.blobs.contains(&hash).then(|| self.blobs.path(&hash))
     }

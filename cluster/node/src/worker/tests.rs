@@ -133,7 +133,6 @@ impl Handler for BlobServer {
     fn call(&self, _: Peer, _: Lane, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         Box::pin(async { Err(Refused("it gives blobs and nothing else".to_owned())) })
     }
-    fn datagram(&self, _: Peer, _: Bytes) {}
     fn blob(&self, _: Peer, hash: BlobHash) -> Option<PathBuf> {
         self.0.contains(&hash).then(|| self.0.path(&hash))
     }

@@ -174,12 +174,11 @@ async fn publish_changes(
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
     use std::sync::atomic::{AtomicU8, Ordering};
     use std::sync::{Arc, OnceLock};
 
     use bytes::Bytes;
-    use riftmesh_base::{BlobHash, NodeId, Seed};
+    use riftmesh_base::{NodeId, Seed};
     use riftmesh_membership::{
         AdvertisedRole, GenerationFile, MembershipSettings, MembershipView, NodeMetadata,
     };
@@ -203,9 +202,6 @@ mod tests {
         }
         fn datagram(&self, from: Peer, payload: Bytes) {
             self.0.get().unwrap().handle_datagram(from, payload);
-        }
-        fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-            None
         }
     }
 

@@ -2,7 +2,6 @@
 //! paused.
 
 use std::assert_matches;
-use std::path::PathBuf;
 use std::sync::Mutex as StdMutex;
 
 use bytes::Bytes;
@@ -45,12 +44,6 @@ impl Handler for Voter {
                 None => std::future::pending().await,
             }
         })
-    }
-
-    fn datagram(&self, _: Peer, _: Bytes) {}
-
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
     }
 }
 
