@@ -1,8 +1,8 @@
-//! Parses the lines typed at the game prompt.
-
-use std::path::PathBuf;
+//! Reads the moves typed at the game prompt, and explains those that are not legal.
 
 use riftmesh_rules::{Action, NotationError, Position, notation};
+
+use crate::output::joined;
 
 const SUGGESTIONS: usize = 8;
 
@@ -16,56 +16,6 @@ pub const HELP: &str =
   load FILE    continue a saved game
   text         the position as one line, for `riftmesh rules show`
   quit         leave";
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TypedLine {
-    /// An empty line: show the current state.
-    Empty,
-    Board,
-    /// List moves that contain the text.
-    Moves(String),
-    Undo,
-    Save {
-        /// The file to write, or `None` for the file used last.
-        path: Option<PathBuf>,
-        replace: bool,
-    },
-    Load(Option<PathBuf>),
-    Hint,
-    /// Print the position in its canonical text form.
-    Text,
-    Help,
-    Quit,
-    /// Any other line, which is treated as a move.
-    Move(String),
-}
-
-pub fn read(line: &str) -> TypedLine {
-    let line = line.trim();
-    let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-    let rest = rest.trim();
-    let path = || (!rest.is_empty()).then(|| PathBuf::from(rest));
-    match word.to_lowercase().as_str() {
-        "" => TypedLine::Empty,
-        "board" | "b" => TypedLine::Board,
-        "moves" | "m" | "list" | "l" | "ls" => TypedLine::Moves(rest.to_owned()),
-        "undo" | "u" => TypedLine::Undo,
-        "save" => TypedLine::Save {
-            path: path(),
-            replace: false,
-        },
-        "save!" => TypedLine::Save {
-            path: path(),
-            replace: true,
-        },
-        "load" => TypedLine::Load(path()),
-        "hint" => TypedLine::Hint,
-        "text" => TypedLine::Text,
-        "help" | "h" | "?" => TypedLine::Help,
-        "quit" | "q" | "exit" => TypedLine::Quit,
-        _ => TypedLine::Move(line.to_owned()),
-    }
-}
 
 /// True if `text` is a number, which selects from the move list.
 pub fn is_number(text: &str) -> bool {
@@ -86,16 +36,16 @@ pub fn choose(position: &Position, legal: &[Action], text: &str) -> Result<Actio
                 )
             });
     }
-    let texts: Vec<String> = legal
-        .iter()
-        .map(|&action| notation::format(position, action))
-        .collect();
-    let found = texts
-        .iter()
-        .position(|legal| legal.eq_ignore_ascii_case(text));
-    found
-        .map(|at| legal[at])
-        .ok_or_else(|| refusal(position, &texts, text))
+    let texts = texts(position, legal);
+    match texts.iter().position(|it| it.eq_ignore_ascii_case(text)) {
+        Some(at) => Ok(legal[at]),
+        None => Err(refusal(position, &texts, text)),
+    }
+}
+
+pub fn texts(position: &Position, legal: &[Action]) -> Vec<String> {
+    let text = |&action: &Action| notation::format(position, action);
+    legal.iter().map(text).collect()
 }
 
 /// Explains why `text` is not a legal move, and suggests similar moves.
@@ -160,12 +110,9 @@ pub fn kinds(legal: &[String]) -> String {
             None => kinds.push((kind, 1, text)),
         }
     }
-    let parts: Vec<String> = kinds
-        .iter()
-        .map(|(_, count, example)| match count {
-            1 => (*example).to_owned(),
-            _ => format!("{count} like {example}"),
-        })
-        .collect();
-    parts.join(", ")
+    let text = |(_, count, example): (String, usize, &str)| match count {
+        1 => example.to_owned(),
+        _ => format!("{count} like {example}"),
+    };
+    joined(kinds.into_iter().map(text), ", ")
 }

@@ -94,6 +94,9 @@ pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
         args.configuration
     );
     let seed = args.seed.unwrap_or_else(rand::random);
+    let options = RuleOptions { swap: args.swap };
+    let start = Position::start(args.configuration, options);
+    let is_human = |seat| args.against == Against::Nobody || seat == usize::from(args.seat);
     let mut game = InteractiveGame {
         opponent: match &args.against {
             // A placeholder: the computer has no seat.
@@ -106,12 +109,7 @@ pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
                 Seed(seed),
             )?,
         },
-        session: PlaySession::new(
-            Position::start(args.configuration, RuleOptions { swap: args.swap }),
-            RuleOptions { swap: args.swap },
-            humans(args),
-            ink(),
-        ),
+        session: PlaySession::new(start, options, (1..=players).map(is_human).collect(), ink()),
         rng: StdRng::seed_from_u64(seed),
     };
     if let Some(path) = &args.load {
@@ -120,13 +118,6 @@ pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
     }
     print_line(&game.session.greeting());
     game.play()
-}
-
-/// Returns, for each seat, whether the user plays it at the start.
-fn humans(args: &PlayArgs) -> Vec<bool> {
-    (1..=args.configuration.players())
-        .map(|seat| args.against == Against::Nobody || seat == usize::from(args.seat))
-        .collect()
 }
 
 struct InteractiveGame {
@@ -140,7 +131,6 @@ impl InteractiveGame {
     fn play(&mut self) -> anyhow::Result<Exit> {
         let mut lines = std::io::stdin().lock().lines();
         self.computer_moves()?;
-        print_line(&self.session.board());
         loop {
             write(&self.session.prompt());
             let Some(line) = lines.next() else {
@@ -156,10 +146,7 @@ impl InteractiveGame {
             match reply.effect {
                 PlayEffect::Nothing => {}
                 PlayEffect::Quit => return Ok(Exit::Ok),
-                PlayEffect::Continue => {
-                    self.computer_moves()?;
-                    print_line(&self.session.board());
-                }
+                PlayEffect::Continue => self.computer_moves()?,
                 PlayEffect::Hint => {
                     let action = Opponent::Fixed(Engine::Heuristic)
                         .action(self.session.position(), &mut self.rng)?;
@@ -173,7 +160,6 @@ impl InteractiveGame {
                     Ok(text) => {
                         print_line(&text);
                         self.computer_moves()?;
-                        print_line(&self.session.board());
                     }
                     Err(error) => print_line(&format!("not loaded: {error:#}")),
                 },
@@ -181,7 +167,7 @@ impl InteractiveGame {
         }
     }
 
-    /// Plays for the computer until a person has a choice or the game is over.
+    /// Plays for the computer until a person has a choice or the game is over, and shows the board.
     fn computer_moves(&mut self) -> anyhow::Result<()> {
         while self.session.computer_to_move() {
             let action = self
@@ -189,6 +175,7 @@ impl InteractiveGame {
                 .action(self.session.position(), &mut self.rng)?;
             print_line(&self.session.computer_plays(action));
         }
+        print_line(&self.session.board());
         Ok(())
     }
 

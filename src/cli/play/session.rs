@@ -9,8 +9,8 @@ use riftmesh_rules::{Action, Position, RuleOptions, Seat, notation, words};
 use riftmesh_selfplay::engine::game::legal_moves;
 
 use super::input;
-use super::input::{HELP, TypedLine};
-use crate::output::shown_or;
+use super::input::HELP;
+use crate::output::{count, joined, shown_or};
 
 /// Up to this many moves are listed with descriptions. Longer lists show only the notation.
 const LINES_MAX: usize = 24;
@@ -110,24 +110,11 @@ impl PlaySession {
         legal_moves(self.position())
     }
 
-    fn texts(&self, legal: &[Action]) -> Vec<String> {
-        legal
-            .iter()
-            .map(|&action| notation::format(self.position(), action))
-            .collect()
-    }
-
     pub fn greeting(&self) -> String {
         let configuration = self.position().configuration();
-        let seats: Vec<String> = configuration
-            .seats()
-            .filter(|&seat| self.is_human(self.position(), seat))
-            .map(|seat| seat.to_string())
-            .collect();
-        format!(
-            "You play seat {} of {configuration}. Type a move, or `help`.\n",
-            seats.join(" and ")
-        )
+        let is_yours = |seat: &Seat| self.is_human(self.position(), *seat);
+        let seats = joined(configuration.seats().filter(is_yours), " and ");
+        format!("You play seat {seats} of {configuration}. Type a move, or `help`.\n")
     }
 
     pub fn prompt(&self) -> String {
@@ -151,7 +138,7 @@ impl PlaySession {
                 text += &self.list(&legal, "");
             }
             count => {
-                let kinds = input::kinds(&self.texts(&legal));
+                let kinds = input::kinds(&input::texts(self.position(), &legal));
                 text += &format!("\n{count} moves: {kinds}; `moves` lists them");
             }
         }
@@ -159,26 +146,32 @@ impl PlaySession {
     }
 
     pub fn input(&mut self, line: &str) -> PlayReply {
-        match input::read(line) {
-            TypedLine::Empty => PlayReply::say("type a move, `moves` or `help`"),
-            TypedLine::Board => PlayReply::say(self.board()),
-            TypedLine::Moves(filter) => {
+        let line = line.trim();
+        let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+        let (word, rest) = (word.to_lowercase(), rest.trim());
+        let path = (!rest.is_empty()).then(|| PathBuf::from(rest));
+        match word.as_str() {
+            "" => PlayReply::say("type a move, `moves` or `help`"),
+            "board" | "b" => PlayReply::say(self.board()),
+            "moves" | "m" | "list" | "l" | "ls" => {
                 self.listed = true;
-                PlayReply::say(self.list(&self.legal(), &filter))
+                PlayReply::say(self.list(&self.legal(), rest))
             }
-            TypedLine::Undo => self.undo(),
-            TypedLine::Save { path, replace } => match path.or_else(|| self.file.clone()) {
-                Some(path) => PlayReply::effect(PlayEffect::Save { path, replace }),
-                None => PlayReply::say("save where? For example `save game.jsonl`"),
+            "undo" | "u" => self.undo(),
+            "save" | "save!" => match (path.or_else(|| self.file.clone()), word == "save!") {
+                (Some(path), replace) => PlayReply::effect(PlayEffect::Save { path, replace }),
+                (None, _) => PlayReply::say("save where? For example `save game.jsonl`"),
             },
-            TypedLine::Load(Some(path)) => PlayReply::effect(PlayEffect::Load { path }),
-            TypedLine::Load(None) => PlayReply::say("load what? For example `load game.jsonl`"),
-            TypedLine::Hint if self.legal().is_empty() => PlayReply::say("the game is over"),
-            TypedLine::Hint => PlayReply::effect(PlayEffect::Hint),
-            TypedLine::Text => PlayReply::say(self.position().canonical_text()),
-            TypedLine::Help => PlayReply::say(HELP),
-            TypedLine::Quit => PlayReply::effect(PlayEffect::Quit),
-            TypedLine::Move(text) => self.typed_move(&text),
+            "load" => match path {
+                Some(path) => PlayReply::effect(PlayEffect::Load { path }),
+                None => PlayReply::say("load what? For example `load game.jsonl`"),
+            },
+            "hint" if self.legal().is_empty() => PlayReply::say("the game is over"),
+            "hint" => PlayReply::effect(PlayEffect::Hint),
+            "text" => PlayReply::say(self.position().canonical_text()),
+            "help" | "h" | "?" => PlayReply::say(HELP),
+            "quit" | "q" | "exit" => PlayReply::effect(PlayEffect::Quit),
+            _ => self.typed_move(line),
         }
     }
 
@@ -191,18 +184,14 @@ impl PlaySession {
         if input::is_number(text) && !self.listed && legal.len() > LINES_MAX {
             return PlayReply::say(format!(
                 "a number picks from the list: type `moves` first to see it, or a move, such as {}",
-                self.texts(&legal[..1]).concat()
+                input::texts(self.position(), &legal[..1]).concat()
             ));
         }
         match input::choose(self.position(), &legal, text) {
-            Ok(action) => {
-                let mut text = format!("you play {}\n", self.play(action));
-                self.play_forced_moves(&mut text);
-                PlayReply {
-                    text: text.trim_end().to_owned(),
-                    effect: PlayEffect::Continue,
-                }
-            }
+            Ok(action) => PlayReply {
+                text: self.play_on("you play", action),
+                effect: PlayEffect::Continue,
+            },
             Err(problem) => PlayReply::say(problem),
         }
     }
@@ -210,9 +199,7 @@ impl PlaySession {
     /// Plays the computer's action and returns its description.
     pub fn computer_plays(&mut self, action: Action) -> String {
         let seat = shown_or(self.position().to_move(), "");
-        let mut text = format!("player {seat} plays {}\n", self.play(action));
-        self.play_forced_moves(&mut text);
-        text.trim_end().to_owned()
+        self.play_on(&format!("player {seat} plays"), action)
     }
 
     pub fn hint(&self, action: Action) -> String {
@@ -239,8 +226,9 @@ impl PlaySession {
         shown
     }
 
-    /// Plays forced moves for any player and describes them in `text`, except for moves that do nothing.
-    fn play_forced_moves(&mut self, text: &mut String) {
+    /// Plays an action and the forced moves after it, and describes them, except for forced moves that do nothing.
+    fn play_on(&mut self, who: &str, action: Action) -> String {
+        let mut text = format!("{who} {}", self.play(action));
         while let [only] = self.legal()[..] {
             let seat = self.position().to_move().map_or(0, Seat::number);
             let shown = self.play(only);
@@ -249,9 +237,10 @@ impl PlaySession {
                 Action::NoPlacement | Action::NoMovement | Action::NoLine | Action::NoTerritory
             );
             if !nothing {
-                *text += &format!("player {seat} can only play {shown}\n");
+                text += &format!("\nplayer {seat} can only play {shown}");
             }
         }
+        text
     }
 
     /// Goes back to the last position in which the user had a choice.
@@ -272,9 +261,8 @@ impl PlaySession {
         self.actions.truncate(back);
         self.positions.truncate(back + 1);
         self.listed = false;
-        let plural = if taken == 1 { "" } else { "s" };
         PlayReply {
-            text: format!("{taken} move{plural} taken back"),
+            text: count(taken, "move") + " taken back",
             effect: PlayEffect::Continue,
         }
     }
@@ -282,7 +270,7 @@ impl PlaySession {
     /// Lists the moves whose notation contains `filter`, with their numbers.
     fn list(&self, legal: &[Action], filter: &str) -> String {
         let upper = filter.to_uppercase();
-        let texts = self.texts(legal);
+        let texts = input::texts(self.position(), legal);
         let wanted: Vec<usize> = (0..legal.len())
             .filter(|&at| texts[at].to_uppercase().contains(&upper))
             .collect();
