@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use mio::event::Event;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 
 /// The conventional exit code after Ctrl-C.
 const INTERRUPTED: i32 = 130;
@@ -37,52 +38,37 @@ fn send_signals(sender: SyncSender<()>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let (mut interrupt, mut terminate, mut hangup) = {
-        let _in = runtime.enter();
-        (
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-            // Keep ignoring SIGHUP under `nohup`, so that the process outlives the terminal.
-            if ignores_hangup() {
-                None
-            } else {
-                Some(signal(SignalKind::hangup())?)
-            },
-        )
+    let watch = |kind| runtime.block_on(async { signal(kind) });
+    let mut interrupt = watch(SignalKind::interrupt())?;
+    let mut terminate = watch(SignalKind::terminate())?;
+    // Keep ignoring SIGHUP under `nohup`, so that the process outlives the terminal.
+    let hangup = (!ignores_hangup()).then(|| watch(SignalKind::hangup()));
+    let mut hangup = hangup.transpose()?;
+    let forward = async move {
+        let mut is_ending = false;
+        loop {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+                // A closing terminal may send SIGHUP twice. Unlike a second Ctrl-C, that must not force an exit.
+                Some(()) = async { hangup.as_mut()?.recv().await }, if !is_ending => {}
+            }
+            is_ending = true;
+            // A full channel means that an interrupt is already pending.
+            if let Err(TrySendError::Disconnected(())) = sender.try_send(()) {
+                return;
+            }
+        }
     };
-    std::thread::Builder::new()
-        .name("signals".to_owned())
-        .spawn(move || {
-            runtime.block_on(async move {
-                let mut is_ending = false;
-                loop {
-                    let hung_up = tokio::select! {
-                        _ = interrupt.recv() => false,
-                        _ = terminate.recv() => false,
-                        () = next(&mut hangup) => true,
-                    };
-                    // A closing terminal may send SIGHUP twice. Unlike a second Ctrl-C, that must not force an exit.
-                    if hung_up && is_ending {
-                        continue;
-                    }
-                    is_ending = true;
-                    // A full channel means that an interrupt is already pending.
-                    if let Err(TrySendError::Disconnected(())) = sender.try_send(()) {
-                        return;
-                    }
-                }
-            });
-        })?;
-    Ok(())
+    in_background("signals", move || runtime.block_on(forward))
 }
 
-async fn next(signal: &mut Option<Signal>) {
-    match signal {
-        Some(signal) => {
-            signal.recv().await;
-        }
-        None => std::future::pending().await,
-    }
+/// Runs `work` on a thread that nobody waits for.
+pub fn in_background(name: &str, work: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(work)?;
+    Ok(())
 }
 
 /// True if this process was started with SIGHUP ignored.
@@ -117,25 +103,20 @@ fn on_stdout_closed(act: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
     if watched.is_err() {
         return Ok(());
     }
-    std::thread::Builder::new()
-        .name("reader".to_owned())
-        .spawn(move || {
-            let mut events = Events::with_capacity(1);
-            loop {
-                let polled = poll.poll(&mut events, None);
-                // A terminal also becomes readable on input, so react only to errors and hangups.
-                if events
-                    .iter()
-                    .any(|event| event.is_error() || event.is_write_closed())
-                {
-                    return act();
-                }
-                if polled.is_err_and(|error| error.kind() != std::io::ErrorKind::Interrupted) {
-                    return;
-                }
+    in_background("reader", move || {
+        let mut events = Events::with_capacity(1);
+        loop {
+            let polled = poll.poll(&mut events, None);
+            // A terminal also becomes readable on input, so react only to errors and hangups.
+            let is_closed = |event: &Event| event.is_error() || event.is_write_closed();
+            if events.iter().any(is_closed) {
+                return act();
             }
-        })?;
-    Ok(())
+            if polled.is_err_and(|error| error.kind() != std::io::ErrorKind::Interrupted) {
+                return;
+            }
+        }
+    })
 }
 
 /// Returns a flag that the first interrupt sets, after calling `say`. A second interrupt exits immediately with code
@@ -145,17 +126,15 @@ pub fn stop_flag(say: impl FnOnce() + Send + 'static) -> anyhow::Result<Arc<Atom
     let receiver = interrupts()?;
     let flag = Arc::new(AtomicBool::new(false));
     let shared = Arc::clone(&flag);
-    std::thread::Builder::new()
-        .name("interrupts".to_owned())
-        .spawn(move || {
-            if receiver.recv().is_ok() {
-                say();
-                shared.store(true, Ordering::Relaxed);
-            }
-            if receiver.recv().is_ok() {
-                uninterruptible(|| end(INTERRUPTED));
-            }
-        })?;
+    in_background("interrupts", move || {
+        if receiver.recv().is_ok() {
+            say();
+            shared.store(true, Ordering::Relaxed);
+        }
+        if receiver.recv().is_ok() {
+            uninterruptible(|| end(INTERRUPTED));
+        }
+    })?;
     Ok(flag)
 }
 

@@ -19,19 +19,20 @@ Exit codes:
   130 ended by a second Ctrl-C";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
 pub enum Exit {
-    Ok,
-    Failed,
-    NoQuorum,
+    Ok = 0,
+    Failed = 1,
+    NoQuorum = 2,
     /// No node that could handle the request was reachable. Nothing was changed.
-    Unreachable,
+    Unreachable = 3,
     /// The outcome is unknown: the change may have been applied, or may still be.
-    NotKnown,
+    NotKnown = 4,
     /// A node has left, because it had no job.
-    Idle,
+    Idle = 5,
     /// A build has passed its trial.
-    Proven,
-    Usage,
+    Proven = riftmesh_node::cluster::restart::PROVEN_EXIT_CODE,
+    Usage = 64,
 }
 
 impl Exit {
@@ -42,16 +43,7 @@ impl Exit {
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
-        ExitCode::from(match exit {
-            Exit::Ok => 0,
-            Exit::Failed => 1,
-            Exit::NoQuorum => 2,
-            Exit::Unreachable => 3,
-            Exit::NotKnown => 4,
-            Exit::Idle => 5,
-            Exit::Proven => riftmesh_node::cluster::restart::PROVEN_EXIT_CODE,
-            Exit::Usage => 64,
-        })
+        Self::from(exit as u8)
     }
 }
 

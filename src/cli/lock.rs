@@ -12,7 +12,7 @@ use riftmesh_statemachine::reply::Reply;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::query::{AskArgs, ask_and_list};
 use crate::output::Table;
 
 #[derive(Debug, Subcommand)]
@@ -59,9 +59,7 @@ Exit codes: 0 done, 1 refused: somebody else holds it, 3 no node answered, 4 out
 
 pub fn run(command: LockCommand) -> anyhow::Result<Exit> {
     match command {
-        LockCommand::List(ask) => {
-            ask_and_print(&ask, "/v1/locks", |locks: &Vec<_>| print_locks(locks))
-        }
+        LockCommand::List(ask) => ask_and_list(&ask, "/v1/locks", print_locks),
         LockCommand::Acquire {
             name,
             by,

@@ -64,10 +64,12 @@ pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
         Some(LOCAL) => None,
         Some(name) => logins.named(name).map(|_| Some(name.to_owned()))?,
         None => {
-            let login = with_key(
-                args.access
-                    .login(parse_addresses(cluster).map_err(anyhow::Error::msg)?),
-            )?;
+            let addresses = parse_addresses(cluster).map_err(anyhow::Error::msg)?;
+            let mut login = args.access.login(addresses);
+            // A key that is typed at the prompt stays out of the shell's history.
+            if login.key.is_none() && login.addresses.iter().any(|it| it.starts_with("https://")) {
+                login.key = ask_secret("API key: ")?;
+            }
             let client = login.apply(ApiClient::new(&login.addresses))?;
             client.get::<LeaderAnswer>("/v1/leader")?;
             let name = args.name.clone().or_else(|| cluster_name(&client));
@@ -91,16 +93,6 @@ pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Asks a person for the key, which then stays out of the shell's history.
-fn with_key(mut login: Login) -> anyhow::Result<Login> {
-    let needs_key =
-        login.key.is_none() && login.addresses.iter().any(|it| it.starts_with("https://"));
-    if needs_key {
-        login.key = ask_secret("API key: ")?;
-    }
-    Ok(login)
-}
-
 /// Keeps the addresses of all logins apart, because they choose the key.
 fn add(logins: &mut Logins, name: &str, login: Login) -> anyhow::Result<()> {
     ensure!(
@@ -108,10 +100,8 @@ fn add(logins: &mut Logins, name: &str, login: Login) -> anyhow::Result<()> {
         "`{LOCAL}` stands for this machine; give another --name"
     );
     for (other, saved) in &logins.clusters {
-        let overlaps = saved
-            .addresses
-            .iter()
-            .any(|it| login.addresses.contains(it));
+        let mut addresses = saved.addresses.iter();
+        let overlaps = addresses.any(|it| login.addresses.contains(it));
         ensure!(
             !overlaps || other == name,
             "the login `{other}` has this address; give --name {other} to replace it"

@@ -1,6 +1,5 @@
 //! `members`: lists or watches the members of the mesh.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -182,14 +181,12 @@ impl std::fmt::Display for MemberChange {
 
 /// Returns the fields whose changes are reported.
 fn fields(member: &MemberAnswer) -> Map<String, Value> {
-    match serde_json::to_value(member) {
-        Ok(Value::Object(mut fields)) => {
-            fields.retain(|name, _| !VOLATILE_FIELDS.contains(&name.as_str()));
-            fields
-        }
-        // A member always serializes to an object.
-        _ => Map::new(),
-    }
+    let mut fields = serde_json::json!(member)
+        .as_object()
+        .cloned()
+        .unwrap_or_default();
+    fields.retain(|name, _| !VOLATILE_FIELDS.contains(&name.as_str()));
+    fields
 }
 
 fn differences(before: &[MemberAnswer], now: &[MemberAnswer], at: Millis) -> Vec<MemberChange> {
@@ -203,27 +200,17 @@ fn differences(before: &[MemberAnswer], now: &[MemberAnswer], at: Millis) -> Vec
     };
     let mut changes = Vec::new();
     for member in now {
-        let new = fields(member);
+        let mut new = fields(member);
         let Some(known) = before.iter().find(|known| known.node == member.node) else {
             changes.push(change(member, ChangeKind::Appeared, None, Some(new)));
             continue;
         };
-        let old = fields(known);
-        let differs = |name: &&String| old.get(*name) != new.get(*name);
-        let names: BTreeSet<_> = new.keys().filter(differs).cloned().collect();
-        if names.is_empty() {
-            continue;
+        let mut old = fields(known);
+        new.retain(|name, value| old.get(name) != Some(value));
+        old.retain(|name, _| new.contains_key(name));
+        if !new.is_empty() {
+            changes.push(change(member, ChangeKind::Changed, Some(old), Some(new)));
         }
-        let of = |mut fields: Map<String, Value>| {
-            fields.retain(|name, _| names.contains(name));
-            Some(fields)
-        };
-        changes.push(change(
-            member,
-            ChangeKind::Changed,
-            of(old.clone()),
-            of(new),
-        ));
     }
     let gone = before
         .iter()

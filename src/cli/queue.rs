@@ -1,6 +1,6 @@
 //! `queue`: shows the queue's load and sets the tenants' shares.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use riftmesh_api::orders::Order;
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::terms::TenantShare;
@@ -21,21 +21,7 @@ Exit codes: 0 shown, 3 no node answered")]
     Status(AskArgs),
     /// Set a tenant's scheduling weight and limits
     #[command(after_help = SHARE_EXAMPLES)]
-    Share {
-        /// Name of the tenant (project)
-        tenant: String,
-        /// 1 to 1000; tenants with waiting jobs get slots in proportion to their weights
-        #[arg(long, default_value_t = 1)]
-        weight: u16,
-        /// Maximum number of unfinished jobs [default: no limit]
-        #[arg(long)]
-        jobs: Option<u32>,
-        /// Maximum number of slots in use [default: no limit]
-        #[arg(long)]
-        slots: Option<u32>,
-        #[command(flatten)]
-        ask: OrderArgs,
-    },
+    Share(ShareArgs),
     /// Reset a tenant to weight 1 and no limits
     #[command(after_help = SHARE_EXAMPLES)]
     Unshare {
@@ -46,22 +32,33 @@ Exit codes: 0 shown, 3 no node answered")]
     },
 }
 
+#[derive(Debug, Args)]
+pub struct ShareArgs {
+    /// Name of the tenant (project)
+    tenant: String,
+    /// 1 to 1000; tenants with waiting jobs get slots in proportion to their weights
+    #[arg(long, default_value_t = 1)]
+    weight: u16,
+    /// Maximum number of unfinished jobs [default: no limit]
+    #[arg(long)]
+    jobs: Option<u32>,
+    /// Maximum number of slots in use [default: no limit]
+    #[arg(long)]
+    slots: Option<u32>,
+    #[command(flatten)]
+    ask: OrderArgs,
+}
+
 pub fn run(command: &QueueCommand) -> anyhow::Result<Exit> {
     match command {
         QueueCommand::Status(ask) => ask_and_print(ask, "/v1/queue", print_queue),
-        QueueCommand::Share {
-            tenant,
-            weight,
-            jobs,
-            slots,
-            ask,
-        } => {
+        QueueCommand::Share(args) => {
             let share = TenantShare {
-                weight: *weight,
-                jobs_live_max: *jobs,
-                slots_max: *slots,
+                weight: args.weight,
+                jobs_live_max: args.jobs,
+                slots_max: args.slots,
             };
-            set(tenant, Some(share), ask)
+            set(&args.tenant, Some(share), &args.ask)
         }
         QueueCommand::Unshare { tenant, ask } => set(tenant, None, ask),
     }

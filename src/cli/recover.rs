@@ -76,20 +76,18 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<Exit> {
 }
 
 fn print_recovery(answer: &RecoverAnswer, address: SocketAddr) {
-    let StoreSummary {
-        epoch: begun,
-        last,
-        term,
-        committed,
-        voters,
-    } = &answer.holdings;
-    let committed = shown_or(*committed, "unknown");
+    let held = &answer.holdings;
+    let (last, term) = (held.last, held.term);
+    let committed = shown_or(held.committed, "unknown");
     print_line(&format!(
         "node {} holds entries up to {last} of term {term}, known to be committed up to {committed}",
         answer.node
     ));
-    let voters = voters.iter().map(|(node, at)| format!("{node} at {at}"));
-    let begun = epoch::name(*begun);
+    let voters = held
+        .voters
+        .iter()
+        .map(|(node, at)| format!("{node} at {at}"));
+    let begun = epoch::name(held.epoch);
     print_line(&format!("epoch {begun}, voters {}", joined(voters, ", ")));
     if !answer.done {
         print_line(&format!(

@@ -34,7 +34,7 @@ use crate::cli::Exit;
 use crate::cli::common::address::LOCAL_NODES;
 use crate::cli::common::model_files::{fill_with_builtin, load_models};
 use crate::cli::common::query::AskArgs;
-use crate::interrupt::interrupts;
+use crate::interrupt::{in_background, interrupts};
 use crate::output::print_line;
 
 /// The model that stands for a cluster's champions.
@@ -105,11 +105,6 @@ impl ServeArgs {
     }
 }
 
-struct Listeners {
-    url: String,
-    api_url: Option<String>,
-}
-
 /// Runs `serve` until it is interrupted or its GPU fails.
 pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
     LogSettings::from_environment()?.start();
@@ -126,8 +121,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
         .enable_all()
         .build()?;
     let state = start(args, threads)?;
-    let listeners = runtime.block_on(listen(args, &state))?;
-    announce(args, &state, &listeners);
+    runtime.block_on(listen(args, &state))?;
     let fault = wait_for_end(state.pool.backend, &interrupts);
     let is_drained = drain(&state, &interrupts);
     runtime.shutdown_background();
@@ -173,30 +167,20 @@ fn too_many(threads: usize) -> String {
 /// Must run before any thread starts, because threads inherit their priority.
 fn follow_parent() -> anyhow::Result<()> {
     lower_priority()?;
-    std::thread::Builder::new()
-        .name("parent".to_owned())
-        .spawn(|| {
-            // An error, like the end of the input, means that the node is gone.
-            std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).ok();
-            kill_process(getpid(), Signal::TERM)
-        })?;
-    Ok(())
+    in_background("parent", || {
+        // An error, like the end of the input, means that the node is gone.
+        std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).ok();
+        kill_process(getpid(), Signal::TERM).ok();
+    })
 }
 
 fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
-    let paths: Vec<_> = args
-        .models
-        .iter()
-        .filter(|path| path.as_os_str() != CHAMPION && !builtin::is_named(path))
-        .cloned()
-        .collect();
+    let mut paths = args.models.clone();
+    paths.retain(|path| path.as_os_str() != CHAMPION && !builtin::is_named(path));
     let models = load_models(&paths)?;
-    let pool = SearchPool::start(
-        threads,
-        args.queue,
-        Backend::resolve(args.device)?.self_test()?,
-    )
-    .with_context(|| too_many(threads))?;
+    let backend = Backend::resolve(args.device)?.self_test()?;
+    let pool =
+        SearchPool::start(threads, args.queue, backend).with_context(|| too_many(threads))?;
     let state = Arc::new(ServeState {
         models: watch::Sender::new(None),
         pool,
@@ -219,7 +203,7 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
     Ok(state)
 }
 
-async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<Listeners> {
+async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<()> {
     ensure!(
         args.open || args.listen.ip().is_loopback(),
         "--listen {} would let anyone play without a key: add --open to allow that, or use --api",
@@ -230,24 +214,19 @@ async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<Lis
     if let (Some(address), Some(certificate), Some(key)) =
         (args.api, &args.api_cert, &args.api_cert_key)
     {
-        let (tls, listener) = (
-            ServerTls::from_files(certificate, key)?,
-            bind(address, "--api").await?,
-        );
+        let tls = ServerTls::from_files(certificate, key)?;
+        let listener = bind(address, "--api").await?;
         metrics.watch_certificate(&tls);
         api_url = Some(format!("https://{}", listener.local_addr()?));
-        tokio::spawn(connections::serve_tls(
-            listener,
-            http::router(state, &metrics, &guard),
-            connections::limit(),
-            tls,
-        ));
+        let (router, limit) = (http::router(state, &metrics, &guard), connections::limit());
+        tokio::spawn(connections::serve_tls(listener, router, limit, tls));
     }
     let listener = bind(args.listen, "--listen").await?;
     let url = format!("http://{}", listener.local_addr()?);
     let router = http::router(state, &metrics, &guard.for_this_machine(None, args.open));
     tokio::spawn(riftmesh_httpd::listener::serve(listener, router));
-    Ok(Listeners { url, api_url })
+    announce(args, state, &url, api_url);
+    Ok(())
 }
 
 fn keys(args: &ServeArgs) -> anyhow::Result<KeyRing> {
@@ -273,7 +252,7 @@ async fn bind(address: SocketAddr, option: &str) -> anyhow::Result<TcpListener> 
     })
 }
 
-fn announce(args: &ServeArgs, state: &ServeState, Listeners { url, api_url }: &Listeners) {
+fn announce(args: &ServeArgs, state: &ServeState, url: &str, api_url: Option<String>) {
     let models = state.ready_models().unwrap_or_default();
     if args.ask.json {
         let players: Vec<_> = models.labels().collect();
@@ -287,12 +266,8 @@ fn announce(args: &ServeArgs, state: &ServeState, Listeners { url, api_url }: &L
     }
     for model in models.labels() {
         if let Some(hash) = model.hash {
-            print_line(&format!(
-                "  {:<14}{} ({})",
-                model.configuration,
-                model.name,
-                hash.short()
-            ));
+            let (configuration, name) = (&model.configuration, &model.name);
+            print_line(&format!("  {configuration:<14}{name} ({})", hash.short()));
         }
     }
     if models.labels().any(|model| model.hash.is_none()) {

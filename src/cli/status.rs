@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, Health, StatusAnswer};
-use riftmesh_api::client::{AskError, CallFailure};
+use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::text::printable;
@@ -54,35 +54,6 @@ enum Awaited {
     Quorum,
 }
 
-/// The facts that other routes add to the status. They are left out if the cluster is in trouble.
-#[derive(Default)]
-struct Particulars {
-    name: Option<String>,
-    mixed_builds: Option<String>,
-}
-
-impl Particulars {
-    fn fetch(ask: &AskArgs, status: &StatusAnswer) -> Self {
-        if status.health == Health::NoQuorum {
-            return Self::default();
-        }
-        let client = ask.client().with_patience(None);
-        let members: Vec<_> = client
-            .get("/v1/members?read=stale")
-            .map(|it| it.answer)
-            .unwrap_or_default();
-        let builds = builds(&members).into_iter();
-        let builds: Vec<_> = builds
-            .map(|(version, nodes)| format!("{} on {}", printable(version), count(nodes, "node")))
-            .collect();
-        Self {
-            name: cluster_name(&client),
-            mixed_builds: (builds.len() > 1)
-                .then(|| format!("builds differ: {}", builds.join(", "))),
-        }
-    }
-}
-
 impl StatusArgs {
     fn accepts(&self, health: Health) -> bool {
         match self.wait {
@@ -95,8 +66,10 @@ impl StatusArgs {
 pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
     let envelope = fetch(args)?;
     print_answer(args.ask.json, &envelope, || {
-        let more = Particulars::fetch(&args.ask, &envelope.answer);
-        print_line(&lines(&envelope, &more, args.all, fitted_size()).join("\n"));
+        // Other routes add to the status, unless the cluster is in trouble.
+        let client = args.ask.client().with_patience(None);
+        let client = (envelope.answer.health != Health::NoQuorum).then_some(&client);
+        print_line(&lines(&envelope, client, args.all).join("\n"));
     })?;
     let health = envelope.answer.health;
     Ok(if args.accepts(health) {
@@ -136,42 +109,32 @@ fn fetch(args: &StatusArgs) -> Result<Envelope<StatusAnswer>, AskError> {
 }
 
 fn obstacle(status: &StatusAnswer) -> String {
-    let worst = status
-        .problem_details
-        .iter()
-        .find(|problem| problem.needs_attention());
-    worst.map_or_else(
-        || status.health.to_string(),
-        |problem| format!("{} {}", problem.code, problem.subject),
-    )
+    let mut problems = status.problem_details.iter();
+    match problems.find(|problem| problem.needs_attention()) {
+        Some(worst) => format!("{} {}", worst.code, worst.subject),
+        None => status.health.to_string(),
+    }
 }
 
-/// Formats the status. On a `screen`, the problems get the rows that the rest leaves, unless `all` is set.
-fn lines(
-    envelope: &Envelope<StatusAnswer>,
-    more: &Particulars,
-    all: bool,
-    screen: Option<TerminalSize>,
-) -> Vec<String> {
-    let status = &envelope.answer;
+/// Formats the status. On a terminal, the problems get the rows that the rest leaves, unless `all` is set.
+fn lines(envelope: &Envelope<StatusAnswer>, client: Option<&ApiClient>, all: bool) -> Vec<String> {
+    let (status, screen) = (&envelope.answer, fitted_size());
     let room = screen.map(|size| size.columns);
     let wrapped = |line: String| match room {
         Some(columns) => wrap(&line, "  ", columns),
         None => vec![line],
     };
-    let head = wrapped(headline(status, more.name.as_deref()));
+    let head = wrapped(headline(status, client.and_then(cluster_name).as_deref()));
     let mut tail: Vec<_> = cluster_lines(status)
         .into_iter()
-        .chain(more.mixed_builds.clone())
+        .chain(client.and_then(mixed_builds))
         .flat_map(wrapped)
         .collect();
     tail.extend(progress_table(&status.progress, room));
     tail.extend(staleness(envelope).into_iter().flat_map(wrapped));
 
-    let (details, columns) = (
-        &status.problem_details,
-        room.unwrap_or(TerminalSize::STANDARD.columns),
-    );
+    let details = &status.problem_details;
+    let columns = room.unwrap_or(TerminalSize::STANDARD.columns);
     let problems = match screen {
         Some(size) if !all => {
             // The shell's next prompt takes a row too.
@@ -182,6 +145,13 @@ fn lines(
         _ => problem_lines(details, all, columns),
     };
     [head, problems, tail].concat()
+}
+
+fn mixed_builds(client: &ApiClient) -> Option<String> {
+    let members: Vec<_> = client.get("/v1/members?read=stale").ok()?.answer;
+    let text = |(version, nodes)| format!("{} on {}", printable(version), count(nodes, "node"));
+    let builds = Vec::from_iter(builds(&members).into_iter().map(text));
+    (builds.len() > 1).then(|| format!("builds differ: {}", builds.join(", ")))
 }
 
 fn headline(status: &StatusAnswer, name: Option<&str>) -> String {

@@ -6,6 +6,7 @@ mod table;
 pub mod terminal;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{File, Permissions};
 use std::io::{self, IsTerminal, Write};
@@ -199,6 +200,10 @@ pub fn or_dash(value: Option<impl ToString>) -> String {
     shown_or(value, "-")
 }
 
+pub fn non_empty(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
 pub fn shown_or(value: Option<impl ToString>, absent: &str) -> String {
     value.map_or_else(|| absent.to_owned(), |value| value.to_string())
 }
@@ -207,13 +212,21 @@ pub fn joined(items: impl IntoIterator<Item: ToString>, separator: &str) -> Stri
     Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(separator)
 }
 
+/// Counts equal values.
+pub fn tally<T: Ord>(values: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
+    let mut counts = BTreeMap::new();
+    values.for_each(|value| *counts.entry(value).or_default() += 1);
+    counts
+}
+
+/// A style of text, with its escape code.
 #[derive(Debug, Clone, Copy)]
 pub enum Colour {
-    Green,
-    Yellow,
-    Red,
-    Dim,
-    Bold,
+    Green = 32,
+    Yellow = 33,
+    Red = 31,
+    Dim = 2,
+    Bold = 1,
 }
 
 /// True if stdout is a terminal that understands escape codes.
@@ -244,14 +257,7 @@ pub fn paint(colour: Colour, text: &str) -> String {
     if ink() == ColourMode::Plain {
         return text.to_owned();
     }
-    let code = match colour {
-        Colour::Green => 32,
-        Colour::Yellow => 33,
-        Colour::Red => 31,
-        Colour::Dim => 2,
-        Colour::Bold => 1,
-    };
-    format!("\x1b[{code}m{text}\x1b[0m")
+    format!("\x1b[{}m{text}\x1b[0m", colour as u8)
 }
 
 /// Formats milliseconds as an age, such as `5.0s ago`.

@@ -115,12 +115,7 @@ pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     let (state, created) = (&current.saved.state, current.date);
     download.archive(state)?;
     download.store(&current.bytes)?;
-    let Download {
-        mut files,
-        mut answer,
-        error,
-        ..
-    } = download;
+    let (mut files, mut answer, error) = (download.files, download.answer, download.error);
     let snapshot = BlobHash::of(&current.bytes);
     files.remove(&snapshot);
     let loss = lacking(state, &files, has_games, &running);
@@ -252,10 +247,8 @@ impl Download<'_> {
 
     /// Downloads and stores a file. Returns `None` if it has to be left out.
     fn fetch(&mut self, file: BlobHash) -> anyhow::Result<Option<Vec<u8>>> {
-        let download = || match self
-            .client
-            .download(&format!("/v1/files/{file}"), BLOB_BYTES_MAX)
-        {
+        let path = format!("/v1/files/{file}");
+        let download = || match self.client.download(&path, BLOB_BYTES_MAX) {
             Ok(bytes) if BlobHash::of(&bytes) != file => {
                 Err(AskError::Unavailable("it arrived damaged".to_owned()))
             }

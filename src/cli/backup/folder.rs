@@ -14,11 +14,11 @@ use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::files::{FileLoss, FileOwner, FileRecord};
-use riftmesh_storage::format::is_user_file;
 use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::path::folder_of;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::common::files::make_folder;
+use crate::cli::common::files::{has_user_files, make_folder, names_in};
 use crate::output::{eprint_line, joined};
 
 pub const VERSION: u32 = 1;
@@ -86,20 +86,17 @@ pub struct ChosenBackup {
 impl ChosenBackup {
     pub fn open(&self) -> anyhow::Result<(BackupFolder, String, BackupManifest)> {
         let folder = BackupFolder::open(&self.folder, Use::Read)?;
-        let mut names = folder.finished_names()?;
-        if let Some(wanted) = &self.backup {
-            let wanted = wanted.trim_end_matches(ENDING);
-            let newest = joined(names.iter().rev().take(5), ", ");
-            ensure!(
-                names.iter().any(|name| name == wanted),
-                "there is no backup {wanted}; the newest are {newest}"
-            );
-            names = vec![wanted.to_owned()];
-        }
-        let newest = names.last().cloned().unwrap_or_default();
+        let names = folder.finished_names()?;
+        let wanted = self.backup.as_ref().or(names.last());
+        let name = wanted.map_or_default(|name| name.trim_end_matches(ENDING).to_owned());
+        let newest = joined(names.iter().rev().take(5), ", ");
+        ensure!(
+            names.contains(&name),
+            "there is no backup {name}; the newest are {newest}"
+        );
         // Backups share their files, so an incomplete one still has all that an earlier one has of its state.
-        let manifest = folder.manifest(&newest)?;
-        Ok((folder, newest, manifest))
+        let manifest = folder.manifest(&name)?;
+        Ok((folder, name, manifest))
     }
 }
 
@@ -119,13 +116,8 @@ impl BackupFolder {
     /// Opens a folder for writing, and makes it if it is missing or empty.
     pub fn create(root: &Path) -> anyhow::Result<Self> {
         if ![BACKUPS, FILES].iter().all(|part| root.join(part).is_dir()) {
-            let names = if root.exists() {
-                names_in(root)?
-            } else {
-                Vec::new()
-            };
             ensure!(
-                !names.iter().any(|name| is_user_file(name.as_ref())),
+                !root.exists() || !has_user_files(root)?,
                 "{} has other files and no backups; name an empty or new folder",
                 root.display()
             );
@@ -193,9 +185,7 @@ impl BackupFolder {
 
     pub fn put(&self, file: BlobHash, bytes: &[u8]) -> anyhow::Result<()> {
         let path = self.path(file);
-        if let Some(shard) = path.parent().filter(|shard| !shard.is_dir()) {
-            make_folder(shard)?;
-        }
+        make_folder(folder_of(&path))?;
         Ok(write_file(&path, bytes, Replace::AnyFile)?)
     }
 
@@ -295,15 +285,6 @@ impl BackupManifest {
         );
         serde_json::from_slice(bytes).context(DAMAGED)
     }
-}
-
-fn names_in(folder: &Path) -> anyhow::Result<Vec<String>> {
-    let list = || {
-        let names = fs::read_dir(folder)?
-            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-        names.collect::<std::io::Result<Vec<_>>>()
-    };
-    list().with_context(|| format!("cannot list {}", folder.display()))
 }
 
 #[cfg(test)]

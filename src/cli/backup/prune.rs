@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Args, value_parser};
+use riftmesh_userio::path::folder_of;
 use serde::Serialize;
 
 use super::folder::{BackupFolder, Use};
@@ -61,21 +62,16 @@ pub fn run(args: &PruneArgs) -> anyhow::Result<Exit> {
         }
         fs::remove_file(path).with_context(|| format!("cannot delete {}", path.display()))
     };
-    let manifests: Vec<_> = answer
-        .deleted
-        .iter()
-        .map(|name| folder.manifest_path(name))
-        .collect();
-    manifests.iter().try_for_each(|path| remove(path))?;
-    // After a power cut no manifest may come back whose files are gone.
-    if let Some(backups) = manifests.first().and_then(|path| path.parent()) {
-        File::open(backups)?.sync_all()?;
+    for name in &answer.deleted {
+        remove(&folder.manifest_path(name))?;
     }
-    for (_, path) in folder
-        .files()?
-        .into_iter()
-        .filter(|(file, _)| !needed.contains(file))
-    {
+    // After a power cut no manifest may come back whose files are gone.
+    if let Some(name) = answer.deleted.first() {
+        File::open(folder_of(&folder.manifest_path(name)))?.sync_all()?;
+    }
+    let mut unneeded = folder.files()?;
+    unneeded.retain(|(file, _)| !needed.contains(file));
+    for (_, path) in unneeded {
         answer.deleted_bytes += path.metadata().map_or(0, |file| file.len());
         answer.deleted_files += 1;
         remove(&path)?;

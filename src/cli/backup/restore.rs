@@ -107,10 +107,9 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
             answer.backup,
             count(files, "file")
         ));
-        answer
-            .faults
-            .iter()
-            .for_each(|fault| eprint_line(&format!("error: {fault}")));
+        for fault in &answer.faults {
+            eprint_line(&format!("error: {fault}"));
+        }
         answer.node.print(listen);
         if answer.store_mib > 1_024 {
             eprint_line(&format!(

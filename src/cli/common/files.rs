@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use riftmesh_learning::games::segment::{SEGMENT_MAGIC, is_finished};
+use riftmesh_storage::format::is_user_file;
 
 use crate::output::{eprint_line, joined};
 
@@ -22,13 +23,13 @@ pub fn segments(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for path in given {
         if path.is_dir() {
-            let mut inside: Vec<_> = files(path)?
-                .into_iter()
-                .filter(|path| starts_with(path, &SEGMENT_MAGIC))
-                .map(|path| (modified(&path), path))
-                .collect();
-            inside.sort();
-            found.extend(inside.into_iter().map(|(_, path)| path));
+            let mut inside = files(path)?;
+            inside.retain(|path| starts_with(path, &SEGMENT_MAGIC));
+            // The sort is stable, so files of the same age stay in the order of their paths.
+            inside.sort_by_cached_key(|path| {
+                fs::metadata(path).and_then(|data| data.modified()).ok()
+            });
+            found.append(&mut inside);
         } else {
             anyhow::ensure!(path.is_file(), "there is no file {}", path.display());
             found.push(path.clone());
@@ -61,11 +62,8 @@ pub fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
         found: Vec::new(),
     };
     let context = || format!("cannot list {}", folder.display());
-    walk.enter(
-        folder,
-        &fs::metadata(folder).with_context(context)?,
-        DEPTH_MAX,
-    )?;
+    let data = fs::metadata(folder).with_context(context)?;
+    walk.enter(folder, &data, DEPTH_MAX)?;
     // Follow symlinks last, so that a file is listed under its direct path if it has one.
     while !walk.links.is_empty() {
         let mut links = std::mem::take(&mut walk.links);
@@ -134,9 +132,32 @@ impl Walk<'_> {
     }
 }
 
+pub fn names_in(folder: &Path) -> anyhow::Result<Vec<String>> {
+    let list = || {
+        let names = fs::read_dir(folder)?
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+        names.collect::<std::io::Result<Vec<_>>>()
+    };
+    list().with_context(|| format!("cannot list {}", folder.display()))
+}
+
+/// True if a folder holds anything but what a file system or a desktop puts there.
+pub fn has_user_files(folder: &Path) -> anyhow::Result<bool> {
+    Ok(names_in(folder)?.iter().any(|it| is_user_file(it.as_ref())))
+}
+
 /// Makes a folder and its parents, unless they are there.
 pub fn make_folder(path: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(path).with_context(|| format!("cannot make {}", path.display()))
+}
+
+/// Opens a file for [`append_lines`], and makes it if it is missing.
+pub fn open_lines(path: &Path) -> std::io::Result<fs::File> {
+    fs::File::options()
+        .create(true)
+        .read(true)
+        .append(true)
+        .open(path)
 }
 
 /// Appends `lines` to a file that is open for reading too. A crash or a full disk may have cut its last line, which
@@ -154,10 +175,6 @@ pub fn starts_with(path: &Path, magic: &[u8; 4]) -> bool {
     let mut start = [0; 4];
     let read = fs::File::open(path).and_then(|mut file| file.read_exact(&mut start));
     read.is_ok() && start == *magic
-}
-
-fn modified(path: &Path) -> Option<std::time::SystemTime> {
-    fs::metadata(path).and_then(|data| data.modified()).ok()
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 //! the results.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::path::Path;
 
 use anyhow::Context;
 use riftmesh_base::{JobId, Seed};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::common::files::{append_lines, make_folder};
+use crate::cli::common::files::{append_lines, make_folder, open_lines};
 
 pub const JOURNAL: &str = "journal.ndjson";
 
@@ -50,8 +50,7 @@ impl Journal {
     pub fn open(folder: &Path) -> anyhow::Result<Self> {
         make_folder(folder)?;
         let path = folder.join(JOURNAL);
-        let mut options = OpenOptions::new();
-        let file = options.create(true).read(true).append(true).open(&path);
+        let file = open_lines(&path);
         file.map(Self).with_context(|| path.display().to_string())
     }
 

@@ -8,7 +8,7 @@ use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::Role;
 
 use super::values::RoleArg;
-use crate::output::joined;
+use crate::output::{joined, non_empty, tally};
 
 /// Options that select members. An omitted option matches every member.
 #[derive(Debug, Clone, Default, Args)]
@@ -35,12 +35,8 @@ pub struct MemberFilter {
 
 /// Counts the members that are up by their version.
 pub fn builds(members: &[MemberAnswer]) -> BTreeMap<&str, usize> {
-    let mut counts = BTreeMap::new();
     let up = members.iter().filter(|member| member.state == "up");
-    for version in up.filter_map(|member| member.version.as_deref()) {
-        *counts.entry(version).or_default() += 1;
-    }
-    counts
+    tally(up.filter_map(|member| member.version.as_deref()))
 }
 
 impl MemberFilter {
@@ -50,15 +46,8 @@ impl MemberFilter {
         (self.state.is_empty() || states.any(|state| state.get_name() == member.state))
             && role.is_none_or(|role| member.role == Some(role))
             && self.label.iter().all(|label| member.labels.contains(label))
-            && (self.zone.is_empty()
-                || member
-                    .zone
-                    .as_ref()
-                    .is_some_and(|zone| self.zone.contains(zone)))
-            && self
-                .name
-                .as_ref()
-                .is_none_or(|part| member.name.contains(part))
+            && (self.zone.is_empty() || member.zone.iter().any(|zone| self.zone.contains(zone)))
+            && self.name.iter().all(|part| member.name.contains(part))
             && (!self.draining || member.draining)
     }
 }
@@ -110,13 +99,7 @@ pub fn load(reported: &ReportAnswer) -> String {
 
 /// Formats the GPUs grouped by model, such as `8x NVIDIA H200`.
 pub fn devices(reported: &ReportAnswer) -> Option<String> {
-    let mut kinds: Vec<(&str, usize)> = Vec::new();
-    for device in &reported.report.devices {
-        match kinds.iter_mut().find(|(model, _)| *model == device.model) {
-            Some((_, count)) => *count += 1,
-            None => kinds.push((&device.model, 1)),
-        }
-    }
-    let text = |(model, count): &(&str, usize)| format!("{count}x {model}");
-    (!kinds.is_empty()).then(|| joined(kinds.iter().map(text), ", "))
+    let models = reported.report.devices.iter().map(|device| &device.model);
+    let text = |(model, count)| format!("{count}x {model}");
+    non_empty(&joined(tally(models).into_iter().map(text), ", "))
 }

@@ -5,6 +5,7 @@ use riftmesh_api::client::AskError;
 use riftmesh_base::{NodeId, Role};
 
 use super::query::{AskArgs, missing};
+use crate::output::joined;
 
 pub struct ResolvedNode {
     pub node: NodeId,
@@ -56,38 +57,28 @@ pub fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<ResolvedNode, St
     let by_id = |member: &MemberAnswer| {
         wanted.len() >= 6 && member.node.to_string().starts_with(&wanted.to_lowercase())
     };
-    let names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
-    let mut matching: Vec<MemberAnswer> = members
-        .into_iter()
-        .filter(|member| member.name == wanted || by_id(member))
-        .collect();
+    let names = joined(members.iter().map(|member| &member.name), ", ");
+    let mut matching = members;
+    matching.retain(|member| member.name == wanted || by_id(member));
     let described = |member: &MemberAnswer| format!("{} ({})", member.node, member.state);
     let described: Vec<String> = matching.iter().map(described).collect();
     // A node that rejoins with a new id leaves an old record with the same name in the roster.
     if matching.iter().any(|member| member.state == "up") {
         matching.retain(|member| member.state == "up");
     }
-    match (matching.pop(), matching.is_empty()) {
-        (Some(member), true) => Ok(ResolvedNode {
-            node: member.node,
-            member: Some(member),
-            matching: described,
-        }),
-        (Some(_), false) => Err(format!(
+    if matching.len() > 1 {
+        return Err(format!(
             "more than one node is called `{wanted}`; give its id (`riftmesh members --json`)"
-        )),
-        (None, _) => match wanted.parse() {
-            Ok(node) => Ok(ResolvedNode {
-                node,
-                member: None,
-                matching: described,
-            }),
-            Err(_) => Err(format!(
-                "no node is called `{wanted}`; these are known: {}",
-                names.join(", ")
-            )),
-        },
+        ));
     }
+    let member = matching.pop();
+    let node = member.as_ref().map(|it| it.node).or(wanted.parse().ok());
+    let unknown = || format!("no node is called `{wanted}`; these are known: {names}");
+    Ok(ResolvedNode {
+        node: node.ok_or_else(unknown)?,
+        member,
+        matching: described,
+    })
 }
 
 pub type MemberList = Envelope<Vec<MemberAnswer>>;
@@ -102,17 +93,13 @@ pub fn fetch_named_member(ask: &AskArgs, wanted: &str) -> Result<MemberAnswer, A
 }
 
 pub fn find_member(wanted: &str, members: &MemberList) -> Result<MemberAnswer, AskError> {
-    require_listed(wanted, resolve(wanted, members)?)
+    let unknown = || AskError::Refused(format!("the cluster does not know node {wanted}"));
+    resolve(wanted, members)?.member.ok_or_else(unknown)
 }
 
 /// Like [`find`], but a failure is final only if a quorum has confirmed the list.
 pub fn resolve(wanted: &str, members: &MemberList) -> Result<ResolvedNode, AskError> {
     find(wanted, members.answer.clone()).map_err(|why| missing(members, why))
-}
-
-pub fn require_listed(wanted: &str, found: ResolvedNode) -> Result<MemberAnswer, AskError> {
-    let unknown = || AskError::Refused(format!("the cluster does not know node {wanted}"));
-    found.member.ok_or_else(unknown)
 }
 
 /// True unless gossip has lost the member.

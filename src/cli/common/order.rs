@@ -7,12 +7,11 @@ use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use riftmesh_base::TraceId;
-use serde::Serialize;
 use serde_json::json;
 
-use super::query::AskArgs;
+use super::query::{AskArgs, print_done};
 use crate::cli::Exit;
-use crate::output::{eprint_line, json, print_line};
+use crate::output::{eprint_line, json};
 
 #[derive(Debug, Clone, Args)]
 pub struct OrderArgs {
@@ -33,14 +32,6 @@ impl OrderArgs {
         );
         Ok(())
     }
-}
-
-/// The `--json` output for an order whose outcome is unknown.
-#[derive(Debug, Serialize)]
-struct NotKnown<'a> {
-    outcome: &'static str,
-    repeat: String,
-    why: &'a str,
 }
 
 /// Sends `order` and prints the response as formatted by `words`.
@@ -70,31 +61,21 @@ pub fn report_outcome(
     words: impl FnOnce(&OrderAnswer) -> String,
 ) -> anyhow::Result<Exit> {
     match outcome {
-        Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
-        Ok(envelope) => {
-            print_line(&words(&envelope.answer));
-            Ok(Exit::Ok)
+        Ok(envelope) => print_done(ask, &envelope, &words(&envelope.answer)),
+        Err(CallFailure::Unknown(why)) => {
+            if ask.json {
+                json(&json!({"outcome": "unknown", "repeat": id.to_string(), "why": why}))?;
+            }
+            eprint_line(&format!(
+                "error: it is not known whether this was done: {why}\n\
+                 It may have been applied, or may still be. To find out, type the same command with\n  \
+                 --repeat {id}\n\
+                 appended: the change is applied only once, and its result is shown."
+            ));
+            Ok(Exit::NotKnown)
         }
-        Err(CallFailure::Unknown(why)) => not_known(ask.json, id, &why),
         Err(error) => Ok(report_failure(&error)),
     }
-}
-
-fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
-    if as_json {
-        json(&NotKnown {
-            outcome: "unknown",
-            repeat: id.to_string(),
-            why,
-        })?;
-    }
-    eprint_line(&format!(
-        "error: it is not known whether this was done: {why}\n\
-         It may have been applied, or may still be. To find out, type the same command with\n  \
-         --repeat {id}\n\
-         appended: the change is applied only once, and its result is shown."
-    ));
-    Ok(Exit::NotKnown)
 }
 
 /// Sends `order` under a new id, for commands that detect their own progress when rerun and so need no `--repeat`.

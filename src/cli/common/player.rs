@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
 use riftmesh_base::{BlobHash, Engine, EngineMix};
@@ -39,14 +38,6 @@ pub enum PlayerIdentity {
         /// The budget to ask for, if the program should not set its own limits.
         simulations: Option<u32>,
     },
-}
-
-impl FromStr for PlayerArg {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::parse(text.as_ref())
-    }
 }
 
 impl ValueParserFactory for PlayerArg {
@@ -203,12 +194,16 @@ impl PlayerArg {
 mod tests {
     use super::*;
 
+    fn parse(text: &str) -> Result<PlayerArg, String> {
+        PlayerArg::parse(text.as_ref())
+    }
+
     /// If both readings are valid, the suffix is taken as the budget.
     #[test]
     fn a_folder_with_an_at_sign_is_a_model() {
         let temp = tempfile::tempdir().unwrap();
         let at = |name: &str| temp.path().join(name).display().to_string();
-        let read = |name: &str| at(name).parse::<PlayerArg>().unwrap();
+        let read = |name: &str| parse(&at(name)).unwrap();
         std::fs::create_dir(at("net@v2")).unwrap();
         std::fs::create_dir(at("cup@64")).unwrap();
         assert_eq!(read("net@v2").to_string(), at("net@v2@32"));
@@ -218,7 +213,7 @@ mod tests {
         std::fs::create_dir(at("net")).unwrap();
         assert_eq!(read("net@v2").to_string(), at("net@v2@32"));
         assert_eq!(read("cup@64").to_string(), at("cup@64"));
-        assert!(at("cup@v2").parse::<PlayerArg>().is_err());
+        assert!(parse(&at("cup@v2")).is_err());
     }
 
     #[test]
@@ -233,16 +228,10 @@ mod tests {
             "untrained@64,nn-descent",
             "runs/a@64,random=1,gumbel=9",
         ] {
-            assert_eq!(text.parse::<PlayerArg>().unwrap().to_string(), text);
+            assert_eq!(parse(text).unwrap().to_string(), text);
         }
-        assert_eq!(
-            "runs/a".parse::<PlayerArg>().unwrap().to_string(),
-            "runs/a@32"
-        );
-        assert_eq!(
-            "runs/a@quality".parse::<PlayerArg>().unwrap().to_string(),
-            "runs/a@800"
-        );
+        assert_eq!(parse("runs/a").unwrap().to_string(), "runs/a@32");
+        assert_eq!(parse("runs/a@quality").unwrap().to_string(), "runs/a@800");
         for wrong in [
             "",
             "@8",
@@ -251,7 +240,7 @@ mod tests {
             "untrained@1000000",
             "runs/a@64,alphabeta",
         ] {
-            assert!(wrong.parse::<PlayerArg>().is_err(), "{wrong}");
+            assert!(parse(wrong).is_err(), "{wrong}");
         }
     }
 }

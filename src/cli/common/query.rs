@@ -52,6 +52,15 @@ pub fn ask_and_print<T: DeserializeOwned + Serialize>(
     ask_and_check(args, path, print, |_| Exit::Ok)
 }
 
+/// Like [`ask_and_print`], for an answer that is a list.
+pub fn ask_and_list<T: DeserializeOwned + Serialize>(
+    args: &AskArgs,
+    path: &str,
+    print: fn(&[T]),
+) -> anyhow::Result<Exit> {
+    ask_and_print(args, path, |items: &Vec<T>| print(items))
+}
+
 /// Like [`ask_and_print`], for a command whose exit code depends on the answer.
 pub fn ask_and_check<T: DeserializeOwned + Serialize>(
     args: &AskArgs,
@@ -93,6 +102,11 @@ pub fn print_of_node<T: Serialize>(
 /// Prints the outcome of a change: `value` as JSON, or else `line`.
 pub fn print_done(args: &AskArgs, value: &impl Serialize, line: &str) -> anyhow::Result<Exit> {
     print_answer(args.json, value, || print_line(line)).map(|()| Exit::Ok)
+}
+
+/// Returns `&name=value` for a query string, or nothing without a value.
+pub fn parameter(name: &str, value: Option<impl ToString>) -> String {
+    value.map_or_default(|value| format!("&{name}={}", percent_encode(&value.to_string())))
 }
 
 /// Encodes all but the characters that RFC 3986 leaves unreserved.

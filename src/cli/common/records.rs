@@ -1,6 +1,5 @@
 //! Reads files of recorded games and single-move test cases. The contents decide which of the two a file has.
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
@@ -41,15 +40,8 @@ pub struct GameText {
     text: Result<String, JsonTextError>,
 }
 
-/// Reads the games of a file on demand.
-#[derive(Default)]
-pub struct GameTexts {
-    ready: VecDeque<GameText>,
-    /// The remaining games, one per line. `None` once the whole file has been read.
-    lines: Option<Lines>,
-    /// A read error, returned after the games that precede it.
-    broken: Option<anyhow::Error>,
-}
+/// The games of a file, which are read on demand.
+pub type GameTexts = Box<dyn Iterator<Item = anyhow::Result<GameText>>>;
 
 fn is_case_file(text: &str) -> bool {
     #[derive(Deserialize)]
@@ -62,18 +54,13 @@ fn is_case_file(text: &str) -> bool {
 }
 
 impl RecordFile {
-    pub fn open(path: &Path) -> anyhow::Result<Self> {
-        let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
-        Self::read(path, file).with_context(|| path.display().to_string())
-    }
-
     pub fn read(name: &Path, file: impl Read + 'static) -> anyhow::Result<Self> {
         let mut lines = Lines {
             text: decode_file(name, file),
             number: 0,
         };
         let Some(first) = lines.next_line()? else {
-            return Ok(Self::Games(GameTexts::default()));
+            return Ok(Self::Games(Box::new(std::iter::empty())));
         };
         let start = first.text.as_deref().unwrap_or_default();
         let has_cr_line_ends = start.trim().contains('\r');
@@ -84,11 +71,10 @@ impl RecordFile {
             Err(error) => !(error.is_eof() && start.trim_end().ends_with(['{', '[', ','])),
         };
         if is_line && !is_case_file(start) {
-            return Ok(Self::Games(GameTexts {
-                ready: [first].into(),
-                lines: Some(lines),
-                broken: None,
-            }));
+            let rest = std::iter::from_fn(move || lines.next_line().transpose());
+            return Ok(Self::Games(Box::new(
+                std::iter::once(Ok(first)).chain(rest),
+            )));
         }
         let mut text = lines.rest(&first)?;
         if has_cr_line_ends {
@@ -97,47 +83,20 @@ impl RecordFile {
         if is_case_file(&text) {
             return Ok(Self::Cases(text));
         }
-        Ok(Self::Games(GameTexts::of_whole(&text)?))
+        Ok(Self::Games(split_games(&text)?))
     }
 }
 
-impl GameTexts {
-    /// Splits a text with multi-line values into games.
-    fn of_whole(text: &str) -> anyhow::Result<Self> {
-        let (mut line, mut counted) = (1, 0);
-        let game = |part: std::ops::Range<usize>| {
-            line += text[counted..part.start].matches('\n').count();
-            counted = part.start;
-            GameText {
-                line,
-                text: Ok(text[part].to_owned()),
-            }
-        };
-        Ok(Self {
-            ready: parts(text)?.into_iter().map(game).collect(),
-            ..Self::default()
-        })
+/// Splits a text with multi-line values into games.
+fn split_games(text: &str) -> anyhow::Result<GameTexts> {
+    let (mut line, mut counted, mut games) = (1, 0, Vec::new());
+    for part in parts(text)? {
+        line += text[counted..part.start].matches('\n').count();
+        counted = part.start;
+        let text = Ok(text[part].to_owned());
+        games.push(Ok(GameText { line, text }));
     }
-
-    /// Returns up to `count` games, or an empty list at the end of the file.
-    pub fn next_games(&mut self, count: usize) -> anyhow::Result<Vec<GameText>> {
-        while self.ready.len() < count
-            && let Some(lines) = &mut self.lines
-        {
-            match lines.next_line() {
-                Ok(Some(game)) => self.ready.push_back(game),
-                Ok(None) => self.lines = None,
-                Err(error) => (self.lines, self.broken) = (None, Some(error)),
-            }
-        }
-        if self.ready.is_empty()
-            && let Some(error) = self.broken.take()
-        {
-            return Err(error);
-        }
-        let count = count.min(self.ready.len());
-        Ok(self.ready.drain(..count).collect())
-    }
+    Ok(Box::new(games.into_iter()))
 }
 
 impl GameText {
@@ -256,30 +215,23 @@ pub fn is_record_file(path: &Path) -> bool {
 
 /// Reads the game `wanted`, given by its name or by its number starting at 1.
 pub fn read_game(path: &Path, wanted: &str) -> anyhow::Result<RecordedGame> {
-    let RecordFile::Games(mut games) = RecordFile::open(path)? else {
-        anyhow::bail!("{} has single-move cases and no games", path.display());
+    let name = || path.display().to_string();
+    let file = File::open(path).with_context(|| format!("cannot open {}", name()))?;
+    let RecordFile::Games(games) = RecordFile::read(path, file).with_context(name)? else {
+        anyhow::bail!("{} has single-move cases and no games", name());
     };
-    let number: Option<usize> = wanted.parse().ok();
-    let mut seen = 0;
-    loop {
-        let texts = games
-            .next_games(1)
-            .with_context(|| path.display().to_string())?;
-        let Some(text) = texts.first() else {
-            anyhow::bail!(
-                "{} has {seen} games and none called `{wanted}`",
-                path.display()
-            );
-        };
+    let (number, mut seen) = (wanted.parse::<usize>().ok(), 0);
+    for text in games {
+        let text = text.with_context(name)?;
         seen += 1;
-        if number.is_some_and(|number| number != seen) {
-            continue;
-        }
-        let game = text.parse().with_context(|| path.display().to_string())?;
-        if number.is_some() || game.id == wanted {
-            return Ok(game);
+        if number.is_none_or(|number| number == seen) {
+            let game = text.parse().with_context(name)?;
+            if number.is_some() || game.id == wanted {
+                return Ok(game);
+            }
         }
     }
+    anyhow::bail!("{} has {seen} games and none called `{wanted}`", name())
 }
 
 /// Expands each folder in `given` to its record files, in a stable order.

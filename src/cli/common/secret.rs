@@ -47,12 +47,15 @@ impl SecretOrFile {
 
     /// Parses the text, or the contents of the file. An error names the file.
     pub fn parse<T: FromStr<Err: fmt::Display>>(&self) -> Result<T, String> {
+        self.parse_with(|text| text.parse().map_err(|error: T::Err| error.to_string()))
+    }
+
+    pub fn parse_with<T>(&self, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, String> {
         match self {
-            Self::Text(text) => text.parse().map_err(|error| format!("{error}, or @FILE")),
+            Self::Text(text) => parse(text).map_err(|error| format!("{error}, or @FILE")),
             Self::File(path) => {
                 let text = read_ascii(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
-                let parsed = Zeroizing::new(text).parse();
-                parsed.map_err(|error| format!("{}: {error}", path.display()))
+                parse(&Zeroizing::new(text)).map_err(|error| format!("{}: {error}", path.display()))
             }
         }
     }

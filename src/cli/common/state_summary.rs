@@ -3,7 +3,7 @@
 use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
 use riftmesh_statemachine::query::StateSummary;
 
-use crate::output::{job_state, joined, print_line, shown_or};
+use crate::output::{job_state, joined, non_empty, print_line, shown_or};
 
 pub fn print_state_summary(
     last: Option<(Term, LogIndex)>,
@@ -24,10 +24,9 @@ pub fn print_state_summary(
     ));
     let jobs = summary.jobs.iter().filter(|(_, count)| **count > 0);
     let jobs = jobs.map(|(phase, count)| format!("{count} {}", job_state(*phase)));
-    let jobs = Some(joined(jobs, ", ")).filter(|jobs| !jobs.is_empty());
     print_line(&format!(
         "jobs {}; nodes {}, sessions {}, locks {}, settings {}",
-        shown_or(jobs, "none"),
+        shown_or(non_empty(&joined(jobs, ", ")), "none"),
         summary.nodes,
         summary.sessions,
         summary.locks,

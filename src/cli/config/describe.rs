@@ -76,31 +76,19 @@ impl<'a> SettingCatalogue<'a> {
 
     /// Lists the keys that can be described, some of them twice.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        let stored = self
-            .stored
-            .iter()
-            .map(|setting| setting.record.key.as_str());
+        let stored = self.stored.iter().map(|it| it.record.key.as_str());
         // Below level 9 the leader's records are stored among the settings.
-        self.registry
-            .keys()
-            .chain(stored)
-            .filter(|key| !is_leader_record(key))
+        let keys = self.registry.keys().chain(stored);
+        keys.filter(|key| !is_leader_record(key))
     }
 
     /// Describes the general settings and all that are set, in the order of their keys.
     pub fn list(&self) -> Vec<DescribedSetting> {
-        let is_general = |key| {
-            self.registry
-                .get(key)
-                .is_some_and(|spec| spec.role == SettingRole::General)
-        };
-        let listed = self
-            .keys()
-            .filter(|key| self.stored(key).is_some() || is_general(key));
-        let keys: BTreeSet<_> = listed.collect();
-        keys.into_iter()
-            .filter_map(|key| self.describe(key))
-            .collect()
+        let is_general =
+            |key| (self.registry.get(key)).is_some_and(|spec| spec.role == SettingRole::General);
+        let mut keys = BTreeSet::from_iter(self.keys());
+        keys.retain(|key| self.stored(key).is_some() || is_general(key));
+        keys.iter().filter_map(|key| self.describe(key)).collect()
     }
 
     /// Describes a key, unless it is neither known nor set.
@@ -142,11 +130,8 @@ impl<'a> SettingCatalogue<'a> {
             return None;
         };
         let general = &self.stored(general.as_ref()?)?.record;
-        let is_valid = self
-            .registry
-            .problem(&general.key, &general.value)
-            .is_none();
-        is_valid.then(|| general.value.clone())
+        let problem = self.registry.problem(&general.key, &general.value);
+        problem.is_none().then(|| general.value.clone())
     }
 }
 

@@ -8,13 +8,16 @@ use riftmesh_statemachine::setting::is_leader_record;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::query::{AskArgs, ask_and_print, missing, percent_encode, print_done};
+use crate::cli::common::query::{AskArgs, ask_and_list, missing, percent_encode, print_done};
 use crate::output::Table;
 
 pub const SECRET: &str = "(secret)";
 
-/// Prints the bare value, for scripts. A setting that does not exist is a failure, not an empty value.
-pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
+/// Prints all settings, or the bare value of one. A setting that does not exist is a failure, not an empty value.
+pub fn run(key: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let Some(key) = key else {
+        return ask_and_list(ask, "/v1/settings", print_settings);
+    };
     let envelope: Envelope<Vec<SettingAnswer>> = ask.client().get("/v1/settings")?;
     let mut settings = envelope.answer.iter();
     let found = settings.find(|setting| setting.record.key == key);
@@ -31,25 +34,18 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     print_done(ask, &envelope.with(&setting), &setting.record.value)
 }
 
-pub fn run_all(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(ask, "/v1/settings", |settings: &Vec<SettingAnswer>| {
-        print_settings(settings)
-    })
-}
-
 fn print_settings(settings: &[SettingAnswer]) {
     let registry = workload::settings();
-    Table::of(
-        settings
-            .iter()
-            .map(|it| (&it.record, it.changed_date.as_deref())),
-    )
-    .whole("KEY", |(it, _)| &it.key)
-    .cut("VALUE", |(it, _)| shown(&registry, &it.key, &it.value))
-    .spare("REVISION", 3, |(it, _)| it.revision)
-    .spare("BY", 1, |(it, _)| &it.author)
-    .spare("AT", 2, |(it, date)| format_date(date, it.changed))
-    .print();
+    let rows = settings.iter().map(|it| (&it.record, &it.changed_date));
+    Table::of(rows)
+        .whole("KEY", |(it, _)| &it.key)
+        .cut("VALUE", |(it, _)| shown(&registry, &it.key, &it.value))
+        .spare("REVISION", 3, |(it, _)| it.revision)
+        .spare("BY", 1, |(it, _)| &it.author)
+        .spare("AT", 2, |(it, date)| {
+            format_date(date.as_deref(), it.changed)
+        })
+        .print();
 }
 
 pub fn shown(registry: &SettingRegistry, key: &str, value: &str) -> String {
@@ -66,7 +62,7 @@ pub fn shown(registry: &SettingRegistry, key: &str, value: &str) -> String {
 pub fn history(key: Option<String>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let of = key.map_or_else(String::new, |key| format!("?key={}", percent_encode(&key)));
     let path = format!("/v1/settings/changes{of}");
-    ask_and_print(ask, &path, |changes: &Vec<_>| print_changes(changes))
+    ask_and_list(ask, &path, print_changes)
 }
 
 fn print_changes(changes: &[SettingChangeAnswer]) {

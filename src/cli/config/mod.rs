@@ -96,11 +96,7 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
     match command {
         ConfigCommand::List(ask) => show::list(&ask),
         ConfigCommand::Show { key, ask } => show::run(&key, &ask),
-        ConfigCommand::Get { key: None, ask } => get::run_all(&ask),
-        ConfigCommand::Get {
-            key: Some(key),
-            ask,
-        } => get::run(&key, &ask),
+        ConfigCommand::Get { key, ask } => get::run(key.as_deref(), &ask),
         ConfigCommand::Set {
             key,
             value,

@@ -66,13 +66,8 @@ pub fn run(
             let source = SecretOrFile::new(&source).map_err(|error| anyhow!("{key}: {error}"))?;
             Some(webhook::seal(webhook::read(&source)?, &ask.ask)?)
         }
-        Some(plain) => Some(
-            plain
-                .into_string()
-                .ok()
-                .context("the value is not UTF-8 text")?,
-        ),
-        None => None,
+        plain => (plain.map(OsString::into_string).transpose().ok())
+            .context("the value is not UTF-8 text")?,
     };
     if let Some(meant) = settings().probably_meant(&key).filter(|_| value.is_some()) {
         // Under any other key, the secret address would be stored in clear.

@@ -35,11 +35,16 @@ pub struct DataExportArgs {
 
 pub fn run(args: &DataExportArgs) -> anyhow::Result<Exit> {
     let configuration = args.configuration.as_ref().map(Configuration::try_from);
-    let summary = export_with_progress(
-        &segments(&args.segments)?,
-        configuration.transpose()?,
-        &args.out,
-    )?;
+    let (files, configuration) = (segments(&args.segments)?, configuration.transpose()?);
+    let stop = stop_flag(|| eprint_line("stopping; the archive is not kept"))?;
+    let bar = counting_bar(0, "{pos}/{len} rows, {per_sec}")?;
+    let mut progress = |done: ExportProgress| {
+        bar.set_length(done.rows_planned);
+        bar.set_position(done.rows);
+    };
+    let (out, version) = (&args.out, name_and_version());
+    let summary = export(&files, configuration, out, &version, &mut progress, &stop)?;
+    drop(bar);
     print_answer(args.json, &summary, || print_export(&summary, &args.out))?;
     for (other, games) in &summary.other_configurations {
         eprint_line(&format!(
@@ -48,28 +53,6 @@ pub fn run(args: &DataExportArgs) -> anyhow::Result<Exit> {
         ));
     }
     Ok(Exit::Ok)
-}
-
-fn export_with_progress(
-    segments: &[PathBuf],
-    configuration: Option<Configuration>,
-    out: &Path,
-) -> anyhow::Result<ExportSummary> {
-    let stop = stop_flag(|| eprint_line("stopping; the archive is not kept"))?;
-    let bar = counting_bar(0, "{pos}/{len} rows, {per_sec}")?;
-    let mut progress = |done: ExportProgress| {
-        bar.set_length(done.rows_planned);
-        bar.set_position(done.rows);
-    };
-    let version = name_and_version();
-    Ok(export(
-        segments,
-        configuration,
-        out,
-        &version,
-        &mut progress,
-        &stop,
-    )?)
 }
 
 fn print_export(summary: &ExportSummary, out: &Path) {

@@ -1,7 +1,7 @@
 //! `data inspect`: summarizes segments and checks them against the rules.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use riftmesh_learning::games::game_validation::{GameFlag, GameValidator};
 use riftmesh_learning::games::record::SegmentHeader;
@@ -35,21 +35,28 @@ struct Inspection {
 }
 
 impl Inspection {
-    fn check(&mut self, segment: &Segment, configuration: Configuration) {
+    fn check(&mut self) -> anyhow::Result<()> {
+        let segment = Segment::read(&self.file)?;
+        let (header, games) = (&segment.header, &segment.games);
+        self.header = Some(header.clone());
+        (self.games, self.rows, self.torn_bytes) =
+            (games.len(), segment.rows(), segment.torn_bytes);
+        self.decisions = games.iter().map(|game| game.decisions.len()).sum();
+        self.moves = games.iter().map(|game| game.moves.len()).sum();
+        let configuration = Configuration::try_from(&header.configuration)?;
         let mut gate = GameValidator::new();
         if gate
-            .admit_segment(&segment.header, segment.games.len(), configuration)
+            .admit_segment(header, games.len(), configuration)
             .is_ok()
         {
-            for game in &segment.games {
+            for game in games {
                 // The gate counts the result.
-                drop(gate.admit_game(&segment.header, configuration, game));
+                drop(gate.admit_game(header, configuration, game));
             }
         }
-        self.accepted = gate.accepted;
         self.wins = gate.wins[..configuration.players()].to_vec();
-        self.rejected = gate.rejected;
-        self.flagged = gate.flagged;
+        (self.accepted, self.rejected, self.flagged) = (gate.accepted, gate.rejected, gate.flagged);
+        Ok(())
     }
 
     fn is_good(&self) -> bool {
@@ -100,38 +107,17 @@ impl Inspection {
 }
 
 pub fn run(given: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
-    let found = segments(given)?
-        .iter()
-        .map(|path| inspect(path))
-        .collect::<Vec<_>>();
+    let found = Vec::from_iter(segments(given)?.into_iter().map(inspect));
     print_answer(as_json, &found, || found.iter().for_each(Inspection::print))?;
     Ok(Exit::of(found.iter().all(Inspection::is_good)))
 }
 
-fn inspect(path: &Path) -> Inspection {
+fn inspect(file: PathBuf) -> Inspection {
     let mut found = Inspection {
-        file: path.to_owned(),
+        file,
         ..Inspection::default()
     };
-    let segment = match Segment::read(path) {
-        Ok(segment) => segment,
-        Err(error) => {
-            found.error = Some(error.to_string());
-            return found;
-        }
-    };
-    found.games = segment.games.len();
-    found.rows = segment.rows();
-    found.torn_bytes = segment.torn_bytes;
-    for game in &segment.games {
-        found.decisions += game.decisions.len();
-        found.moves += game.moves.len();
-    }
-    match Configuration::try_from(&segment.header.configuration) {
-        Ok(configuration) => found.check(&segment, configuration),
-        Err(error) => found.error = Some(error.to_string()),
-    }
-    found.header = Some(segment.header);
+    found.error = found.check().err().map(|error| error.to_string());
     found
 }
 

@@ -5,7 +5,7 @@ use riftmesh_api::data::{DataSummary, GameFile};
 use riftmesh_base::ConfigurationName;
 
 use crate::cli::Exit;
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::query::{AskArgs, ask_and_list};
 use crate::cli::common::units::megabytes;
 use crate::cli::common::values::parse_configuration;
 use crate::output::{Table, or_dash};
@@ -29,10 +29,8 @@ pub struct DataListArgs {
 
 pub fn run(args: &DataListArgs) -> anyhow::Result<Exit> {
     match &args.configuration {
-        None => ask_and_print(&args.ask, "/v1/data", |all: &Vec<_>| print_summaries(all)),
-        Some(name) => ask_and_print(&args.ask, &format!("/v1/data/{name}"), |files: &Vec<_>| {
-            print_files(files)
-        }),
+        None => ask_and_list(&args.ask, "/v1/data", print_summaries),
+        Some(name) => ask_and_list(&args.ask, &format!("/v1/data/{name}"), print_files),
     }
 }
 

@@ -106,11 +106,8 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
     };
     for _ in 0..LISTINGS_MAX {
         download.newest_files()?;
-        if !download
-            .failed
-            .iter()
-            .any(|(_, error)| matches!(error, AskError::Refused(_)))
-        {
+        let mut errors = download.failed.iter().map(|(_, error)| error);
+        if !errors.any(|error| matches!(error, AskError::Refused(_))) {
             break;
         }
     }
@@ -155,14 +152,9 @@ impl Pulled<'_> {
             }
             _ => {}
         }
-        for LeftOutRows {
-            rows,
-            cause,
-            reason,
-        } in &self.left_out
-        {
-            eprint_line(&format!("  {rows} rows {reason}"));
-            match cause {
+        for part in &self.left_out {
+            eprint_line(&format!("  {} rows {}", part.rows, part.reason));
+            match part.cause {
                 LeftOutCause::Unavailable => eprint_line("  `riftmesh status --all` says which"),
                 LeftOutCause::Failed => eprint_line("  pull again to add them"),
                 LeftOutCause::Unlisted => {}
@@ -207,19 +199,14 @@ impl Download<'_> {
 
     /// Lists the files and stores them, oldest first.
     fn newest_files(&mut self) -> anyhow::Result<()> {
-        let PullArgs {
-            configuration,
-            rows,
-            out,
-            ..
-        } = self.args;
+        let (configuration, rows) = (&self.args.configuration, self.args.rows);
         let path = format!("/v1/data/{configuration}?rows={}", rows.unwrap_or(u64::MAX));
         let mut files: Vec<GameFile> = self.client.get(&path)?.answer;
         self.failed.clear();
         if files.is_empty() {
             return Ok(());
         }
-        make_folder(out)?;
+        make_folder(&self.args.out)?;
         files.retain(|file| !self.files.contains(&file.hash));
         let bar = progress_bar(files.iter().map(|file| u64::from(file.rows)).sum(), "rows")?;
         let mut streaks = BTreeMap::<Vec<NodeId>, Vec<AskError>>::new();

@@ -1,6 +1,7 @@
 //! `data risk` and `data write-off`: say what would be lost without some nodes, and stop listing what is lost for good.
 
 use clap::Args;
+use riftmesh_api::answers::MemberAnswer;
 use riftmesh_api::client::AskError;
 use riftmesh_api::files::{ConfigurationLoss, OwnerLoss, RiskAnswer};
 use riftmesh_api::orders::Order;
@@ -82,20 +83,15 @@ pub fn run(args: &RiskArgs) -> anyhow::Result<Exit> {
 
 /// A name that is both a zone's and a node's means all of them.
 fn resolve(wanted: &str, members: &MemberList) -> Result<Vec<NodeId>, AskError> {
-    let in_zone = members
-        .answer
-        .iter()
-        .filter(|member| member.zone.as_deref() == Some(wanted));
-    let mut nodes: Vec<_> = in_zone.map(|member| member.node).collect();
+    let is_in_zone = |member: &&MemberAnswer| member.zone.as_deref() == Some(wanted);
+    let mut nodes = Vec::from_iter(members.answer.iter().filter(is_in_zone).map(|it| it.node));
     match find_member(wanted, members) {
         Ok(member) => nodes.push(member.node),
-        Err(AskError::Refused(error)) if nodes.is_empty() => {
-            return Err(AskError::Refused(format!(
-                "{error}; no zone has that name either"
-            )));
+        Err(_) if !nodes.is_empty() => {}
+        Err(AskError::Refused(error)) => {
+            return Err(AskError::Refused(error + "; no zone has that name either"));
         }
-        Err(error) if nodes.is_empty() => return Err(error),
-        Err(_) => {}
+        Err(error) => return Err(error),
     }
     Ok(nodes)
 }

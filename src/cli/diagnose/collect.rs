@@ -141,11 +141,9 @@ impl Part<'_> {
             }
             Ok(Content::Node(node)) => {
                 summary.answered += 1;
-                let events = node
-                    .events_error
-                    .clone()
-                    .map(|error| (format!("{path}/events"), error));
-                summary.missing.extend(events);
+                if let Some(error) = node.events_error.clone() {
+                    summary.missing.insert(format!("{path}/events"), error);
+                }
                 store_node(&path, &node, archive)
             }
             Err(reason) => {

@@ -83,12 +83,8 @@ fn print(args: &DiagnoseArgs, summary: &DiagnosisSummary) {
         };
         print_line(&printable(&format!("  {}{others}: {reason}", parts[0])));
     }
-    if let more @ 1.. = by_reason
-        .values()
-        .skip(MISSING_SHOWN)
-        .map(Vec::len)
-        .sum::<usize>()
-    {
+    let unshown = by_reason.values().skip(MISSING_SHOWN);
+    if let more @ 1.. = unshown.map(Vec::len).sum::<usize>() {
         print_line(&format!("  and {more} more in summary.json"));
     }
 }

@@ -13,9 +13,9 @@ use riftmesh_userio::time::{TypedTime, parse_moment};
 
 use crate::cli::Exit;
 use crate::cli::common::dates::local_date;
-use crate::cli::common::query::{AskArgs, percent_encode};
+use crate::cli::common::query::{AskArgs, parameter};
 use crate::interrupt::exit_when_stdout_closes;
-use crate::output::{eprint_line, is_open, print_line};
+use crate::output::{eprint_line, is_open, joined, non_empty, print_line};
 
 const PATH: &str = "/v1/events/history";
 const PAGE_DEADLINE: Duration = Duration::from_secs(7);
@@ -58,18 +58,13 @@ impl EventFilterArgs {
     }
 
     fn path(&self, until: Option<Millis>, cursor: Option<u64>) -> String {
-        let kinds: Vec<_> = self.kind.iter().map(|kind| kind.name()).collect();
-        let parameters = [
-            self.since.map(|time| format!("since={}", time.0)),
-            until.map(|time| format!("until={}", time.0)),
-            (!kinds.is_empty()).then(|| format!("kind={}", kinds.join(","))),
-            self.node
-                .as_ref()
-                .map(|node| format!("node={}", percent_encode(node))),
-            cursor.map(|cursor| format!("cursor={cursor}")),
-        ];
-        let parameters: Vec<_> = parameters.into_iter().flatten().collect();
-        format!("{PATH}?{}", parameters.join("&"))
+        let kinds = joined(self.kind.iter().map(|kind| kind.name()), ",");
+        let parameters = parameter("since", self.since.map(|time| time.0))
+            + &parameter("until", until.map(|time| time.0))
+            + &parameter("kind", non_empty(&kinds))
+            + &parameter("node", self.node.as_ref())
+            + &parameter("cursor", cursor);
+        format!("{PATH}?{}", parameters.trim_prefix('&'))
     }
 }
 

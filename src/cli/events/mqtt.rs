@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use rumqttc_v5::mqttbytes::v5::{ConnectReturnCode, PubAckReason};
 use ureq::http::Uri;
 
-use super::receivers::{DEADLINE, PublishFailure};
+use super::receivers::{DEADLINE, PublishFailure, passing};
 
 /// The number of messages that a broker gets before it has confirmed any.
 const IN_FLIGHT_MAX: usize = 16;
@@ -39,10 +39,6 @@ pub struct MqttPublisher {
     version: MqttVersion,
     /// The open connection, and its last use.
     link: Option<(Link, Instant)>,
-}
-
-fn passing(error: impl std::fmt::Display) -> PublishFailure {
-    PublishFailure::Passing(error.to_string())
 }
 
 /// The crates for the two versions have the same names for different types.

@@ -2,7 +2,6 @@
 //!
 //! The position is written after the receiver has confirmed a page, so a crash repeats events and loses none.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,12 +12,14 @@ use riftmesh_api::events::EventId;
 use riftmesh_api::tasks::{TaskEvent, TaskEventFilter, TaskRef, WAIT_MAX};
 use riftmesh_base::{BlobHash, LogIndex};
 use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::path::if_present;
 use riftmesh_userio::text::read_ascii;
 use serde_json::json;
 
-use super::mqtt::MqttVersion;
-use super::receivers::{Broker, PublishFailure, Receiver, WebhookUrl};
+use super::mqtt::{MqttPublisher, MqttVersion};
+use super::receivers::{PublishFailure, Receiver, parse_url};
 use crate::cli::Exit;
+use crate::cli::common::files::open_lines;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::secret::{SecretOrFile, SecretParser};
 use crate::output::{eprint_line, print_line};
@@ -96,31 +97,35 @@ impl EventForm {
 
 impl PublishArgs {
     fn receiver(&self) -> anyhow::Result<Receiver> {
-        let wrong = |option: &str, why: String| anyhow::anyhow!("{option}: {why}");
-        Ok(match (&self.mqtt, &self.webhook) {
-            (Some(url), _) => {
-                let broker = url.parse::<Broker>().map_err(|why| wrong("--mqtt", why))?;
-                Receiver::mqtt(broker, &self.topic, self.mqtt_version)?
-            }
-            (_, Some(url)) => Receiver::Webhook(
-                url.parse::<WebhookUrl>()
-                    .map_err(|why| wrong("--webhook", why))?,
-            ),
-            _ => Receiver::file(self.jsonl.as_deref().context("no receiver is named")?)?,
-        })
+        let url = |given: &SecretOrFile, option: &str, scheme| {
+            let url = given.parse_with(|text| parse_url(text, scheme));
+            url.map_err(|why| anyhow::anyhow!("{option}: {why}"))
+        };
+        if let Some(broker) = &self.mqtt {
+            let (broker, topic) = (url(broker, "--mqtt", "mqtt")?, &self.topic);
+            anyhow::ensure!(
+                !topic.is_empty() && !topic.contains(['+', '#', '\0']),
+                "--topic: a topic is not empty, and has neither + nor #"
+            );
+            let publisher = MqttPublisher::new(broker, topic, self.mqtt_version);
+            return Ok(Receiver::Mqtt(publisher));
+        }
+        if let Some(webhook) = &self.webhook {
+            return url(webhook, "--webhook", "http").map(Receiver::Webhook);
+        }
+        let path = self.jsonl.clone().context("no receiver is named")?;
+        let unopened = || format!("--jsonl: cannot open {}", path.display());
+        Ok(Receiver::File(
+            open_lines(&path).with_context(unopened)?,
+            path,
+        ))
     }
 }
 
 fn read_position(path: &Path) -> anyhow::Result<Option<EventId>> {
-    match read_ascii(path, 100) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        text => {
-            let position = text?.trim().parse().map_err(anyhow::Error::msg);
-            position
-                .map(Some)
-                .with_context(|| format!("{} holds no position", path.display()))
-        }
-    }
+    let position = if_present(read_ascii(path, 100))?.map(|text| text.trim().parse());
+    let position = position.transpose().map_err(anyhow::Error::msg);
+    position.with_context(|| format!("{} holds no position", path.display()))
 }
 
 /// Repeats a delivery until it succeeds or is denied, and reports each new kind of failure.
@@ -144,10 +149,8 @@ fn insist(mut deliver: impl FnMut() -> Result<(), PublishFailure>) -> anyhow::Re
 pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
     let mut receiver = args.receiver()?;
     let named = BlobHash::of(format!("{} {:?}", receiver.identity(), args.task).as_bytes());
-    let path = args
-        .position
-        .clone()
-        .unwrap_or_else(|| format!("riftmesh-{}.position", named.short()).into());
+    let usual = format!("riftmesh-{}.position", named.short());
+    let path = args.position.clone().unwrap_or(usual.into());
     let client = TaskClient::new(args.ask.client());
     let mut filter = TaskEventFilter::default();
     filter.after = read_position(&path)?.or(args.all.then_some(LogIndex(0).into()));
@@ -178,11 +181,8 @@ pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
         let mut texts = texts.collect::<Result<_, _>>()?;
         insist(|| receiver.deliver(&mut texts))?;
         if filter.after.replace(page.cursor) != Some(page.cursor) {
-            write_file(
-                &path,
-                format!("{}\n", page.cursor).as_bytes(),
-                Replace::AnyFile,
-            )?;
+            let position = format!("{}\n", page.cursor);
+            write_file(&path, position.as_bytes(), Replace::AnyFile)?;
         }
         if args.ask.json {
             print_line(&json!({"sent": page.events.len(), "position": page.cursor}).to_string());

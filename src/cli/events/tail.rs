@@ -14,11 +14,8 @@ use crate::output::{eprint_line, is_open, joined, print_line};
 
 /// Prints at most `left` lines of the live stream.
 pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let path = match after {
-        Some(after) => format!("/v1/events?after={after}"),
-        None => "/v1/events".to_owned(),
-    };
-    let lines = ask.client().stream(&path)?;
+    let after_part = after.map_or_default(|after| format!("?after={after}"));
+    let lines = ask.client().stream(&format!("/v1/events{after_part}"))?;
     exit_when_stdout_closes()?;
 
     let (mut last, mut ending) = (after, "the node ended the stream".to_owned());
@@ -34,11 +31,9 @@ pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<E
             }
         };
         let event = serde_json::from_str::<serde_json::Value>(&line);
-        last = event
-            .as_ref()
-            .ok()
-            .and_then(|event| event["applied"]["index"].as_u64())
-            .or(last);
+        if let Ok(event) = &event {
+            last = event["applied"]["index"].as_u64().or(last);
+        }
         if ask.json {
             print_line(&line);
         } else {

@@ -6,7 +6,6 @@ use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
-use riftmesh_storage::inspect::StoppedNode;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
@@ -56,23 +55,20 @@ const ADVICE_DAMAGED: &str = "move the file away and start this voter: it fetche
 pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
     let node = open(&args.dir)?;
     let state = load_state(&node, args)?.state;
-    let file = |hash: &BlobHash| node.blob_path(hash);
+    // Every batch was once part of the state, so the snapshot size limit applies.
+    let read = |hash: &BlobHash| {
+        (node.blob(hash, SNAPSHOT_BYTES_MAX as u64)).map_err(|error| error.to_string())
+    };
     let report = ArchiveReport {
         node: node.node(),
         head: state.archive_head(),
         jobs: state.archived_jobs(),
-        found: check(&state, |hash| read(&node, hash), file),
+        found: check(&state, read, |hash| node.blob_path(hash)),
     };
     print_answer(args.json, &report, || {
         lines(&report).iter().for_each(|line| print_line(line))
     })?;
     Ok(Exit::of(report.found.broken.is_none()))
-}
-
-fn read(node: &StoppedNode, hash: &BlobHash) -> Result<Option<Vec<u8>>, String> {
-    // Every batch was once part of the state, so the snapshot size limit applies.
-    node.blob(hash, SNAPSHOT_BYTES_MAX as u64)
-        .map_err(|error| error.to_string())
 }
 
 /// Verifies the chain from the newest batch to the oldest. `read` returns a file's bytes, or `None` if it is missing.
@@ -107,11 +103,8 @@ fn check(
             return found;
         }
         found.whole_batches += 1;
-        found.whole_jobs += walked
-            .batches
-            .iter()
-            .map(|batch| batch.jobs.len() as u64)
-            .sum::<u64>();
+        let jobs = walked.batches.iter().map(|batch| batch.jobs.len() as u64);
+        found.whole_jobs += jobs.sum::<u64>();
         found.whole_bytes += bytes;
         found.in_state_alone += u64::from(alone);
         at = walked.next;

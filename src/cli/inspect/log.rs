@@ -6,7 +6,7 @@ use riftmesh_raft::inspect::{EntryContent, EntryView, LogSummary};
 use riftmesh_storage::inspect::StoppedLog;
 use serde::Serialize;
 
-use super::{NodeArgs, open};
+use super::{NodeArgs, open, open_log};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
 use crate::output::{joined, print_answer, print_line, shown_or};
@@ -27,9 +27,7 @@ struct LogAnswer {
 
 pub fn run(args: &NodeArgs, from: Option<u64>, count: u64) -> anyhow::Result<Exit> {
     let node = open(&args.dir)?;
-    let Some(log) = node.log()? else {
-        anyhow::bail!("{} holds no log: the node never voted", args.dir.display());
-    };
+    let log = open_log(&node, args)?;
     let report = &log.report;
     let answer = LogAnswer {
         node: node.node(),
@@ -68,14 +66,9 @@ fn entries(log: &StoppedLog, from: Option<u64>, count: u64) -> anyhow::Result<Ve
 
 fn print_log(answer: &LogAnswer) {
     let log = &answer.log;
-    let vote = log.vote.map_or_else(
-        || "none".to_owned(),
-        |(term, node)| format!("term {term} for {node}"),
-    );
-    let bounds = log.entries.map_or_else(
-        || "no entries".to_owned(),
-        |(first, last)| format!("entries {first} to {last}"),
-    );
+    let vote = (log.vote).map(|(term, node)| format!("term {term} for {node}"));
+    let bounds = (log.entries).map(|(first, last)| format!("entries {first} to {last}"));
+    let (vote, bounds) = (shown_or(vote, "none"), shown_or(bounds, "no entries"));
     print_line(&format!(
         "node {}: {bounds} on {}, {} on disk",
         answer.node,

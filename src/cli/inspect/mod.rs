@@ -10,7 +10,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use riftmesh_raft::inspect;
 use riftmesh_raft::inspect::StoppedState;
-use riftmesh_storage::inspect::StoppedNode;
+use riftmesh_storage::inspect::{StoppedLog, StoppedNode};
 
 use crate::cli::Exit;
 
@@ -78,12 +78,15 @@ fn open(dir: &Path) -> anyhow::Result<StoppedNode> {
     StoppedNode::open(dir).with_context(|| format!("cannot inspect {}", dir.display()))
 }
 
+fn open_log(node: &StoppedNode, args: &NodeArgs) -> anyhow::Result<StoppedLog> {
+    let missing = || format!("{} holds no log: the node never voted", args.dir.display());
+    node.log()?.with_context(missing)
+}
+
 /// Rebuilds the state from the snapshot and every entry of the log.
 fn load_state(node: &StoppedNode, args: &NodeArgs) -> anyhow::Result<StoppedState> {
     let saved = node.snapshot()?.map(|snapshot| snapshot.saved);
-    let Some(log) = node.log()? else {
-        anyhow::bail!("{} holds no log: the node never voted", args.dir.display());
-    };
+    let log = open_log(node, args)?;
     let entries = log.report.head.entries;
     Ok(inspect::state(saved.as_ref(), entries, |from, to, max| {
         log.entries(from, to, max)

@@ -16,7 +16,7 @@ use crate::cli::common::units::megabytes;
 use crate::output::{print_answer, print_line};
 
 #[derive(Debug, Serialize)]
-pub(super) struct StateAnswer {
+struct StateAnswer {
     node: NodeId,
     last: Option<(Term, LogIndex)>,
     voters: Vec<NodeId>,
@@ -26,7 +26,7 @@ pub(super) struct StateAnswer {
 }
 
 impl StateAnswer {
-    pub fn of(node: NodeId, stopped: &StoppedState) -> Self {
+    fn of(node: NodeId, stopped: &StoppedState) -> Self {
         let violations = stopped.state.validate().err().unwrap_or_default();
         Self {
             node,
@@ -37,10 +37,6 @@ impl StateAnswer {
             violations: violations.iter().map(ToString::to_string).collect(),
         }
     }
-
-    pub fn exit(&self) -> Exit {
-        Exit::of(self.violations.is_empty())
-    }
 }
 
 pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
@@ -48,10 +44,10 @@ pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
     let stopped = load_state(&node, args)?;
     let answer = StateAnswer::of(node.node(), &stopped);
     print_answer(args.json, &answer, || print_state(&answer))?;
-    Ok(answer.exit())
+    Ok(Exit::of(answer.violations.is_empty()))
 }
 
-pub(super) fn print_state(answer: &StateAnswer) {
+fn print_state(answer: &StateAnswer) {
     print_state_summary(answer.last, &answer.voters, answer.hash, &answer.summary);
     for violation in &answer.violations {
         print_line(&format!("violated: {violation}"));
@@ -94,5 +90,5 @@ pub fn snapshot(args: &NodeArgs) -> anyhow::Result<Exit> {
         ));
         print_state(&answer.state);
     })?;
-    Ok(answer.state.exit())
+    Ok(Exit::of(answer.state.violations.is_empty()))
 }

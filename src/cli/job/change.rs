@@ -1,10 +1,12 @@
 //! `job cancel`, `job retry` and `job release`: one order for each job that is named or matches the filters.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::ensure;
 use clap::Args;
+use rayon::ThreadPoolBuilder;
+use rayon::iter::{ParallelBridge, ParallelIterator};
 use riftmesh_api::answers::{AnyJob, Envelope};
 use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
@@ -142,7 +144,7 @@ pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
     }
     args.order.check_repeat(args.ids.len())?;
     if !args.ids.is_empty() {
-        return report(change, args, &args.ids, send(change, ask, &args.ids));
+        return change_all(change, args, &args.ids);
     }
     let verb = change.verb().0;
     if let Err(mistake) = check_filters(change, args) {
@@ -164,7 +166,7 @@ pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
     if change == JobChange::Cancel {
         jobs.reverse();
     }
-    report(change, args, &jobs, send(change, ask, &jobs))
+    change_all(change, args, &jobs)
 }
 
 /// Checks that an order for a member changes that member alone. Its own id could otherwise be any job's, and a retry
@@ -197,12 +199,8 @@ fn check_member(change: JobChange, member: TaskRef, ask: &AskArgs) -> anyhow::Re
 
 fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {
     let (verb, phases) = (change.verb().0, change.phases());
-    if let Some(state) = args
-        .selection
-        .filter
-        .state
-        .filter(|state| !phases.contains(state))
-    {
+    let state = args.selection.filter.state;
+    if let Some(state) = state.filter(|state| !phases.contains(state)) {
         return Err(format!(
             "`job {verb}` does not apply to jobs that are {};\n--state takes: {}",
             job_state(state),
@@ -220,31 +218,22 @@ fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {
 }
 
 /// Sends the orders, several at a time, until one gets no answer. Returns the outcomes by the jobs' positions.
-fn send(change: JobChange, ask: &AskArgs, jobs: &[TaskRef]) -> BTreeMap<usize, Sent> {
-    let client = order_client(ask);
-    let (next, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let work = || {
-        let mut sent = Vec::new();
-        while !stop.load(Ordering::Relaxed) {
-            let place = next.fetch_add(1, Ordering::Relaxed);
-            let Some(job) = jobs.get(place) else { break };
-            let one = Sent::new(&client, &change.order(*job));
-            stop.fetch_or(one.is_unanswered(), Ordering::Relaxed);
-            sent.push((place, one));
-        }
-        sent
+fn send(
+    change: JobChange,
+    ask: &AskArgs,
+    jobs: &[TaskRef],
+) -> anyhow::Result<BTreeMap<usize, Sent>> {
+    let (client, stop) = (order_client(ask), AtomicBool::new(false));
+    let send_one = |(place, job): (usize, &TaskRef)| {
+        let one = Sent::new(&client, &change.order(*job));
+        stop.fetch_or(one.is_unanswered(), Ordering::Relaxed);
+        (place, one)
     };
-    let mut sent: BTreeMap<_, _> = std::thread::scope(|scope| {
-        let threads: Vec<_> = jobs
-            .iter()
-            .take(PARALLEL)
-            .map(|_| scope.spawn(work))
-            .collect();
-        let results = threads.into_iter().map(|thread| thread.join());
-        results
-            .flat_map(|sent| sent.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            .collect()
-    });
+    // The threads take the jobs in order, so those that were not tried are the last.
+    let due = jobs.iter().take_while(|_| !stop.load(Ordering::Relaxed));
+    let threads = ThreadPoolBuilder::new().num_threads(PARALLEL.min(jobs.len()));
+    let send_all = || due.enumerate().par_bridge().map(send_one).collect();
+    let mut sent: BTreeMap<_, _> = threads.build()?.install(send_all);
     // A retry is refused if it overtakes that of a job on which it depends, so those are repeated in order.
     if change == JobChange::Retry
         && !stop.into_inner()
@@ -257,17 +246,13 @@ fn send(change: JobChange, ask: &AskArgs, jobs: &[TaskRef]) -> BTreeMap<usize, S
             }
         }
     }
-    sent
+    Ok(sent)
 }
 
-/// Prints the outcomes in the order of `jobs`. Jobs that filters selected are counted instead of listed.
-fn report(
-    change: JobChange,
-    args: &JobsArgs,
-    jobs: &[TaskRef],
-    sent: BTreeMap<usize, Sent>,
-) -> anyhow::Result<Exit> {
+/// Sends the orders, and prints the outcomes in the order of `jobs`. Jobs that filters selected are only counted.
+fn change_all(change: JobChange, args: &JobsArgs, jobs: &[TaskRef]) -> anyhow::Result<Exit> {
     let ask = &args.order.ask;
+    let sent = send(change, ask, jobs)?;
     let is_counted = args.ids.is_empty() && !ask.json;
     let mut undone = jobs[sent.len()..].to_vec();
     let done = sent.values().filter(|one| one.outcome.is_ok()).count();

@@ -7,9 +7,9 @@ use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace};
 use riftmesh_api::tasks::TaskRef;
 
 use super::row::JobRow;
-use super::select::{JobFilterArgs, find, parameter, read_jobs};
+use super::select::{JobFilterArgs, find, read_jobs};
 use crate::cli::Exit;
-use crate::cli::common::query::{AskArgs, missing, print_envelope};
+use crate::cli::common::query::{AskArgs, missing, parameter, print_envelope};
 use crate::output::{Table, count, job_state, or_dash, print_line};
 
 pub const EXAMPLES: &str = "\

@@ -67,11 +67,8 @@ struct PageArgs {
 }
 
 pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
-    let PageArgs {
-        before,
-        limit,
-        ref ask,
-    } = args.page;
+    let PageArgs { before, limit, .. } = args.page;
+    let ask = &args.page.ask;
     let mut selection = args.selection.resolved(ask)?;
     if selection.filter.node.is_some() {
         selection.filter.state.get_or_insert(JobPhase::Leased);
@@ -86,10 +83,7 @@ pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
     let jobs = &mut envelope.answer;
     let found = jobs.len();
     jobs.truncate(limit as usize);
-    let last = jobs
-        .last()
-        .map(|last| last.id().own_id())
-        .unwrap_or_default();
+    let last = jobs.last().map_or_default(|last| last.id().own_id());
     print_envelope(ask, &envelope, |jobs| print(jobs.iter().map(JobRow::from)))?;
     if found > limit as usize {
         eprint_line(&format!(

@@ -1,6 +1,5 @@
 //! Finds the jobs that the filters of `job cancel`, `retry` or `release` select, and has the user confirm them.
 
-use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdin};
 
 use anyhow::{Context, ensure};
@@ -13,7 +12,7 @@ use super::row::JobRow;
 use super::select::{JobSelection, LISTED_MAX, fetch_page, read_jobs};
 use super::task;
 use crate::cli::common::query::AskArgs;
-use crate::output::{count, eprint_line, job_state};
+use crate::output::{count, eprint_line, job_state, joined, tally};
 
 const WHOAMI_BYTES_MAX: u64 = 64 << 10;
 
@@ -92,19 +91,19 @@ pub fn summary(found: &[JobRow]) -> String {
     format!(
         "found {}, {which}: {}\n  {}\n  {}",
         count(found.len(), "job"),
-        tally(jobs().map(|job| job.phase), |phase| job_state(phase).into()),
-        tally(jobs().map(|job| job.kind.as_str()), str::to_owned),
-        tally(jobs().map(|job| job.tenant.as_deref()), tenant),
+        counts(jobs().map(|job| job.phase), |phase| job_state(phase).into()),
+        counts(jobs().map(|job| job.kind.as_str()), str::to_owned),
+        counts(jobs().map(|job| job.tenant.as_deref()), tenant),
     )
 }
 
 /// Counts equal values, as in `10 ready, 2 running`.
-fn tally<T: Ord>(values: impl Iterator<Item = T>, name: impl Fn(T) -> String) -> String {
-    let mut counts = BTreeMap::<T, usize>::new();
-    values.for_each(|value| *counts.entry(value).or_default() += 1);
-    let counts = counts.into_iter();
-    let counts = counts.map(|(value, jobs)| format!("{jobs} {}", name(value)));
-    counts.collect::<Vec<_>>().join(", ")
+fn counts<T: Ord>(values: impl Iterator<Item = T>, name: impl Fn(T) -> String) -> String {
+    let counts = tally(values).into_iter();
+    joined(
+        counts.map(|(value, jobs)| format!("{jobs} {}", name(value))),
+        ", ",
+    )
 }
 
 /// Asks the user at the terminal, and fails if there is none.

@@ -9,6 +9,7 @@ use super::show::{node_name, progress};
 use super::task;
 use super::task::results::last_line;
 use crate::cli::common::dates::{format_date, local_date};
+use crate::output::non_empty;
 
 pub struct JobRow {
     pub id: TaskRef,
@@ -66,7 +67,7 @@ impl From<&JobAnswer> for JobRow {
             failures: job.failures,
             losses: job.losses,
             node: answer.attempts.last().map(node_name).or_else(holder),
-            tenant: Some(job.terms.tenant.clone()).filter(|tenant| !tenant.is_empty()),
+            tenant: non_empty(&job.terms.tenant),
             submitted_date: answer.submitted_date.clone(),
             ended: phase.is_final().then(changed),
             outputs: job.outputs.len(),
@@ -88,7 +89,7 @@ impl From<&TaskJob> for JobRow {
             failures: job.failures,
             losses: job.losses,
             node: job.node.clone(),
-            tenant: Some(job.tenant.clone()).filter(|tenant| !tenant.is_empty()),
+            tenant: non_empty(&job.tenant),
             submitted_date: rfc3339(job.created_at),
             ended: job.completed_at.map(local_date),
             outputs: job.has_files.into(),

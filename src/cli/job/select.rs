@@ -14,7 +14,7 @@ use serde::de::IgnoredAny;
 
 use super::{KindArg, task};
 use crate::cli::common::nodes::fetch_named_member;
-use crate::cli::common::query::{AskArgs, percent_encode};
+use crate::cli::common::query::{AskArgs, parameter};
 use crate::cli::common::values::parse_configuration;
 use crate::output::eprint_line;
 
@@ -112,13 +112,6 @@ impl JobSelection {
         (filter.before, filter.limit) = (before, Some(limit as usize));
         filter
     }
-}
-
-/// Returns `&name=value`, or nothing without a value.
-pub fn parameter(name: &str, value: Option<impl ToString>) -> String {
-    value.map_or_else(String::new, |value| {
-        format!("&{name}={}", percent_encode(&value.to_string()))
-    })
 }
 
 pub fn find(ask: &AskArgs, job: TaskRef) -> Result<Envelope<AnyJob>, AskError> {

@@ -4,14 +4,15 @@ use riftmesh_api::answers::{AnyJob, AttemptAnswer, JobAnswer};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
-use riftmesh_statemachine::terms::Terms;
 
 use super::select::find;
 use super::task;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::AskArgs;
-use crate::output::{count, job_state, joined, json, print_freshness, print_line, wrapped};
+use crate::output::{
+    count, job_state, joined, json, non_empty, print_freshness, print_line, wrapped,
+};
 
 /// The output width, that of a standard terminal.
 const WIDTH: usize = 80;
@@ -29,10 +30,15 @@ pub fn run(job: TaskRef, ask: &AskArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Lays out the details of any job.
-pub fn layout(title: String, fields: Vec<Vec<String>>, attempts: &[AttemptAnswer]) -> Vec<String> {
+/// Lays out the details of any job. Fields without a value are left out.
+pub fn layout(
+    title: String,
+    fields: impl IntoIterator<Item = (&'static str, Option<String>)>,
+    attempts: &[AttemptAnswer],
+) -> Vec<String> {
+    let row = |(name, value): (&str, Option<String>)| Some(vec![name.to_owned(), value?]);
     let mut lines = vec![title];
-    lines.extend(wrapped(fields, 2, WIDTH));
+    lines.extend(wrapped(fields.into_iter().filter_map(row), 2, WIDTH));
     if !attempts.is_empty() {
         lines.push("  attempts".to_owned());
         lines.extend(wrapped(attempts.iter().map(attempt), 4, WIDTH));
@@ -42,82 +48,58 @@ pub fn layout(title: String, fields: Vec<Vec<String>>, attempts: &[AttemptAnswer
 
 fn lines(job: &JobAnswer) -> Vec<String> {
     let (record, spec) = (&job.record, &job.record.spec);
-    let phase = job_state(record.state.phase());
-    let title = format!(
-        "{} {} of {}: {phase}",
-        record.id, spec.kind, spec.configuration
-    );
-    layout(title, fields(job), &job.attempts)
+    let (phase, failures) = (record.state.phase(), record.failures);
+    let submitted = format_date(job.submitted_date.as_deref(), record.submitted);
+    let changed = format_date(job.changed_date.as_deref(), record.changed);
+    let wait = match record.state {
+        JobState::Delayed { until } => Some(until.since(record.changed)),
+        _ => None,
+    };
+    let waits = wait.map(|wait| format!("{wait} from {changed} on"));
+    let suspended = (job.suspended_ms).map_or_default(|ms| format!(", {} suspended", Millis(ms)));
+    let time = |ms| format!("{} of processor time{suspended}", Millis(ms));
+    let failures = format!("{failures} of {} attempts", spec.retry.attempts_max);
+    let limit = |ms| format!("{} for each attempt", Millis(ms));
+    // Omit the note if it repeats the last attempt's reason.
+    let last = job.attempts.last().and_then(|it| it.reason.as_deref());
+    let is_repeated = last.is_some_and(|last| !last.is_empty() && record.note.ends_with(last));
+    let fields = [
+        ("tenant", non_empty(&record.terms.tenant)),
+        ("submitted", Some(submitted)),
+        ("ended", phase.is_final().then_some(changed)),
+        ("waits", waits),
+        ("progress", Some(progress(record))),
+        ("time", job.processor_ms.map(time)),
+        ("failures", Some(failures)),
+        ("lost", Some(count(record.losses as usize, "attempt"))),
+        ("time limit", job.time_limit_ms.map(limit)),
+        ("needs", Some(needs(record))),
+        ("after", non_empty(&joined(&spec.after, ", "))),
+        ("key", spec.unique_key.clone()),
+        ("trace", job.trace.map(|trace| trace.to_string())),
+        ("payload", Some(spec.payload.clone())),
+        ("note", non_empty(&record.note).filter(|_| !is_repeated)),
+    ];
+    let made = |output| ("made", serde_json::to_string(output).ok());
+    let fields = fields.into_iter().chain(record.outputs.iter().map(made));
+    let (id, state) = (record.id, job_state(phase));
+    let title = format!("{id} {} of {}: {state}", spec.kind, spec.configuration);
+    layout(title, fields, &job.attempts)
 }
 
-fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
-    let (record, spec) = (&job.record, &job.record.spec);
-    let mut fields = Vec::new();
-    let mut say = |name: &str, value: String| fields.push(vec![name.to_owned(), value]);
-    if !record.terms.tenant.is_empty() {
-        say("tenant", record.terms.tenant.clone());
-    }
-    let submitted = format_date(job.submitted_date.as_deref(), record.submitted);
-    say("submitted", submitted);
-    let changed = format_date(job.changed_date.as_deref(), record.changed);
-    match &record.state {
-        state if state.phase().is_final() => say("ended", changed),
-        JobState::Delayed { until } => {
-            let wait = until.since(record.changed);
-            say("waits", format!("{wait} from {changed} on"));
-        }
-        _ => {}
-    }
-    say("progress", progress(record));
-    if let Some(processor) = job.processor_ms.map(Millis) {
-        let suspended = job.suspended_ms.map(Millis);
-        let suspended = suspended.map_or_else(String::new, |time| format!(", {time} suspended"));
-        say("time", format!("{processor} of processor time{suspended}"));
-    }
-    let attempts_max = spec.retry.attempts_max;
-    let (failures, losses) = (record.failures, record.losses);
-    say("failures", format!("{failures} of {attempts_max} attempts"));
-    say("lost", count(losses as usize, "attempt"));
-    if let Some(limit) = job.time_limit_ms.map(Millis) {
-        say("time limit", format!("{limit} for each attempt"));
-    }
-    let device = match spec.needs.device {
+fn needs(job: &JobRecord) -> String {
+    let device = match job.spec.needs.device {
         DeviceNeed::Any => "any device",
         DeviceNeed::Cuda => "a GPU",
     };
-    let slots = match spec.needs.slots {
+    let slots = match job.spec.needs.slots {
         0 => "turns on a slot".to_owned(),
         slots => count(slots.into(), "slot"),
     };
     // `Terms` is displayed in parentheses, or as an empty string. The tenant has its own line.
-    let terms = Terms {
-        tenant: String::new(),
-        ..record.terms.clone()
-    };
-    say("needs", format!("{slots}, {device}{terms}"));
-    if !spec.after.is_empty() {
-        say("after", joined(&spec.after, ", "));
-    }
-    if let Some(key) = &spec.unique_key {
-        say("key", key.clone());
-    }
-    if let Some(trace) = job.trace {
-        say("trace", trace.to_string());
-    }
-    say("payload", spec.payload.clone());
-    // Omit the note if it repeats the last attempt's reason.
-    let last = job.attempts.last();
-    let last = last.and_then(|attempt| attempt.reason.as_deref());
-    let is_repeated =
-        last.is_some_and(|reason| !reason.is_empty() && record.note.ends_with(reason));
-    if !record.note.is_empty() && !is_repeated {
-        say("note", record.note.clone());
-    }
-    for output in &record.outputs {
-        let output = serde_json::to_string(output);
-        say("made", output.unwrap_or_else(|error| error.to_string()));
-    }
-    fields
+    let mut terms = job.terms.clone();
+    terms.tenant.clear();
+    format!("{slots}, {device}{terms}")
 }
 
 /// Returns an attempt's table row: start time, node and outcome.
@@ -154,6 +136,7 @@ mod tests {
     use riftmesh_base::JobId;
     use riftmesh_base::NodeId;
     use riftmesh_statemachine::job::{JobKind, JobSpec};
+    use riftmesh_statemachine::terms::Terms;
 
     use super::*;
 

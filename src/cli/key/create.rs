@@ -94,11 +94,7 @@ pub fn store_and_print(
     print_line(&key);
     outcome?;
     let expires = expiry(record, record.created);
-    let tenant = record
-        .tenant
-        .iter()
-        .map(|name| format!(" of tenant {name}"));
-    let tenant = String::from_iter(tenant);
+    let tenant = (record.tenant.as_ref()).map_or_default(|name| format!(" of tenant {name}"));
     eprint_line(&format!(
         "{} key {}{tenant}, expires {expires}; it is shown only once",
         record.scope, record.id

@@ -14,8 +14,8 @@ use self::create::{NewKeyArgs, RotateKeyArgs};
 use self::owner::OwnerArgs;
 use self::store::KeyStore;
 use crate::cli::Exit;
-use crate::cli::common::query::{ask_and_print, print_done};
-use crate::output::{Table, or_dash, print_answer, print_line};
+use crate::cli::common::query::{ask_and_list, print_done};
+use crate::output::{Table, non_empty, or_dash, print_answer, print_line};
 
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
@@ -83,9 +83,7 @@ const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
 fn list(store: &KeyStore) -> anyhow::Result<Exit> {
     let Some(path) = &store.file else {
-        return ask_and_print(&store.ask, "/v1/keys", |keys: &Vec<KeyRecord>| {
-            print_keys(keys)
-        });
+        return ask_and_list(&store.ask, "/v1/keys", print_keys);
     };
     let keys = key_file::read(path)?;
     print_answer(store.ask.json, &keys, || print_keys(&keys))?;
@@ -97,10 +95,9 @@ fn print_keys(keys: &[KeyRecord]) {
         return print_line("no keys; `riftmesh key create --scope read` makes one");
     }
     let now = wall_clock();
-    let name = |key: &KeyRecord| or_dash(Some(&key.name).filter(|name| !name.is_empty()));
     Table::of(keys)
         .whole("ID", |key| key.id)
-        .cut("NAME", name)
+        .cut("NAME", |key| or_dash(non_empty(&key.name)))
         .whole("SCOPE", |key| key.scope)
         .spare("TENANT", 1, |key| or_dash(key.tenant.as_ref()))
         .spare("RATE", 2, |key| or_dash(key.rate))

@@ -104,23 +104,16 @@ pub struct ListChangeArgs {
 }
 
 pub fn set(args: SetValueArgs) -> anyhow::Result<Exit> {
-    let weight = args
-        .weight
-        .map(|weight| ("weight".to_owned(), weight.to_string()));
-    let values = args.key.zip(args.value).into_iter().chain(weight);
     let name = args.configuration.0.as_ref();
-    args.writer.write(
-        values
-            .map(|(key, value)| (setting_key(name, &key), Some(value)))
-            .collect(),
-    )
+    let weight = args.weight.map(|it| ("weight".to_owned(), it.to_string()));
+    let values = args.key.zip(args.value).into_iter().chain(weight);
+    let settings = values.map(|(key, value)| (setting_key(name, &key), Some(value)));
+    args.writer.write(settings.collect())
 }
 
 pub fn unset(args: &UnsetValueArgs) -> anyhow::Result<Exit> {
-    args.writer.write(vec![(
-        setting_key(args.configuration.0.as_ref(), &args.key),
-        None,
-    )])
+    let key = setting_key(args.configuration.0.as_ref(), &args.key);
+    args.writer.write(vec![(key, None)])
 }
 
 pub fn add(args: &ListChangeArgs) -> anyhow::Result<Exit> {
@@ -166,10 +159,10 @@ impl Writer {
     /// Checks all settings, then writes them in order. A value of `None` deletes.
     fn write(&self, settings: Vec<(String, Option<String>)>) -> anyhow::Result<Exit> {
         for (key, value) in &settings {
-            value
-                .iter()
-                .try_for_each(|value| workload::settings().check(key, value))
-                .map_err(anyhow::Error::msg)?;
+            if let Some(value) = value {
+                let checked = workload::settings().check(key, value);
+                checked.map_err(anyhow::Error::msg)?;
+            }
         }
         let mut written = Vec::new();
         for (key, value) in settings {

@@ -98,21 +98,15 @@ fn lines(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
 }
 
 fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
-    let used = learning
-        .used
-        .map_or_else(String::new, |used| format!(" (used {})", percent(used)));
+    let used = (learning.used).map_or_default(|used| format!(" (used {})", percent(used)));
     let (share, reason) = (percent(learning.share), &learning.reason);
     let share = match learning.state {
         LearningState::Learning => format!("{share} of the time{used}: {reason}"),
         _ => reason.clone(),
     };
     let mut facts = vec![format!("{} games", HumanCount(progress.games))];
-    facts.extend(
-        progress
-            .champion
-            .iter()
-            .map(|champion| format!("champion #{}", champion.number)),
-    );
+    let champion = progress.champion.as_ref();
+    facts.extend(champion.map(|it| format!("champion #{}", it.number)));
     facts.extend(learning.rows_to_training.map(|rows| match rows {
         0 => "a training is due or running".to_owned(),
         rows => format!("{} rows until the next training", HumanCount(rows)),

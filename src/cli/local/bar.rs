@@ -1,6 +1,6 @@
 //! A progress bar on stderr with the count, rate, remaining time and the job's own metrics.
 
-use std::sync::Mutex;
+use std::sync::{Mutex, PoisonError};
 
 use indicatif::ProgressBar;
 use riftmesh_selfplay::runner::run::ProgressReport;
@@ -29,10 +29,7 @@ impl Bar {
 
     pub fn advance(&self, number: usize, advance: ProgressReport) {
         // Poisoning is harmless, because each value is replaced as a whole.
-        let mut parts = self
-            .parts
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
         if let [_] = parts[..] {
             // A single job may have less to do than was requested.
             self.bar.set_length(advance.total);

@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use indicatif::ProgressBar;
 use riftmesh_api::answers::ModelAnswer;
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::orders::Order;
 use riftmesh_api::payload::Payload;
-use riftmesh_base::{BlobHash, ConfigurationName, NetShape, Seed};
+use riftmesh_base::{BlobHash, ConfigurationName, Seed};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_rules::Configuration;
 use riftmesh_selfplay::runner::judge::{job_sizes, match_terms, seating};
@@ -18,11 +18,12 @@ use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, Player};
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::terms::JobRequest;
 
+use super::match_context::GamesArgs;
 use crate::builtin;
 use crate::cli::common::model_files::read_model;
 use crate::cli::common::player::PlayerArg;
-use crate::cli::common::query::percent_encode;
 use crate::cli::common::remote::progress_bar;
+use crate::cli::model::model_path;
 use crate::match_jobs::{MatchJobs, MatchState};
 use crate::output::eprint_line;
 
@@ -38,26 +39,21 @@ const HINT_AFTER: Duration = Duration::from_secs(30);
 /// The time for which requests are retried, which covers an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
-pub struct ClusterMatchSettings {
-    pub configuration: ConfigurationName,
-    pub games: u32,
-    pub seed: Seed,
-    pub shape: NetShape,
-}
-
 /// Matches in a cluster's queue. Dropping them cancels the jobs whose results were not collected.
-pub struct ClusterMatches {
+pub struct ClusterMatches<'a> {
     client: ApiClient,
-    settings: ClusterMatchSettings,
+    args: &'a GamesArgs,
+    configuration: ConfigurationName,
     matches: Vec<MatchJobs>,
     bar: ProgressBar,
 }
 
-impl ClusterMatches {
+impl<'a> ClusterMatches<'a> {
     /// Submits all matches at once, so that no worker turns to other jobs between two of them.
     pub fn submit(
         client: ApiClient,
-        settings: ClusterMatchSettings,
+        args: &'a GamesArgs,
+        configuration: &ConfigurationName,
         pairs: &[(&PlayerArg, &PlayerArg)],
     ) -> anyhow::Result<Self> {
         let slots = client.get::<QueueView>("/v1/queue")?.answer.slots;
@@ -67,10 +63,11 @@ impl ClusterMatches {
         );
         let jobs = (JOBS_PER_SLOT * slots)
             .div_ceil(pairs.len() as u64)
-            .max(settings.games.div_ceil(JOB_GAMES_MAX).into());
+            .max(args.games.div_ceil(JOB_GAMES_MAX).into());
         let mut all = Self {
             client,
-            settings,
+            args,
+            configuration: configuration.clone(),
             matches: Vec::new(),
             bar: progress_bar(0, "games")?,
         };
@@ -104,28 +101,24 @@ impl ClusterMatches {
 
     /// Finds a model in the registry by its name there, or by the hash of a local folder's weights.
     fn registered(&self, model: &Path) -> anyhow::Result<BlobHash> {
-        let (configuration, text) = (&self.settings.configuration, model.display().to_string());
+        let (configuration, text) = (&self.configuration, model.display().to_string());
         let is_local = model.exists() || builtin::is_named(model);
-        let name = match is_local {
-            true => format!(
-                "{}:{configuration}",
-                read_model(model, configuration.try_into()?)?
-                    .manifest
-                    .weights
-            ),
-            false if text.contains(':') => text.clone(),
-            false => format!("{text}:{configuration}"),
+        let name = if is_local {
+            let network = read_model(model, configuration.try_into()?)?;
+            format!("{}:{configuration}", network.manifest.weights)
+        } else if text.contains(':') {
+            text.clone()
+        } else {
+            format!("{text}:{configuration}")
         };
-        let found = match self
-            .client
-            .get::<ModelAnswer>(&format!("/v1/models/{}", percent_encode(&name)))
-        {
+        let found = match self.client.get::<ModelAnswer>(&model_path(&name)) {
             Err(AskError::Refused(_)) if is_local => {
-                let command = match builtin::is_named(model) {
-                    true => format!(
+                let command = if builtin::is_named(model) {
+                    format!(
                         "transfer {text} {configuration} --out net && riftmesh model import net"
-                    ),
-                    false => format!("model import {text}"),
+                    )
+                } else {
+                    format!("model import {text}")
                 };
                 bail!(
                     "the cluster has no such model of {configuration}: run `riftmesh {command}` first"
@@ -146,35 +139,28 @@ impl ClusterMatches {
         opponent: &Player,
         jobs: u64,
     ) -> anyhow::Result<()> {
-        let settings = &self.settings;
-        let configuration = Configuration::try_from(&settings.configuration)?;
+        let configuration = Configuration::try_from(&self.configuration)?;
         let seating = seating(candidate, opponent);
-        let sizes = job_sizes(configuration, seating, settings.games, jobs);
-        let terms = match_terms(candidate, opponent);
-        let jobs = sizes.iter().map(|&games| {
-            let (candidate, opponent) = (candidate.clone(), opponent.clone());
+        let sizes = job_sizes(configuration, seating, self.args.games, jobs);
+        let request = |&games: &u32| {
             let payload = Payload::Evaluate {
-                seed: settings.seed,
-                shape: settings.shape,
-                candidate,
-                opponent,
+                seed: Seed(self.args.local.seed),
+                shape: self.args.shape,
+                candidate: candidate.clone(),
+                opponent: opponent.clone(),
                 games,
             };
-            let plain = JobSpec::plain(
+            let mut spec = JobSpec::plain(
                 JobKind::Evaluate,
-                settings.configuration.clone(),
+                self.configuration.clone(),
                 payload.to_json(),
             );
-            JobRequest {
-                spec: JobSpec {
-                    priority: PRIORITY,
-                    ..plain
-                },
-                terms: terms.clone(),
-            }
-        });
+            spec.priority = PRIORITY;
+            let terms = match_terms(candidate, opponent);
+            JobRequest { spec, terms }
+        };
         let order = Order::SubmitJobs {
-            jobs: jobs.collect(),
+            jobs: sizes.iter().map(request).collect(),
             give_way: false,
         };
         let id = self.client.new_id(&order);
@@ -195,10 +181,7 @@ impl ClusterMatches {
         number: usize,
         is_stopped: impl Fn() -> bool,
     ) -> anyhow::Result<(f64, MatchScore)> {
-        let jobs = self
-            .matches
-            .get_mut(number)
-            .context("the match was not submitted")?;
+        let jobs = &mut self.matches[number];
         let games_before = self.bar.position();
         let mut hint = Some(Instant::now() + HINT_AFTER);
         while !is_stopped() {
@@ -225,7 +208,7 @@ impl ClusterMatches {
     }
 }
 
-impl Drop for ClusterMatches {
+impl Drop for ClusterMatches<'_> {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
         if !self.matches.iter().rev().all(|it| it.cancel(&self.client)) {

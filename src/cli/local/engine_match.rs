@@ -7,15 +7,14 @@ use riftmesh_base::Seed;
 use riftmesh_learning::decision::Decision;
 use riftmesh_learning::matches::arena::{MatchSettings, Seating, seatings};
 use riftmesh_learning::matches::stats::MatchScore;
-use riftmesh_learning::{DeviceChoice, NetShape};
 use riftmesh_rules::{Configuration, Position, RuleOptions};
 use riftmesh_selfplay::runner::judge::seating;
-use riftmesh_selfplay::runner::run::ProgressReport;
 use riftmesh_statemachine::job::Player;
 
-use super::bar::Bar;
+use super::match_context::GamesArgs;
 use super::runner::LocalRunner;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
+use crate::cli::common::remote::counting_bar;
 use crate::cli::play::players::Opponent;
 
 /// The number of games after which `untrained` gets a new network.
@@ -25,10 +24,8 @@ pub struct EngineMatch<'a> {
     pub runner: &'a LocalRunner<'a>,
     /// The player whose wins are counted, and its opponent.
     pub players: [&'a PlayerArg; 2],
-    /// The least number of games; every opening is played in all seatings.
-    pub games: u32,
-    pub shape: NetShape,
-    pub device: DeviceChoice,
+    pub args: &'a GamesArgs,
+    pub configuration: Configuration,
     pub seed: Seed,
 }
 
@@ -43,25 +40,20 @@ pub struct EngineScore {
 impl EngineMatch<'_> {
     /// Plays the match. If it ends early, it counts only the openings that were played in all seatings.
     pub fn play(&self) -> anyhow::Result<EngineScore> {
-        let configuration = Configuration::try_from(self.runner.configuration())?;
+        let configuration = self.configuration;
         let seating = seating(&seated_as(self.players[0])?, &seated_as(self.players[1])?);
         let seatings = seatings(configuration.players(), seating);
         let size = seatings.len() as u32;
-        let total = self.games.next_multiple_of(size);
-        let mut sides = [
-            self.start(0, configuration, self.seed)?,
-            self.start(1, configuration, self.seed)?,
-        ];
-        let bar = Bar::new("games", total.into(), 1)?;
+        let total = self.args.games.next_multiple_of(size);
+        let mut sides = [self.start(0, self.seed)?, self.start(1, self.seed)?];
+        let bar = counting_bar(total.into(), "{pos}/{len} games, {per_sec}")?;
         let (mut score, mut counted) = (MatchScore::default(), MatchScore::default());
         let mut failure = None;
         for (game, seats) in (0..total).zip(seatings.iter().cycle()) {
-            let position = opening(
-                configuration,
-                self.seed.derive("opening", (game / size).into()),
-            );
+            let opening_seed = self.seed.derive("opening", (game / size).into());
+            let position = opening(configuration, opening_seed);
             let outcome = self
-                .prepare(&mut sides, configuration, game)
+                .prepare(&mut sides, game)
                 .and_then(|()| self.play_game(position, &mut sides, seats, game))
                 .with_context(|| format!("game {} of {total}", game + 1));
             let Ok(Some(won)) = outcome else {
@@ -72,17 +64,9 @@ impl EngineMatch<'_> {
             if score.games().is_multiple_of(size) {
                 counted += &MatchScore::of_opening(score.wins - counted.wins, size);
             }
-            let figures = vec![("wins", score.wins.into()), ("losses", score.losses.into())];
-            bar.advance(
-                0,
-                ProgressReport {
-                    done: score.games().into(),
-                    total: total.into(),
-                    figures,
-                },
-            );
+            bar.inc(1);
+            bar.set_message(format!("wins {}  losses {}", score.wins, score.losses));
         }
-        bar.clear();
         match failure {
             Some(error) if counted.games() == 0 => Err(error),
             failure => Ok(EngineScore {
@@ -93,38 +77,21 @@ impl EngineMatch<'_> {
         }
     }
 
-    fn start(
-        &self,
-        side: usize,
-        configuration: Configuration,
-        seed: Seed,
-    ) -> anyhow::Result<Opponent> {
-        Opponent::new(
-            self.players[side],
-            configuration,
-            self.shape,
-            self.device,
-            seed,
-        )
+    fn start(&self, side: usize, seed: Seed) -> anyhow::Result<Opponent> {
+        let (shape, device) = (self.args.shape, self.args.local.device);
+        Opponent::new(self.players[side], self.configuration, shape, device, seed)
     }
 
-    fn prepare(
-        &self,
-        sides: &mut [Opponent; 2],
-        configuration: Configuration,
-        game: u32,
-    ) -> anyhow::Result<()> {
+    fn prepare(&self, sides: &mut [Opponent; 2], game: u32) -> anyhow::Result<()> {
         for (index, side) in sides.iter_mut().enumerate() {
-            let seed = self
-                .seed
-                .derive("game", game.into())
-                .derive("side", index as u64);
+            let seed = self.seed.derive("game", game.into());
+            let seed = seed.derive("side", index as u64);
             if let Opponent::External(engine) = side {
-                engine.new_game(configuration, seed)?;
+                engine.new_game(self.configuration, seed)?;
             } else if *self.players[index].identity()? == PlayerIdentity::Untrained
                 && game.is_multiple_of(GAMES_PER_UNTRAINED)
             {
-                *side = self.start(index, configuration, seed)?;
+                *side = self.start(index, seed)?;
             }
         }
         Ok(())
@@ -160,10 +127,8 @@ fn seated_as(player: &PlayerArg) -> anyhow::Result<Player> {
 
 /// Plays as many random decisions as any other match does.
 pub(super) fn opening(configuration: Configuration, seed: Seed) -> Position {
-    let (mut rng, settings) = (
-        StdRng::seed_from_u64(seed.0),
-        MatchSettings::of(configuration),
-    );
+    let mut rng = StdRng::seed_from_u64(seed.0);
+    let settings = MatchSettings::of(configuration);
     let mut decision = Decision::start(configuration, RuleOptions::default());
     for _ in 0..rng.random_range(settings.opening_min..=settings.opening_max) {
         let choices = decision.choices();

@@ -120,29 +120,17 @@ pub fn run(args: &ExperimentArgs) -> anyhow::Result<Exit> {
                 .into_iter()
                 .try_for_each(|thread| thread.join().map_err(|_| anyhow!("a run panicked"))?)
         })?;
-        let play = |(seed, pair)| {
-            args.play(
-                pair,
-                device,
-                Seed(args.local.seed).derive("match", seed as u64),
-                &stop,
-            )
-        };
+        let seed = |number: usize| Seed(args.local.seed).derive("match", number as u64);
+        let play = |(number, pair)| args.play(pair, device, seed(number), &stop);
         let matches: Vec<_> = pairs.par_iter().enumerate().map(play).collect();
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        let round = ExperimentRound::of(
-            work,
-            &pairs,
-            matches.into_iter().collect::<anyhow::Result<_>>()?,
-        );
+        let matches = matches.into_iter().collect::<anyhow::Result<_>>()?;
+        let round = ExperimentRound::of(work, &pairs, matches);
         let (low, high) = round.interval;
-        add_point(
-            &args.out,
-            work,
-            &json!({"wins_of_b": {"rate": round.rate, "low": low, "high": high}}),
-        )?;
+        let wins = json!({"rate": round.rate, "low": low, "high": high});
+        add_point(&args.out, work, &json!({"wins_of_b": wins}))?;
         if !args.local.json {
             round.print();
         }
@@ -167,11 +155,8 @@ impl ExperimentArgs {
         };
         let sides = [("a", entry("a", &self.a)?), ("b", entry("b", &self.b)?)];
         let configuration = (&self.configuration).try_into()?;
-        let first = self
-            .from
-            .as_ref()
-            .map(|path| read_model(path, configuration))
-            .transpose()?;
+        let read = |path: &PathBuf| read_model(path, configuration);
+        let first = self.from.as_ref().map(read).transpose()?;
         let is_used = fs::read_dir(&self.out).is_ok_and(|mut files| files.next().is_some());
         ensure!(
             !is_used,
@@ -203,16 +188,11 @@ impl ExperimentArgs {
     ) -> anyhow::Result<MatchScore> {
         let configuration = (&self.configuration).try_into()?;
         let entrant = |side: &TimedRun| {
-            let network = side
-                .run
-                .network
-                .as_ref()
-                .context("the first round made no network; raise --work")?;
+            let network = side.run.network.as_ref();
+            let network = network.context("the first round made no network; raise --work")?;
             let play = SearchSettings::gumbel(self.simulations).into();
-            anyhow::Ok(MatchEntrant::Network {
-                weights: network.weights.clone(),
-                play,
-            })
+            let weights = network.weights.clone();
+            anyhow::Ok(MatchEntrant::Network { weights, play })
         };
         let settings = MatchSettings {
             games: self.games,
@@ -234,18 +214,12 @@ impl ExperimentArgs {
 impl TimedRun {
     fn advance(&mut self, millions: f64, stop: &AtomicBool) -> anyhow::Result<()> {
         let begin = Instant::now();
-        self.run
-            .advance((millions * 1e6) as u64, stop, &mut |run| {
-                let losses = run
-                    .network
-                    .as_ref()
-                    .map(|network| &network.manifest.metrics);
-                add_point(
-                    &self.folder,
-                    run.work as f64 / 1e6,
-                    &json!({"games": run.games, "losses": losses}),
-                )
-            })?;
+        let mut note = |run: &ExperimentRun| {
+            let losses = run.network.as_ref().map(|it| &it.manifest.metrics);
+            let figures = json!({"games": run.games, "losses": losses});
+            add_point(&self.folder, run.work as f64 / 1e6, &figures)
+        };
+        self.run.advance((millions * 1e6) as u64, stop, &mut note)?;
         self.seconds += begin.elapsed().as_secs_f64();
         Ok(())
     }
@@ -253,11 +227,8 @@ impl TimedRun {
 
 /// Appends to the curves in `folder`. Their steps are positions.
 fn add_point(folder: &Path, millions: f64, figures: &Value) -> anyhow::Result<()> {
-    let point = record(
-        UNIX_EPOCH.elapsed()?.as_secs_f64(),
-        (millions * 1e6) as u64,
-        figures,
-    );
+    let now = UNIX_EPOCH.elapsed()?.as_secs_f64();
+    let point = record(now, (millions * 1e6) as u64, figures);
     let path = folder.join(EVENTS);
     let file = OpenOptions::new().create(true).append(true).open(&path);
     file.and_then(|mut file| file.write_all(&point))
@@ -284,11 +255,8 @@ impl ExperimentRound {
     }
 
     fn print(&self) {
-        let each = self
-            .matches
-            .iter()
-            .map(|one| one.decided(0.5))
-            .map(|(won, lost)| format!("{won}:{lost}"));
+        let each = self.matches.iter().map(|one| one.decided(0.5));
+        let each = each.map(|(won, lost)| format!("{won}:{lost}"));
         let [rate, low, high] =
             [self.rate, self.interval.0, self.interval.1].map(|share| 100.0 * share);
         print_text(&format!(

@@ -1,6 +1,6 @@
 //! Plays the matches of `match` and `tournament`, and computes confidence intervals.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
@@ -11,11 +11,10 @@ use riftmesh_learning::matches::stats::{ELO_PER_LOGIT, MatchScore};
 use riftmesh_rules::Configuration;
 use riftmesh_selfplay::runner::assignment::JobOutput;
 use riftmesh_selfplay::runner::judge::seating;
-use riftmesh_statemachine::job::Player;
 use serde::Serialize;
 
 use super::LocalArgs;
-use super::cluster_matches::{ClusterMatchSettings, ClusterMatches};
+use super::cluster_matches::ClusterMatches;
 use super::engine_match::EngineMatch;
 use super::runner::LocalRunner;
 use crate::cli::Exit;
@@ -23,17 +22,17 @@ use crate::cli::common::access::AccessArgs;
 use crate::cli::common::address::{AddressParser, LOCAL_NODES};
 use crate::cli::common::journal::{Entry, Journal};
 use crate::cli::common::player::PlayerArg;
-use crate::output::score_text;
+use crate::output::{score_text, shown_or};
 
 /// Settings that a match and a tournament share.
 #[derive(Debug, Args)]
 pub struct GamesArgs {
     /// Games per pairing, rounded up so that every opening is played from all seats
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    games: u32,
+    pub games: u32,
     /// Shape of the untrained network
     #[arg(long, default_value_t = NetShape::Tiny)]
-    shape: NetShape,
+    pub shape: NetShape,
     /// Folder in which to record the results for `riftmesh report`
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -92,7 +91,7 @@ impl MatchResult {
 pub(super) struct MatchContext<'a> {
     runner: LocalRunner<'a>,
     args: &'a GamesArgs,
-    cluster: Option<ClusterMatches>,
+    cluster: Option<ClusterMatches<'a>>,
     journal: Option<Journal>,
     /// The fault of another program that ended the last match early.
     failure: Option<anyhow::Error>,
@@ -108,18 +107,11 @@ impl<'a> MatchContext<'a> {
     ) -> anyhow::Result<Self> {
         let journal = args.out.as_deref().map(Journal::open).transpose()?;
         let runner = LocalRunner::new(&args.local, configuration)?;
-        let cluster = args.cluster.then(|| {
-            let settings = ClusterMatchSettings {
-                configuration: configuration.clone(),
-                games: args.games,
-                seed: runner.seed(),
-                shape: args.shape,
-            };
-            ClusterMatches::submit(args.access.client(&args.addr), settings, pairs)
-        });
+        let submit =
+            || ClusterMatches::submit(args.access.client(&args.addr), args, configuration, pairs);
         Ok(Self {
             runner,
-            cluster: cluster.transpose()?,
+            cluster: args.cluster.then(submit).transpose()?,
             args,
             journal,
             failure: None,
@@ -149,21 +141,18 @@ impl<'a> MatchContext<'a> {
         number: u64,
     ) -> anyhow::Result<MatchResult> {
         let begin = Instant::now();
-        let (job, device, (chance, score)) = match &mut self.cluster {
-            Some(cluster) => (
-                None,
-                "cluster".to_owned(),
-                cluster.wait(number as usize, || self.runner.stopped())?,
-            ),
-            None => {
-                let (job, chance, score) = self.play_here(player, opponent, number)?;
-                (job, self.runner.device().to_string(), (chance, score))
+        let (job, chance, score) = match &mut self.cluster {
+            Some(cluster) => {
+                let (chance, score) = cluster.wait(number as usize, || self.runner.stopped())?;
+                (None, chance, score)
             }
+            None => self.play_here(player, opponent, number)?,
         };
+        let device = (!self.args.cluster).then_some(self.runner.device);
         let (elo, elo_error) = score.elo();
         let played = MatchResult {
-            configuration: self.runner.configuration().clone(),
-            device,
+            configuration: self.runner.configuration.clone(),
+            device: shown_or(device, "cluster"),
             player: player.to_string(),
             opponent: opponent.to_string(),
             rate: score.rate(),
@@ -196,14 +185,14 @@ impl<'a> MatchContext<'a> {
         opponent: &PlayerArg,
         number: u64,
     ) -> anyhow::Result<(Option<JobId>, f64, MatchScore)> {
-        let players = Configuration::try_from(self.runner.configuration())?.players();
+        let configuration = Configuration::try_from(&self.runner.configuration)?;
+        let players = configuration.players();
         if player.is_external() || opponent.is_external() {
             let games = EngineMatch {
                 runner: &self.runner,
                 players: [player, opponent],
-                games: self.args.games,
-                shape: self.args.shape,
-                device: self.args.local.device,
+                args: self.args,
+                configuration,
                 seed: self.runner.seed().derive("match", number),
             };
             let played = games.play()?;
@@ -211,33 +200,20 @@ impl<'a> MatchContext<'a> {
             return Ok((None, played.seating.chance(players), played.score));
         }
         let candidate = player.resolve(|path| self.runner.add_model(path))?;
-        let against = opponent.resolve(|path| self.runner.add_model(path))?;
-        let chance = seating(&candidate, &against).chance(players);
-        let (job, score) = self.score(candidate, against, number)?;
-        Ok((Some(job), chance, score))
-    }
-
-    fn score(
-        &self,
-        candidate: Player,
-        opponent: Player,
-        number: u64,
-    ) -> anyhow::Result<(JobId, MatchScore)> {
+        let opponent = opponent.resolve(|path| self.runner.add_model(path))?;
+        let chance = seating(&candidate, &opponent).chance(players);
+        let (seed, shape, games) = (self.runner.seed(), self.args.shape, self.args.games);
         let payload = Payload::Evaluate {
-            seed: self.runner.seed(),
-            shape: self.args.shape,
+            seed,
+            shape,
             candidate,
             opponent,
-            games: self.args.games,
+            games,
         };
         let job = self.runner.job(&payload, number, None);
-        let out: &Path = self.scratch.path();
-        let jobs = [(job, payload, out.to_owned())];
-        let made = self
-            .runner
-            .run_all("games", self.args.games.into(), &jobs, None)?;
-        match &made[..] {
-            [JobOutput::Match(score)] => Ok((job, score.clone())),
+        let jobs = [(job, payload, self.scratch.path().to_owned())];
+        match &self.runner.run_all("games", games.into(), &jobs, None)?[..] {
+            [JobOutput::Match(score)] => Ok((Some(job), chance, score.clone())),
             _ => anyhow::bail!("the match job returned no match result"),
         }
     }

@@ -1,5 +1,7 @@
 //! `match` and `tournament`: compare two players, or rate several in a round robin.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use riftmesh_base::ConfigurationName;
 use riftmesh_learning::matches::ratings::Pairing;
@@ -80,21 +82,15 @@ struct Tournament {
 }
 
 pub fn tournament(args: &TournamentArgs) -> anyhow::Result<Exit> {
-    let mut names: Vec<String> = args.players.iter().map(ToString::to_string).collect();
-    names.sort();
-    names.dedup();
+    let names = BTreeSet::from_iter(args.players.iter().map(ToString::to_string));
     anyhow::ensure!(
         names.len() == args.players.len(),
         "a player is named twice: list each player once"
     );
-    let players = args.players.iter().enumerate();
-    let pairs: Vec<_> = players
-        .flat_map(|(index, player)| {
-            args.players[..index]
-                .iter()
-                .map(move |opponent| (player, opponent))
-        })
-        .collect();
+    let mut pairs = Vec::new();
+    for (index, player) in args.players.iter().enumerate() {
+        pairs.extend(args.players[..index].iter().map(|other| (player, other)));
+    }
     let mut context = MatchContext::new(&args.games, &args.configuration, &pairs)?;
     let mut matches = Vec::new();
     let mut failure = None;

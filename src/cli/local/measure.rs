@@ -13,7 +13,6 @@ use riftmesh_base::build::name_and_version;
 use riftmesh_base::duration::parse_duration_or_zero;
 use riftmesh_learning::NetShape;
 use riftmesh_learning::device::choice::{Backend, DeviceChoice, GpuKind, Precision};
-use riftmesh_learning::device::load::EvaluatorStats;
 use riftmesh_learning::measure::{NetBenchmark, SelfPlayRate, TrainingRate, matrix_product};
 use riftmesh_node::monitoring::hardware;
 use riftmesh_rules::Configuration;
@@ -185,24 +184,20 @@ impl Bench {
         fn or<T: Clone>(given: &[T], default: &[T]) -> Vec<T> {
             if given.is_empty() { default } else { given }.to_vec()
         }
-        let gpu = backend != Backend::Cpu;
+        let (shape, batches, training_batch, seconds, side): (_, &[u32], _, _, _) = match backend {
+            Backend::Cpu => (NetShape::Tiny, &[1, 32], 128, 2.0, 1_024),
+            Backend::Gpu(_) => (NetShape::Parity, &[512], 1_024, 12.0, 4_096),
+        };
         Self {
             backend,
             configurations: args.configurations.clone(),
-            shapes: or(
-                &args.shapes,
-                &[if gpu {
-                    NetShape::Parity
-                } else {
-                    NetShape::Tiny
-                }],
-            ),
-            batches: or(&args.batches, if gpu { &[512] } else { &[1, 32] }),
-            training_batch: args.training_batch.unwrap_or(if gpu { 1_024 } else { 128 }),
+            shapes: or(&args.shapes, &[shape]),
+            batches: or(&args.batches, batches),
+            training_batch: args.training_batch.unwrap_or(training_batch),
             simulations: args.simulations,
-            time: Duration::from_secs_f64(args.seconds.unwrap_or(if gpu { 12.0 } else { 2.0 })),
+            time: Duration::from_secs_f64(args.seconds.unwrap_or(seconds)),
             parts: or(&args.only, Part::value_variants()),
-            side: if gpu { 4_096 } else { 1_024 },
+            side,
         }
     }
 
@@ -295,23 +290,15 @@ impl Bench {
                 ("per_second", rate.rows),
                 ("percent_waiting_for_rows", 100.0 * rate.waiting),
             ];
-            add(
-                "training",
-                training_batch,
-                numbers,
-                Some(training_limit(&rate)),
-            );
+            let limit = training_limit(&rate);
+            add("training", training_batch, numbers, Some(limit));
         }
         if begins(Part::SelfPlay, "self-play") {
             let rate = subject.self_play(self.simulations, 5 * self.time, processor_time)?;
             let cores = std::thread::available_parallelism().map_or(1, usize::from);
             let limit = self_play_limit(&rate, self.backend, cores);
-            add(
-                "self-play",
-                rate.concurrent,
-                self.self_play_numbers(&rate),
-                Some(limit),
-            );
+            let numbers = self.self_play_numbers(&rate);
+            add("self-play", rate.concurrent, numbers, Some(limit));
             measured.threads = Some(rate.threads);
         }
         Ok(())
@@ -369,9 +356,7 @@ fn training_limit(rate: &TrainingRate) -> &'static str {
 }
 
 fn self_play_limit(rate: &SelfPlayRate, backend: Backend, cores: usize) -> &'static str {
-    let EvaluatorStats {
-        busy, batch_fill, ..
-    } = rate.evaluator;
+    let (busy, batch_fill) = (rate.evaluator.busy, rate.evaluator.batch_fill);
     match backend {
         Backend::Cpu if busy > 0.5 => "the network, on its one core",
         Backend::Cpu => "the search, on its one core",
@@ -441,6 +426,8 @@ fn number(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_learning::device::load::EvaluatorStats;
+
     use riftmesh_learning::device::choice::Gpu;
 
     use super::*;

@@ -90,12 +90,8 @@ impl TrainingOutputDir {
             let file = self.work_dir.join(name);
             fs::read(&file).with_context(|| format!("cannot read {}", file.display()))
         };
-        write_network(
-            &self.out,
-            &read(WEIGHTS)?,
-            &read(MANIFEST)?,
-            Replace::AnyFile,
-        )?;
+        let (weights, manifest) = (read(WEIGHTS)?, read(MANIFEST)?);
+        write_network(&self.out, &weights, &manifest, Replace::AnyFile)?;
         if let JobOutput::Model {
             weights, manifest, ..
         } = &mut made

@@ -33,9 +33,10 @@ const SAVE_EVERY: Millis = Millis::from_secs(120);
 
 pub struct LocalRunner<'a> {
     args: &'a LocalArgs,
-    device: Backend,
-    tuning: TrainTuning,
-    configuration: ConfigurationName,
+    pub device: Backend,
+    /// The training overrides for later jobs. They are part of the job id.
+    pub tuning: TrainTuning,
+    pub configuration: ConfigurationName,
     inputs: BTreeMap<BlobHash, PathBuf>,
     manifests: BTreeMap<BlobHash, PathBuf>,
     /// Copies of the built-in network, because jobs read files.
@@ -88,11 +89,9 @@ impl<'a> LocalRunner<'a> {
 
     /// Adds the file at `path` as an input and returns its hash.
     pub fn add_file(&mut self, path: &Path) -> anyhow::Result<BlobHash> {
-        let file = fs::File::open(path).with_context(|| path.display().to_string())?;
         let mut hasher = blake3::Hasher::new();
-        hasher
-            .update_reader(file)
-            .with_context(|| path.display().to_string())?;
+        let read = fs::File::open(path).and_then(|file| hasher.update_reader(file).map(drop));
+        read.with_context(|| path.display().to_string())?;
         let hash = BlobHash(*hasher.finalize().as_bytes());
         self.inputs.insert(hash, path.to_owned());
         Ok(hash)
@@ -117,11 +116,7 @@ impl<'a> LocalRunner<'a> {
     /// Derives a job id. The same payload, number and model give the same id and so the same games. Other jobs get
     /// different ids, so that their games are not mistaken for duplicates.
     pub fn job(&self, order: &Payload, number: u64, model: Option<BlobHash>) -> JobId {
-        let start = |hash: BlobHash| {
-            let mut first = [0; 8];
-            first.copy_from_slice(&hash.0[..8]);
-            u64::from_le_bytes(first)
-        };
+        let start = |hash: BlobHash| u64::from_le_bytes(hash.0.as_chunks().0[0]);
         let configuration = BlobHash::of(self.configuration.as_str().as_bytes());
         let mut seed = self.seed();
         if let Some(rate) = self.tuning.rate {
@@ -136,19 +131,6 @@ impl<'a> LocalRunner<'a> {
             .derive("order", start(BlobHash::of(order.to_json().as_bytes())))
             .derive("model", model.map_or(0, start));
         JobId(seed.0)
-    }
-
-    /// Sets the training overrides for later jobs. They are part of the job id.
-    pub fn tune(&mut self, tuning: TrainTuning) {
-        self.tuning = tuning;
-    }
-
-    pub fn device(&self) -> Backend {
-        self.device
-    }
-
-    pub fn configuration(&self) -> &ConfigurationName {
-        &self.configuration
     }
 
     pub fn seed(&self) -> Seed {
@@ -399,11 +381,7 @@ mod tests {
         let rest = train(&runner, "part", Stop::Never);
         assert_eq!((rest.1, rest.2, paused()), (30, 20, 0));
         assert!(rest.0 == whole.0, "the weights differ");
-        let tuning = TrainTuning {
-            rate: Some(1e-3),
-            ..TrainTuning::default()
-        };
-        runner.tune(tuning);
+        runner.tuning.rate = Some(1e-3);
         for (stop, steps) in [(Stop::AtOnce, 0), (Stop::Reported, 20)] {
             let other = train(&runner, "part", stop);
             assert_eq!((other.1, other.2), (steps, 0));

@@ -138,7 +138,7 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
     let seconds = begin.elapsed().as_secs_f64();
     let mut played = Played {
         configuration: args.configuration.clone(),
-        device: runner.device(),
+        device: runner.device,
         games: 0,
         games_asked: args.games.into(),
         games_earlier: 0,

@@ -1,10 +1,10 @@
 //! `tactics`: makes proven positions from games, and scores players on them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use riftmesh_base::{NetShape, Seed};
@@ -29,46 +29,43 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 pub enum TacticsCommand {
     /// Play games, and print their positions with a win in one turn, a defence against one, or a win in two
     #[command(after_help = "Example:\n  riftmesh tactics make hex8_2p > hex8.txt")]
-    Make {
-        /// Board and players, such as `hex8_2p`
-        configuration: Configuration,
-        /// Players, who take the seats in turn (see `riftmesh match --help`)
-        #[arg(default_values = ["builtin", "wall-builder", "two-turn"])]
-        players: Vec<PlayerArg>,
-        /// Games to play. Each gives at most one position of a kind
-        #[arg(long, default_value_t = 40)]
-        games: u64,
-        /// Random seed; the same seed gives the same positions
-        #[arg(long, default_value_t = 1)]
-        seed: u64,
-    },
+    Make(MakeArgs),
     /// Count the positions of a file that each player solves
     #[command(after_help = "Example:\n  riftmesh tactics score hex8.txt builtin@64 runs/net@64")]
-    Score {
-        /// File from `riftmesh tactics make`, or `-` for standard input
-        file: PathBuf,
-        /// Players to score (see `riftmesh match --help`)
-        #[arg(required = true)]
-        players: Vec<PlayerArg>,
-        /// Print the result as JSON
-        #[arg(long)]
-        json: bool,
-    },
+    Score(ScoreArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct MakeArgs {
+    /// Board and players, such as `hex8_2p`
+    configuration: Configuration,
+    /// Players, who take the seats in turn (see `riftmesh match --help`)
+    #[arg(default_values = ["builtin", "wall-builder", "two-turn"])]
+    players: Vec<PlayerArg>,
+    /// Games to play. Each gives at most one position of a kind
+    #[arg(long, default_value_t = 40)]
+    games: u64,
+    /// Random seed; the same seed gives the same positions
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
+
+#[derive(Debug, Args)]
+pub struct ScoreArgs {
+    /// File from `riftmesh tactics make`, or `-` for standard input
+    file: PathBuf,
+    /// Players to score (see `riftmesh match --help`)
+    #[arg(required = true)]
+    players: Vec<PlayerArg>,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
 }
 
 pub fn run(command: &TacticsCommand) -> anyhow::Result<Exit> {
     match command {
-        TacticsCommand::Make {
-            configuration,
-            players,
-            games,
-            seed,
-        } => make(*configuration, players, *games, Seed(*seed)),
-        TacticsCommand::Score {
-            file,
-            players,
-            json,
-        } => score(file, players, *json),
+        TacticsCommand::Make(args) => make(args),
+        TacticsCommand::Score(args) => score(args),
     }?;
     Ok(Exit::Ok)
 }
@@ -78,13 +75,12 @@ fn start(player: &PlayerArg, configuration: Configuration) -> anyhow::Result<Opp
     Opponent::new(player, configuration, shape, device, Seed(1))
 }
 
-fn make(
-    configuration: Configuration,
-    players: &[PlayerArg],
-    games: u64,
-    seed: Seed,
-) -> anyhow::Result<()> {
-    let players = players.iter().map(|player| start(player, configuration));
+fn make(args: &MakeArgs) -> anyhow::Result<()> {
+    let (configuration, games, seed) = (args.configuration, args.games, Seed(args.seed));
+    let players = args
+        .players
+        .iter()
+        .map(|player| start(player, configuration));
     let mut players = players.collect::<anyhow::Result<Vec<_>>>()?;
     let (bar, mut printed) = (progress_bar(games, "games")?, BTreeSet::new());
     for game in bar.wrap_iter(0..games).take_while(|_| output::is_open()) {
@@ -125,7 +121,8 @@ fn parse_line(line: &str) -> anyhow::Result<(TurnGoal, Position)> {
     Ok((goal, position))
 }
 
-fn score(file: &Path, players: &[PlayerArg], is_json: bool) -> anyhow::Result<()> {
+fn score(args: &ScoreArgs) -> anyhow::Result<()> {
+    let file = &args.file;
     let place = |number: usize| format!("{}, line {number}", file.display());
     let mut tests: BTreeMap<Configuration, Vec<_>> = BTreeMap::new();
     let text = read_text(file, FILE_BYTES_MAX)?;
@@ -139,7 +136,7 @@ fn score(file: &Path, players: &[PlayerArg], is_json: bool) -> anyhow::Result<()
     ensure!(!tests.is_empty(), "{} has no positions", file.display());
     let (mut rows, mut answers) = (Vec::new(), Vec::new());
     for (&configuration, tests) in &tests {
-        for name in players {
+        for name in &args.players {
             let mut player = start(name, configuration)?;
             let mut row = vec![configuration.to_string(), name.to_string()];
             for goal in TurnGoal::ALL {
@@ -165,7 +162,7 @@ fn score(file: &Path, players: &[PlayerArg], is_json: bool) -> anyhow::Result<()
             rows.push(row);
         }
     }
-    if is_json {
+    if args.json {
         return output::json(&answers);
     }
     let header = ["CONFIGURATION", "PLAYER", "WIN", "DEFEND", "WIN IN TWO"];

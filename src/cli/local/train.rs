@@ -123,11 +123,10 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
         None => first_configuration(&files)?,
     };
     let mut runner = LocalRunner::new(&args.local, &configuration)?;
-    let tuning = TrainTuning {
+    runner.tuning = TrainTuning {
         rate: args.rate,
         window_rows: args.window,
     };
-    runner.tune(tuning);
     let parent = args.parent.as_ref().map(|path| runner.add_model(path));
     let parent = parent.transpose()?;
     let before = args.parent.as_ref().map(|path| runner.manifest(path));
@@ -183,7 +182,7 @@ impl Training<'_> {
     fn run(&self, runner: &LocalRunner<'_>, job: JobId, order: Payload) -> anyhow::Result<Trained> {
         let args = self.args;
         let mut journal = Journal::open(&args.out)?;
-        let configuration = runner.configuration().to_string();
+        let configuration = runner.configuration.to_string();
         let run = order.job_seed(job);
         let bar = Bar::new("steps", args.steps, 1)?;
         let mut failure = None;
@@ -220,7 +219,7 @@ impl Training<'_> {
         };
         let trained = self.made(read_manifest(&file)?);
         Ok(Trained {
-            device: Some(runner.device()),
+            device: Some(runner.device),
             gate: Some(gate),
             steps_earlier: earlier,
             seconds,
@@ -276,12 +275,9 @@ impl Trained {
         if as_json {
             return json(self);
         }
-        let speed = self.device.map_or_else(String::new, |device| {
-            format!(
-                " in {:.1} s ({:.0} rows/s) on {device}",
-                self.seconds, self.rows_per_second
-            )
-        });
+        let (seconds, rate) = (self.seconds, self.rows_per_second);
+        let speed = |device| format!(" in {seconds:.1} s ({rate:.0} rows/s) on {device}");
+        let speed = self.device.map_or_default(speed);
         print_line(&format!(
             "{}{} steps{speed}, {} in all; {} of {}",
             if self.stopped { "stopped after " } else { "" },

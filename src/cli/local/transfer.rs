@@ -61,12 +61,8 @@ pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
     let child = transfer(&parent, configuration, &name_and_version())?;
     check_free(&args.out, args.replace)?;
     make_folder(&args.out)?;
-    write_network(
-        &args.out,
-        &child.weights_bytes(),
-        &child.manifest_bytes(),
-        Replace::AnyFile,
-    )?;
+    let (weights, manifest) = (child.weights_bytes(), child.manifest_bytes());
+    write_network(&args.out, &weights, &manifest, Replace::AnyFile)?;
     let done = Transferred {
         from: parent.manifest.configuration,
         to: args.configuration.clone(),

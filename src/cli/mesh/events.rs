@@ -2,6 +2,7 @@
 
 use std::io::BufRead;
 
+use clap::Args;
 use riftmesh_api::answers::MeshLine;
 use riftmesh_api::client::ApiClient;
 
@@ -12,19 +13,29 @@ use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, print_line};
 
-pub fn run(
+#[derive(Debug, Args)]
+pub struct EventsArgs {
+    /// Keep printing new events until Ctrl-C
+    #[arg(long)]
     follow: bool,
-    node: Option<&str>,
+    /// Only events about the node with this name or id prefix
+    #[arg(long)]
+    node: Option<String>,
+    /// Exit after this many lines
+    #[arg(long)]
     count: Option<u64>,
-    ask: &AskArgs,
-) -> anyhow::Result<Exit> {
-    let client = ask.client();
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+pub fn run(args: &EventsArgs) -> anyhow::Result<Exit> {
+    let (ask, follow, client) = (&args.ask, args.follow, args.ask.client());
     // Filter by id, because a node's first events are recorded before its name is known.
-    let id = node.map(|wanted| resolve_id(&client, wanted));
+    let id = args.node.as_ref().map(|wanted| resolve_id(&client, wanted));
     let path = format!("/v1/mesh/events?follow={follow}");
     let lines = client.stream(&path)?;
     exit_when_stdout_closes()?;
-    let mut left = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
+    let mut left = args.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
     for text in lines.lines() {
         let text = text?;
         let line: MeshLine = serde_json::from_str(&text)?;

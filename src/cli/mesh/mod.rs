@@ -33,19 +33,7 @@ Examples:
   riftmesh mesh events --follow --node gpu-1 --json
 Each node reports its own observations since it started. A `gap` line marks missed events.
 Exit codes: 0 shown, or the count was reached, 1 the node ended the stream, 3 no node answered")]
-    Events {
-        /// Keep printing new events until Ctrl-C
-        #[arg(long)]
-        follow: bool,
-        /// Only events about the node with this name or id prefix
-        #[arg(long)]
-        node: Option<String>,
-        /// Exit after this many lines
-        #[arg(long)]
-        count: Option<u64>,
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    Events(events::EventsArgs),
     /// Show how long it takes to detect a failed node and requeue its jobs
     #[command(after_help = "\
 Example:
@@ -80,12 +68,7 @@ Exit codes: 0 a member was notified, 1 none was, the node is still running, or n
 pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
     match command {
         MeshCommand::Ping(args) => ping::run(args),
-        MeshCommand::Events {
-            follow,
-            node,
-            count,
-            ask,
-        } => events::run(*follow, node.as_deref(), *count, ask),
+        MeshCommand::Events(args) => events::run(args),
         MeshCommand::Timing(ask) => {
             print_of_node(ask, &ask.client().get("/v1/mesh/timing")?, print_timing)
         }

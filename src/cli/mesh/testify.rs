@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
-use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::node::config_file;
@@ -26,32 +25,20 @@ pub struct TestifyArgs {
     json: bool,
 }
 
-#[derive(Debug, Serialize)]
-struct Notified {
-    heard: usize,
-}
-
-impl TestifyArgs {
-    fn supervision(&self) -> anyhow::Result<SupervisedNode> {
-        let config = self.config.as_deref().map(config_file::node).transpose()?;
-        let known = config.map(|config| {
-            let seeds = config.seeds.look_up_now();
-            (config.dir, config.credential, seeds)
-        });
-        let (dir, credential, seeds) =
-            known.unwrap_or_else(|| ("riftmesh-node".into(), None, Vec::new()));
-        Ok(SupervisedNode {
-            dir: self.dir.clone().unwrap_or(dir),
-            credential: self.credential.clone().or(credential),
-            seeds,
-        })
-    }
-}
-
 pub fn run(args: &TestifyArgs) -> anyhow::Result<Exit> {
-    let heard = args.supervision()?.testify()?;
+    let config = args.config.as_deref().map(config_file::node).transpose()?;
+    let (dir, credential, seeds) = match config {
+        Some(config) => (config.dir, config.credential, config.seeds.look_up_now()),
+        None => ("riftmesh-node".into(), None, Vec::new()),
+    };
+    let node = SupervisedNode {
+        dir: args.dir.clone().unwrap_or(dir),
+        credential: args.credential.clone().or(credential),
+        seeds,
+    };
+    let heard = node.testify()?;
     match heard {
-        heard if args.json => json(&Notified { heard })?,
+        heard if args.json => json(&serde_json::json!({"heard": heard}))?,
         0 => eprint_line(
             "no member could be notified; the others will detect the failure themselves",
         ),

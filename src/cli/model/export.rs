@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
-use riftmesh_api::answers::{Envelope, ModelAnswer};
-use riftmesh_api::client::{ApiClient, AskError};
+use riftmesh_api::answers::ModelAnswer;
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, unpack};
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::Checkpoint;
@@ -60,9 +59,12 @@ pub fn run(args: &ExportArgs) -> anyhow::Result<Exit> {
     if is_onnx && wanted.contains('/') {
         return write_onnx(&ModelFiles::find(&args.model, None)?.read()?, args);
     }
-    let (found, parcel) = fetch(&ask.client(), wanted)?;
-    let (manifest, weights) = unpack(&parcel).map_err(anyhow::Error::msg)?;
+    let client = ask.client();
+    let found = client.get::<ModelAnswer>(&model_path(wanted))?;
     let record = &found.answer.entry.record;
+    let path = format!("/v1/models/{}/parcel", record.hash);
+    let parcel = client.download(&path, BUNDLE_BYTES_MAX as u64)?;
+    let (manifest, weights) = unpack(&parcel).map_err(anyhow::Error::msg)?;
     for (file, expected) in [(manifest, record.manifest), (weights, record.hash)] {
         let came = BlobHash::of(file);
         ensure!(
@@ -97,11 +99,4 @@ fn write_onnx(model: &Checkpoint, args: &ExportArgs) -> anyhow::Result<Exit> {
     let line = format!("{} of {configuration} is in {file}", hash.short());
     let written = serde_json::json!({"model": hash, "configuration": configuration, "file": file});
     print_done(&args.ask, &written, &line)
-}
-
-fn fetch(client: &ApiClient, wanted: &str) -> Result<(Envelope<ModelAnswer>, Vec<u8>), AskError> {
-    let found: Envelope<ModelAnswer> = client.get(&model_path(wanted))?;
-    let path = format!("/v1/models/{}/parcel", found.answer.entry.record.hash);
-    let parcel = client.download(&path, BUNDLE_BYTES_MAX as u64)?;
-    Ok((found, parcel))
 }

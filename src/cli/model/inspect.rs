@@ -1,16 +1,28 @@
 //! `model inspect`: describes the files of a model.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use clap::Args;
 use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
 use riftmesh_learning::net::compatibility::check_compatible;
-use riftmesh_rules::Configuration;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
 use crate::output::{Table, print_answer, print_line, shown_or};
+
+#[derive(Debug, Args)]
+pub struct InspectArgs {
+    /// The model's folder or manifest
+    path: PathBuf,
+    /// Weights file [default: next to the manifest]
+    #[arg(long, value_name = "FILE")]
+    weights: Option<PathBuf>,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
 
 #[derive(Debug, Serialize)]
 struct TensorLine {
@@ -34,28 +46,25 @@ struct Inspection {
 }
 
 /// Validates and describes a model. Fails if a file is damaged or this build cannot use the model.
-pub fn run(path: &Path, weights: Option<&Path>, as_json: bool) -> anyhow::Result<Exit> {
-    let files = ModelFiles::find(path, weights)?;
+pub fn run(args: &InspectArgs) -> anyhow::Result<Exit> {
+    let files = ModelFiles::find(&args.path, args.weights.as_deref())?;
     let checkpoint = files.read()?;
+    let fit = || {
+        anyhow::Ok(check_compatible(
+            &checkpoint,
+            (&checkpoint.manifest.configuration).try_into()?,
+        )?)
+    };
     let found = Inspection {
         parameters: checkpoint.parameters(),
-        unfit: unfit(&checkpoint),
+        unfit: fit().err().map(|error| error.to_string()),
         tensors: tensors(&checkpoint),
         manifest_file: files.manifest,
         weights_file: files.weights,
         manifest: checkpoint.manifest,
     };
-    print_answer(as_json, &found, || found.print())?;
+    print_answer(args.json, &found, || found.print())?;
     Ok(Exit::of(found.unfit.is_none()))
-}
-
-fn unfit(checkpoint: &Checkpoint) -> Option<String> {
-    match Configuration::try_from(&checkpoint.manifest.configuration) {
-        Ok(configuration) => check_compatible(checkpoint, configuration)
-            .err()
-            .map(|error| error.to_string()),
-        Err(error) => Some(error.to_string()),
-    }
 }
 
 fn tensors(checkpoint: &Checkpoint) -> Vec<TensorLine> {

@@ -8,7 +8,7 @@ mod show;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use riftmesh_api::answers::ModelEnteredAnswer;
 use riftmesh_api::model_bundle::pack;
 use riftmesh_base::ConfigurationName;
@@ -42,23 +42,13 @@ Examples:
   riftmesh model show 7
   riftmesh model show champion:hex8_2p --json
 Exit codes: 0 shown, 1 there is no such model, 3 no node answered")]
-    Show {
-        /// Hash prefix, model number, `champion` or `latest`; `champion:hex8_2p` names the configuration
-        model: String,
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    Show(NamedModel),
     /// List a model and the ancestors it was trained from
     #[command(after_help = "\
 Example:
   riftmesh model lineage 7
 Exit codes: 0 shown, 1 there is no such model, 3 no node answered")]
-    Lineage {
-        /// Hash prefix, model number, `champion` or `latest`; `champion:hex8_2p` names the configuration
-        model: String,
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    Lineage(NamedModel),
     /// Upload a network trained outside the cluster; it becomes a candidate and is evaluated in matches
     #[command(after_help = "\
 Examples:
@@ -122,38 +112,33 @@ Examples:
   riftmesh model inspect runs/net
   riftmesh model inspect runs/net --json
 Exit codes: 0 all is well, 1 something is wrong with the files")]
-    Inspect {
-        /// The model's folder or manifest
-        path: PathBuf,
-        /// Weights file [default: next to the manifest]
-        #[arg(long, value_name = "FILE")]
-        weights: Option<PathBuf>,
-        /// Print the result as JSON
-        #[arg(long)]
-        json: bool,
-    },
+    Inspect(inspect::InspectArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct NamedModel {
+    /// Hash prefix, model number, `champion` or `latest`; `champion:hex8_2p` names the configuration
+    model: String,
+    #[command(flatten)]
+    ask: AskArgs,
 }
 
 pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
     match command {
         ModelCommand::List { configuration, ask } => show::list(configuration.as_ref(), ask),
-        ModelCommand::Show { model, ask } => show::run(model, ask),
-        ModelCommand::Lineage { model, ask } => show::lineage(model, ask),
+        ModelCommand::Show(args) => show::run(&args.model, &args.ask),
+        ModelCommand::Lineage(args) => show::lineage(&args.model, &args.ask),
         ModelCommand::Import { path, weights, ask } => import(ask, path, weights.as_deref()),
         ModelCommand::Export(args) => export::run(args),
         ModelCommand::Promote { model, ask } => decide::promote(model, ask),
         ModelCommand::Reject { model, reason, ask } => decide::reject(model, reason, ask),
-        ModelCommand::Inspect {
-            path,
-            weights,
-            json,
-        } => inspect::run(path, weights.as_deref(), *json),
+        ModelCommand::Inspect(args) => inspect::run(args),
         ModelCommand::Rollback { model, reason, ask } => decide::rollback(model, reason, ask),
     }
 }
 
 /// Returns the route of the model that the command line names.
-fn model_path(wanted: &str) -> String {
+pub(super) fn model_path(wanted: &str) -> String {
     format!("/v1/models/{}", percent_encode(wanted))
 }
 
@@ -164,19 +149,15 @@ fn import(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result<
     let weights = std::fs::read(&files.weights)
         .with_context(|| format!("cannot read {}", files.weights.display()))?;
     let parcel = pack(&read_manifest_bytes(&files.manifest)?, &weights);
-    let envelope = ask
-        .client()
-        .upload::<ModelEnteredAnswer>("/v1/models", &parcel)?;
-    print_done(ask, &envelope, &format_result(&envelope.answer))
-}
-
-fn format_result(entered: &ModelEnteredAnswer) -> String {
+    let envelope = ask.client().upload("/v1/models", &parcel)?;
+    let entered: &ModelEnteredAnswer = &envelope.answer;
     let (model, configuration) = (entered.model.short(), &entered.configuration);
-    if entered.is_new {
+    let line = if entered.is_new {
         format!(
             "{model} is a candidate for {configuration}: matches decide. `riftmesh model show {model}` shows its results"
         )
     } else {
         format!("the cluster knows {model} already: `riftmesh model show {model}`")
-    }
+    };
+    print_done(ask, &envelope, &line)
 }

@@ -8,7 +8,7 @@ use riftmesh_statemachine::models::ModelState;
 use super::model_path;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::query::{AskArgs, ask_and_print, print_envelope};
+use crate::cli::common::query::{AskArgs, ask_and_list, ask_and_print, print_envelope};
 use crate::output::{Table, joined, print_text, score_text, shown_or};
 
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -23,38 +23,31 @@ fn print_model(model: &ModelAnswer) {
         (None, Some(hash)) => hash.to_string(),
         (None, None) => "the untrained network".to_owned(),
     };
-    let parent = shown_or(entry.record.parent, "none");
-    print_text(
-        format!(
-            "#{} {} of {}: {word}{}{reason}",
-            entry.number,
-            entry.record.hash,
-            model.configuration,
-            if reason.is_empty() { "" } else { ", " }
-        )
-        .trim_end(),
+    let (record, evidence) = (&entry.record, &entry.evidence);
+    let comma = if reason.is_empty() { "" } else { ", " };
+    let (number, hash, configuration) = (entry.number, record.hash, &model.configuration);
+    print_text(format!("#{number} {hash} of {configuration}: {word}{comma}{reason}").trim_end());
+    let say = |name: &str, value: &str| print_text(&format!("  {name:<10}{value}"));
+    say(
+        "shape",
+        &format!("{}, {} bytes", record.shape, record.bytes),
     );
-    print_text(&format!(
-        "  shape     {}, {} bytes",
-        entry.record.shape, entry.record.bytes
-    ));
-    print_text(&format!("  parent    {parent}"));
-    let registered = format_date(model.registered_date.as_deref(), entry.registered);
-    print_text(&format!("  entered   {registered}"));
-    let changed = format_date(model.changed_date.as_deref(), entry.changed);
-    print_text(&format!("  changed   {changed}"));
-    print_text(&format!(
-        "  trained   {} steps, {} training rows available",
-        entry.record.steps, entry.record.rows
-    ));
-    let evidence = &entry.evidence;
+    say("parent", &shown_or(record.parent, "none"));
+    let date = |date: &Option<String>, at| format_date(date.as_deref(), at);
+    say("entered", &date(&model.registered_date, entry.registered));
+    say("changed", &date(&model.changed_date, entry.changed));
+    let (steps, rows) = (record.steps, record.rows);
+    say(
+        "trained",
+        &format!("{steps} steps, {rows} training rows available"),
+    );
     let score = MatchScore::new(evidence.wins, evidence.losses, &evidence.openings.0);
     if score.games() > 0 {
         let score = score_text(&score, 0.5);
-        print_text(&format!("  evidence  against {opponent}: {score}"));
+        say("evidence", &format!("against {opponent}: {score}"));
     }
-    print_text(&format!("  manifest  {}", entry.record.manifest));
-    print_text(&format!("  holders   {}", joined(&entry.holders, ", ")));
+    say("manifest", &record.manifest.to_string());
+    say("holders", &joined(&entry.holders, ", "));
 }
 
 pub fn list(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -97,5 +90,5 @@ pub fn state(model: &ModelAnswer) -> (&'static str, &str) {
 
 pub fn lineage(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     let path = format!("{}/lineage", model_path(model));
-    ask_and_print(ask, &path, |models: &Vec<_>| print_models(models))
+    ask_and_list(ask, &path, print_models)
 }

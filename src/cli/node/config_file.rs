@@ -15,7 +15,7 @@ use riftmesh_node::runtime::config::NodeConfig;
 use riftmesh_tasks::settings::{TaskOffers, TaskSettings};
 use riftmesh_userio::spelling::nearest;
 use riftmesh_userio::text::read_text;
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeArray, DeTable, DeValue};
 
 use super::NodeCommand;
 use super::run::RunArgs;
@@ -40,14 +40,12 @@ pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsStr
         return Ok(typed);
     }
     // Errors in the command line are left for the final parse to report.
-    let Ok(matches) = root.try_get_matches_from(&typed) else {
-        return Ok(typed);
-    };
-    let node = matches.subcommand_matches("node");
-    let Some(run) = node.and_then(|node| node.subcommand_matches("run")) else {
-        return Ok(typed);
-    };
-    let Some(path) = run.get_one::<PathBuf>(CONFIG) else {
+    let matches = root.try_get_matches_from(&typed).ok();
+    let node = matches
+        .as_ref()
+        .and_then(|root| root.subcommand_matches("node"));
+    let run = node.and_then(|node| node.subcommand_matches("run"));
+    let Some((run, path)) = run.and_then(|run| Some((run, run.get_one::<PathBuf>(CONFIG)?))) else {
         return Ok(typed);
     };
     let text = read_text(path, FILE_BYTES_MAX).context("--config")?;
@@ -56,11 +54,7 @@ pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsStr
         path.is_file() || !has_tasks,
         "--config: tasks must be in a regular file"
     );
-    let from_file = Options::new().read(&text, run);
-    let from_file = from_file.map_err(|mistake| {
-        let (path, line) = (path.display(), mistake.line);
-        anyhow::anyhow!("{path}, line {line}: {}", mistake.reason)
-    })?;
+    let from_file = Options::new().read(path, &text, run)?;
     Ok(typed.into_iter().chain(from_file).collect())
 }
 
@@ -86,30 +80,16 @@ pub fn tasks(path: &Path) -> anyhow::Result<TaskOffers> {
         return Ok(TaskOffers::default());
     }
     let text = read_text(path, FILE_BYTES_MAX).context("--config")?;
-    let tables: Tables = toml::from_str(&text).map_err(|error| {
-        let mistake = FileError::at(&text, error.span(), error.message().to_owned());
-        anyhow::anyhow!(
-            "{}, line {}: {}",
-            path.display(),
-            mistake.line,
-            mistake.reason
-        )
-    })?;
+    let tables: Tables = toml::from_str(&text)
+        .map_err(|error| error_at(path, &text, error.span(), error.message()))?;
     TaskOffers::new(tables.task, path).map_err(|why| anyhow::anyhow!("{}: {why}", path.display()))
 }
 
-#[derive(Debug, PartialEq, Eq)]
-struct FileError {
-    line: usize,
-    reason: String,
-}
-
-impl FileError {
-    fn at(text: &str, span: Option<Range<usize>>, reason: String) -> Self {
-        let before = span.and_then(|span| text.get(..span.start));
-        let line = 1 + before.unwrap_or_default().matches('\n').count();
-        Self { line, reason }
-    }
+/// Returns an error that names the line of the file in which `span` starts.
+fn error_at(path: &Path, text: &str, span: Option<Range<usize>>, reason: &str) -> anyhow::Error {
+    let before = span.and_then(|span| text.get(..span.start));
+    let line = 1 + before.unwrap_or_default().matches('\n').count();
+    anyhow::anyhow!("{}, line {line}: {reason}", path.display())
 }
 
 struct Options(Command);
@@ -122,66 +102,49 @@ impl Options {
     }
 
     /// Converts the file to arguments. Options already in `typed` are validated but omitted.
-    fn read(&self, text: &str, typed: &ArgMatches) -> Result<Vec<OsString>, FileError> {
-        let table = DeTable::parse(text).map_err(|error| {
-            let reason = format!("invalid TOML: {}", error.message());
-            FileError::at(text, error.span(), reason)
-        })?;
+    fn read(&self, path: &Path, text: &str, typed: &ArgMatches) -> anyhow::Result<Vec<OsString>> {
+        let fail = |span, reason: String| error_at(path, text, span, &reason);
+        let table = DeTable::parse(text)
+            .map_err(|error| fail(error.span(), format!("invalid TOML: {}", error.message())))?;
         let mut entries: Vec<_> = table.get_ref().iter().collect();
         entries.retain(|(key, _)| key.get_ref() != TASKS);
         entries.sort_by_key(|(key, _)| key.span().start);
         let mut options = Vec::new();
         for (key, value) in entries {
             let words = self.option(key.get_ref(), value.get_ref());
-            let (option, words) =
-                words.map_err(|reason| FileError::at(text, Some(key.span()), reason))?;
+            let (option, words) = words.map_err(|reason| fail(Some(key.span()), reason))?;
             let source = typed.value_source(option.get_id().as_str());
             if source.is_none_or(|source| source == ValueSource::DefaultValue) {
                 options.extend(words);
             }
         }
-        Ok(options.into_iter().map(OsString::from).collect())
+        Ok(options)
     }
 
-    fn option(&self, key: &str, value: &DeValue<'_>) -> Result<(&Arg, Vec<String>), String> {
-        let names = |option: &&Arg| {
-            option
-                .get_long_and_visible_aliases()
-                .unwrap_or_default()
-                .contains(&key)
+    fn option(&self, key: &str, value: &DeValue<'_>) -> Result<(&Arg, Vec<OsString>), String> {
+        let has_key = |option: &&Arg| {
+            (option.get_long_and_visible_aliases()).is_some_and(|names| names.contains(&key))
         };
-        let option = self.known().find(names);
+        let option = self.known().find(has_key);
         let option = option.ok_or_else(|| self.unknown(key))?;
-        let words = self.tidy(words(option, key, value)?);
         // Parse the option alone, so that an error can be attributed to its line.
-        let alone = [self.0.get_name(), "--config=-"].map(str::to_owned);
-        let tried = alone.into_iter().chain(words.iter().cloned());
-        match self.0.clone().try_get_matches_from(tried) {
+        let start = [self.0.get_name(), "--config=-"].map(OsString::from);
+        let mut alone =
+            normalize_lists(&self.0, [&start[..], &words(option, key, value)?].concat());
+        match self.0.clone().try_get_matches_from(&alone) {
             Err(error) if is_about_the_value(&error) => Err(format!(
                 "{}; {key}: {}",
                 first_part(&error.to_string()),
                 help(option)
             )),
-            _ => Ok((option, words)),
+            _ => Ok((option, alone.split_off(start.len()))),
         }
     }
 
-    fn tidy(&self, words: Vec<String>) -> Vec<String> {
-        let program = [OsString::from(self.0.get_name())].into_iter();
-        let typed = program.chain(words.into_iter().map(OsString::from));
-        let tidy = normalize_lists(&self.0, typed.collect())
-            .into_iter()
-            .skip(1);
-        // The conversion cannot fail, because the words were strings.
-        tidy.filter_map(|word| word.into_string().ok()).collect()
-    }
-
     fn known(&self) -> impl Iterator<Item = &Arg> {
-        let visible = self
-            .0
-            .get_arguments()
-            .filter(|option| !option.is_hide_set());
-        visible.filter(|option| ![CONFIG, "check"].contains(&option.get_id().as_str()))
+        let is_key = |option: &&Arg| ![CONFIG, "check"].contains(&option.get_id().as_str());
+        let options = self.0.get_arguments();
+        options.filter(|it| !it.is_hide_set()).filter(is_key)
     }
 
     fn unknown(&self, key: &str) -> String {
@@ -192,29 +155,20 @@ impl Options {
     }
 }
 
-fn words(option: &Arg, key: &str, value: &DeValue<'_>) -> Result<Vec<String>, String> {
-    let one = |value: &DeValue<'_>| {
-        let text = scalar(value);
-        text.map(|text| format!("--{key}={text}"))
-    };
-    let (words, expected) = match (option.get_action(), value) {
-        (ArgAction::SetTrue, value) => {
-            let flag = |is_set: bool| Vec::from_iter(is_set.then(|| format!("--{key}")));
-            let words = value.as_bool().map(flag);
-            (words, "true or false")
+fn words(option: &Arg, key: &str, value: &DeValue<'_>) -> Result<Vec<OsString>, String> {
+    let one = |value: &DeValue<'_>| Some(OsString::from(format!("--{key}={}", scalar(value)?)));
+    let single = one(value).map(|word| vec![word]);
+    let (words, expected) = match option.get_action() {
+        ArgAction::SetTrue => {
+            let flag = |is_set: bool| Vec::from_iter(is_set.then(|| format!("--{key}").into()));
+            (value.as_bool().map(flag), "true or false")
         }
-        (ArgAction::Append, DeValue::Array(items)) => {
-            let words = items.iter().map(|item| one(item.get_ref())).collect();
+        ArgAction::Append => {
+            let all = |items: &DeArray<'_>| items.iter().map(|item| one(item.get_ref())).collect();
+            let words = value.as_array().map_or(single, all);
             (words, "a list of texts, or one text")
         }
-        (ArgAction::Append, value) => (
-            one(value).map(|word| vec![word]),
-            "a list of texts, or one text",
-        ),
-        (_, value) => (
-            one(value).map(|word| vec![word]),
-            "one text or whole number",
-        ),
+        _ => (single, "one text or whole number"),
     };
     words.ok_or_else(|| {
         let found = value.type_str();

@@ -3,17 +3,16 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use riftmesh_api::answers::{Envelope, MemberAnswer, RaftAnswer};
-use riftmesh_api::client::AskError;
-use riftmesh_api::orders::{Order, OrderAnswer};
+use riftmesh_api::answers::RaftAnswer;
+use riftmesh_api::orders::Order;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{Millis, Role};
 
 use super::target::{NamedNode, target, wait_until_idle};
 use crate::cli::Exit;
-use crate::cli::common::nodes::{fetch_members, is_running, require_listed, resolve};
+use crate::cli::common::nodes::{fetch_members, find_member, is_running, resolve};
 use crate::cli::common::order::send_order;
-use crate::cli::common::query::{AskArgs, print_done};
+use crate::cli::common::query::print_done;
 use crate::cli::data::lose_last_copies;
 use crate::output::{eprint_line, json, print_line};
 
@@ -107,26 +106,22 @@ pub struct RetireArgs {
     lose_files: bool,
 }
 
+/// Drains, revokes and removes the node. Each step is safe to repeat.
 pub fn retire(args: &RetireArgs) -> anyhow::Result<Exit> {
-    let Some(envelope) = retire_node(args)? else {
-        eprint_line(
-            "it still holds jobs, or files without a copy; run the same command again to resume, or add --lose-files",
-        );
-        return Ok(Exit::Failed);
-    };
-    let line = format!("{} is retired", args.target.node);
-    print_done(&args.target.ask, &envelope, &line)
-}
-
-/// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node is not idle yet.
-fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError> {
     let ask = &args.target.ask;
-    let found = resolve(&args.target.node, &fetch_members(ask)?)?;
-    found.check_unambiguous().map_err(AskError::Refused)?;
-    let member = require_listed(&args.target.node, found)?;
+    let members = fetch_members(ask)?;
+    let found = resolve(&args.target.node, &members)?;
+    found.check_unambiguous().map_err(anyhow::Error::msg)?;
+    let member = find_member(&args.target.node, &members)?;
     let node = member.node;
     if member.role == Some(Role::Voter) {
-        check_not_raft_member(ask, &member)?;
+        // Removing a member of Raft from the roster is not enough.
+        let raft: RaftAnswer = ask.client().get("/v1/raft")?.answer;
+        let name = &member.name;
+        anyhow::ensure!(
+            raft.status.members.iter().all(|known| known.node != node),
+            "{name} is a Raft member; run `riftmesh raft remove-voter {name}` first"
+        );
     }
     // Keep an existing drain deadline if it is earlier.
     let within = Millis::from(args.within);
@@ -137,7 +132,10 @@ fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskEr
     let end = Instant::now() + args.within + args.wait;
     let progress = wait_until_idle(ask, node, end)?;
     if progress.member.jobs > 0 || !(progress.is_settled() || args.lose_files) {
-        return Ok(None);
+        eprint_line(
+            "it still holds jobs, or files without a copy; run the same command again to resume, or add --lose-files",
+        );
+        return Ok(Exit::Failed);
     }
     if let Some(warning) = progress.warning().filter(|_| !args.lose_files) {
         let cure = if is_running(&progress.member) {
@@ -145,9 +143,9 @@ fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskEr
         } else {
             "start it, so that stores can copy them"
         };
-        return Err(AskError::Refused(format!(
+        anyhow::bail!(
             "{warning}; {cure}, or add --lose-files. `riftmesh data risk --without {node}` lists them"
-        )));
+        );
     }
     if member.role != Some(Role::Voter) {
         let reason = args.reason.clone();
@@ -156,18 +154,6 @@ fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskEr
     if args.lose_files {
         lose_last_copies(ask, node)?;
     }
-    send_order(ask, Order::ForgetNode(node)).map(Some)
-}
-
-/// Refuses a node that is still a Raft member, because removing it from the roster is not enough.
-fn check_not_raft_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError> {
-    let raft: RaftAnswer = ask.client().get("/v1/raft")?.answer;
-    let members = &raft.status.members;
-    if members.iter().any(|known| known.node == member.node) {
-        let name = &member.name;
-        return Err(AskError::Refused(format!(
-            "{name} is a Raft member; run `riftmesh raft remove-voter {name}` first"
-        )));
-    }
-    Ok(())
+    let envelope = send_order(ask, Order::ForgetNode(node))?;
+    print_done(ask, &envelope, &format!("{} is retired", args.target.node))
 }

@@ -39,6 +39,8 @@ use crate::cli::common::secret::{SecretOrFile, SecretParser};
 use crate::cli::common::values::{RoleArg, check_job_folder};
 use crate::cli::job::KindArg;
 use crate::cli::token::{Invitation, invite};
+use crate::interrupt::in_background;
+use crate::output::shown_or;
 
 pub const RUN_EXAMPLES: &str = "\
 A cluster, with one line on each machine:
@@ -192,12 +194,6 @@ pub struct RunArgs {
 }
 
 impl RunArgs {
-    fn no_seeds(&self) -> String {
-        let file = self.config.as_ref().map(|file| file.display().to_string());
-        let file = file.unwrap_or_else(|| "a file that --config names".to_owned());
-        format!("no seed nodes: give --seeds, or `seeds = [\"10.0.0.1:7700\"]` in {file}")
-    }
-
     fn found_alone(&mut self) {
         let own = SocketAddr::from((Ipv4Addr::LOCALHOST, self.http.port()));
         self.listen.get_or_insert(HostAddress::Ip(own));
@@ -230,9 +226,11 @@ impl RunArgs {
                 self.seeds.push(seed.clone());
             }
         }
+        let file = self.config.as_deref().map(Path::display);
         anyhow::ensure!(
             !self.seeds.is_empty() || self.found.is_some(),
-            self.no_seeds()
+            "no seed nodes: give --seeds, or `seeds = [\"10.0.0.1:7700\"]` in {}",
+            shown_or(file, "a file that --config names")
         );
         let role = self.role(join.as_ref())?;
         let name = match self.name {
@@ -328,46 +326,29 @@ pub fn cores() -> u16 {
     cores.min(SLOTS_MAX.into()) as u16
 }
 
-/// Returns the tasks of the configuration file, if the node may run them.
-fn offered_tasks(
-    file: &Path,
-    config: &NodeConfig,
-    is_allowed_on_voter: bool,
-) -> anyhow::Result<TaskOffers> {
-    let tasks = super::config_file::tasks(file)?;
-    anyhow::ensure!(
-        tasks.is_empty() || config.role == Role::Worker || is_allowed_on_voter,
-        "a voter runs no tasks, because its keys control the cluster; offer them on a worker, or add --tasks-on-voter"
-    );
-    anyhow::ensure!(
-        tasks.is_empty() || config.slots > 0,
-        "the node offers tasks, but has no slots; give --slots"
-    );
-    Ok(tasks)
-}
-
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let (lifeline, only_checks, is_alone) = (args.lifeline || args.trial, args.check, args.alone);
     let has_default_slots = args.slots.is_none();
     let (file, tasks_on_voter) = (args.config.clone(), args.tasks_on_voter || args.alone);
     let (mut config, workload) = args.check()?;
     if let Some(file) = file {
-        config.tasks = offered_tasks(&file, &config, tasks_on_voter)?;
+        config.tasks = super::config_file::tasks(&file)?;
     }
+    anyhow::ensure!(
+        config.tasks.is_empty() || config.role == Role::Worker || tasks_on_voter,
+        "a voter runs no tasks, because its keys control the cluster; offer them on a worker, or add --tasks-on-voter"
+    );
+    anyhow::ensure!(
+        config.tasks.is_empty() || config.slots > 0,
+        "the node offers tasks, but has no slots; give --slots"
+    );
     if only_checks {
-        config
-            .credential
-            .as_deref()
-            .map(ClusterAuthority::read)
-            .transpose()
-            .context("--credential")?;
+        if let Some(file) = &config.credential {
+            ClusterAuthority::read(file).context("--credential")?;
+        }
         find_devices(&config.gpus)?;
-        for file in config
-            .api
-            .iter()
-            .flat_map(|api| &api.files)
-            .flat_map(|(chain, key)| [chain, key])
-        {
+        let api_files = config.api.iter().flat_map(|api| &api.files);
+        for file in api_files.flat_map(|(chain, key)| [chain, key]) {
             std::fs::File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
         }
         return Ok(Exit::Ok);
@@ -382,12 +363,18 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     config.gpus = find_devices(&config.gpus)?;
     if has_default_slots && config.slots > 0 {
         let gpus = u16::try_from(config.gpus.len()).unwrap_or(u16::MAX);
-        config.slots = config
-            .slots
-            .max(gpus.saturating_mul(JOBS_PER_GPU).min(SLOTS_MAX));
+        let wanted = gpus.saturating_mul(JOBS_PER_GPU).min(SLOTS_MAX);
+        config.slots = config.slots.max(wanted);
     }
     if config.found.is_some() && !is_alone && !is_founded(&config.dir) {
-        invite_in_background(&config)?;
+        let (http, dir) = (config.http.to_string(), config.dir.clone());
+        in_background("invitation", move || {
+            if let Err(error) = invite(&ApiClient::new(&[http]), &dir, Invitation::Run) {
+                tracing::warn!(
+                    "cannot make the first tokens; use `riftmesh token create`: {error:#}"
+                );
+            }
+        })?;
     }
     match riftmesh_node::run(config, Arc::new(workload), lifeline)? {
         NodeEnd::Asked => Ok(Exit::Ok),
@@ -402,19 +389,6 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
 /// True if a data directory has a cluster's credential.
 pub fn is_founded(dir: &Path) -> bool {
     CREDENTIAL_FILES.iter().any(|name| dir.join(name).exists())
-}
-
-fn invite_in_background(config: &NodeConfig) -> anyhow::Result<()> {
-    let (client, dir) = (
-        ApiClient::new(&[config.http.to_string()]),
-        config.dir.clone(),
-    );
-    std::thread::Builder::new().spawn(move || {
-        if let Err(error) = invite(&client, &dir, Invitation::Run) {
-            tracing::warn!("cannot make the first tokens; use `riftmesh token create`: {error:#}");
-        }
-    })?;
-    Ok(())
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::cli::common::members::{
 use crate::cli::common::nodes::{fetch_members, find_member, is_running};
 use crate::cli::common::query::{AskArgs, print_envelope};
 use crate::cli::common::units::micros;
-use crate::output::{Table, count, or_dash, print_text, shown_or};
+use crate::output::{Table, count, non_empty, or_dash, print_text, shown_or};
 
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
     let members = fetch_members(&args.ask)?;
@@ -36,7 +36,7 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     let taken_back = member
         .drained_in_ms
         .map(|ms| format!(", its jobs are taken back in {}", Millis(ms)));
-    let labels = (!member.labels.is_empty()).then(|| member.labels.join(" "));
+    let labels = non_empty(&member.labels.join(" "));
     let addresses = [vec![format_address(member)], member.advertised.clone()].concat();
     let record = member.work.as_ref();
     let work = match member.session {
@@ -63,20 +63,17 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
         ("zone", shown_or(member.zone.as_ref(), "none")),
         ("labels", shown_or(labels, "none")),
     ];
-    if let Some(rights) = &member.rights {
-        lines.push(("may", rights.to_string()));
-    }
-    if let Some(offers) = &member.withheld {
-        lines.push(("may not", format!("{offers}; see `riftmesh node allow`")));
-    }
-    if let Some(reason) = record.and_then(|work| work.drained_for.clone()) {
-        lines.push(("drained for", reason));
-    }
-    if let Some(trouble) = record.and_then(|work| work.trouble.clone()) {
-        lines.push(("trouble", trouble));
-    }
-    if let Some(left) = record.and_then(|work| work.rests_for_ms) {
-        lines.push(("cooldown", format_cooldown(Millis(left))));
+    let withheld = |offers| format!("{offers}; see `riftmesh node allow`");
+    let cooldown = record.and_then(|work| work.rests_for_ms).map(Millis);
+    let optional = [
+        ("may", member.rights.as_ref().map(ToString::to_string)),
+        ("may not", member.withheld.as_ref().map(withheld)),
+        ("drained for", record.and_then(|it| it.drained_for.clone())),
+        ("trouble", record.and_then(|it| it.trouble.clone())),
+        ("cooldown", cooldown.map(format_cooldown)),
+    ];
+    for (name, value) in optional {
+        lines.extend(value.map(|value| (name, value)));
     }
     if let Some(reported) = &member.report {
         let (report, load) = (&reported.report, reported.report.load);
@@ -169,7 +166,7 @@ pub fn list(args: &ListArgs) -> anyhow::Result<Exit> {
 }
 
 fn print_nodes(members: &[MemberAnswer]) {
-    let labels = |it: &MemberAnswer| or_dash(Some(it.labels.join(" ")).filter(|it| !it.is_empty()));
+    let labels = |it: &MemberAnswer| or_dash(non_empty(&it.labels.join(" ")));
     Table::of(members)
         .whole("NAME", |it| &it.name)
         .spare("ID", 5, |it| it.node)

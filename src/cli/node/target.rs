@@ -89,29 +89,18 @@ impl DrainProgress {
             ));
         }
         let (risk, name) = (self.risk.as_ref()?, &self.member.name);
-        match risk.sole_copies {
-            0 => self.is_needed().then(|| {
-                format!(
-                    "no other store has {} of {name}",
-                    count(risk.needed_copies as usize, "file")
-                )
-            }),
-            _ if risk.losses.len() == 1 => {
-                let only = risk.losses.first()?;
-                Some(format!("{name} has the last copy of {}", only.said))
+        let files = |files: u64| count(files as usize, "file");
+        let last = match (risk.sole_copies, &risk.losses[..]) {
+            (0, _) => {
+                let needed = files(risk.needed_copies);
+                return (self.is_needed())
+                    .then(|| format!("no other store has {needed} of {name}"));
             }
-            sole => {
-                let first = risk
-                    .losses
-                    .first()
-                    .map(|loss| format!(", such as {}", loss.said));
-                let files = count(sole as usize, "file");
-                Some(format!(
-                    "{name} has the last copy of {files}{}",
-                    first.unwrap_or_default()
-                ))
-            }
-        }
+            (sole, []) => files(sole),
+            (_, [only]) => only.said.clone(),
+            (sole, [first, ..]) => format!("{}, such as {}", files(sole), first.said),
+        };
+        Some(format!("{name} has the last copy of {last}"))
     }
 }
 

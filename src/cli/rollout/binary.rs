@@ -66,15 +66,9 @@ impl Binary {
     }
 
     pub fn upload(&self, client: &ApiClient) -> anyhow::Result<()> {
-        let SignedBuild {
-            hash,
-            expires,
-            signature,
-        } = self.sign()?;
-        let path = format!(
-            "/v1/builds?hash={hash}&expires={}&signature={signature}",
-            expires.0
-        );
+        let signed = self.sign()?;
+        let (hash, expires, signature) = (signed.hash, signed.expires.0, signed.signature);
+        let path = format!("/v1/builds?hash={hash}&expires={expires}&signature={signature}");
         client.upload_within::<BlobHash>(&path, &self.bytes, TRANSFER_MAX)?;
         Ok(())
     }

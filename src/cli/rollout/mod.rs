@@ -99,27 +99,17 @@ impl<'a> Outcome<'a> {
 pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
     let client = args.ask.client();
     check_level(&client)?;
-    let binary = args
-        .binary
-        .as_deref()
-        .map(|file| Binary::read(file, &args.credential, &client))
-        .transpose()?;
+    let read = |file| Binary::read(file, &args.credential, &client);
+    let binary = args.binary.as_deref().map(read).transpose()?;
     let mut restarter = Restarter::new(client, binary, args.within);
     let members = choose(args, &restarter)?;
     let began = Instant::now();
-    let width = members
-        .iter()
-        .map(|member| member.name.chars().count())
-        .max()
-        .unwrap_or_default();
+    let widths = members.iter().map(|member| member.name.chars().count());
+    let width = widths.max().unwrap_or_default();
     let mut plan = RolloutPlan::new(members, args.batch);
     if args.dry_run {
-        let leader = restarter
-            .client
-            .get::<LeaderAnswer>("/v1/leader")?
-            .answer
-            .node;
-        while let Some((stage, batch)) = plan.next(leader) {
+        let leader: LeaderAnswer = restarter.client.get("/v1/leader")?.answer;
+        while let Some((stage, batch)) = plan.next(leader.node) {
             for member in &batch {
                 print_line(&Outcome::planned(stage, member).line(args.ask.json, width)?);
             }

@@ -37,12 +37,7 @@ pub struct RolloutPlan {
 impl RolloutPlan {
     pub fn new(mut members: Vec<MemberAnswer>, batch: Option<u16>) -> Self {
         // A worker that takes no jobs would prove little.
-        members.sort_by_key(|member| {
-            (
-                member.session.is_none() || member.draining,
-                member.name.clone(),
-            )
-        });
+        members.sort_by_key(|it| (it.session.is_none() || it.draining, it.name.clone()));
         let (workers, voters): (Vec<_>, _) = members
             .into_iter()
             .partition(|member| member.role == Some(Role::Worker));
@@ -78,11 +73,8 @@ impl RolloutPlan {
         if std::mem::take(&mut self.needs_trial) && !self.workers.is_empty() {
             return Some((Stage::Trial, vec![self.workers.remove(0)]));
         }
-        if let Some(follower) = self
-            .voters
-            .iter()
-            .position(|voter| Some(voter.node) != leader)
-        {
+        let is_follower = |voter: &MemberAnswer| Some(voter.node) != leader;
+        if let Some(follower) = self.voters.iter().position(is_follower) {
             return Some((Stage::Voter, vec![self.voters.remove(follower)]));
         }
         if let Some(leader) = self.voters.pop() {

@@ -135,10 +135,8 @@ impl Restarter {
     }
 
     fn keep_lock(&mut self) -> anyhow::Result<()> {
-        let Some((token, _)) = self
-            .lock
-            .filter(|(_, renewed)| renewed.elapsed() >= RENEW_EVERY)
-        else {
+        let is_due = |(_, renewed): &(_, Instant)| renewed.elapsed() >= RENEW_EVERY;
+        let Some((token, _)) = self.lock.filter(is_due) else {
             return Ok(());
         };
         match self.order(LockVerb::Renew {
@@ -163,10 +161,8 @@ impl Restarter {
         let began = Instant::now();
         loop {
             self.keep_lock()?;
-            match self
-                .leader_of_all()
-                .and_then(|leader| Ok((leader, self.members()?)))
-            {
+            let leader = self.leader_of_all();
+            match leader.and_then(|leader| Ok((leader, self.members()?))) {
                 Ok(found) => return Ok(found),
                 Err(why) => ensure!(
                     began.elapsed() < self.within.max(STOP_MAX),
@@ -188,10 +184,8 @@ impl Restarter {
             );
             ensure!(answer.follows_log, "{} does not follow the log", voter.name);
         }
-        let leader = quorum
-            .voters
-            .iter()
-            .find(|voter| voter.leader && quorum.confirmed);
+        let mut voters = quorum.voters.iter();
+        let leader = voters.find(|voter| voter.leader && quorum.confirmed);
         Ok(leader.context("there is no quorum")?.node)
     }
 
@@ -271,40 +265,34 @@ impl Restarter {
                 .post_within(&path(node.before.node), order, CALL_MAX)?
                 .answer
         };
+        let version = answer.version;
+        let fail = |why: String| Ok(Err(why));
         let Some(report) = answer.latest.filter(|report| report.id == order.id) else {
-            return Ok(Err(format!(
-                "it has crashed or was restarted meanwhile, and runs {}",
-                answer.version
-            )));
+            return fail(format!(
+                "it has crashed or was restarted meanwhile, and runs {version}"
+            ));
         };
         if node.gpus_before.is_none() || report.phase == RestartPhase::Preparing {
             // The node starts twice: on trial, and for good.
             node.deadline = Instant::now() + STOP_MAX + 2 * self.within;
         }
         let gpus = *node.gpus_before.get_or_insert(answer.gpus);
-        match report.phase {
-            RestartPhase::Preparing => bail!("it still prepares"),
-            RestartPhase::Trying => bail!("its new build is still on trial"),
-            RestartPhase::Failed => {
-                return Ok(Err(format!(
-                    "{}; it runs its old build",
-                    report.error.unwrap_or_default()
-                )));
+        match (report.phase, report.error) {
+            (RestartPhase::Preparing, _) => bail!("it still prepares"),
+            (RestartPhase::Trying, _) => bail!("its new build is still on trial"),
+            (RestartPhase::Probation, _) => bail!("its new build is still on probation"),
+            (RestartPhase::Failed, error) => {
+                return fail(error.unwrap_or_default() + "; it runs its old build");
             }
-            RestartPhase::Probation => bail!("its new build is still on probation"),
-            RestartPhase::Done => {}
-        }
-        if let Some(error) = report.error {
-            return Ok(Err(format!(
-                "it runs {} only until its next start: {error}",
-                answer.version
-            )));
+            (RestartPhase::Done, Some(error)) => {
+                return fail(format!(
+                    "it runs {version} only until its next start: {error}"
+                ));
+            }
+            (RestartPhase::Done, None) => {}
         }
         if answer.gpus < gpus {
-            return Ok(Err(format!(
-                "{} uses {} of its {gpus} GPUs",
-                answer.version, answer.gpus
-            )));
+            return fail(format!("{version} uses {} of its {gpus} GPUs", answer.gpus));
         }
         let now = now.filter(|now| now.state == "up" && now.generation > node.before.generation);
         let now = now.context("the mesh does not list it as up")?;
@@ -313,13 +301,10 @@ impl Restarter {
             has_new_session || now.slots == 0 || now.draining,
             "it has opened no session"
         );
-        Ok(match (&node.before.resting, &now.resting) {
-            (None, Some(why)) => Err(format!(
-                "it runs {}, but takes no jobs: {why}",
-                answer.version
-            )),
-            _ => Ok(answer.version),
-        })
+        match (&node.before.resting, &now.resting) {
+            (None, Some(why)) => fail(format!("it runs {version}, but takes no jobs: {why}")),
+            _ => Ok(Ok(version)),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 use riftmesh_rules::diagram::Diagram;
-use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, words};
+use riftmesh_rules::{Configuration, Position, RuleOptions, notation, words};
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -49,20 +49,22 @@ struct ShownMove {
 
 pub fn run(args: &ShowArgs) -> anyhow::Result<Exit> {
     let (diagram, text) = find(args)?;
-    let legal = if diagram.finished() {
-        Vec::new()
-    } else {
-        legal(diagram.position())
+    let position = diagram.position();
+    let mut actions = Vec::new();
+    if !diagram.finished() {
+        position.legal(&mut actions);
+    }
+    let shown = |action| ShownMove {
+        notation: notation::format(position, action),
+        meaning: words::describe(position, action),
     };
+    let legal = Vec::from_iter(actions.into_iter().map(shown));
     if args.json {
-        let position = diagram.position();
+        let to_move = position.to_move().filter(|_| !diagram.finished());
         json(&ShownPosition {
             configuration: position.configuration(),
             position: text,
-            to_move: position
-                .to_move()
-                .filter(|_| !diagram.finished())
-                .map(|seat| seat.number()),
+            to_move: to_move.map(|seat| seat.number()),
             legal,
         })?;
         return Ok(Exit::Ok);
@@ -108,14 +110,4 @@ fn from_file(path: &Path, args: &ShowArgs) -> anyhow::Result<Position> {
     replayed
         .position_after(args.ply.unwrap_or(plies))
         .with_context(|| format!("game {} has {plies} moves: --ply goes up to that", game.id))
-}
-
-fn legal(position: &Position) -> Vec<ShownMove> {
-    let mut actions: Vec<Action> = Vec::new();
-    position.legal(&mut actions);
-    let shown = |&action: &Action| ShownMove {
-        notation: notation::format(position, action),
-        meaning: words::describe(position, action),
-    };
-    actions.iter().map(shown).collect()
 }

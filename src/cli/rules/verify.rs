@@ -3,21 +3,23 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rayon::iter::{IntoParallelIterator, ParallelIterator};
 use riftmesh_rules::contract::ContractCases;
 use riftmesh_rules::diagram::{Diagram, differing_cells};
-use riftmesh_rules::record::{Mismatch, MismatchStates, VerifiedGame, verify_game};
+use riftmesh_rules::record::{Mismatch, VerifiedGame, verify_game};
 use riftmesh_userio::json::{JsonTextError, parse};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::records::{GameText, GameTexts, RecordFile, record_files};
-use crate::output::{Colour, Table, eprint_line, ink, joined, paint, print_answer, print_line};
+use crate::cli::common::records::{GameText, RecordFile, record_files};
+use crate::output::{
+    Colour, Table, eprint_line, ink, joined, non_empty, paint, print_answer, print_line, shown_or,
+};
 
 /// The number of games held in memory and verified in parallel.
 const GAMES_AT_ONCE: usize = 256;
@@ -25,6 +27,7 @@ const GAMES_AT_ONCE: usize = 256;
 /// The maximum number of mismatches, and of read errors, that are printed.
 const PROBLEMS_SHOWN: usize = 20;
 
+/// The time after which a terminal gets a progress bar.
 const BAR_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default, Serialize)]
@@ -77,7 +80,11 @@ pub fn run(files: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
 /// Verifies every game and case in the files. Fails if all files are empty.
 fn verify(given: &[PathBuf]) -> anyhow::Result<Verification> {
     let files = record_files(given)?;
-    let bar = LateBar::new(&files)?;
+    let sizes = files.iter().map(|file| Ok(fs::metadata(file)?.len()));
+    let bytes = sizes.sum::<std::io::Result<u64>>()?;
+    let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes} {msg} {eta}")?;
+    let bar = ProgressBar::with_draw_target(Some(bytes), ProgressDrawTarget::hidden());
+    bar.set_style(style);
     let mut found = Verification {
         files: files.len(),
         ..Verification::default()
@@ -91,80 +98,44 @@ fn verify(given: &[PathBuf]) -> anyhow::Result<Verification> {
             found.empty_files.push(file.clone());
         }
     }
-    bar.bar.finish_and_clear();
+    bar.finish_and_clear();
     let names = if files.is_empty() { given } else { &files[..] };
     let names = joined(names.iter().map(|file| file.display()), ", ");
     anyhow::ensure!(found.seen() > 0, "no games in {names}");
     Ok(found)
 }
 
-/// A progress bar over the bytes read, shown on a terminal after [`BAR_AFTER`].
-struct LateBar {
-    bar: ProgressBar,
-    start: Instant,
-}
-
-impl LateBar {
-    fn new(files: &[PathBuf]) -> anyhow::Result<Self> {
-        let bytes = files
-            .iter()
-            .map(|file| fs::metadata(file).map(|data| data.len()))
-            .sum::<Result<u64, _>>()?;
-        let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes} {msg} {eta}")?;
-        let bar = ProgressBar::with_draw_target(Some(bytes), ProgressDrawTarget::hidden());
-        Ok(Self {
-            bar: bar.with_style(style),
-            start: Instant::now(),
-        })
-    }
-
-    fn say(&self, message: String) {
-        // indicatif keeps the bar hidden if stderr is not a terminal.
-        if self.bar.is_hidden() && self.start.elapsed() > BAR_AFTER {
-            self.bar.set_draw_target(ProgressDrawTarget::stderr());
-        }
-        self.bar.set_message(message);
-    }
-}
-
-fn verify_file(path: &Path, found: &mut Verification, bar: &LateBar) -> anyhow::Result<()> {
+fn verify_file(path: &Path, found: &mut Verification, bar: &ProgressBar) -> anyhow::Result<()> {
     let file = File::open(path).context("cannot be opened")?;
-    match RecordFile::read(path, bar.bar.wrap_read(file))? {
-        RecordFile::Games(games) => verify_games(path, games, found, bar),
+    let mut games = match RecordFile::read(path, bar.wrap_read(file))? {
+        RecordFile::Games(games) => games.peekable(),
         RecordFile::Cases(text) => {
-            let cases: ContractCases = parse(&text)?;
-            for case in cases.check() {
+            for case in parse::<ContractCases>(&text)?.check() {
                 match case {
                     Ok(()) => found.cases += 1,
                     Err(mismatch) => found.add_mismatch(path, &mismatch.to_string()),
                 }
             }
-            Ok(())
-        }
-    }
-}
-
-fn verify_games(
-    path: &Path,
-    mut games: GameTexts,
-    found: &mut Verification,
-    bar: &LateBar,
-) -> anyhow::Result<()> {
-    let verify = |text: GameText| text.parse_with_legal_moves().map(|game| verify_game(&game));
-    loop {
-        let texts = games.next_games(GAMES_AT_ONCE)?;
-        if texts.is_empty() {
             return Ok(());
         }
-        let results: Vec<_> = texts.into_par_iter().map(verify).collect();
-        for result in results {
+    };
+    let verify = |text: GameText| text.parse_with_legal_moves().map(|game| verify_game(&game));
+    while games.peek().is_some() {
+        // The games before a read error still count.
+        let (mut texts, mut batch) = (Vec::new(), games.by_ref().take(GAMES_AT_ONCE));
+        let read = batch.try_for_each(|text| text.map(|text| texts.push(text)));
+        for result in texts.into_par_iter().map(verify).collect::<Vec<_>>() {
             found.add_game(path, result);
         }
-        bar.say(format!(
-            "{} games, {} mismatches",
-            found.games, found.mismatches
-        ));
+        read?;
+        // indicatif keeps the bar hidden if stderr is not a terminal.
+        if bar.is_hidden() && bar.elapsed() > BAR_AFTER {
+            bar.set_draw_target(ProgressDrawTarget::stderr());
+        }
+        let (games, mismatches) = (found.games, found.mismatches);
+        bar.set_message(format!("{games} games, {mismatches} mismatches"));
     }
+    Ok(())
 }
 
 impl Verification {
@@ -188,10 +159,8 @@ impl Verification {
                 let (moves, decisions) = (game.plies as u64, game.decisions as u64);
                 self.moves += moves;
                 self.decisions += decisions;
-                let counts = self
-                    .configurations
-                    .entry(game.configuration.to_string())
-                    .or_default();
+                let name = game.configuration.to_string();
+                let counts = self.configurations.entry(name).or_default();
                 counts.games += 1;
                 counts.moves += moves;
                 counts.decisions += decisions;
@@ -223,19 +192,14 @@ fn note(problems: &mut Vec<String>, path: &Path, text: &str) {
 }
 
 fn divergence(mismatch: Mismatch) -> Option<Divergence> {
-    let MismatchStates {
-        before,
-        played,
-        recorded,
-        computed,
-    } = *mismatch.states?;
+    let states = mismatch.states?;
     Some(Divergence {
         game: mismatch.id,
         ply: mismatch.ply,
-        played,
-        before,
-        recorded,
-        computed,
+        played: states.played,
+        before: states.before,
+        recorded: states.recorded,
+        computed: states.computed,
     })
 }
 
@@ -280,16 +244,11 @@ fn print(found: &Verification) {
 impl Divergence {
     /// Draws the recorded and computed positions, and lists the cells that differ.
     fn lines(&self) -> Vec<String> {
-        let ply = self
-            .ply
-            .map_or_else(String::new, |ply| format!(", ply {ply}"));
-        let mut lines = vec![
-            format!(
-                "first divergence: game {}{ply}, move {}",
-                self.game, self.played
-            ),
-            String::new(),
-        ];
+        let ply = self.ply.map_or_default(|ply| format!(", ply {ply}"));
+        let (game, played) = (&self.game, &self.played);
+        let mut lines = vec![format!(
+            "first divergence: game {game}{ply}, move {played}\n"
+        )];
         lines.extend(drawn("before it, where both agree", &self.before));
         match &self.recorded {
             Some(text) => lines.extend(drawn("after it, as recorded", text)),
@@ -301,10 +260,8 @@ impl Divergence {
                 lines.push("after it, as computed: none, the move is not legal here\n".to_owned())
             }
         }
-        lines.extend(
-            self.differing()
-                .map(|cells| format!("cells that differ: {cells}\n")),
-        );
+        let cells = self.differing();
+        lines.extend(cells.map(|cells| format!("cells that differ: {cells}\n")));
         lines
     }
 
@@ -312,10 +269,7 @@ impl Divergence {
         let recorded = Diagram::read(self.recorded.as_ref()?).ok()?;
         let computed = Diagram::read(self.computed.as_ref()?).ok()?;
         let cells = differing_cells(recorded.position(), computed.position());
-        Some(match joined(&cells, " ") {
-            text if text.is_empty() => "none".to_owned(),
-            text => text,
-        })
+        Some(shown_or(non_empty(&joined(&cells, " ")), "none"))
     }
 }
 

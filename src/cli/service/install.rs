@@ -76,12 +76,8 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
         return Ok(());
     }
     require_systemd()?;
-    let variables = fs::read_to_string(VARIABLES_FILE).unwrap_or_default();
     ensure!(
-        files.is_none()
-            || !variables
-                .lines()
-                .any(|line| line.starts_with(JOIN_VARIABLE)),
+        files.is_none() || !has_token_variable(Path::new(VARIABLES_FILE)),
         "{JOIN_VARIABLE} in {VARIABLES_FILE} would override these options; remove it"
     );
     // A line that was pasted on the wrong machine must not take a working node down.
@@ -163,13 +159,12 @@ fn files_for_joining(root: &Path) -> anyhow::Result<Option<ServiceFiles>> {
     if at(OPTIONS_FILE).exists() {
         earlier = earlier_options(&at(OPTIONS_FILE))?;
     }
-    let (data, variables) = (at(SERVICE_DIR), fs::read_to_string(at(VARIABLES_FILE)));
+    let data = at(SERVICE_DIR);
     let has_joined = is_founded(&data) || data.join(CREDENTIAL_FILE).exists();
+    let needs_none = ["found", "credential", "alone"].map(|key| earlier.contains_key(key));
     if (has_joined && !earlier.is_empty())
-        || ["found", "credential", "alone"]
-            .iter()
-            .any(|key| earlier.contains_key(*key))
-        || variables.is_ok_and(|text| text.lines().any(|it| it.starts_with(JOIN_VARIABLE)))
+        || needs_none.contains(&true)
+        || has_token_variable(&at(VARIABLES_FILE))
     {
         return Ok(None);
     }
@@ -185,6 +180,11 @@ fn files_for_joining(root: &Path) -> anyhow::Result<Option<ServiceFiles>> {
     let mut files = ServiceFiles::from_options(&token)?;
     files.options.extend(earlier);
     Ok(Some(files))
+}
+
+fn has_token_variable(file: &Path) -> bool {
+    let variables = fs::read_to_string(file).unwrap_or_default();
+    variables.lines().any(|it| it.starts_with(JOIN_VARIABLE))
 }
 
 fn earlier_options(file: &Path) -> anyhow::Result<toml::Table> {
@@ -229,11 +229,8 @@ fn is_serving() -> bool {
 fn write_files(root: &Path, files: Option<ServiceFiles>) -> anyhow::Result<()> {
     let at = |path: &str| root.join(path.trim_start_matches('/'));
     let file = at(OPTIONS_FILE);
-    if let Some(ServiceFiles {
-        mut options,
-        secret,
-    }) = files
-    {
+    if let Some(files) = files {
+        let (mut options, secret) = (files.options, files.secret);
         if file.exists() {
             options.extend(earlier_options(&file)?.remove_entry("task"));
         }

@@ -1,6 +1,6 @@
 //! Turns the options of `node run` into the files of a service.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::{PathBuf, absolute};
 
 use anyhow::{Context, bail, ensure};
@@ -35,10 +35,8 @@ impl ServiceFiles {
             .try_get_matches_from(normalize_lists(&command, words))?;
         let mut options = Table::new();
         for option in command.get_arguments() {
-            let (id, key) = (
-                option.get_id().as_str(),
-                option.get_long().unwrap_or_default(),
-            );
+            let id = option.get_id().as_str();
+            let key = option.get_long().unwrap_or_default();
             if matches.value_source(id) != Some(ValueSource::CommandLine)
                 || ["join", "credential"].contains(&key)
             {
@@ -48,12 +46,8 @@ impl ServiceFiles {
                 !option.is_hide_set() && key != "check",
                 "--{key} is not for a service"
             );
-            let text = |value: &std::ffi::OsStr| {
-                value
-                    .to_str()
-                    .map(Value::from)
-                    .with_context(|| format!("--{key} is not UTF-8"))
-            };
+            let not_text = || format!("--{key} is not UTF-8");
+            let text = |value: &OsStr| value.to_str().map(Value::from).with_context(not_text);
             let mut values = matches.get_raw(id).into_iter().flatten().map(text);
             let value = match (key, option.get_action(), matches.try_get_one::<PathBuf>(id)) {
                 ("dir", ..) => bail!(
@@ -80,13 +74,8 @@ impl ServiceFiles {
         } else if let Some(given) = config.credential {
             let path = format!("{SETTINGS}/cluster.credential");
             options.insert("credential".to_owned(), path.clone().into());
-            secret = Some((
-                path,
-                ClusterAuthority::read(&given)
-                    .context("--credential")?
-                    .to_pem()
-                    .into(),
-            ));
+            let authority = ClusterAuthority::read(&given).context("--credential")?;
+            secret = Some((path, authority.to_pem().into()));
         }
         Ok(Self { options, secret })
     }

@@ -13,10 +13,10 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 use riftmesh_storage::DataDir;
-use riftmesh_storage::format::is_user_file;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
+use crate::cli::common::files::has_user_files;
 use crate::output::{eprint_line, print_line, print_text};
 
 #[derive(Debug, Args)]
@@ -65,7 +65,7 @@ pub struct RestoreAnswer {
 
 impl RestoredNode {
     pub fn begin(dir: &Path) -> anyhow::Result<Self> {
-        let is_free = !dir.exists() || DataDir::is_unfinished(dir) || !has_content(dir)?;
+        let is_free = !dir.exists() || DataDir::is_unfinished(dir) || !has_user_files(dir)?;
         anyhow::ensure!(
             is_free,
             "{} is not empty; a restore goes into a new directory, never over what is there",
@@ -80,13 +80,11 @@ impl RestoredNode {
     /// Writes the state, which `prepare` first fits to the new node.
     pub fn finish(
         mut self,
-        SavedState {
-            mut file,
-            mut state,
-        }: SavedState,
+        saved: SavedState,
         address: SocketAddr,
         prepare: impl FnOnce(&mut State, &NodeRecord),
     ) -> anyhow::Result<RestoreAnswer> {
+        let (mut file, mut state) = (saved.file, saved.state);
         let (node, address) = (self.home.node(), address.to_string());
         // The node replaces this name with its own when it starts.
         let record = NodeRecord {
@@ -124,20 +122,14 @@ impl RestoredNode {
 impl RestoreAnswer {
     /// Prints the node, and the command that starts it.
     pub fn print(&self, listen: &HostAddress) {
-        let Self {
-            node,
-            dir,
-            epoch,
-            last,
-            in_force,
-        } = self;
-        let (dir, epoch) = (dir.display(), epoch::name(*epoch));
+        let (node, last, dir) = (self.node, self.last, self.dir.display());
+        let epoch = epoch::name(self.epoch);
         print_line(&format!(
             "{dir} is node {node}, the only voter of epoch {epoch} with the state after entry {last}"
         ));
-        if !in_force.is_empty() {
+        if !self.in_force.is_empty() {
             print_text("these work again; revoke those that you revoked after this was saved:");
-            for secret in in_force {
+            for secret in &self.in_force {
                 print_line(&format!("  {secret}"));
             }
         }
@@ -158,10 +150,4 @@ fn secrets_in_force(state: &State) -> Vec<String> {
     let tokens = tokens.map(|token| format!("{} token {}", token.role, token.id));
     let lines = keys.chain(tokens);
     lines.map(|line| line.trim_end().to_owned()).collect()
-}
-
-fn has_content(dir: &Path) -> std::io::Result<bool> {
-    let names = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
-    let names = names.collect::<std::io::Result<Vec<_>>>()?;
-    Ok(names.iter().any(|name| is_user_file(name)))
 }

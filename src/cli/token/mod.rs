@@ -12,7 +12,7 @@ use riftmesh_statemachine::trust::JoinTokenView;
 use crate::cli::Exit;
 use crate::cli::common::dates::relative_time;
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::query::{AskArgs, ask_and_list};
 use crate::output::{Table, joined};
 
 pub use self::invitation::{Invitation, invite};
@@ -43,9 +43,7 @@ Exit codes: 0 revoked, 1 refused: no such token, or not on a voter's machine, 3 
 pub fn run(command: TokenCommand) -> anyhow::Result<Exit> {
     match command {
         TokenCommand::Create(args) => create::run(&args),
-        TokenCommand::List(ask) => {
-            ask_and_print(&ask, "/v1/tokens", |all: &Vec<_>| print_tokens(all))
-        }
+        TokenCommand::List(ask) => ask_and_list(&ask, "/v1/tokens", print_tokens),
         TokenCommand::Revoke { id, ask } => {
             let done = format!("token {id} is revoked");
             order(&ask, Order::RevokeToken(id), |_| done)

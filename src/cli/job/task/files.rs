@@ -1,6 +1,7 @@
 //! `job files` and `job fetch`: list and download the files of tasks.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -91,12 +92,8 @@ fn members_with_files(client: &TaskClient, array: JobId) -> anyhow::Result<BTree
     let (mut members, mut cursor) = (BTreeSet::new(), 0);
     loop {
         let page = client.results(array, cursor, Duration::ZERO)?;
-        members.extend(
-            page.results
-                .iter()
-                .filter(|result| result.has_files)
-                .map(|result| result.index),
-        );
+        let with_files = page.results.iter().filter(|result| result.has_files);
+        members.extend(with_files.map(|result| result.index));
         if !page.more {
             return Ok(members);
         }
@@ -108,14 +105,13 @@ fn is_there(path: &Path, file: &FileInfo, may_replace: bool) -> anyhow::Result<b
     let Ok(metadata) = path.metadata() else {
         return Ok(false);
     };
-    let mut digest = ChecksumWriter::default();
-    if metadata.is_file() && metadata.len() == file.bytes {
-        let read =
-            std::fs::File::open(path).and_then(|mut old| std::io::copy(&mut old, &mut digest));
+    let mut is_same = metadata.is_file() && metadata.len() == file.bytes;
+    if is_same {
+        let mut digest = ChecksumWriter::default();
+        let read = File::open(path).and_then(|mut old| std::io::copy(&mut old, &mut digest));
         read.with_context(|| format!("cannot read {}", path.display()))?;
+        is_same = digest.finish() == file.sha256;
     }
-    let is_same =
-        metadata.is_file() && metadata.len() == file.bytes && digest.finish() == file.sha256;
     ensure!(
         is_same || may_replace,
         "{} exists, with other contents; give another --out, or --force",
@@ -174,15 +170,9 @@ pub fn fetch(args: &FetchArgs) -> anyhow::Result<Exit> {
         .transpose()?;
     let mut folders = vec![(id, args.out.clone())];
     if job.as_ref().is_some_and(|job| job.array.is_some()) {
-        let members = members_with_files(&client, id.id)?.into_iter();
-        folders = members
-            .map(|index| {
-                (
-                    TaskRef::new(id.id, Some(index)),
-                    args.out.join(index.to_string()),
-                )
-            })
-            .collect();
+        let folder = |index: u64| args.out.join(index.to_string());
+        let member = |index| (TaskRef::new(id.id, Some(index)), folder(index));
+        folders = Vec::from_iter(members_with_files(&client, id.id)?.into_iter().map(member));
     }
     let mut wanted = Vec::new();
     for (job, folder) in folders {

@@ -6,7 +6,7 @@ use super::{JobArgs, client};
 use crate::cli::Exit;
 use crate::cli::common::dates::local_date;
 use crate::cli::job::show::layout;
-use crate::output::{Table, count, job_state, joined, json, print_text};
+use crate::output::{Table, count, job_state, joined, json, non_empty, print_text};
 
 /// The characters of the parameters and the result that are shown.
 const SHOWN_MAX: usize = 200;
@@ -43,12 +43,11 @@ fn shortened(json: &JsonText) -> String {
 pub fn lines(job: &TaskJob) -> Vec<String> {
     let id = TaskRef::new(job.id, job.index);
     let retries = format!("{} of {}", job.retry_count, job.max_retries);
+    let command = |name| format!("riftmesh job {name} {id}");
+    let lost = count(job.lost_files as usize, "stored file") + "; see `riftmesh data risk`";
     let fields = [
         ("name", job.name.clone()),
-        (
-            "tenant",
-            Some(job.tenant.clone()).filter(|tenant| !tenant.is_empty()),
-        ),
+        ("tenant", non_empty(&job.tenant)),
         ("parameters", Some(shortened(&job.params))),
         ("submitted", Some(local_date(job.created_at))),
         ("started", job.started_at.map(local_date)),
@@ -58,31 +57,13 @@ pub fn lines(job: &TaskJob) -> Vec<String> {
         ("progress", progress(job).filter(|_| job.array.is_none())),
         ("retries", (job.retry_count > 0).then_some(retries)),
         ("result", job.result.as_ref().map(shortened)),
-        (
-            "files",
-            job.has_files.then(|| format!("riftmesh job fetch {id}")),
-        ),
-        (
-            "lost",
-            (job.lost_files > 0).then(|| {
-                let files = count(job.lost_files as usize, "stored file");
-                format!("{files}; see `riftmesh data risk`")
-            }),
-        ),
-        (
-            "log",
-            job.has_log.then(|| format!("riftmesh job logs {id}")),
-        ),
-        (
-            "note",
-            Some(job.note.clone()).filter(|note| !note.is_empty() && job.error.is_none()),
-        ),
+        ("files", job.has_files.then(|| command("fetch"))),
+        ("lost", (job.lost_files > 0).then_some(lost)),
+        ("log", job.has_log.then(|| command("logs"))),
+        ("note", non_empty(&job.note).filter(|_| job.error.is_none())),
     ];
     let title = format!("{id} task {}: {}", job.task, job_state(job.state));
-    let fields = fields
-        .into_iter()
-        .filter_map(|(name, value)| Some(vec![name.to_owned(), value?]));
-    let mut lines = layout(title, fields.collect(), &job.attempts);
+    let mut lines = layout(title, fields, &job.attempts);
     if let Some(error) = &job.error {
         lines.push("  error".to_owned());
         lines.extend(error.lines().map(|line| format!("    {line}")));

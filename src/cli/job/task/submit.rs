@@ -1,7 +1,7 @@
 //! `job submit --task`: uploads a job's files, and submits it or an array.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -20,7 +20,7 @@ use serde_json::Value;
 use super::{byte_bar, client, items, results};
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, print_done};
-use crate::output::eprint_line;
+use crate::output::{eprint_line, joined, non_empty};
 
 const BUILT_IN: [&str; 6] = [
     "file",
@@ -80,10 +80,8 @@ enum Input {
 fn parse_param(text: &str) -> Result<(String, JsonText), String> {
     let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
     let (key, value) = pair.ok_or("write KEY=VALUE, such as width=800")?;
-    Ok((
-        key.to_owned(),
-        value.parse().unwrap_or_else(|_| Value::from(value).into()),
-    ))
+    let value = value.parse().unwrap_or_else(|_| Value::from(value).into());
+    Ok((key.to_owned(), value))
 }
 
 fn parse_params(value: OsString) -> Result<JsonText, String> {
@@ -97,38 +95,23 @@ fn parse_params(value: OsString) -> Result<JsonText, String> {
 }
 
 fn parse_input(value: OsString) -> Result<Input, String> {
-    let output = value.to_str().and_then(|text| {
-        let (job, name) = text.split_once(':')?;
-        Some(OutputOf::new(
-            job.parse().ok()?,
-            Some(name.to_owned()).filter(|name| !name.is_empty()),
-        ))
-    });
-    output.map_or_else(
-        || parse_path(&value).map(Input::Local),
-        |output| Ok(Input::Output(output)),
-    )
-}
-
-/// Returns an empty name for `.` and `..`, whose files then go to the top of the input folder.
-fn last_part(path: &Path) -> anyhow::Result<String> {
-    let name = path.file_name().unwrap_or_default().to_str();
-    Ok(name
-        .with_context(|| format!("the name {} is not UTF-8", path.display()))?
-        .to_owned())
+    if let Some((job, name)) = value.to_str().and_then(|text| text.split_once(':'))
+        && let Ok(job) = job.parse()
+    {
+        return Ok(Input::Output(OutputOf::new(job, non_empty(name))));
+    }
+    parse_path(&value).map(Input::Local)
 }
 
 fn upload(client: &TaskClient, paths: &[PathBuf]) -> anyhow::Result<Option<UploadedFolder>> {
     let mut listing = FolderListing::default();
     for path in paths {
-        listing.add(&last_part(path)?, path).context("--input")?;
+        // The name is empty for `.` and `..`, whose files then go to the top of the input folder.
+        let name = path.file_name().unwrap_or_default().to_str();
+        let name = name.with_context(|| format!("the name {} is not UTF-8", path.display()))?;
+        listing.add(name, path).context("--input")?;
     }
-    let FolderListing {
-        mut files,
-        bytes,
-        layout,
-        ..
-    } = listing;
+    let (mut files, layout) = (listing.files, listing.layout);
     if files.is_empty() && layout.is_empty() {
         return Ok(None);
     }
@@ -140,7 +123,7 @@ fn upload(client: &TaskClient, paths: &[PathBuf]) -> anyhow::Result<Option<Uploa
             other.display()
         );
     }
-    let bar = byte_bar(bytes)?;
+    let bar = byte_bar(listing.bytes)?;
     let mut folder = client.upload(&files, &mut |sent| bar.set_position(sent))?;
     (folder.folders, folder.links) = (layout.folders, layout.links);
     Ok(Some(folder))
@@ -162,15 +145,9 @@ impl TaskArgs {
         let mut text = TaskText::default();
         text.tenant = job.tenant;
         text.task = self.task.unwrap_or_default();
-        let pairs = self
-            .param
-            .iter()
-            .map(|(key, value)| format!("{}:{value}", Value::from(key.as_str())));
-        text.params = self
-            .params
-            .or(format!("{{{}}}", Vec::from_iter(pairs).join(","))
-                .parse()
-                .ok());
+        let pair = |(key, value): (String, JsonText)| format!("{}:{value}", Value::from(key));
+        let pairs = joined(self.param.into_iter().map(pair), ",");
+        text.params = self.params.or(format!("{{{pairs}}}").parse().ok());
         (text.name, text.keep, text.count) = (self.name, self.keep, self.count);
         (text.max_fails, text.member_events, text.gives_way) =
             (self.max_fails, self.member_events, gives_way);
