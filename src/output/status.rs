@@ -54,12 +54,7 @@ pub fn progress_table(progress: &[ProgressAnswer], room: Option<usize>) -> Vec<S
     if progress.is_empty() {
         return Vec::new();
     }
-    let elo = |it: &ProgressAnswer| {
-        Some(format!(
-            "{:+}",
-            whole_elo(it.champion.as_ref()?.rating_milli_elo?)
-        ))
-    };
+    let elo = |it: &ProgressAnswer| Some(whole_elo(it.champion.as_ref()?.rating_milli_elo?));
     let model = |it: &ProgressAnswer| Some(it.champion.as_ref()?.model.short());
     let share = |it: &ProgressAnswer| Some(percent(it.learning.as_ref()?.share));
     let promotions = |it: &ProgressAnswer| it.verdicts.iter().filter(|it| it.promoted).count();
@@ -70,7 +65,7 @@ pub fn progress_table(progress: &[ProgressAnswer], room: Option<usize>) -> Vec<S
         .wide("ROWS", |it| it.rows)
         .whole("CHAMPION", champion_number)
         .wide("MODEL", |it| or_dash(model(it)))
-        .whole("ELO", |it| or_dash(elo(it)))
+        .whole("ELO", |it| or_dash(elo(it).map(|elo| format!("{elo:+}"))))
         .wide("VERDICTS", |it| it.verdicts.len())
         .wide("PROMOTIONS", promotions)
         .cut("DOING", doing)
@@ -109,14 +104,6 @@ pub fn percent(share: f64) -> String {
 }
 
 /// Rounds as `ratings` and the dashboard do.
-fn whole_elo(milli_elo: i64) -> i64 {
+pub fn whole_elo(milli_elo: i64) -> i64 {
     (milli_elo as f64 / 1e3).round() as i64
-}
-
-/// Formats a champion's rating, such as `+120 Elo over the first`.
-pub fn rating(milli_elo: Option<i64>) -> String {
-    milli_elo.map_or_else(
-        || "unrated".to_owned(),
-        |rating| format!("{:+} Elo over the first", whole_elo(rating)),
-    )
 }

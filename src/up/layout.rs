@@ -13,12 +13,12 @@ use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
 use riftmesh_selfplay::planner::tuning::Tuning;
 use riftmesh_storage::format::{is_user_file, make_private};
-use riftmesh_userio::path::replace_file;
+use riftmesh_userio::path::{if_present, replace_file};
 use serde::{Deserialize, Serialize};
 
 use super::first_networks::FirstNetworks;
 use super::{UpArgs, ports};
-use crate::cli::cores;
+use crate::cli::{cores, names_in};
 
 const FREE_BYTES_MIN: u64 = 512 << 20;
 
@@ -131,7 +131,8 @@ pub fn prepare(options: &UpArgs) -> anyhow::Result<Prepared> {
     let nodes = places(&layout, &dir);
     ports::check(&nodes, saved.is_some())?;
     if saved.as_ref() != Some(&layout) {
-        write_marker(&dir, &layout)?;
+        let text = serde_json::to_vec_pretty(&layout)?;
+        replace_file(&dir.join(MARKER), &text, 0o666).with_context(|| unwritable(&dir))?;
     }
     Ok(Prepared {
         resumed: saved.is_some(),
@@ -154,52 +155,32 @@ fn unwritable(dir: &Path) -> String {
 /// Returns the saved layout, or `None` if the directory is missing or empty.
 fn read_marker(dir: &Path) -> anyhow::Result<Option<ClusterLayout>> {
     let marker = dir.join(MARKER);
-    match std::fs::read_to_string(&marker) {
-        Ok(text) => {
-            let layout: ClusterLayout = serde_json::from_str(&text).with_context(|| {
-                format!(
-                    "{} is damaged or of another version of riftmesh",
-                    marker.display()
-                )
-            })?;
-            ensure!(
-                layout.format == 1,
-                "{} has format {}; this riftmesh reads 1",
-                marker.display(),
-                layout.format
-            );
-            Ok(Some(layout))
-        }
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let foreign = std::fs::read_dir(dir)
-                .ok()
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|entry| entry.file_name())
-                .find(|name| is_user_file(name) && name != "up.lock" && name != MARKER_TEMPORARY);
-            if let Some(name) = foreign {
-                bail!(
-                    "{} is not a riftmesh directory (it has {} and no {MARKER}); choose a new one with --dir",
-                    dir.display(),
-                    name.to_string_lossy()
-                );
-            }
-            Ok(None)
-        }
+    let (folder, file) = (dir.display(), marker.display());
+    let text = match if_present(std::fs::read_to_string(&marker)) {
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
-            bail!(
-                "{} is not a directory; choose another with --dir",
-                dir.display()
-            )
+            bail!("{folder} is not a directory; choose another with --dir")
         }
-        Err(error) => Err(error).with_context(|| format!("cannot read {}", marker.display())),
-    }
-}
-
-fn write_marker(dir: &Path, layout: &ClusterLayout) -> anyhow::Result<()> {
-    let text = serde_json::to_vec_pretty(layout)?;
-    replace_file(&dir.join(MARKER), &text, 0o666).with_context(|| unwritable(dir))
+        text => text.with_context(|| format!("cannot read {file}"))?,
+    };
+    let Some(text) = text else {
+        let is_foreign = |name: &&String| {
+            is_user_file(name.as_ref()) && *name != "up.lock" && *name != MARKER_TEMPORARY
+        };
+        if let Some(name) = names_in(dir).unwrap_or_default().iter().find(is_foreign) {
+            bail!(
+                "{folder} is not a riftmesh directory (it has {name} and no {MARKER}); choose a new one with --dir"
+            );
+        }
+        return Ok(None);
+    };
+    let layout: ClusterLayout = serde_json::from_str(&text)
+        .with_context(|| format!("{file} is damaged or of another version of riftmesh"))?;
+    let format = layout.format;
+    ensure!(
+        format == 1,
+        "{file} has format {format}; this riftmesh reads 1"
+    );
+    Ok(Some(layout))
 }
 
 fn lock(dir: &Path) -> anyhow::Result<File> {

@@ -11,8 +11,8 @@ const LOG_BYTES_MAX: u64 = 16 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts a thread that rotates `logs` until the process exits.
-pub fn start_rotation(logs: Vec<PathBuf>) -> io::Result<()> {
-    let look = move || {
+pub fn start_rotation(logs: Vec<PathBuf>) -> anyhow::Result<()> {
+    crate::interrupt::in_background("logs", move || {
         loop {
             for log in &logs {
                 if let Err(error) = rotate(log, LOG_BYTES_MAX) {
@@ -21,9 +21,7 @@ pub fn start_rotation(logs: Vec<PathBuf>) -> io::Result<()> {
             }
             std::thread::park_timeout(POLL_INTERVAL);
         }
-    };
-    let thread = std::thread::Builder::new().name("logs".to_owned());
-    thread.spawn(look).map(drop)
+    })
 }
 
 /// Copies a log larger than `max` bytes to `.log.old` and truncates it. It is not renamed, because processes have it

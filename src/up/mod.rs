@@ -15,6 +15,7 @@ mod supervise;
 mod view;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
@@ -30,9 +31,9 @@ use self::layout::{NodeLayout, Prepared};
 use self::report::Report;
 use self::supervise::{NodeCommandLine, Supervised};
 use self::view::{DashboardLink, View, fetch_status};
-use crate::cli::{Exit, check_job_folder};
+use crate::cli::{Exit, check_job_folder, make_folder};
 use crate::interrupt::interrupts_or_stdout_closed;
-use crate::output::{count, eprint_line, is_ansi_terminal};
+use crate::output::{count, eprint_line, is_ansi_terminal, joined};
 
 pub use self::args::UpArgs;
 
@@ -53,14 +54,12 @@ pub fn run(options: &UpArgs) -> anyhow::Result<Exit> {
     let interrupts = interrupts_or_stdout_closed()?;
     let (notices, noticed) = sync_channel(NOTICES_MAX);
     logs::start_rotation(prepared.nodes.iter().map(NodeLayout::log).collect())?;
-    let nodes = start(&prepared, &notices, &interrupts)?;
+    let (voters, workers) = start(&prepared, &notices, &interrupts)?;
     welcome(&prepared);
     let is_complete = watch(&prepared, options, &interrupts, &noticed);
     eprint_line("stopping the nodes");
     // Stop the workers first, so that they can return their jobs while there is still a leader.
-    let (voters, workers) = nodes;
-    let clean = [stop_all(workers), stop_all(voters)];
-    let clean = clean.iter().all(|left| *left);
+    let clean = stop_all(workers) & stop_all(voters);
     if !clean {
         eprint_line("a node did not leave in time and was killed; nothing acknowledged is lost");
     }
@@ -86,16 +85,14 @@ fn start(
     interrupts: &Receiver<()>,
 ) -> anyhow::Result<(Vec<Supervised>, Vec<Supervised>)> {
     let exe = std::env::current_exe().context("cannot find this program's own file")?;
-    let (mut voters, mut workers) = (Vec::new(), Vec::new());
-    let voting = prepared.nodes.iter().filter(|place| place.voter);
-    let seeds: Vec<_> = voting.map(|place| place.address).collect();
-    for place in &prepared.nodes {
-        std::fs::create_dir_all(&place.dir)
-            .with_context(|| format!("cannot make {}", place.dir.display()))?;
+    let (voters, workers) = prepared.nodes.split_at(prepared.layout.voters.into());
+    let seeds: Vec<_> = voters.iter().map(|place| place.address).collect();
+    let start_node = |place: &NodeLayout| {
+        make_folder(&place.dir)?;
         let command = NodeCommandLine {
             name: place.name.clone(),
             exe: exe.clone(),
-            args: arguments(prepared, place),
+            args: arguments(prepared, place, &seeds),
             log: place.log(),
             supervision: SupervisedNode {
                 dir: place.dir.clone(),
@@ -103,58 +100,44 @@ fn start(
                 seeds: seeds.clone(),
             },
         };
-        let started = Supervised::start(command, notices.clone())?;
-        let group = if place.voter {
-            &mut voters
-        } else {
-            &mut workers
-        };
-        group.push(started);
-        if place.voter && voters.len() == seeds.len() {
-            // This comes before the workers, which would train a network from nothing.
-            let start = prepared.layout.start();
-            prepared
-                .first_networks
-                .import(&seeds, &start, interrupts)
-                .context("--from")?;
-        }
-    }
-    Ok((voters, workers))
+        Supervised::start(command, notices.clone())
+    };
+    let start_all =
+        |places: &[NodeLayout]| places.iter().map(start_node).collect::<anyhow::Result<_>>();
+    let voters = start_all(voters)?;
+    // This comes before the workers, which would train a network from nothing.
+    let (networks, start) = (&prepared.first_networks, prepared.layout.start());
+    networks
+        .import(&seeds, &start, interrupts)
+        .context("--from")?;
+    Ok((voters, start_all(workers)?))
 }
 
-fn arguments(prepared: &Prepared, place: &NodeLayout) -> Vec<String> {
+fn arguments(prepared: &Prepared, place: &NodeLayout, seeds: &[SocketAddr]) -> Vec<String> {
     let layout = &prepared.layout;
-    let voters = prepared.nodes.iter().filter(|node| node.voter);
-    let seeds: Vec<_> = voters.map(|node| node.address.to_string()).collect();
     let mut args = vec!["node".to_owned(), "run".to_owned(), "--lifeline".to_owned()];
-    let mut option = |name: &str, value: String| args.extend([format!("--{name}"), value]);
-    option("dir", place.dir.display().to_string());
-    option("name", place.name.clone());
-    option("listen", place.address.to_string());
-    option("http", place.address.to_string());
-    option(
-        "role",
-        if place.voter { "voter" } else { "worker" }.to_owned(),
-    );
-    option("seeds", seeds.join(","));
-    option("credential", prepared.credential.display().to_string());
-    option("configuration", layout.configuration.to_string());
-    option(
-        "preset",
-        clap::ValueEnum::to_possible_value(&layout.preset)
-            .map_or_else(String::new, |v| v.get_name().to_owned()),
-    );
-    let tuning = layout.tuning.options();
-    tuning
-        .into_iter()
-        .for_each(|(name, value)| option(name, value));
-    option("seed", layout.seed.to_string());
+    let mut option =
+        |name: &str, value: &dyn Display| args.extend([format!("--{name}"), value.to_string()]);
+    option("dir", &place.dir.display());
+    option("name", &place.name);
+    option("listen", &place.address);
+    option("http", &place.address);
+    option("role", &if place.voter { "voter" } else { "worker" });
+    option("seeds", &joined(seeds, ","));
+    option("credential", &prepared.credential.display());
+    option("configuration", &layout.configuration);
+    let preset = clap::ValueEnum::to_possible_value(&layout.preset);
+    option("preset", &preset.unwrap_or_default().get_name());
+    for (name, value) in layout.tuning.options() {
+        option(name, &value);
+    }
+    option("seed", &layout.seed);
     if place.voter {
-        option("bootstrap-expect", layout.voters.to_string());
+        option("bootstrap-expect", &layout.voters);
     } else {
-        option("slots", layout.slots.to_string());
+        option("slots", &layout.slots);
         if gpu_owner(prepared) == Some(place) {
-            option("gpu", prepared.device.to_string());
+            option("gpu", &prepared.device);
         }
     }
     args
@@ -186,14 +169,10 @@ fn welcome(prepared: &Prepared) {
             owner.name, prepared.device
         ));
     }
-    let first = prepared.nodes.first().map(|node| node.address);
-    if let Some(first) = first {
-        eprint_line(&format!("to play in a browser: http://{first}/play"));
-    }
+    let first = prepared.nodes[0].address;
+    eprint_line(&format!("to play in a browser: http://{first}/play"));
     eprint_line("from another terminal:");
-    let columns = console::Term::stderr().size().1;
-
-    for line in first.iter().flat_map(|first| hints(*first, columns.into())) {
+    for line in hints(first, console::Term::stderr().size().1.into()) {
         eprint_line(&line);
     }
     eprint_line("Ctrl-C stops; kill -9 anything you like: it comes back");
@@ -242,11 +221,7 @@ fn watch(
     interrupts: &Receiver<()>,
     notices: &Receiver<String>,
 ) -> bool {
-    let addresses: Vec<_> = prepared
-        .nodes
-        .iter()
-        .map(|node| node.address.to_string())
-        .collect();
+    let addresses = Vec::from_iter(prepared.nodes.iter().map(|it| it.address.to_string()));
     let client = ApiClient::new(&addresses);
     let mut view = View::new(is_ansi_terminal());
     let mut report = Report::new(&client, prepared.layout.start());
@@ -282,9 +257,8 @@ fn watch(
         if over {
             return report.finish(interrupts, &mut view, begin);
         }
-        match interrupts.recv_timeout(POLL_INTERVAL) {
-            Err(RecvTimeoutError::Timeout) => {}
-            Ok(()) | Err(RecvTimeoutError::Disconnected) => return true,
+        if interrupts.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+            return true;
         }
     }
 }

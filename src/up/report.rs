@@ -168,29 +168,16 @@ impl Subject {
 
     fn summary(&self) -> Vec<String> {
         let (prefix, progress) = (&self.prefix, &self.progress);
-        let totals = format!(
-            "report: {prefix}{} self-play games, {} rows",
-            progress.games, progress.rows
-        );
-        let verdicts = progress
-            .verdicts
-            .iter()
-            .map(|it| format!("  {}", verdict_text(it)));
-        let missing = progress.champion.is_none();
-        let missing = missing.then(|| "  no champion yet, so no matches".to_owned());
-        [totals]
-            .into_iter()
-            .chain(verdicts)
-            .chain(missing)
-            .collect()
+        let (games, rows) = (progress.games, progress.rows);
+        let mut lines = vec![format!(
+            "report: {prefix}{games} self-play games, {rows} rows"
+        )];
+        lines.extend((progress.verdicts.iter()).map(|it| format!("  {}", verdict_text(it))));
+        if progress.champion.is_none() {
+            lines.push("  no champion yet, so no matches".to_owned());
+        }
+        lines
     }
-}
-
-/// The state of the check after five minutes.
-enum EarlyCheck {
-    NotDue,
-    Playing(Match),
-    Over,
 }
 
 pub struct Report<'a> {
@@ -199,7 +186,10 @@ pub struct Report<'a> {
     /// Distinguishes the matches of this `up` from those of earlier ones in the same directory.
     run: u64,
     submitted: u32,
-    early: EarlyCheck,
+    /// True until the check after five minutes has been requested.
+    awaits_early: bool,
+    /// The match of that check, while it is played.
+    early: Option<Match>,
 }
 
 impl<'a> Report<'a> {
@@ -210,38 +200,26 @@ impl<'a> Report<'a> {
             start,
             run: riftmesh_base::time::wall_clock().0,
             submitted: 0,
-            early: EarlyCheck::NotDue,
+            awaits_early: true,
+            early: None,
         }
     }
 
     /// Requests the early check once it is due, and returns its line once it has finished. Its goal assumes the whole
     /// machine, so a cluster with several configurations has none.
     pub fn advance(&mut self, elapsed: Duration) -> Option<String> {
-        match &mut self.early {
-            EarlyCheck::NotDue if elapsed >= EARLY_AT => {
-                self.early = match &Subject::all(self.client, &self.start).ok()?[..] {
-                    [only] => {
-                        let games = EARLY_GAMES.min(only.settings.games_per_match * 3);
-                        let pairing = only.bare_policy("at 5 minutes, bare policy against random");
-                        match self.submit(only, pairing, games) {
-                            Ok(playing) => EarlyCheck::Playing(playing),
-                            Err(line) => {
-                                self.early = EarlyCheck::Over;
-                                return Some(line);
-                            }
-                        }
-                    }
-                    _ => EarlyCheck::Over,
-                };
-                None
-            }
-            EarlyCheck::Playing(playing) => {
-                let (Ok(line) | Err(line)) = playing.outcome(self.client)?;
-                self.early = EarlyCheck::Over;
-                Some(line)
-            }
-            EarlyCheck::NotDue | EarlyCheck::Over => None,
+        if self.awaits_early && elapsed >= EARLY_AT {
+            let subjects = Subject::all(self.client, &self.start).ok()?;
+            self.awaits_early = false;
+            let [only] = &subjects[..] else { return None };
+            let games = EARLY_GAMES.min(only.settings.games_per_match * 3);
+            let pairing = only.bare_policy("at 5 minutes, bare policy against random");
+            let submitted = self.submit(only, pairing, games);
+            return submitted.map(|playing| self.early = Some(playing)).err();
         }
+        let (Ok(line) | Err(line)) = self.early.as_mut()?.outcome(self.client)?;
+        self.early = None;
+        Some(line)
     }
 
     /// Plays and prints the final matches of every champion, unless interrupted. Returns true if there was a champion
@@ -320,9 +298,8 @@ impl<'a> Report<'a> {
                 false
             });
             view.show(begin.elapsed(), &fetch_status(self.client));
-            match interrupts.recv_timeout(Duration::from_secs(2)) {
-                Err(RecvTimeoutError::Timeout) => {}
-                Ok(()) | Err(RecvTimeoutError::Disconnected) => break,
+            if interrupts.recv_timeout(Duration::from_secs(2)) != Err(RecvTimeoutError::Timeout) {
+                break;
             }
         }
         for playing in &waiting {

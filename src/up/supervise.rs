@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
 use riftmesh_node::runtime::mutex::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 
@@ -36,16 +37,15 @@ pub struct NodeCommandLine {
 }
 
 /// What the supervisor thread shares with the one that stops it.
-#[derive(Default)]
 struct Process {
+    command: NodeCommandLine,
     lifeline: Mutex<Option<ChildStdin>>,
-    pid: Mutex<Option<rustix::process::Pid>>,
+    pid: Mutex<Option<Pid>>,
     stopping: AtomicBool,
 }
 
 /// A node process and its supervisor thread.
 pub struct Supervised {
-    name: String,
     process: Arc<Process>,
     wake: SyncSender<()>,
     thread: JoinHandle<()>,
@@ -54,20 +54,17 @@ pub struct Supervised {
 impl Supervised {
     /// Starts a node and keeps it running until [`Supervised::request_stop`].
     pub fn start(command: NodeCommandLine, notices: SyncSender<String>) -> anyhow::Result<Self> {
-        let name = command.name.clone();
-        let process = Arc::new(Process::default());
-        let (wake, woken) = sync_channel(1);
-        let supervisor = SupervisorThread {
+        let name = format!("supervise-{}", command.name);
+        let process = Arc::new(Process {
             command,
-            process: Arc::clone(&process),
-            woken,
-            notices,
-        };
-        let thread = std::thread::Builder::new()
-            .name(format!("supervise-{name}"))
-            .spawn(move || supervisor.keep())?;
+            lifeline: Mutex::default(),
+            pid: Mutex::default(),
+            stopping: AtomicBool::default(),
+        });
+        let ((wake, woken), shared) = (sync_channel(1), Arc::clone(&process));
+        let thread = std::thread::Builder::new().name(name);
+        let thread = thread.spawn(move || shared.keep(&woken, &notices))?;
         Ok(Self {
-            name,
             process,
             wake,
             thread,
@@ -77,9 +74,8 @@ impl Supervised {
     /// Asks the node to shut down and disables restarts. Does not block.
     pub fn request_stop(&self) {
         self.process.stopping.store(true, Ordering::SeqCst);
-        if self.wake.try_send(()).is_err() {
-            tracing::debug!(node = self.name, "the supervisor is gone already");
-        }
+        // This fails only if the supervisor is gone or has been woken already.
+        self.wake.try_send(()).ok();
         self.process.lifeline.lock().take();
     }
 
@@ -89,24 +85,16 @@ impl Supervised {
             std::thread::park_timeout(Duration::from_millis(20));
         }
         let left = self.thread.is_finished();
-        if let Some(pid) = self.process.pid.lock().filter(|_| !left)
-            && let Err(error) = rustix::process::kill_process(pid, rustix::process::Signal::KILL)
-        {
-            tracing::debug!(%error, node = self.name, "already gone");
+        if let Some(pid) = self.process.pid.lock().filter(|_| !left) {
+            // The node may have exited just now.
+            kill_process(pid, Signal::KILL).ok();
         }
         self.thread.join().is_ok() && left
     }
 }
 
-struct SupervisorThread {
-    command: NodeCommandLine,
-    process: Arc<Process>,
-    woken: Receiver<()>,
-    notices: SyncSender<String>,
-}
-
-impl SupervisorThread {
-    fn keep(self) {
+impl Process {
+    fn keep(&self, woken: &Receiver<()>, notices: &SyncSender<String>) {
         let mut backoff = BACKOFF_MIN;
         while !self.stopping() {
             let started = Instant::now();
@@ -126,12 +114,12 @@ impl SupervisorThread {
                 }
                 Err(error) => format!("could not be started: {error:#}"),
             };
-            self.say(format!(
-                "{what}; restarting in {} ms (log: {})",
-                backoff.as_millis(),
-                self.command.log.display()
-            ));
-            match self.woken.recv_timeout(backoff) {
+            let (node, log) = (&self.command.name, self.command.log.display());
+            let pause = backoff.as_millis();
+            let notice = format!("{node}: {what}; restarting in {pause} ms (log: {log})");
+            // A notice is dropped if too many are waiting.
+            notices.try_send(notice).ok();
+            match woken.recv_timeout(backoff) {
                 Err(RecvTimeoutError::Timeout) => backoff = (backoff * 2).min(BACKOFF_MAX),
                 Ok(()) | Err(RecvTimeoutError::Disconnected) => return,
             }
@@ -140,18 +128,16 @@ impl SupervisorThread {
 
     fn run_once(&self) -> anyhow::Result<ExitStatus> {
         let mut child = spawn(&self.command)?;
-        *self.process.pid.lock() = i32::try_from(child.id())
-            .ok()
-            .and_then(rustix::process::Pid::from_raw);
-        *self.process.lifeline.lock() = child.stdin.take();
+        *self.pid.lock() = Some(Pid::from_child(&child));
+        *self.lifeline.lock() = child.stdin.take();
         if self.stopping() {
             // The stop request arrived during the spawn, before there was a stdin to close.
-            self.process.lifeline.lock().take();
+            self.lifeline.lock().take();
         }
         let status = child.wait();
         // Clear the pid so that it is not signalled after the system has reused it.
-        *self.process.pid.lock() = None;
-        self.process.lifeline.lock().take();
+        *self.pid.lock() = None;
+        self.lifeline.lock().take();
         status.context("cannot wait for the process")
     }
 
@@ -168,14 +154,7 @@ impl SupervisorThread {
     }
 
     fn stopping(&self) -> bool {
-        self.process.stopping.load(Ordering::SeqCst)
-    }
-
-    fn say(&self, text: String) {
-        let node = &self.command.name;
-        if self.notices.try_send(format!("{node}: {text}")).is_err() {
-            tracing::debug!(node, "dropped a notice: the channel is full or closed");
-        }
+        self.stopping.load(Ordering::SeqCst)
     }
 }
 

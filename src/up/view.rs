@@ -9,9 +9,9 @@ use riftmesh_api::owner_key::OwnerKey;
 use riftmesh_base::{ConfigurationName, Millis};
 
 use super::block::Block;
-use crate::output::status::{leader_line, progress_table, rating};
+use crate::output::status::{leader_line, progress_table, whole_elo};
 use crate::output::terminal::TerminalSize;
-use crate::output::{joined, make_stdout_private, print_line, write};
+use crate::output::{joined, make_stdout_private, print_line, shown_or, write};
 
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
@@ -21,6 +21,7 @@ const PLAIN_EVERY: Duration = Duration::from_secs(10);
 /// A new cluster's problems are hidden until it has a leader or this time has passed.
 const STARTUP_GRACE: Duration = Duration::from_secs(15);
 
+#[derive(Default)]
 pub struct View {
     /// The redrawn lines of a terminal. Without a terminal the view prints plain lines.
     block: Option<Block>,
@@ -33,13 +34,10 @@ pub struct View {
 
 impl View {
     pub fn new(terminal: bool) -> Self {
+        let block = terminal.then(Block::default);
         Self {
-            block: terminal.then(Block::default),
-            games: VecDeque::new(),
-            last_plain: None,
-            verdicts_shown: BTreeMap::new(),
-            answered: false,
-            had_leader: false,
+            block,
+            ..Self::default()
         }
     }
 
@@ -61,13 +59,7 @@ impl View {
             if !status.progress.is_empty() {
                 let games = status.progress.iter().map(|progress| progress.games).sum();
                 self.games.push_back((Instant::now(), games));
-                while self
-                    .games
-                    .front()
-                    .is_some_and(|(at, _)| at.elapsed() > RATE_WINDOW)
-                {
-                    self.games.pop_front();
-                }
+                self.games.retain(|(at, _)| at.elapsed() <= RATE_WINDOW);
             }
         }
         let clock = Millis::from(elapsed);
@@ -105,16 +97,12 @@ impl View {
         } else {
             String::new()
         };
-        let shown = self
-            .verdicts_shown
-            .get(name)
-            .copied()
-            .unwrap_or(progress.verdicts.len());
+        let known = progress.verdicts.len();
+        let shown = self.verdicts_shown.entry(name.clone()).or_insert(known);
+        let shown = std::mem::replace(shown, known.max(*shown));
         for verdict in progress.verdicts.iter().skip(shown) {
             self.event(&format!("verdict{subject}: {}", verdict_text(verdict)));
         }
-        self.verdicts_shown
-            .insert(name.clone(), shown.max(progress.verdicts.len()));
     }
 
     fn rate(&self) -> f64 {
@@ -245,8 +233,9 @@ fn champion(progress: &ProgressAnswer) -> String {
     let Some(champion) = &progress.champion else {
         return "untrained".to_owned();
     };
-    let (model, rating) = (champion.model.short(), rating(champion.rating_milli_elo));
-    format!("#{} {model} ({rating})", champion.number)
+    let elo = |milli| format!("{:+} Elo over the first", whole_elo(milli));
+    let rating = shown_or(champion.rating_milli_elo.map(elo), "unrated");
+    format!("#{} {} ({rating})", champion.number, champion.model.short())
 }
 
 /// The losses shown. The policy loss is only meaningful next to its target's entropy.
