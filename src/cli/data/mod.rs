@@ -2,23 +2,31 @@
 
 mod export;
 mod inspect;
-mod list;
 mod pull;
 mod push;
 mod risk;
-mod scrub;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::data::{DataSummary, GameFile};
+use riftmesh_api::files::ScrubAnswer;
+use riftmesh_base::ConfigurationName;
 
 pub use self::risk::{lose_last_copies, risk_path};
 use crate::cli::Exit;
+use crate::cli::common::query::{AskArgs, ask_and_list, print_done};
+use crate::cli::common::remote::progress_bar;
+use crate::cli::common::units::megabytes;
+use crate::cli::common::values::parse_configuration;
+use crate::output::{Table, count, or_dash};
 
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
     /// Count a cluster's games, or list the files of one configuration
-    List(list::DataListArgs),
+    List(DataListArgs),
     /// Download a cluster's newest games
     Pull(pull::PullArgs),
     /// Upload games to a cluster, which checks them against the rules and trains on them
@@ -28,7 +36,7 @@ pub enum DataCommand {
     /// Stop listing the games and networks that are lost for good
     WriteOff(risk::WriteOffArgs),
     /// Have a node compare its files with their hashes now
-    Scrub(scrub::ScrubArgs),
+    Scrub(ScrubArgs),
     /// Export recorded games as arrays for numpy and PyTorch
     #[command(
         after_help = "docs/programming/python.md describes the arrays, with scripts that read them.\n\n\
@@ -48,13 +56,100 @@ pub enum DataCommand {
 
 pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
     match command {
-        DataCommand::List(args) => list::run(args),
+        DataCommand::List(args) => list(args),
         DataCommand::Pull(args) => pull::run(args),
         DataCommand::Push(args) => push::run(args),
         DataCommand::Risk(args) => risk::run(args),
         DataCommand::WriteOff(args) => risk::write_off(args),
-        DataCommand::Scrub(args) => scrub::run(args),
+        DataCommand::Scrub(args) => scrub(args),
         DataCommand::Export(args) => export::run(args),
         DataCommand::Inspect { segments, json } => inspect::run(segments, *json),
     }
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+GAMES and ROWS count everything ever accepted. AVAILABLE counts the rows that
+can be pulled or trained on now.
+
+Examples:
+  riftmesh data list
+  riftmesh data list --configuration hex8_2p --json
+Exit codes: 0 listed, 3 no node answered")]
+pub struct DataListArgs {
+    /// List the available files of this configuration, oldest first
+    #[arg(long, value_parser = parse_configuration)]
+    configuration: Option<ConfigurationName>,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+fn list(args: &DataListArgs) -> anyhow::Result<Exit> {
+    match &args.configuration {
+        None => ask_and_list(&args.ask, "/v1/data", print_summaries),
+        Some(name) => ask_and_list(&args.ask, &format!("/v1/data/{name}"), print_files),
+    }
+}
+
+fn print_summaries(all: &[DataSummary]) {
+    Table::of(all)
+        .whole("CONFIGURATION", |it| &it.configuration)
+        .whole("GAMES", |it| it.games)
+        .whole("ROWS", |it| it.rows)
+        .whole("AVAILABLE", |it| it.rows_available)
+        .whole("FILES", |it| it.files)
+        .whole("SIZE", |it| megabytes(it.bytes_listed))
+        .print();
+}
+
+fn print_files(files: &[GameFile]) {
+    Table::of(files)
+        .whole("FILE", |it| it.hash.short())
+        .whole("GAMES", |it| it.games)
+        .whole("ROWS", |it| it.rows)
+        .whole("SIZE", |it| megabytes(it.bytes))
+        .whole("MODEL", |it| or_dash(it.model.map(|it| it.short())))
+        .whole("FROM NODE", |it| it.origin)
+        .print();
+}
+
+const PATH: &str = "/v1/files/scrub";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  riftmesh data scrub --addr 127.0.0.1:7701
+The node that answers reads all its files. It sets damaged ones aside, and stores
+copy them again. Every node also does this by itself: `config show blobs.scrub-every`.
+Exit codes: 0 none is damaged, 1 some were damaged or it failed, 3 no node answered")]
+pub struct ScrubArgs {
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+fn scrub(args: &ScrubArgs) -> anyhow::Result<Exit> {
+    let (_, node) = args.ask.client().get_and_pin::<ScrubAnswer>(PATH)?;
+    let mut scrub: Envelope<ScrubAnswer> = node.post(PATH, &())?;
+    let bar = progress_bar(0, "files")?;
+    while scrub.answer.is_running {
+        std::thread::park_timeout(POLL_INTERVAL);
+        scrub = node.get(PATH)?;
+        bar.set_length(scrub.answer.files);
+        bar.set_position(scrub.answer.checked);
+    }
+    bar.finish_and_clear();
+    let name = &scrub.name;
+    anyhow::ensure!(
+        !scrub.answer.has_failed,
+        "the scrub failed; `riftmesh node logs {name}` says why"
+    );
+    let files = count(scrub.answer.checked as usize, "file");
+    let read = format!("{name} read {files} ({})", megabytes(scrub.answer.bytes));
+    let line = match scrub.answer.damaged {
+        0 => format!("{read}; none is damaged"),
+        damaged => format!("{read} and set {damaged} aside; see `riftmesh data risk`"),
+    };
+    print_done(&args.ask, &scrub, &line)?;
+    Ok(Exit::of(scrub.answer.damaged == 0))
 }

@@ -1,19 +1,23 @@
 //! `inspect`: reads the data directory of a stopped node without changing it.
 
 mod archive;
-mod log;
-mod state;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
 use riftmesh_raft::inspect;
-use riftmesh_raft::inspect::StoppedState;
+use riftmesh_raft::inspect::{EntryContent, EntryView, LogSummary, StoppedState};
+use riftmesh_statemachine::query::StateSummary;
 use riftmesh_storage::inspect::{StoppedLog, StoppedNode};
+use riftmesh_userio::path::ShownPaths;
+use serde::Serialize;
 
 use crate::cli::Exit;
-
+use crate::cli::common::state_summary::print_state_summary;
+use crate::cli::common::units::megabytes;
+use crate::output::{joined, print_answer, print_line, shown_or};
 #[derive(Debug, Subcommand)]
 pub enum InspectCommand {
     /// Show the Raft log: vote, commit index, range and last entries
@@ -58,9 +62,9 @@ Exit codes: 0 the archive is intact or empty, 1 a batch is missing or damaged, t
 
 pub fn run(command: &InspectCommand) -> anyhow::Result<Exit> {
     match command {
-        InspectCommand::Log { node, from, count } => log::run(node, *from, *count),
-        InspectCommand::State(node) => state::run(node),
-        InspectCommand::Snapshot(node) => state::snapshot(node),
+        InspectCommand::Log { node, from, count } => log(node, *from, *count),
+        InspectCommand::State(node) => state(node),
+        InspectCommand::Snapshot(node) => snapshot(node),
         InspectCommand::Archive(node) => archive::run(node),
     }
 }
@@ -68,10 +72,10 @@ pub fn run(command: &InspectCommand) -> anyhow::Result<Exit> {
 #[derive(Debug, Clone, Args)]
 pub struct NodeArgs {
     /// Data directory of a stopped node
-    pub(super) dir: PathBuf,
+    dir: PathBuf,
     /// Print as JSON
     #[arg(long)]
-    pub(super) json: bool,
+    json: bool,
 }
 
 fn open(dir: &Path) -> anyhow::Result<StoppedNode> {
@@ -91,4 +95,179 @@ fn load_state(node: &StoppedNode, args: &NodeArgs) -> anyhow::Result<StoppedStat
     Ok(inspect::state(saved.as_ref(), entries, |from, to, max| {
         log.entries(from, to, max)
     })?)
+}
+
+const READ_BYTES: usize = 8 << 20;
+
+#[derive(Debug, Serialize)]
+struct LogAnswer {
+    node: NodeId,
+    engine: &'static str,
+    disk_bytes: u64,
+    entry_count: u64,
+    entry_bytes: u64,
+    entry_bytes_max: u64,
+    log: LogSummary,
+    shown: Vec<EntryView>,
+}
+
+fn log(args: &NodeArgs, from: Option<u64>, count: u64) -> anyhow::Result<Exit> {
+    let node = open(&args.dir)?;
+    let log = open_log(&node, args)?;
+    let report = &log.report;
+    let answer = LogAnswer {
+        node: node.node(),
+        engine: report.kind.name(),
+        disk_bytes: report.disk_bytes,
+        entry_count: report.entries,
+        entry_bytes: report.entry_bytes,
+        entry_bytes_max: report.entry_bytes_max,
+        log: inspect::summary(&report.head)?,
+        shown: entries(&log, from, count)?,
+    };
+    print_answer(args.json, &answer, || print_log(&answer))?;
+    Ok(Exit::Ok)
+}
+
+fn entries(log: &StoppedLog, from: Option<u64>, count: u64) -> anyhow::Result<Vec<EntryView>> {
+    let Some((first, last)) = log.report.head.entries else {
+        return Ok(Vec::new());
+    };
+    let tail = (last + 1).saturating_sub(count);
+    let mut next = from.unwrap_or(tail).max(first);
+    let end = next.saturating_add(count).min(last + 1);
+    let mut views = Vec::new();
+    while next < end {
+        let read = log.entries(next, end, READ_BYTES)?;
+        for (index, bytes) in &read {
+            views.push(inspect::entry(*index, bytes)?);
+        }
+        match read.last() {
+            Some((index, _)) => next = index + 1,
+            None => break,
+        }
+    }
+    Ok(views)
+}
+
+fn print_log(answer: &LogAnswer) {
+    let log = &answer.log;
+    let vote = (log.vote).map(|(term, node)| format!("term {term} for {node}"));
+    let bounds = (log.entries).map(|(first, last)| format!("entries {first} to {last}"));
+    let (vote, bounds) = (shown_or(vote, "none"), shown_or(bounds, "no entries"));
+    print_line(&format!(
+        "node {}: {bounds} on {}, {} on disk",
+        answer.node,
+        answer.engine,
+        megabytes(answer.disk_bytes)
+    ));
+    print_line(&format!(
+        "vote {vote}, committed {}, purged {}; {} entries of {} in all, the longest {} bytes",
+        shown_or(log.committed, "none"),
+        shown_or(log.purged, "none"),
+        answer.entry_count,
+        megabytes(answer.entry_bytes),
+        answer.entry_bytes_max
+    ));
+    for entry in &answer.shown {
+        print_line(&format!(
+            "{} term {} of {} ({} bytes): {}",
+            entry.index,
+            entry.term,
+            entry.leader,
+            entry.bytes,
+            describe_entry(&entry.content)
+        ));
+    }
+}
+
+fn describe_entry(content: &EntryContent) -> String {
+    match content {
+        EntryContent::Blank => "new leader".to_owned(),
+        EntryContent::Members { voters, learners } => {
+            let voters = joined(voters.iter().map(|nodes| joined(nodes, ", ")), " and ");
+            format!("voters {voters}; learners {}", joined(learners, ", "))
+        }
+        EntryContent::Commands { now, commands } => {
+            format!("at {now}: {}", commands.join("; "))
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct StateAnswer {
+    node: NodeId,
+    last: Option<(Term, LogIndex)>,
+    voters: Vec<NodeId>,
+    hash: BlobHash,
+    summary: StateSummary,
+    violations: Vec<String>,
+}
+
+impl StateAnswer {
+    fn of(node: NodeId, stopped: &StoppedState) -> Self {
+        let violations = stopped.state.validate().err().unwrap_or_default();
+        Self {
+            node,
+            last: stopped.last,
+            voters: stopped.voters.clone(),
+            hash: stopped.state.hash(),
+            summary: stopped.state.summary(),
+            violations: violations.iter().map(ToString::to_string).collect(),
+        }
+    }
+}
+
+fn state(args: &NodeArgs) -> anyhow::Result<Exit> {
+    let node = open(&args.dir)?;
+    let stopped = load_state(&node, args)?;
+    let answer = StateAnswer::of(node.node(), &stopped);
+    print_answer(args.json, &answer, || print_state(&answer))?;
+    Ok(Exit::of(answer.violations.is_empty()))
+}
+
+fn print_state(answer: &StateAnswer) {
+    print_state_summary(answer.last, &answer.voters, answer.hash, &answer.summary);
+    for violation in &answer.violations {
+        print_line(&format!("violated: {violation}"));
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct SnapshotAnswer {
+    #[serde(serialize_with = "ShownPaths::serialize")]
+    path: PathBuf,
+    file_bytes: u64,
+    image_bytes: u64,
+    image_hash: BlobHash,
+    state: StateAnswer,
+}
+
+fn snapshot(args: &NodeArgs) -> anyhow::Result<Exit> {
+    let node = open(&args.dir)?;
+    let Some(found) = node.snapshot()? else {
+        anyhow::bail!(
+            "{} holds no snapshot: the node has not made one yet (`raft snapshot` makes one on a running node)",
+            args.dir.display()
+        );
+    };
+    let stopped = inspect::snapshot(&found.saved)?;
+    let answer = SnapshotAnswer {
+        path: found.report.path,
+        file_bytes: found.report.file_bytes,
+        image_bytes: found.report.image_bytes,
+        image_hash: found.report.image_hash,
+        state: StateAnswer::of(node.node(), &stopped),
+    };
+    print_answer(args.json, &answer, || {
+        print_line(&format!(
+            "{}: {}, snapshot of {} with hash {}",
+            answer.path.display(),
+            megabytes(answer.file_bytes),
+            megabytes(answer.image_bytes),
+            answer.image_hash
+        ));
+        print_state(&answer.state);
+    })?;
+    Ok(Exit::of(answer.state.violations.is_empty()))
 }

@@ -1,21 +1,21 @@
 //! `mesh`: diagnoses the SWIM membership from one node's point of view.
 
 mod events;
-mod leave;
 mod ping;
-mod testify;
 
-use clap::Subcommand;
-use riftmesh_api::answers::TimingAnswer;
-use riftmesh_base::Millis;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use riftmesh_api::answers::{CertificateAnswer, QuorumAnswer, TimingAnswer};
+use riftmesh_base::{Millis, NodeId, Role};
+use riftmesh_node::compose::exit_evidence::SupervisedNode;
 
 use self::ping::PingArgs;
-use self::testify::TestifyArgs;
 use crate::cli::Exit;
 use crate::cli::common::address::ignoring_login;
-use crate::cli::common::query::{AskArgs, print_of_node};
-use crate::output::print_text;
-
+use crate::cli::common::query::{AskArgs, print_done, print_of_node};
+use crate::cli::node::config_file;
+use crate::output::{eprint_line, json, print_line, print_text};
 #[derive(Debug, Subcommand)]
 pub enum MeshCommand {
     /// Measure QUIC round-trip times from the node at --addr to another node
@@ -72,8 +72,8 @@ pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
         MeshCommand::Timing(ask) => {
             print_of_node(ask, &ask.client().get("/v1/mesh/timing")?, print_timing)
         }
-        MeshCommand::Leave { force, ask } => leave::run(*force, ask),
-        MeshCommand::Testify(args) => testify::run(args),
+        MeshCommand::Leave { force, ask } => leave(*force, ask),
+        MeshCommand::Testify(args) => testify(args),
     }
 }
 
@@ -90,4 +90,71 @@ fn print_timing(timing: &TimingAnswer) {
          only the leader loses contact with a worker: jobs ready again after {unheard}"
     );
     text.lines().for_each(print_text);
+}
+
+/// Asks the first node that responds to leave. Never falls back to another address, which would stop an unchecked node.
+fn leave(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let (own, node) = ask
+        .client()
+        .get_and_pin::<CertificateAnswer>("/v1/certificate")?;
+    if !force && own.answer.role == Role::Voter {
+        // A voter may leave only if the other voters form a quorum.
+        let quorum: QuorumAnswer = node.get("/v1/quorum")?.answer;
+        let obstacle = match quorum.failure_tolerance {
+            _ if quorum.voters.iter().all(|voter| voter.node != own.node) => None,
+            Some(1..) => None,
+            Some(0) => Some(format!(
+                "{} is a voter, and the others do not form a quorum without it",
+                own.name
+            )),
+            None => {
+                Some("no quorum could be confirmed, so the cluster may need this voter".to_owned())
+            }
+        };
+        if let Some(obstacle) = obstacle {
+            anyhow::bail!("{obstacle}; use --force to leave anyway");
+        }
+    }
+    let envelope = node.post::<NodeId>("/v1/mesh/leave", &())?;
+    print_done(ask, &envelope, &format!("{} leaves", envelope.name))
+}
+
+#[derive(Debug, Args)]
+pub struct TestifyArgs {
+    /// Data directory of the crashed node. Default: the one in --config, or `riftmesh-node`
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// The node's `node run --config` file; the seeds in it are notified too
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The cluster's credential, if the node was started with it and --config does not name it
+    #[arg(long)]
+    credential: Option<PathBuf>,
+    /// Print the number of notified members as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+fn testify(args: &TestifyArgs) -> anyhow::Result<Exit> {
+    let config = args.config.as_deref().map(config_file::node).transpose()?;
+    let (dir, credential, seeds) = match config {
+        Some(config) => (config.dir, config.credential, config.seeds.look_up_now()),
+        None => ("riftmesh-node".into(), None, Vec::new()),
+    };
+    let node = SupervisedNode {
+        dir: args.dir.clone().unwrap_or(dir),
+        credential: args.credential.clone().or(credential),
+        seeds,
+    };
+    let heard = node.testify()?;
+    match heard {
+        heard if args.json => json(&serde_json::json!({"heard": heard}))?,
+        0 => eprint_line(
+            "no member could be notified; the others will detect the failure themselves",
+        ),
+        _ => print_line(&format!(
+            "{heard} members were notified that the node's process is gone, and will tell the others"
+        )),
+    }
+    Ok(Exit::of(heard > 0))
 }

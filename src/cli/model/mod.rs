@@ -1,26 +1,25 @@
 //! `model`: inspects and changes the model registry.
 
-mod decide;
 mod export;
 mod inspect;
 mod show;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use riftmesh_api::answers::ModelEnteredAnswer;
+use riftmesh_api::answers::{ModelAnswer, ModelEnteredAnswer};
 use riftmesh_api::model_bundle::pack;
-use riftmesh_base::ConfigurationName;
+use riftmesh_api::orders::Order;
+use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::net::checkpoint::read_manifest_bytes;
 
-use self::decide::DECIDE_EXAMPLES;
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
-use crate::cli::common::order::OrderArgs;
+use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::cli::common::query::{AskArgs, percent_encode, print_done};
 use crate::cli::common::values::parse_configuration;
-
+use crate::output::eprint_line;
 #[derive(Debug, Subcommand)]
 pub enum ModelCommand {
     /// List models, newest first
@@ -130,10 +129,10 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
         ModelCommand::Lineage(args) => show::lineage(&args.model, &args.ask),
         ModelCommand::Import { path, weights, ask } => import(ask, path, weights.as_deref()),
         ModelCommand::Export(args) => export::run(args),
-        ModelCommand::Promote { model, ask } => decide::promote(model, ask),
-        ModelCommand::Reject { model, reason, ask } => decide::reject(model, reason, ask),
+        ModelCommand::Promote { model, ask } => promote(model, ask),
+        ModelCommand::Reject { model, reason, ask } => reject(model, reason, ask),
         ModelCommand::Inspect(args) => inspect::run(args),
-        ModelCommand::Rollback { model, reason, ask } => decide::rollback(model, reason, ask),
+        ModelCommand::Rollback { model, reason, ask } => rollback(model, reason, ask),
     }
 }
 
@@ -160,4 +159,65 @@ fn import(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result<
         format!("the cluster knows {model} already: `riftmesh model show {model}`")
     };
     print_done(ask, &envelope, &line)
+}
+
+const DECIDE_EXAMPLES: &str = "\
+Examples:
+  riftmesh model promote 7
+  riftmesh model reject 1aaf6028 --reason 'trained on damaged games'
+  riftmesh model rollback 5 --reason 'loses to the heuristic player'
+Exit codes: 0 done, 1 refused: the match results are insufficient, or the champion has changed, 3 no node answered, 4 outcome unknown";
+
+/// Looks up the model and its configuration's champion, then sends the order built by `make`. The order names both by
+/// hash, so the cluster refuses it if the champion has changed meanwhile.
+fn decide(
+    ask: &OrderArgs,
+    wanted: &str,
+    make: impl FnOnce(&ModelAnswer, Option<BlobHash>) -> Order,
+) -> anyhow::Result<Exit> {
+    let is_alias = matches!(wanted.split(':').next(), Some("champion" | "latest"));
+    ensure!(
+        ask.repeat.is_none() || !is_alias,
+        "`{wanted}` may be another model by now: with --repeat, name it by its hash"
+    );
+    let client = ask.ask.client();
+    let model: ModelAnswer = client.get(&model_path(wanted))?.answer;
+    let models: Vec<ModelAnswer> = client.get("/v1/models")?.answer;
+    let mut champions = models
+        .iter()
+        .filter(|other| other.configuration == model.configuration && other.champion);
+    let expected = champions.next().map(|champion| champion.entry.record.hash);
+    let exit = order(ask, make(&model, expected), outcome_text)?;
+    if exit == Exit::NotKnown && is_alias {
+        eprint_line(&format!(
+            "`{wanted}` was {}: use that hash with --repeat",
+            model.entry.record.hash.short()
+        ));
+    }
+    Ok(exit)
+}
+
+fn promote(model: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    decide(ask, model, |model, expected| Order::JudgeModel {
+        configuration: model.configuration.clone(),
+        model: model.entry.record.hash,
+        expected,
+    })
+}
+
+fn reject(model: &str, reason: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    decide(ask, model, |model, _| Order::RejectModel {
+        configuration: model.configuration.clone(),
+        model: model.entry.record.hash,
+        reason: reason.to_owned(),
+    })
+}
+
+fn rollback(model: &str, reason: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    decide(ask, model, |model, expected| Order::RollBackModel {
+        configuration: model.configuration.clone(),
+        model: model.entry.record.hash,
+        expected,
+        reason: reason.to_owned(),
+    })
 }

@@ -1,27 +1,141 @@
-//! Fetches the parts of a diagnosis in parallel, within one deadline.
+//! `diagnose`: collects the state of the cluster and of every node into one archive.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
+use clap::Args;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use riftmesh_api::answers::{Envelope, MemberAnswer};
-use riftmesh_api::client::{ApiClient, RatePatience};
+use riftmesh_api::client::{ApiClient, AskError, RatePatience};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::diagnosis::NodeDiagnosis;
-use riftmesh_base::NodeId;
+use riftmesh_base::text::printable;
 use riftmesh_base::time::wall_clock;
+use riftmesh_base::{NodeId, Role};
 use riftmesh_node::runtime::logging::redact::{REDACTED, redact};
 use riftmesh_node::runtime::settings::SettingRegistry;
 use riftmesh_selfplay::workload::settings;
+use riftmesh_userio::output::{OutputFile, Replace};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::archive::DiagnosisArchive;
+use crate::cli::Exit;
+use crate::cli::common::query::AskArgs;
+use crate::output::{count, eprint_line, print_answer, print_line};
+/// The number of reasons for missing parts that are printed. The archive lists all.
+const MISSING_SHOWN: usize = 10;
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  riftmesh diagnose --out diagnosis.tar.gz
+Ask a voter. Without a quorum, run it on that voter's machine, without --key. Nodes that do not answer are listed with the reason. The archive has names and addresses, but no keys, tokens, URLs or job payloads.
+Exit codes: 0 written, 1 the file cannot be written, 3 no node answered")]
+pub struct DiagnoseArgs {
+    /// New file for the archive (.tar.gz)
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
+    let began = Instant::now();
+    let mut archive = DiagnosisArchive::create(&args.out)?;
+    let (members, voter) = list_members(&args.ask)?;
+    let nodes = count(members.answer.len(), "node");
+    eprint_line(&format!(
+        "asking {nodes} through {}, for at most {} s",
+        printable(&members.name),
+        DEADLINE.as_secs()
+    ));
+    let is_worker =
+        |member: &MemberAnswer| member.node == members.node && member.role == Some(Role::Worker);
+    if members.answer.iter().any(is_worker) {
+        eprint_line("warning: a worker describes no other node; ask a voter with --addr");
+    }
+    let summary = collect(&voter, members, began, &mut archive)?;
+    archive.finish()?;
+    print_answer(args.ask.json, &summary, || print(args, &summary))?;
+    Ok(Exit::Ok)
+}
+
+/// Returns the members under the name of the node that was asked, and a client for that node.
+fn list_members(ask: &AskArgs) -> Result<(Envelope<Vec<MemberAnswer>>, ApiClient), AskError> {
+    let (mut members, client) = ask.client().get_and_pin("/v1/members")?;
+    // A worker passes on a voter's list, but every node answers this route itself.
+    let own = client.get::<serde::de::IgnoredAny>("/v1/certificate")?;
+    (members.node, members.name) = (own.node, own.name);
+    Ok((members, client))
+}
+
+fn print(args: &DiagnoseArgs, summary: &DiagnosisSummary) {
+    let (out, nodes) = (args.out.display(), count(summary.nodes, "node"));
+    print_line(&format!(
+        "wrote {out}: {} of {nodes} answered",
+        summary.answered
+    ));
+    let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+    for (part, reason) in &summary.missing {
+        by_reason.entry(reason).or_default().push(part);
+    }
+    for (reason, parts) in by_reason.iter().take(MISSING_SHOWN) {
+        let others = match parts.len() - 1 {
+            0 => String::new(),
+            others => format!(" and {others} more"),
+        };
+        print_line(&printable(&format!("  {}{others}: {reason}", parts[0])));
+    }
+    let unshown = by_reason.values().skip(MISSING_SHOWN);
+    if let more @ 1.. = unshown.map(Vec::len).sum::<usize>() {
+        print_line(&format!("  and {more} more in summary.json"));
+    }
+}
+
+/// A gzipped tar file that gets its name when it is complete. Only its owner may read it.
+pub struct DiagnosisArchive(tar::Builder<GzEncoder<OutputFile>>);
+
+impl DiagnosisArchive {
+    /// Starts an archive next to `out`, which must not exist.
+    pub fn create(out: &Path) -> io::Result<Self> {
+        let file = OutputFile::create_private(out, Replace::Nothing)?;
+        let file = GzEncoder::new(file, Compression::fast());
+        Ok(Self(tar::Builder::new(file)))
+    }
+
+    pub fn add_lines<L: AsRef<str>>(
+        &mut self,
+        path: &str,
+        lines: impl IntoIterator<Item = L>,
+    ) -> io::Result<()> {
+        let lines = lines.into_iter().map(|line| redact(line.as_ref()) + "\n");
+        let text: String = lines.collect();
+        let mut header = tar::Header::new_gnu();
+        header.set_size(text.len() as u64);
+        header.set_mode(0o600);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(wall_clock().duration().as_secs());
+        let path = format!("diagnosis/{path}");
+        self.0.append_data(&mut header, path, text.as_bytes())
+    }
+
+    pub fn add_json(&mut self, path: &str, value: &impl Serialize) -> io::Result<()> {
+        self.add_lines(path, [serde_json::to_string_pretty(value)?])
+    }
+
+    pub fn finish(self) -> io::Result<()> {
+        self.0.into_inner()?.finish()?.finish().map(drop)
+    }
+}
 
 /// The time for all requests.
-pub const DEADLINE: Duration = Duration::from_secs(25);
+const DEADLINE: Duration = Duration::from_secs(25);
 /// Longer than a voter waits for a node, so that its explanation arrives.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(7);
 const PARALLEL_REQUESTS: usize = 16;
@@ -58,7 +172,7 @@ enum Content {
 }
 
 /// Fills the archive. Only a failure to write it is an error.
-pub fn collect(
+fn collect(
     voter: &ApiClient,
     mut members: Envelope<Vec<MemberAnswer>>,
     began: Instant,

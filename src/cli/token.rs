@@ -1,10 +1,11 @@
-//! `token create`: creates a join token.
+//! `token`: manages join tokens.
 
 use std::io::{IsTerminal, stderr, stdout};
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use clap::Args;
+use clap::{Args, Subcommand};
 use riftmesh_api::answers::{CertificateAnswer, MemberAnswer, QuorumAnswer};
 use riftmesh_api::client::ApiClient;
 use riftmesh_api::orders::Order;
@@ -12,17 +13,93 @@ use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{HostAddress, JoinTokenId, Millis, Role};
 use riftmesh_node::runtime::config::JOIN_VARIABLE;
-use riftmesh_statemachine::trust::NewToken;
 use riftmesh_statemachine::trust::rights::NodeRights;
+use riftmesh_statemachine::trust::{JoinTokenView, NewToken};
 use riftmesh_transport::{JoinToken, TokenSecret};
 use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::credential::CredentialArgs;
-use crate::cli::common::order::order_client;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::dates::relative_time;
+use crate::cli::common::order::{OrderArgs, order, order_client};
+use crate::cli::common::query::{AskArgs, ask_and_list};
 use crate::cli::common::values::{RightsArgs, RoleArg};
-use crate::output::{count, eprint_line, json, prepare_for_secret, print_line};
+use crate::output::{Table, count, eprint_line, joined, json, prepare_for_secret, print_line};
+
+#[derive(Debug, Subcommand)]
+pub enum TokenCommand {
+    /// Create a join token. It is printed only once, and anyone who has it can join. Run this on a voter's machine
+    Create(CreateTokenArgs),
+    /// List join tokens, including recently expired ones; secrets are never shown
+    #[command(after_help = "\
+Example:
+  riftmesh token list --json
+Exit codes: 0 shown, 3 no node answered")]
+    List(AskArgs),
+    /// Revoke a join token; nodes that already joined with it stay
+    #[command(after_help = "\
+Example:
+  riftmesh token revoke ID                             as `token list` shows it
+Exit codes: 0 revoked, 1 refused: no such token, or not on a voter's machine, 3 no node answered, 4 outcome unknown")]
+    Revoke {
+        /// Token id, as shown by `token list`
+        id: JoinTokenId,
+        #[command(flatten)]
+        ask: OrderArgs,
+    },
+}
+
+pub fn run(command: TokenCommand) -> anyhow::Result<Exit> {
+    match command {
+        TokenCommand::Create(args) => create(&args),
+        TokenCommand::List(ask) => ask_and_list(&ask, "/v1/tokens", print_tokens),
+        TokenCommand::Revoke { id, ask } => {
+            let done = format!("token {id} is revoked");
+            order(&ask, Order::RevokeToken(id), |_| done)
+        }
+    }
+}
+
+fn print_tokens(tokens: &[JoinTokenView]) {
+    let now = wall_clock();
+    Table::of(tokens)
+        .whole("TOKEN", |it| it.id)
+        .whole("ROLE", |it| it.role)
+        .whole("USES LEFT", |it| {
+            format!("{} of {}", uses_left(it), it.uses)
+        })
+        .whole("STATE", |it| state(it, now))
+        .whole("EXPIRES", |it| relative_time(it.expires, now))
+        .cut("RIGHTS", rights)
+        .cut("NODES", |it| joined(&it.nodes, " "))
+        .print();
+}
+
+fn uses_left(token: &JoinTokenView) -> u64 {
+    u64::from(token.uses).saturating_sub(token.nodes.len() as u64)
+}
+
+fn rights(token: &JoinTokenView) -> String {
+    let tasks = token.rights.tasks.iter().map(String::as_str);
+    let named = Vec::from_iter(tasks.chain(token.rights.store.then_some("(store)")));
+    match token.role {
+        Role::Voter => "(all)".to_owned(),
+        Role::Worker if named.is_empty() => "-".to_owned(),
+        Role::Worker => named.join(","),
+    }
+}
+
+fn state(token: &JoinTokenView, now: Millis) -> &'static str {
+    if token.revoked {
+        "revoked"
+    } else if token.expires <= now {
+        "expired"
+    } else if uses_left(token) == 0 {
+        "used up"
+    } else {
+        "open"
+    }
+}
 
 /// Nine voters with four addresses each.
 const SEEDS_MAX: usize = 36;
@@ -50,7 +127,7 @@ pub struct CreateTokenArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct TokenTerms {
+struct TokenTerms {
     /// Role of the nodes that join with the token. A voter is handed the cluster's credential
     #[arg(long, value_enum, default_value_t = RoleArg::Worker)]
     pub role: RoleArg,
@@ -134,7 +211,7 @@ fn voter_addresses(client: &ApiClient) -> anyhow::Result<Vec<HostAddress>> {
     Ok(addresses)
 }
 
-pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
+fn create(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
     prepare_for_secret()?;
     ensure!(
         args.seeds.len() <= SEEDS_MAX,
@@ -188,4 +265,82 @@ pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
         command(if is_private { &text } else { "TOKEN" }),
     ));
     Ok(Exit::Ok)
+}
+
+const LIFE: Duration = Duration::from_secs(3_600);
+const WORKERS: u32 = 10;
+/// A new cluster takes tokens for voters once it has raised its level.
+const FOUNDED_WITHIN: Duration = Duration::from_secs(120);
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+/// The command with which the founder was started, and the others will be.
+#[derive(Clone, Copy)]
+pub enum Invitation {
+    /// `node run`.
+    Run,
+    /// `service install`. It asks for the token, because `sudo` drops variables and shows its arguments to all users.
+    Service,
+}
+
+impl Invitation {
+    fn lines(self, token: &JoinToken) -> String {
+        let token = token.to_text();
+        match self {
+            Self::Run => format!("  {JOIN_VARIABLE}={} riftmesh node run", *token),
+            Self::Service => format!(
+                "  sudo riftmesh service install    # and paste\n  {}",
+                *token
+            ),
+        }
+    }
+}
+
+/// Prints the commands for two more voters, each with a token of its own, and for workers.
+/// `dir` is the founder's data directory.
+pub fn invite(client: &ApiClient, dir: &Path, command: Invitation) -> anyhow::Result<()> {
+    print_line(&format!(
+        "Copy {} off this machine, and keep it secret.\nBackups leave it out, and a restore needs it.",
+        dir.join("cluster.credential").display()
+    ));
+    // Anything but a terminal may be a log.
+    if !stdout().is_terminal() {
+        print_line("`riftmesh token create --role voter` prints the command for another voter");
+        return Ok(());
+    }
+    let create = |role, uses| {
+        let credential = CredentialArgs {
+            credential: Some(dir.to_owned()),
+        };
+        TokenTerms {
+            role,
+            uses,
+            life: LIFE,
+            rights: RightsArgs::default(),
+            credential,
+        }
+        .create(client)
+    };
+    let began = Instant::now();
+    let second = loop {
+        match create(RoleArg::Voter, 1) {
+            Ok(token) => break token,
+            Err(error) => ensure!(began.elapsed() < FOUNDED_WITHIN, error),
+        }
+        std::thread::park_timeout(ASK_EVERY);
+    };
+    let seeds: Vec<_> = second.seeds.iter().map(ToString::to_string).collect();
+    print_line(&format!(
+        "\nThe cluster is founded. Other machines must reach UDP {}.\n\n\
+         On a second machine that you trust:\n{}\n\n\
+         On a third, to make three voters:\n{}\n\n\
+         On up to {WORKERS} workers, for the learning loop:\n{}\n\n\
+         The tokens are secret and last for {}. `riftmesh token create` makes more,\n\
+         and with --tasks one for workers that run your programs.",
+        seeds.join(" or "),
+        command.lines(&second),
+        command.lines(&create(RoleArg::Voter, 1)?),
+        command.lines(&create(RoleArg::Worker, WORKERS)?),
+        Millis::from(LIFE),
+    ));
+    Ok(())
 }
