@@ -326,8 +326,8 @@ impl Position {
         on_state!(&self.0, state => state.has_real_action(seat))
     }
 
-    pub(crate) fn has_win(&self, finder: &mut WinFinder) -> bool {
-        on_state!(&self.0, state => state.has_win(finder))
+    pub(crate) fn has_win(&self, seat: Seat, finder: &mut WinFinder) -> bool {
+        on_state!(&self.0, state => state.has_win(seat, finder))
     }
 
     /// Processes arbitrary cells as a region, as contract cases require.

@@ -11,18 +11,18 @@ use crate::{Cell, Geometry};
 
 /// The cells that may wall a region in. They include the markers of every colour, because a move can turn them.
 #[derive(Clone, Copy)]
-pub(crate) struct Walls {
+pub(crate) struct Walls<const WORDS: usize> {
     /// The cells that are not territory.
-    open: Rows,
+    open: Rows<WORDS>,
     /// Those of them that have no marker either.
-    free: Rows,
-    core: Rows,
+    free: Rows<WORDS>,
+    core: Rows<WORDS>,
     /// The cells of the core on which a marker might divide it, or make a pocket of a marker beside it.
-    pub(crate) gaps: Rows,
+    pub(crate) gaps: Rows<WORDS>,
 }
 
-impl Walls {
-    fn new(open: Rows, free: Rows, core: Rows, geometry: &Geometry) -> Self {
+impl<const WORDS: usize> Walls<WORDS> {
+    fn new(open: Rows<WORDS>, free: Rows<WORDS>, core: Rows<WORDS>, geometry: &Geometry) -> Self {
         let exposed = open.minus(&free).minus(&core.beside::<2>(geometry));
         let plain = core
             .minus(&core.narrows(geometry))
@@ -50,13 +50,13 @@ impl Walls {
 
 /// The landings of a turn's last move or capture after which the turn might still win.
 #[derive(Clone, Copy)]
-pub(crate) enum Prospect {
+pub(crate) enum Prospect<const WORDS: usize> {
     Nowhere,
-    Pockets(Rows),
+    Pockets(Rows<WORDS>),
     Anywhere,
 }
 
-impl Prospect {
+impl<const WORDS: usize> Prospect<WORDS> {
     #[inline]
     pub(crate) fn includes(&self, cell: Cell, geometry: &Geometry) -> bool {
         match self {
@@ -68,7 +68,7 @@ impl Prospect {
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
-    pub(crate) fn walls(&self) -> Walls {
+    pub(crate) fn walls(&self) -> Walls<WORDS> {
         let (collapsed, geometry) = (self.pieces.all_collapsed(), self.geometry);
         let free = Rows::without(&(collapsed | self.pieces.all_markers()), geometry);
         let open = Rows::without(&collapsed, geometry);
@@ -77,7 +77,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 
     /// Returns where the mover's stack must land for a win, if the turn has this many more `segments`, which are moves
     /// and captures, and all its markers are among the `walls`.
-    pub(crate) fn prospect(&self, walls: &Walls, segments: usize) -> Prospect {
+    pub(crate) fn prospect(&self, walls: &Walls<WORDS>, segments: usize) -> Prospect<WORDS> {
         let geometry = self.geometry;
         let pockets = (walls.open.minus(&walls.core)).minus(&walls.core.beside::<1>(geometry));
         if pockets.is_empty() {

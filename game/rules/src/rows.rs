@@ -1,125 +1,143 @@
-//! A set of cells as rows of bits, so that properties of a cell and its neighbours are computed for a whole row at a
+//! A set of cells as rows of bits, so that properties of a cell and its neighbours are computed for many cells at a
 //! time.
+
+use std::array::from_fn;
 
 use crate::cells::BitSet;
 use crate::{Cell, Geometry};
 
-/// The 25 rows of the largest board, rounded up to whole vector registers.
-const ROWS_MAX: usize = 28;
-/// The number of empty rows above and below the board, which avoid edge checks. No path is longer.
-const MARGIN: usize = 3;
+/// Each word holds whole rows, with one bit for each column of the board. A small board fits into one word.
+///
+/// Every row ends in a bit that is no cell, so neither a shift by one column nor a carry reaches the next row's cells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Rows<const WORDS: usize>([u128; WORDS]);
 
-/// One bit mask per row, with one bit per board column.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Rows([u32; ROWS_MAX + 2 * MARGIN]);
-
-impl Rows {
-    const EMPTY: Self = Self([0; ROWS_MAX + 2 * MARGIN]);
+impl<const WORDS: usize> Rows<WORDS> {
+    const EMPTY: Self = Self([0; WORDS]);
+    /// The bits from one row to the next.
+    const STRIDE: usize = if WORDS == 1 { 10 } else { 32 };
 
     /// The cells of the board that are not in `set`.
-    pub(crate) fn without<const WORDS: usize>(set: &BitSet<WORDS>, geometry: &Geometry) -> Self {
+    #[inline]
+    pub(crate) fn without(set: &BitSet<WORDS>, geometry: &Geometry) -> Self {
         let mut rows = Self::EMPTY;
-        for (columns, row) in rows.0[MARGIN..].iter_mut().zip(geometry.rows()) {
-            *columns =
-                (!set.bits(row.start, row.length) & (u32::MAX >> (32 - row.length))) << row.column;
+        for (number, row) in geometry.rows().iter().enumerate() {
+            let columns = !set.bits(row.start, row.length) & (u32::MAX >> (32 - row.length));
+            let (word, bit) = Self::place(number, row.column);
+            rows.0[word] |= u128::from(columns) << bit;
         }
         rows
+    }
+
+    /// Returns the word and the bit of a square.
+    #[inline]
+    fn place(row: usize, column: usize) -> (usize, usize) {
+        let bit = row * Self::STRIDE + column;
+        (bit / 128 % WORDS, bit % 128)
+    }
+
+    #[inline]
+    fn place_of(cell: Cell, geometry: &Geometry) -> (usize, usize) {
+        let ((x, y), offset) = (geometry.coordinates(cell), geometry.offset());
+        Self::place((y + offset) as usize, (x + offset) as usize)
     }
 
     /// Row `number`, counted from the top of the board.
     #[inline]
     pub(crate) fn row(&self, number: usize) -> u32 {
-        self.0[MARGIN + number]
+        let (word, bit) = Self::place(number, 0);
+        (self.0[word] >> bit) as u32 & (u32::MAX >> (32 - Self::STRIDE))
     }
 
-    /// Returns the squares from which a straight path of `steps` steps, at most 3, leads through cells of this set.
-    pub(crate) fn clear_paths(&self, geometry: &Geometry, steps: usize) -> Self {
-        let mut starts = Self::EMPTY;
-        for direction in 0..geometry.directions() {
-            let along = self.paths_along(geometry.step(direction), steps);
-            for (starts, along) in starts.0[MARGIN..].iter_mut().zip(along) {
-                *starts |= along;
-            }
-        }
-        starts
-    }
-
-    /// True if the set has `length` cells in a straight line. `length` is at most 4.
-    pub(crate) fn has_run(&self, geometry: &Geometry, length: usize) -> bool {
-        let mut starts = 0;
-        for axis in 0..geometry.axes() {
-            let along = self.paths_along(geometry.step(geometry.axis_direction(axis)), length - 1);
-            for (columns, along) in self.0[MARGIN..].iter().zip(along) {
-                starts |= columns & along;
-            }
-        }
-        starts != 0
-    }
-
-    /// Returns, row by row, the squares from which `steps` steps of `(dx, dy)` all land in this set.
+    /// Returns the squares of one word whose neighbour to the north is in this set.
     #[inline]
-    fn paths_along(&self, (dx, dy): (i32, i32), steps: usize) -> [u32; ROWS_MAX] {
-        let mut starts = [u32::MAX; ROWS_MAX];
-        for step in 1..steps as i32 + 1 {
-            let (left, right) = ((-dx * step).max(0), (dx * step).max(0));
-            let first = MARGIN.wrapping_add_signed((dy * step) as isize);
-            for (starts, landings) in starts.iter_mut().zip(&self.0[first..][..ROWS_MAX]) {
-                *starts &= landings << left >> right;
-            }
+    fn north(&self, word: usize) -> u128 {
+        let before = word.checked_sub(1).map_or(0, |word| self.0[word]);
+        self.0[word] << Self::STRIDE | before >> (128 - Self::STRIDE)
+    }
+
+    /// Returns the squares of one word whose neighbour to the south is in this set.
+    #[inline]
+    fn south(&self, word: usize) -> u128 {
+        let after = self.0.get(word + 1).unwrap_or(&0);
+        self.0[word] >> Self::STRIDE | after << (128 - Self::STRIDE)
+    }
+
+    /// Returns the squares from which a straight path of `steps` steps leads through cells of this set.
+    pub(crate) fn clear_paths(&self, geometry: &Geometry, steps: usize) -> Self {
+        (0..geometry.directions()).fold(Self::EMPTY, |starts, direction| {
+            let along = self.paths_along(geometry.step(direction), steps);
+            Self(from_fn(|word| starts.0[word] | along.0[word]))
+        })
+    }
+
+    /// True if the set has `length` cells in a straight line.
+    pub(crate) fn has_run(&self, geometry: &Geometry, length: usize) -> bool {
+        (0..geometry.axes()).any(|axis| {
+            let step = geometry.step(geometry.axis_direction(axis));
+            !self.and(&self.paths_along(step, length - 1)).is_empty()
+        })
+    }
+
+    /// Returns the squares from which `steps` steps of `(dx, dy)` all land in this set.
+    #[inline]
+    fn paths_along(&self, (dx, dy): (i32, i32), steps: usize) -> Self {
+        let mut starts = *self;
+        for _ in 0..steps {
+            let landings = self.and(&starts);
+            let rows = match dy {
+                0 => landings.0,
+                1 => from_fn(|word| landings.south(word)),
+                _ => from_fn(|word| landings.north(word)),
+            };
+            starts.0 = match dx {
+                0 => rows,
+                1 => rows.map(|bits| bits >> 1),
+                _ => rows.map(|bits| bits << 1),
+            };
         }
         starts
     }
 
     #[inline]
     pub(crate) fn contains(&self, cell: Cell, geometry: &Geometry) -> bool {
-        let (row, column) = place(cell, geometry);
-        self.0[row] >> column & 1 != 0
+        let (word, bit) = Self::place_of(cell, geometry);
+        self.0[word] >> bit & 1 != 0
     }
 
     #[inline]
     pub(crate) fn remove(&mut self, cell: Cell, geometry: &Geometry) {
-        let (row, column) = place(cell, geometry);
-        self.0[row] &= !(1 << column);
+        let (word, bit) = Self::place_of(cell, geometry);
+        self.0[word] &= !(1 << bit);
     }
 
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.iter().fold(0, |all, columns| all | columns) == 0
+        self.0.iter().fold(0, |all, bits| all | bits) == 0
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.iter().map(|row| row.count_ones()).sum::<u32>() as usize
+        self.0.iter().map(|bits| bits.count_ones() as usize).sum()
     }
 
     #[inline]
     pub(crate) fn minus(&self, other: &Self) -> Self {
-        Self(std::array::from_fn(|i| self.0[i] & !other.0[i]))
+        Self(from_fn(|word| self.0[word] & !other.0[word]))
     }
 
     #[inline]
     pub(crate) fn and(&self, other: &Self) -> Self {
-        Self(std::array::from_fn(|i| self.0[i] & other.0[i]))
+        Self(from_fn(|word| self.0[word] & other.0[word]))
     }
 
-    /// Calls `combine` for each row with the squares whose neighbour is in this set, for the eight directions from east
-    /// over south-east to north-east.
+    /// Calls `combine` for each word with the squares whose neighbour is in this set, for the eight directions from
+    /// east over south-east to north-east.
     #[inline]
-    fn around(&self, geometry: &Geometry, combine: impl Fn([u32; 8]) -> u32) -> Self {
-        let mut result = Self::EMPTY;
-        for i in MARGIN..MARGIN + geometry.size().next_multiple_of(4) {
-            let (above, here, below) = (self.0[i - 1], self.0[i], self.0[i + 1]);
-            result.0[i] = combine([
-                here >> 1,
-                below >> 1,
-                below,
-                below << 1,
-                here << 1,
-                above << 1,
-                above,
-                above >> 1,
-            ]);
-        }
-        result
+    fn around(&self, combine: impl Fn([u128; 8]) -> u128) -> Self {
+        Self(from_fn(|word| {
+            let (n, here, s) = (self.north(word), self.0[word], self.south(word));
+            combine([here >> 1, s >> 1, s, s << 1, here << 1, n << 1, n, n >> 1])
+        }))
     }
 
     /// Returns the squares that have at least `COUNT`, 1 or 2, of their neighbours for regions in this set. They may
@@ -127,13 +145,9 @@ impl Rows {
     #[inline]
     pub(crate) fn beside<const COUNT: usize>(&self, geometry: &Geometry) -> Self {
         if geometry.board().is_hex() {
-            self.around(geometry, |[e, _, s, sw, w, _, n, ne]| {
-                at_least::<COUNT>(&[e, s, sw, w, n, ne])
-            })
+            self.around(|[e, _, s, sw, w, _, n, ne]| at_least::<COUNT>(&[e, s, sw, w, n, ne]))
         } else {
-            self.around(geometry, |[e, _, s, _, w, _, n, _]| {
-                at_least::<COUNT>(&[e, s, w, n])
-            })
+            self.around(|[e, _, s, _, w, _, n, _]| at_least::<COUNT>(&[e, s, w, n]))
         }
     }
 
@@ -143,11 +157,11 @@ impl Rows {
     pub(crate) fn narrows(&self, geometry: &Geometry) -> Self {
         // Each arc of neighbours has one end.
         self.and(&if geometry.board().is_hex() {
-            self.around(geometry, |[e, _, s, sw, w, _, n, ne]| {
+            self.around(|[e, _, s, sw, w, _, n, ne]| {
                 at_least::<2>(&[e & !s, s & !sw, sw & !w, w & !n, n & !ne, ne & !e])
             })
         } else {
-            self.around(geometry, |[e, se, s, sw, w, nw, n, ne]| {
+            self.around(|[e, se, s, sw, w, nw, n, ne]| {
                 at_least::<2>(&[e & !(se & s), s & !(sw & w), w & !(nw & n), n & !(ne & e)])
             })
         })
@@ -155,7 +169,7 @@ impl Rows {
 
     /// True if the set is connected under territory adjacency (six neighbours on hexagons, four on squares).
     pub(crate) fn is_connected(&self, geometry: &Geometry) -> bool {
-        self.first_part(geometry).0 == self.0
+        self.first_part(geometry) == *self
     }
 
     pub(crate) fn largest_part(&self, geometry: &Geometry) -> Self {
@@ -171,67 +185,46 @@ impl Rows {
 
     /// Returns the cells that are connected to the first one.
     ///
-    /// Flood-fills by sweeping down and up until the set is covered or a round adds nothing. One round is enough unless
-    /// a path winds.
+    /// Floods the words downwards and upwards until a round adds nothing. One round is enough unless a path winds.
     #[inline]
     fn first_part(&self, geometry: &Geometry) -> Self {
-        let hex = u32::from(geometry.board().is_hex());
-        let end = MARGIN + geometry.size();
+        let hex = if geometry.board().is_hex() { !0 } else { 0 };
         let mut flooded = Self::EMPTY;
-        let Some(first) = self.0.iter().position(|&columns| columns != 0) else {
+        let Some(first) = self.0.iter().position(|&bits| bits != 0) else {
             return flooded;
         };
         flooded.0[first] = self.0[first] & self.0[first].wrapping_neg();
         loop {
-            let mut added = 0;
-            for i in first..end {
-                let above = flooded.0[i - 1];
-                added |= flooded.spread(i, self.0[i], above | above >> hex);
+            let before = flooded;
+            for word in (0..WORDS).chain((0..WORDS - 1).rev()) {
+                flooded.flood(word, self.0[word], hex);
             }
-            // The sweep down has usually filled nearly every row.
-            for i in (first..end - 1).rev() {
-                if flooded.0[i] == self.0[i] {
-                    continue;
-                }
-                let below = flooded.0[i + 1];
-                added |= flooded.spread(i, self.0[i], below | below << hex);
-            }
-            if added == 0 || flooded.0 == self.0 {
+            if WORDS == 1 || flooded == *self || flooded == before {
                 return flooded;
             }
         }
     }
 
-    /// Fills the runs of `open` in row `i` that overlap `near` or are partly filled. Returns the newly filled bits.
+    /// Adds all `open` cells of one word that the set reaches. `hex` is all ones if diagonals connect.
     #[inline]
-    fn spread(&mut self, i: usize, open: u32, near: u32) -> u32 {
-        let before = self.0[i];
-        let seeds = (before | near) & open;
-        // The addition carries from the lowest seed of a run to the run's end, flipping the bits in between.
-        let mut flooded = ((open ^ (open + seeds)) & open) | seeds;
-        // Fill towards the low bits with doubling shifts. A run has at most 25 cells.
-        let mut passable = open;
-        for step in [1, 2, 4, 8, 16] {
-            flooded |= passable & flooded >> step;
-            passable &= passable >> step;
+    fn flood(&mut self, word: usize, open: u128, hex: u128) {
+        while self.0[word] != open {
+            let (n, here, s) = (self.north(word), self.0[word], self.south(word));
+            let seeds = (here | here >> 1 | n | s | (n >> 1 | s << 1) & hex) & open;
+            // The addition carries from the lowest seed of a run to the run's end, flipping the bits in between.
+            self.0[word] = (open ^ (open + seeds)) & open | seeds;
+            if self.0[word] == here {
+                break;
+            }
         }
-        self.0[i] = flooded;
-        flooded ^ before
     }
 }
 
 /// Returns the bits that are set in at least `COUNT`, 1 or 2, of the `masks`.
 #[inline]
-fn at_least<const COUNT: usize>(masks: &[u32]) -> u32 {
-    let add = |[one, two]: [u32; 2], mask: &u32| [one | mask, two | one & mask];
+fn at_least<const COUNT: usize>(masks: &[u128]) -> u128 {
+    let add = |[one, two]: [u128; 2], mask: &u128| [one | mask, two | one & mask];
     masks.iter().fold([0; 2], add)[COUNT - 1]
-}
-
-/// Returns the index of the row of `cell`, and its column.
-#[inline]
-fn place(cell: Cell, geometry: &Geometry) -> (usize, u32) {
-    let ((x, y), offset) = (geometry.coordinates(cell), geometry.offset());
-    (MARGIN + (y + offset) as usize, (x + offset) as u32)
 }
 
 #[cfg(test)]
@@ -281,6 +274,30 @@ mod tests {
             (1_000..7_000).contains(&whole),
             "{whole} of 8000 are connected"
         );
+    }
+
+    #[test]
+    fn a_small_board_gives_the_same_answers_in_one_word() {
+        for (geometry, closed) in samples().filter(|(geometry, _)| geometry.cells() <= 64) {
+            fn answers<const WORDS: usize>(rows: Rows<WORDS>, geometry: &Geometry) -> Vec<bool> {
+                let part = rows.largest_part(geometry);
+                let sets = [
+                    part,
+                    part.narrows(geometry),
+                    part.beside::<2>(geometry),
+                    rows.clear_paths(geometry, 3),
+                ];
+                let cells = 0..geometry.cells() as Cell;
+                let members = cells.flat_map(|cell| sets.map(|set| set.contains(cell, geometry)));
+                members.chain([rows.has_run(geometry, 4)]).collect()
+            }
+            let small: BitSet<1> = closed.iter().collect();
+            assert_eq!(
+                answers(Rows::without(&small, geometry), geometry),
+                answers(Rows::without(&closed, geometry), geometry),
+                "{closed:?}"
+            );
+        }
     }
 
     /// A wall that winds through the board needs more than one round.

@@ -11,7 +11,7 @@ use crate::prospects::{Prospect, Walls};
 use crate::rows::Rows;
 use crate::state::State;
 use crate::turn::Phase;
-use crate::{Action, Cell, Position};
+use crate::{Action, Cell, Position, Seat};
 
 /// Searches one position after another for a win in one turn.
 ///
@@ -42,9 +42,15 @@ impl WinFinder {
 
     /// True if the player to move can win the game before its turn ends, without a swap of seats.
     pub fn can_win(&mut self, position: &Position) -> bool {
+        let mover = position.to_move();
+        mover.is_some_and(|seat| self.threatens(position, seat))
+    }
+
+    /// True if `seat` could win in one turn, were it to move. If it is not, `position` must be the start of a turn.
+    pub fn threatens(&mut self, position: &Position, seat: Seat) -> bool {
         self.steps += 1;
         self.deadline = self.steps.saturating_add(self.steps_max);
-        position.to_move().is_some() && position.has_win(self)
+        position.to_move().is_some() && position.has_win(seat, self)
     }
 
     /// The first action of the last win that was found.
@@ -59,8 +65,17 @@ impl WinFinder {
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
-    pub(crate) fn has_win(&self, finder: &mut WinFinder) -> bool {
-        let (walls, most) = (self.walls(), usize::from(finder.segments_max));
+    pub(crate) fn has_win(&self, mover: Seat, finder: &mut WinFinder) -> bool {
+        if mover != self.mover {
+            return Self { mover, ..*self }.has_win(mover, finder);
+        }
+        // Each segment after the first takes a ring from another stack, and a race leaves few on the board.
+        let seats = self.configuration.seats();
+        let rings: u16 = seats.map(|seat| self.pieces.rings_of(seat)).sum();
+        let (walls, most) = (
+            self.walls(),
+            usize::from(finder.segments_max.min(1 + rings)),
+        );
         let mut search = WinSearch {
             finder,
             capture_starts: self.capture_starts(most),
@@ -71,7 +86,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 
     /// Returns the cells from which a segment after the first might capture. Stacks do not end a ray here, because they
     /// may have left by then.
-    fn capture_starts(&self, segments: usize) -> Rows {
+    fn capture_starts(&self, segments: usize) -> Rows<WORDS> {
         let is_open = |cell: &Cell| !self.pieces.content(*cell).is_collapsed();
         let mut starts = BitSet::<WORDS>::EMPTY;
         for target in self.pieces.all_stacks().iter().filter(|_| segments > 1) {
@@ -102,7 +117,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 /// The search of one position. A *segment* is a move or a capture.
 struct WinSearch<'a, const WORDS: usize, const CELLS: usize, const RINGS: usize> {
     finder: &'a mut WinFinder,
-    capture_starts: Rows,
+    capture_starts: Rows<WORDS>,
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
@@ -110,7 +125,12 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
 {
     /// True if the rest of the turn can win with at most this many more `segments`. `walls` has at least the markers of
     /// `state`.
-    fn wins(&mut self, state: &State<WORDS, CELLS, RINGS>, walls: &Walls, segments: usize) -> bool {
+    fn wins(
+        &mut self,
+        state: &State<WORDS, CELLS, RINGS>,
+        walls: &Walls<WORDS>,
+        segments: usize,
+    ) -> bool {
         if state.phase == Phase::Placement {
             return self.wins_by_placing(state, walls, segments);
         }
@@ -146,9 +166,14 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
     fn wins_by_placing(
         &mut self,
         state: &State<WORDS, CELLS, RINGS>,
-        walls: &Walls,
+        walls: &Walls<WORDS>,
         segments: usize,
     ) -> bool {
+        let outlook = Outlook::new(state, *walls, segments);
+        let is_hopeless = segments == 1 && outlook.is_hopeless(|gaps| !gaps.is_empty());
+        if is_hopeless && !state.may_recover(state.mover) {
+            return false;
+        }
         let mut actions = Vec::with_capacity(3 * CELLS + 2);
         state.legal(&mut actions);
         if let Some(last) = self.finder.found.filter(|it| actions.contains(it))
@@ -156,7 +181,6 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
         {
             return true;
         }
-        let outlook = Outlook::new(state, *walls, segments);
         for group in actions.chunk_by(|a, b| landing(*a) == landing(*b)) {
             if landing(group[0]).is_some_and(|cell| !self.is_promising(&outlook, cell)) {
                 continue;
@@ -197,7 +221,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
         &mut self,
         state: &State<WORDS, CELLS, RINGS>,
         action: Action,
-        walls: &Walls,
+        walls: &Walls<WORDS>,
         segments: usize,
     ) -> bool {
         if self.finder.steps >= self.finder.deadline {
@@ -224,8 +248,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
 struct Outlook<'a, const WORDS: usize, const CELLS: usize, const RINGS: usize> {
     state: &'a State<WORDS, CELLS, RINGS>,
     segments: usize,
-    walls: Walls,
-    prospect: Prospect,
+    walls: Walls<WORDS>,
+    prospect: Prospect<WORDS>,
     /// If false, only a marker in a gap of the walls can change the prospect.
     could_win_by_lines: bool,
 }
@@ -233,7 +257,7 @@ struct Outlook<'a, const WORDS: usize, const CELLS: usize, const RINGS: usize> {
 impl<'a, const WORDS: usize, const CELLS: usize, const RINGS: usize>
     Outlook<'a, WORDS, CELLS, RINGS>
 {
-    fn new(state: &'a State<WORDS, CELLS, RINGS>, walls: Walls, segments: usize) -> Self {
+    fn new(state: &'a State<WORDS, CELLS, RINGS>, walls: Walls<WORDS>, segments: usize) -> Self {
         Self {
             state,
             segments,
@@ -248,7 +272,7 @@ impl<'a, const WORDS: usize, const CELLS: usize, const RINGS: usize>
     }
 
     /// True if there is no prospect, and none that a further marker can make unless it `can_close` a gap.
-    fn is_hopeless(&self, can_close: impl FnOnce(&Rows) -> bool) -> bool {
+    fn is_hopeless(&self, can_close: impl FnOnce(&Rows<WORDS>) -> bool) -> bool {
         matches!(self.prospect, Prospect::Nowhere)
             && !self.could_win_by_lines
             && !can_close(&self.walls.gaps)
@@ -265,7 +289,7 @@ impl<'a, const WORDS: usize, const CELLS: usize, const RINGS: usize>
 
     /// True if a last segment from `from` to a landing that `is_allowed` might win.
     fn could_finish_from(&self, from: Cell, is_allowed: impl Fn(Landing) -> bool) -> bool {
-        let reaches = |prospect: &Prospect| {
+        let reaches = |prospect: &Prospect<WORDS>| {
             let is_wanted = |it| is_allowed(it) && prospect.includes(it.to, self.state.geometry);
             !matches!(prospect, Prospect::Nowhere) && self.state.has_landing(from, is_wanted)
         };

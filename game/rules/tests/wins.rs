@@ -77,6 +77,14 @@ fn the_finder_agrees_with_brute_force_in_every_phase() {
     assert!(counts.iter().all(|count| *count >= 20), "{counts:?}");
 }
 
+#[test]
+fn a_threat_is_a_win_of_the_player_who_is_not_to_move() {
+    let text = "RR1;hex8;2;A;1;RP;-;-;0::0:0;0;18,0,0/1,17,0;;/30;/";
+    let position = Position::parse(text, RuleOptions::default()).unwrap();
+    let mut finder = WinFinder::new(1, u64::MAX);
+    assert!(!finder.can_win(&position) && finder.threatens(&position, Seat(1)));
+}
+
 /// The largest board has some 50,000 turns.
 #[test]
 fn a_wall_that_lacks_one_marker_is_found_in_few_steps() {
