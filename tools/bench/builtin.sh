@@ -14,7 +14,7 @@ if [[ -z "$runs" ]]; then
         *) games=12 ;;
         esac
         for opponent in two-turn racer wall-builder; do
-            "$binary" match "$configuration" builtin@64 "$opponent" --games "$games" --seed 11 --device cpu
+            "$binary" match "$configuration" builtin@128 "$opponent" --games "$games" --seed 11 --device cpu
         done
     done
     exit
@@ -26,12 +26,15 @@ learn() {
     RAYON_NUM_THREADS=1 "$binary" up --voters 1 --slots 1 --configuration "$1" --from builtin --batch 128 \
         --dir "$runs/$1" --port "$2" >"$runs/$1.log" 2>&1 &
     sleep 5
-    "$binary" learn set all tactics quick --addr "127.0.0.1:$2"
-    # The match at the end replaces the verdicts.
-    "$binary" learn set all verdict-rows 1000000000 --addr "127.0.0.1:$2"
+    # Tactics make a row so costly that it pays to draw it more often. The match at the end replaces the verdicts.
+    for setting in tactics=quick row-percent=25 draws=10 window=150000 training-rows=8000 verdict-rows=1000000000; do
+        "$binary" learn set all "${setting%=*}" "${setting#*=}" --addr "127.0.0.1:$2"
+    done
     sleep "${minutes}m"
-    "$binary" model export latest --out "$runs/networks/$1" --addr "127.0.0.1:$2"
+    "$binary" model export latest --out "$runs/$1-latest" --addr "127.0.0.1:$2"
+    "$binary" data pull "$1" --out "$runs/$1-games" --addr "127.0.0.1:$2"
     kill $! && wait
+    RAYON_NUM_THREADS=1 "$binary" train "$runs/$1-games" --parent "$runs/$1-latest" --steps 4000 --out "$runs/networks/$1"
     "$binary" match "$1" "$runs/networks/$1@16" builtin@16 --games 180 --device cpu
 }
 

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use rand::Rng;
 use riftmesh_base::Engine;
 use riftmesh_rules::{Action, Cell, Configuration, Position, RuleOptions, Seat};
-use riftmesh_search::{Game, SeatValues, SiftLimits, Sifted, fixed_action, tactics};
+use riftmesh_search::{Game, SeatValues, SiftLimits, Sifted, fixed_action, material, tactics};
 
 /// An option available to the decider (the player to move).
 ///
@@ -240,6 +240,14 @@ impl Game for Decision {
         // The position does not show a chosen slide, and another one may be the one that wins.
         let position = self.prefix.is_none().then_some(&self.position);
         position.and_then(tactics::sure_winner).map(Seat::index)
+    }
+
+    fn count(&self, logits: &mut [f64], wide_endings: u64) -> Option<f64> {
+        let action = |index: usize| match self.choices[index] {
+            Choice::Act(action) => Some(action),
+            Choice::Slide { .. } => None,
+        };
+        material::count(&self.position, action, logits, wide_endings)
     }
 
     fn sift(&self, order: &[usize], limits: SiftLimits) -> Sifted {

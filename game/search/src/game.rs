@@ -37,6 +37,14 @@ pub trait Game: Clone {
         None
     }
 
+    /// Counts what the mover can gain in this turn, if a count says much about this game. Lowers the `logits` of the
+    /// moves that gain less than others, and returns the lead of seat 0 over seat 1 as log-odds. Where the moves are too
+    /// many for every position of a search, it follows them to about `wide_endings` ends of the turn.
+    fn count(&self, logits: &mut [f64], wide_endings: u64) -> Option<f64> {
+        let _ = (logits, wide_endings);
+        None
+    }
+
     /// Examines moves, given as indices in the `order` of preference, until enough of them win or else are safe.
     fn sift(&self, order: &[usize], limits: SiftLimits) -> Sifted {
         let _ = (order, limits);
@@ -56,6 +64,8 @@ pub struct SiftLimits {
     pub steps: u64,
     /// False if only short turns count.
     pub is_thorough: bool,
+    /// The most work for finding a win in two turns.
+    pub forcing_steps: u64,
 }
 
 impl SiftLimits {
@@ -66,6 +76,7 @@ impl SiftLimits {
             wanted,
             steps: Self::QUICK_STEPS,
             is_thorough: false,
+            forcing_steps: 0,
         }
     }
 
@@ -75,6 +86,7 @@ impl SiftLimits {
             wanted: 1,
             steps: steps.max(Self::QUICK_STEPS),
             is_thorough: true,
+            forcing_steps: 0,
         }
     }
 }

@@ -7,9 +7,11 @@
 //! a row.
 
 pub mod evaluator;
+mod forcing;
 pub mod game;
 pub mod halving;
 pub mod heuristic;
+pub mod material;
 mod minimax;
 pub mod noise;
 mod prefetch;

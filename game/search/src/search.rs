@@ -43,6 +43,8 @@ pub struct Search<G: Game> {
     /// The root noise: one Gumbel sample per move, or PUCT's Dirichlet sample (empty if disabled). Unused by minimax.
     noise: Vec<f64>,
     halving: Halving,
+    /// The root's [count](Game::count), once it has been evaluated.
+    root_count: Option<f64>,
     /// The leaf reached by each simulation so far.
     leaves: Vec<NodeIndex>,
     /// Nodes waiting for their evaluation.
@@ -126,6 +128,7 @@ impl<G: Game> Search<G> {
             tree,
             noise,
             halving: Halving::default(),
+            root_count: None,
             leaves: Vec::with_capacity(expected),
             pending: vec![ROOT],
         }
@@ -210,6 +213,7 @@ impl<G: Game> Search<G> {
         for index in pending.drain(..) {
             next(room);
             self.check_evaluation(index, room);
+            self.add_count(index, room);
             self.tree.set_evaluation(index, room);
             self.back_up(index);
         }

@@ -1,8 +1,9 @@
-//! Sorts the moves of a RingRift turn by what the rules prove: whether the turn can still win, or else leave the next
-//! player no win.
+//! Sorts the moves of a RingRift turn by what the rules prove: whether the turn can still win, force a win in the
+//! player's next turn, or else leave the next player no win.
 
-use riftmesh_rules::{Action, Position, Seat, WinFinder};
+use riftmesh_rules::{Position, Seat, WinFinder};
 
+use crate::forcing::ForcingFinder;
 use crate::game::{SiftLimits, Sifted};
 use crate::turns::{TurnWalker, is_between_turns};
 
@@ -30,8 +31,12 @@ pub fn sift(
     };
     let segments = if limits.is_thorough { u16::MAX } else { 2 };
     // Tall stacks on a large board use up any limit, and stay for many turns.
-    let is_endless = limits.is_thorough && position.geometry().cells() > 64;
-    let share = if is_endless { 50 } else { 10 };
+    let is_large = position.geometry().cells() > 64;
+    let share = if limits.is_thorough && is_large {
+        50
+    } else {
+        10
+    };
     let mut sieve = Sieve {
         seat,
         finder: WinFinder::new(segments, limits.steps / share),
@@ -39,7 +44,15 @@ pub fn sift(
         limits,
         winner: seat,
     };
-    let winning = sieve.winning_moves(position, &after, order);
+    let mut winning = sieve.winning_moves(position, &after, order);
+    // On a large board, the replies to one turn are too many to try.
+    if winning.is_empty() && position.configuration().players() == 2 && !is_large {
+        let mut forcing = ForcingFinder::new(seat, limits.forcing_steps);
+        let is_forcing = |index: &&usize| {
+            forcing.has_steps() && after(**index).iter().any(|next| forcing.can_force(next))
+        };
+        winning.extend(order.iter().find(is_forcing));
+    }
     if winning.is_empty() {
         sieve.safe_moves(&after, order)
     } else {
@@ -116,11 +129,8 @@ impl Sieve {
 
     /// True if the turn can end without a loss at once or in the next turn. It means nothing if no steps are left.
     fn can_end_safely(&mut self, position: &Position) -> bool {
-        if is_between_turns(position) {
-            return self.is_safe(position);
-        }
-        let is_done = |_: &[Action], end: &Position| self.is_safe(end) || !self.has_steps();
-        TurnWalker::with_endings(ENDINGS).find(position, |_, _| {}, is_done)
+        let is_done = |end: &Position| self.is_safe(end) || !self.has_steps();
+        TurnWalker::with_endings(ENDINGS).find_end(position, is_done)
     }
 
     fn is_safe(&mut self, end: &Position) -> bool {

@@ -63,6 +63,18 @@ impl TurnWalker {
         is_found
     }
 
+    /// True if an end of the turn under way is wanted. If `position` is between two turns, it is the only one.
+    pub fn find_end(
+        &mut self,
+        position: &Position,
+        mut is_wanted: impl FnMut(&Position) -> bool,
+    ) -> bool {
+        if is_between_turns(position) {
+            return is_wanted(position);
+        }
+        self.find(position, |_, _| {}, |_, end| is_wanted(end))
+    }
+
     /// Walks the turns that begin with `start`, and uses `position` up. A turn that is found stays in `self.line`.
     fn walk(
         &mut self,

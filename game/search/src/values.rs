@@ -40,6 +40,15 @@ impl SeatValues {
         Self(self.0.map(|value| value * factor))
     }
 
+    /// Raises the odds of seat 0 against seat 1 by these `log_odds`. The result stays uncertain, because a search
+    /// takes 0 and 1 for proofs.
+    pub(crate) fn with_odds_raised(self, log_odds: f64) -> Self {
+        const DOUBT: f64 = 1e-4;
+        let first = (self[0] + DOUBT) * log_odds.clamp(-20.0, 20.0).exp();
+        let chance = first / (first + self[1] + DOUBT);
+        Self::new(&[chance, 1.0 - chance])
+    }
+
     /// Swaps the values of seats 0 and 1 if `exchanged` (pie rule).
     #[inline]
     pub fn seats_exchanged(mut self, exchanged: bool) -> Self {

@@ -1,22 +1,15 @@
-//! Judges a position by counting eliminated rings, territory and rings in hand.
-//!
-//! A ring in hand is almost a point, because its owner can place it and eliminate it on a marker in one turn. Networks
-//! that begin with games of the heuristic seldom find that out (ADR 0068).
+//! An evaluator that judges a position by its [material](riftmesh_search::material) alone. Networks that begin with
+//! games of the heuristic seldom find out what a ring in hand is worth (ADR 0068).
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use riftmesh_rules::{Action, Phase, Position, Seat};
+use riftmesh_rules::{Action, Position};
+use riftmesh_search::material::{HAND, lead, material};
 use riftmesh_search::transform::softmax;
 use riftmesh_search::{Evaluation, Leaf, SeatValues};
 
 use crate::decision::{Choice, Decision};
 
-/// The worth of a ring in hand, in eliminated rings. A ring on the board counts nothing.
-const HAND: f64 = 0.8;
-/// The share of a region that counts before it is taken. It is below 1, so that taking it is a gain.
-const OPEN_REGION: f64 = 0.9;
-/// The rings that taking a region usually costs.
-const REGION_PRICE: f64 = 1.0;
 /// The log-odds of winning for a lead of the square root of the rings that win, because luck grows with that root.
 const VALUE_SCALE: f64 = 1.6;
 /// The prior logit for gaining one ring.
@@ -62,45 +55,6 @@ fn gain(decision: &Decision, choice: Choice) -> f64 {
             lead(after.position(), decider) - before()
         }
     }
-}
-
-/// Returns the material of `seat` minus that of its strongest rival. A win counts as all the rings that it needs.
-fn lead(position: &Position, seat: Seat) -> f64 {
-    let configuration = position.configuration();
-    if let Some(outcome) = position.outcome() {
-        let sign = if outcome.winner == seat { 1.0 } else { -1.0 };
-        return sign * configuration.elimination_threshold() as f64;
-    }
-    let rivals = configuration.seats().filter(|rival| *rival != seat);
-    material(position, seat)
-        - rivals
-            .map(|rival| material(position, rival))
-            .fold(0.0, f64::max)
-}
-
-/// Returns what `seat` has, in eliminated rings.
-fn material(position: &Position, seat: Seat) -> f64 {
-    let (configuration, score) = (position.configuration(), position.score(seat));
-    let cell =
-        configuration.elimination_threshold() as f64 / configuration.territory_threshold() as f64;
-    let region = OPEN_REGION * cell * largest_region(position, seat) as f64 - REGION_PRICE;
-    f64::from(score.eliminated)
-        + cell * f64::from(score.territory)
-        + HAND * f64::from(score.hand)
-        + region.max(0.0)
-}
-
-/// Returns the cells of the largest region that `seat` may take now. Without them, the move that cuts it off would
-/// look like any other.
-fn largest_region(position: &Position, seat: Seat) -> usize {
-    let is_choosing = position.to_move() == Some(seat)
-        && position.phase() == Phase::Territory
-        && !position.flags().territory_due;
-    if !is_choosing {
-        return 0;
-    }
-    let regions = position.processable_regions().into_iter();
-    regions.map(|region| region.cells.len()).max().unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -3,12 +3,13 @@
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_learning::decision::{Choice, Decision};
-use riftmesh_rules::{Phase, Position, RuleOptions};
+use riftmesh_rules::{Action, Phase, Position, RuleOptions, Seat};
+use riftmesh_search::material::lead;
 use riftmesh_search::proofs::TurnGoal;
 use riftmesh_search::turns::is_between_turns;
 use riftmesh_search::{
-    Algorithm, GumbelSettings, Search, SearchOutcome, SearchSettings, Tactics, UniformEvaluator,
-    run,
+    Algorithm, Game, GumbelSettings, Search, SearchOutcome, SearchSettings, SiftLimits, Sifted,
+    Tactics, UniformEvaluator, run,
 };
 
 fn parse(text: &str) -> Decision {
@@ -18,13 +19,13 @@ fn parse(text: &str) -> Decision {
     )
 }
 
-fn search(decision: &Decision, tactics: Tactics) -> SearchOutcome<Choice> {
+fn search(decision: &Decision, tactics: Tactics, simulations: u32) -> SearchOutcome<Choice> {
     let algorithm = Algorithm::Gumbel(GumbelSettings {
         tactics,
         ..GumbelSettings::default()
     });
     let settings = SearchSettings {
-        simulations: 4,
+        simulations,
         algorithm,
     };
     run(
@@ -34,7 +35,7 @@ fn search(decision: &Decision, tactics: Tactics) -> SearchOutcome<Choice> {
 }
 
 /// Plays a turn, and returns its end.
-fn turn(position: &Position, tactics: Tactics) -> Position {
+fn turn(position: &Position, tactics: Tactics, simulations: u32) -> Position {
     let (mut end, mut played) = (position.clone(), Vec::new());
     let mut decision = Decision::after(position.clone(), &mut |action| played.push(action));
     loop {
@@ -44,7 +45,7 @@ fn turn(position: &Position, tactics: Tactics) -> Position {
                 return end;
             }
         }
-        let choice = search(&decision, tactics).action();
+        let choice = search(&decision, tactics, simulations).action();
         decision.choose(choice, &mut |action| played.push(action));
     }
 }
@@ -74,7 +75,7 @@ fn a_thorough_search_takes_every_win_and_stops_every_one_that_it_can() {
                 Some(false) => (1, TurnGoal::Defend),
                 None => continue,
             };
-            let meets = |tactics| goal.is_met(&position, &turn(&position, tactics));
+            let meets = |tactics| goal.is_met(&position, &turn(&position, tactics, 4));
             if meets(Tactics::Thorough) == Some(false) {
                 assert_ne!(goal.can_be_met(&position), Some(true), "{position}");
             } else if meets(Tactics::Off) == Some(false) {
@@ -90,7 +91,7 @@ fn the_policy_of_a_quick_search_holds_only_winning_moves() {
     let decision = parse(
         "RR1;hex8;2;A;1;RP;-;-;2:1+2+:0:0;0;9,9,2/3,8,2;49:2,50:2,56:2,57:2222;/8,52;18,35/23,44",
     );
-    let outcome = search(&decision, Tactics::Quick);
+    let outcome = search(&decision, Tactics::Quick, 4);
     for index in (0..outcome.policy.len()).filter(|it| outcome.policy[*it] > 0.0) {
         let mut next = decision.clone();
         next.choose(outcome.actions[index], &mut |_| {});
@@ -103,8 +104,82 @@ fn the_policy_of_a_quick_search_holds_only_winning_moves() {
 #[test]
 fn a_lost_position_makes_no_favourite_and_is_reported_as_lost() {
     let decision = parse("RR1;square8;2;A;1;RP;-;-;0::0:0;0;14,2,0/1,17,0;27:1,45:1;/0,7,56,63;/");
-    let policy = search(&decision, Tactics::Quick).policy;
-    assert!(policy.iter().all(|share| *share < 0.5), "{policy:?}");
-    let outcome = search(&decision, Tactics::Thorough);
+    let policy = search(&decision, Tactics::Quick, 4).policy;
+    assert!(policy.iter().all(|share| *share < 0.9), "{policy:?}");
+    let outcome = search(&decision, Tactics::Thorough, 4);
     assert_eq!(outcome.move_values[outcome.chosen].unwrap()[0], 0.0);
+}
+
+#[test]
+fn a_deep_search_forces_a_win_in_two_turns() {
+    for text in [
+        "RR1;square8;2;A;1;RP;-;-;2:1+2+:0:0;0;15,2,0/14,2,0;55:221;/18,34,50;/",
+        "RR1;square8;2;A;2;RP;-;-;2:2+:0:0;0;15,0,0/17,1,0;5:111;53/56;/",
+        "RR1;hex8;2;A;2;RP;-;-;2:2+:0:0;0;0,11,0/5,13,3;8:111,16:1,19:1,26:11;13,56-57/;/1,53-54",
+    ] {
+        let start = parse(text).position().clone();
+        let end = turn(&start, Tactics::Thorough, 128);
+        assert_eq!(
+            TurnGoal::WinInTwo.is_met(&start, &end),
+            Some(true),
+            "{text}"
+        );
+    }
+}
+
+/// The brute force checks each claim, and the mover's last turns before the end of a game have many.
+#[test]
+fn a_forced_win_is_claimed_only_where_there_is_one() {
+    let mut claims = 0;
+    for (name, seed) in ["square8_2p", "hex8_2p"].into_iter().cycle().zip(0..8) {
+        for start in random_game(name, seed).iter().rev().take(6) {
+            let decision = Decision::after(start.clone(), &mut |_| {});
+            if decision.position() != start || TurnGoal::Win.can_be_met(start) != Some(false) {
+                continue;
+            }
+            let order: Vec<_> = (0..decision.choices().len()).collect();
+            let limits = SiftLimits {
+                forcing_steps: 384_000,
+                ..SiftLimits::thorough(1_000_000)
+            };
+            if let Sifted::Winning(_) = decision.sift(&order, limits) {
+                let end = turn(start, Tactics::Thorough, 128);
+                assert_ne!(
+                    TurnGoal::WinInTwo.is_met(start, &end),
+                    Some(false),
+                    "{start}"
+                );
+                claims += 1;
+            }
+        }
+    }
+    assert!(claims > 0);
+}
+
+/// Three rings that jump to and fro over a stack land on their own markers, and are eliminated in one turn.
+#[test]
+fn the_count_leads_a_search_to_the_turn_that_gains_most() {
+    let start = parse("RR1;hex8;2;A;1;RP;-;-;0::0:0;0;15,0,0/17,0,0;20:2,22:111;1/;/");
+    let lead = |tactics| lead(&turn(start.position(), tactics, 32), Seat(0));
+    assert!(lead(Tactics::Quick) > lead(Tactics::Off) + 1.0);
+}
+
+#[test]
+fn the_count_changes_neither_the_bare_policy_nor_the_value_of_the_root() {
+    let decision = parse("RR1;hex8;2;A;1;MV;30;a;0::0:0;0;12,5,0/17,1,0;30:1;/32;/");
+    let bare = search(&decision, Tactics::Thorough, 0);
+    assert!(bare.policy.iter().all(|share| *share == bare.policy[0]));
+    let searched = search(&decision, Tactics::Quick, 4);
+    assert_eq!(
+        searched.action(),
+        Choice::Act(Action::Move { from: 30, to: 32 })
+    );
+    assert_eq!(searched.raw_values, bare.raw_values);
+}
+
+#[test]
+fn more_than_two_players_have_no_count() {
+    let decision = Decision::start("hex8_3p".parse().unwrap(), RuleOptions::default());
+    let mut logits = vec![0.0; decision.choices().len()];
+    assert_eq!(decision.count(&mut logits, 1_000), None);
 }

@@ -6,15 +6,24 @@ use std::cmp::Ordering;
 use riftmesh_base::Tactics;
 
 use super::Search;
+use crate::evaluator::Evaluation;
 use crate::game::{Game, SiftLimits, Sifted};
 use crate::halving::considered_visits;
 use crate::settings::{Algorithm, GumbelSettings, RootBatching};
 use crate::shortlist::Shortlist;
 use crate::transform::{TreeNodeView, argmax, highest};
-use crate::tree::{EdgeStatistics, ROOT, is_allowed, is_open};
+use crate::tree::{EdgeStatistics, NodeIndex, ROOT, is_allowed, is_open};
 
 /// The budget of the first halving of a search that deepens. Each further one doubles the tree.
 const FIRST_BUDGET: u32 = 16;
+/// From this budget on, the count follows all moves of the root, which takes as long as a dozen simulations.
+const WIDE_COUNT_SIMULATIONS: u32 = 32;
+/// The ends of turns that it may see for each simulation.
+const WIDE_COUNT_ENDINGS: u64 = 200;
+/// From this budget on, a thorough search looks for a win in two turns, which takes as long as some hundred.
+const FORCING_SIMULATIONS: u32 = 128;
+/// The steps that it may take for each simulation.
+const FORCING_STEPS: u64 = 3_000;
 
 thread_local! {
     /// All searches of a thread share this memory, so it stays in the processor's cache.
@@ -52,6 +61,27 @@ impl<G: Game> Search<G> {
         }
         SHORTLIST.set(list);
         true
+    }
+
+    /// Corrects an evaluation by the game's count. Only the change since the root goes into the values: a large lead
+    /// then leaves moves apart, and a network that learns from the search does not count it twice.
+    pub(super) fn add_count(&mut self, index: NodeIndex, evaluation: &mut Evaluation) {
+        let Algorithm::Gumbel(settings) = self.algorithm else {
+            return;
+        };
+        if settings.tactics == Tactics::Off || self.simulations == 0 {
+            return;
+        }
+        let mut wide_endings = 0;
+        if index == ROOT && self.simulations >= WIDE_COUNT_SIMULATIONS {
+            wide_endings = WIDE_COUNT_ENDINGS * u64::from(self.simulations);
+            wide_endings = wide_endings.min(settings.check_steps / 4);
+        }
+        let game = self.tree.game(index);
+        if let Some(count) = game.count(&mut evaluation.logits, wide_endings) {
+            let change = count - *self.root_count.get_or_insert(count);
+            evaluation.values = evaluation.values.with_odds_raised(change);
+        }
     }
 
     fn plan_halving(&mut self, settings: &GumbelSettings) {
@@ -138,7 +168,12 @@ impl<G: Game> Search<G> {
         {
             self.halving.is_checked = true;
             if settings.tactics == Tactics::Thorough {
-                self.sift(&settings, SiftLimits::thorough(settings.check_steps));
+                let mut limits = SiftLimits::thorough(settings.check_steps);
+                if self.simulations >= FORCING_SIMULATIONS {
+                    let steps = FORCING_STEPS * u64::from(self.simulations);
+                    limits.forcing_steps = steps.min(limits.steps / 2);
+                }
+                self.sift(&settings, limits);
             } else if !self.tree.logits(ROOT).iter().copied().any(is_open) {
                 self.sift(&settings, SiftLimits::quick(1));
             }

@@ -166,7 +166,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "tactics",
         takes: "off, quick or thorough",
-        help: "The care with which self-play takes wins in one turn, and avoids allowing them.",
+        help: "The care with which self-play takes wins in one turn and avoids allowing them. Unless it is off, a search of two players also counts material.",
         read: |of| of.recipe.tactics.to_string(),
         write: |to, text| store(&mut to.recipe.tactics, variant(text)),
     },
