@@ -9,7 +9,6 @@ pub mod config;
 pub mod driver;
 
 pub mod effect;
-mod health;
 pub mod identity;
 mod member_changes;
 pub mod message;

@@ -4,14 +4,10 @@
 //! disk (`log_store`), the replicated state (`applier`) and the other voters (`network`). [`bootstrap`] decides how a
 //! cluster is first formed. This crate does not know what jobs mean.
 
-mod append_ordering;
 mod applier;
 pub mod autopilot;
 pub mod bootstrap;
 mod calls;
-mod clock;
-mod commit_notices;
-mod config;
 pub mod copy_detection;
 pub mod disk;
 mod durable_value;
@@ -29,6 +25,7 @@ mod membership_write;
 pub mod mutants;
 mod network;
 pub mod node;
+mod pipeline;
 mod proposer;
 mod reads;
 pub mod recovery;

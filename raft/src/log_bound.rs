@@ -7,8 +7,8 @@ use std::time::Duration;
 use riftmesh_base::LogIndex;
 use tokio::sync::watch;
 
-use crate::config::entry_limits;
 use crate::node::Inner;
+use crate::settings::entry_limits;
 use crate::types::Core;
 
 /// The time that openraft has to take note of a saved snapshot.

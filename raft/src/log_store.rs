@@ -14,10 +14,10 @@ use riftmesh_base::{decode, encode};
 use riftmesh_storage::{LogEngine, LogOp, PurgePoint, StorageError, SyncTimes};
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use crate::commit_notices::LogEnds;
 use crate::disk::{Disk, LogQueue, WRITES_WAITING_MAX};
 use crate::error::OpenError;
 use crate::mutants::{Mutant, is_planted};
+use crate::pipeline::LogEnds;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of recent entries kept in memory for replication.

@@ -22,12 +22,11 @@ use riftmesh_transport::{CallError, Lane, SharedLink, Target};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::append_ordering::Append;
-use crate::commit_notices::{LogEnds, delay_notices};
 use crate::copy_detection::RunTracker;
 use crate::disk::Disk;
 use crate::epoch::{self, Epoch};
 use crate::lost_writes::{Acknowledged, Acknowledgements};
+use crate::pipeline::{Append, LogEnds, delay_notices};
 use crate::types::{Address, Payload, Snapshot, SnapshotBytes, TypeConfig, Vote};
 use crate::wire::{Appended, Request, Response, SnapshotPart};
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::errors::{InitializeError, RaftError};
+use riftmesh_base::consensus::{LeaderHint, RaftRole};
 use riftmesh_base::histogram::DurationHistogram;
 use riftmesh_base::{Clock, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::{Command, Reply, State};
@@ -16,9 +17,7 @@ use riftmesh_transport::SharedLink;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::append_ordering::AppendOrder;
 use crate::applier::Applier;
-use crate::config;
 use crate::copy_detection::RunTracker;
 use crate::disk::Disk;
 use crate::epoch::Epoch;
@@ -31,9 +30,10 @@ use crate::lost_writes::LostWriteRecord;
 use crate::members::Members;
 use crate::mutants::{Mutant, is_planted};
 use crate::network::Network;
+use crate::pipeline::AppendOrder;
 use crate::proposer::Proposer;
 use crate::reads::{NoRound, ReadRounds};
-use crate::settings::{RaftSettings, RaftTimings};
+use crate::settings::{RaftSettings, RaftTimings, effective};
 use crate::snapshot_file::{SnapshotFile, SnapshotOrigin};
 use crate::snapshot_inbox::SnapshotInbox;
 use crate::types::{Address, Core, LogId};
@@ -41,7 +41,6 @@ use crate::warm_connections;
 use crate::watch::Watch;
 use crate::watchdog;
 use crate::wire::{ReadRefusal, Request, Response};
-use riftmesh_base::consensus::{LeaderHint, RaftRole};
 
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 /// The interval at which a requested snapshot is triggered again until it exists.
@@ -96,7 +95,7 @@ impl RaftNode {
         link: SharedLink,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, OpenError> {
-        let config = config::effective(&settings.timings)?;
+        let config = effective(&settings.timings)?;
         let store = &settings.store;
         if let Some(loss) = store.amnesia.in_epoch(store.epoch.get()) {
             return Err(OpenError::Forgotten(loss.explain(settings.node)));

@@ -13,11 +13,11 @@ use openraft::raft::{SnapshotResponse, VoteRequest};
 use riftmesh_base::{NodeId, encode};
 use riftmesh_transport::Refused;
 
-use crate::append_ordering::{Append, Reached};
 use crate::copy_detection::{OtherRun, RunHeader, RunMatch, judge};
 use crate::epoch::{self, Admission, admit};
 use crate::lost_writes::Acknowledged;
 use crate::node::RaftNode;
+use crate::pipeline::{Append, Reached};
 use crate::snapshot_inbox::Taken;
 use crate::types::{Snapshot, SnapshotMeta, TypeConfig};
 use crate::wire::{

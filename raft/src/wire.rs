@@ -10,9 +10,9 @@ use riftmesh_base::codec::decode_first;
 use riftmesh_base::{BlobHash, DecodeError, decode, encode};
 use serde::{Deserialize, Serialize};
 
-use crate::append_ordering::Append;
 use crate::copy_detection::{OtherRun, RunHeader, RunId};
 use crate::lost_writes::Acknowledged;
+use crate::pipeline::Append;
 use crate::types::{LogId, Membership, Payload, TypeConfig, Vote};
 
 /// A request with its target node id, so that a node that took over an address does not respond for the previous owner.

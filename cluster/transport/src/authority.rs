@@ -256,3 +256,29 @@ fn set_validity(params: &mut CertificateParams, now: Millis, lifetime: Millis) {
 pub(crate) fn crypto(error: rcgen::Error) -> CredentialError {
     CredentialError::Crypto(error.to_string())
 }
+
+impl ClusterAuthority {
+    /// Issues a DER certificate for a server with these host names and IP addresses, which must be ASCII. It names
+    /// no node, so no node accepts it from a peer. `now` is wall-clock time.
+    pub fn certify_server(
+        &self,
+        request: &KeyRequest,
+        names: &[String],
+        lifetime: Millis,
+        now: Millis,
+    ) -> Result<Vec<u8>, CredentialError> {
+        let mut params = CertificateParams::new(names).map_err(crypto)?;
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "riftmesh API");
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        self.sign_params(params, request.public(), lifetime, now)
+    }
+}
+
+impl NodeCredential {
+    /// Returns the public certificates of the trusted authorities as PEM, for HTTPS clients.
+    pub fn authorities_pem(&self) -> String {
+        self.roots().map(|root| pem("CERTIFICATE", root)).collect()
+    }
+}

@@ -18,12 +18,9 @@ pub mod identity;
 mod key;
 pub mod link;
 pub mod memory;
-mod pinned;
 pub mod quic;
-mod rejected_peers;
 pub mod relayed;
 mod secret;
-mod server_certificate;
 #[cfg(test)]
 mod suite;
 mod tls;
@@ -40,8 +37,9 @@ pub use link::{
     Target,
 };
 pub use memory::{MemoryLink, MemoryNetwork};
-pub use quic::{BindError, OversizeCounts, QuicLink, QuicSettings, RelayCounts, request_join};
-pub use rejected_peers::RejectedPeers;
+pub use quic::{
+    BindError, OversizeCounts, QuicLink, QuicSettings, RejectedPeers, RelayCounts, request_join,
+};
 pub use riftmesh_base::traffic::PeerTraffic;
 pub use tls::{PROTOCOL_VERSION, crypto_provider};
 pub use token::{JoinToken, TokenError, TokenSecret};

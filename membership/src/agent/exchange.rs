@@ -10,9 +10,9 @@ use rand::seq::IteratorRandom;
 use riftmesh_base::{Millis, NodeId, decode, encode};
 use riftmesh_transport::Target;
 
+use super::local_health::LocalHealth;
 use super::{Agent, Alarm, SEEK_SLOWDOWN_MAX};
 use crate::effect::MeshEffect;
-use crate::health::LocalHealth;
 use crate::identity::NodeIdentity;
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::metadata::NODES_MAX;

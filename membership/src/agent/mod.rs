@@ -29,6 +29,7 @@ use rand::rngs::StdRng;
 use riftmesh_base::{Millis, NodeId, Seed, decode, encode};
 
 use self::closed_ports::PortReports;
+use self::local_health::LocalHealth;
 use self::neighbour::WATCH_EVERY;
 pub(crate) use self::refute::max_plausible_generation;
 pub use self::view_update::KnownMembers;
@@ -36,7 +37,6 @@ use self::view_update::LastDigest;
 use crate::bodies::Bodies;
 use crate::config::MembershipSettings;
 use crate::effect::{Input, MeshEffect, MeshEvent, TimerId};
-use crate::health::LocalHealth;
 use crate::identity::NodeIdentity;
 use crate::member_changes::{MemberChanges, RecordingCodec};
 use crate::message::MeshReply;

@@ -8,7 +8,7 @@ use riftmesh_base::{decode, encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::append_ordering::Append;
+use crate::pipeline::Append;
 use crate::types::{Address, Entry, LogId, Membership, Payload, SnapshotMeta, Vote};
 use crate::wire::{Appended, Candidacy, Request, Response};
 

@@ -5,9 +5,9 @@ use std::assert_matches;
 use riftmesh_base::NodeId;
 use riftmesh_base::consensus::MemberOrder;
 
-use crate::append_ordering::Append;
 use crate::members::MemberProgress;
 use crate::node::RaftNode;
+use crate::pipeline::Append;
 use crate::settings::RaftTimings;
 use crate::tests::cluster::{Group, SOON, address, submit, until};
 use crate::tests::malformed_requests::{answer, append, member, message};

@@ -1,6 +1,5 @@
 //! Tests that span several modules, and the fixtures that unit tests share.
 
-mod append_ordering;
 mod autopilot;
 mod batching;
 mod bootstrap;
@@ -12,4 +11,5 @@ mod log_store;
 mod lost_writes;
 pub(crate) mod malformed_requests;
 mod membership;
+mod pipeline;
 mod snapshots;

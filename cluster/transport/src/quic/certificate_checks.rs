@@ -1,8 +1,8 @@
 //! The certificate checks that both sides make after the TLS handshake: cluster, revocation and expiry.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError};
@@ -11,12 +11,10 @@ use riftmesh_base::{BlobHash, ClusterId, NodeId};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
-use super::REJECTED;
-use super::dial_errors;
 use super::peer_stats::EndpointStats;
 use super::pool::DialFailure;
+use super::{REJECTED, dial_errors};
 use crate::identity::{CertificateFacts, CredentialError};
-use crate::rejected_peers::RejectedPeers;
 
 pub(super) type Revoked = Arc<BTreeSet<NodeId>>;
 
@@ -174,4 +172,22 @@ fn peer_certificate(connection: &Connection) -> Result<CertificateFacts, Reason>
         label: "not-a-node",
         text: error.to_string(),
     })
+}
+
+/// Counts rejected peers by reason. Reasons are static strings, which keeps the map small.
+#[derive(Debug, Default)]
+pub struct RejectedPeers(Mutex<BTreeMap<&'static str, u64>>);
+
+impl RejectedPeers {
+    pub fn note(&self, reason: &'static str) {
+        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *counts.entry(reason).or_default() += 1;
+    }
+
+    pub fn counts(&self) -> BTreeMap<&'static str, u64> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
 }

@@ -23,7 +23,7 @@ use super::exchange::check_outcome;
 use super::frame::{self, FrameError, Kind, Outcome};
 use super::pool::DialFailure;
 use super::relay::canonical;
-use super::{CLOSED, dial_errors, id_prefix, settings};
+use super::{CLOSED, dial_errors, settings};
 use crate::identity::{CredentialError, NodeCredential, NodeName};
 use crate::link::{CallError, JoinHandler, Refused, Target};
 use crate::tls;
@@ -198,7 +198,7 @@ fn client(authority: BlobHash, cluster: ClusterId) -> Result<ClientConfig, Crede
         .map_err(|e| CredentialError::Crypto(e.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
     config.transport_config(transport());
-    config.initial_dst_cid_provider(Arc::new(|| id_prefix::JOINING.id()));
+    config.initial_dst_cid_provider(Arc::new(|| settings::JOINING.id()));
     Ok(config)
 }
 

@@ -11,7 +11,6 @@ mod dial_errors;
 mod dial_limiter;
 mod exchange;
 mod frame;
-mod id_prefix;
 mod join_endpoint;
 mod pace;
 mod peer_stats;
@@ -43,6 +42,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::calls::NotSent;
 use self::certificate_checks::CertificateChecks;
+pub use self::certificate_checks::RejectedPeers;
 use self::chunks::CHUNK_BYTES_MAX;
 use self::closed_ports::{ClosedPorts, REPORT_TTL};
 use self::exchange::{Stream, call_result, may_answer, too_large};

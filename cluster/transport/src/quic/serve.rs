@@ -21,7 +21,7 @@ use super::relay::{FRAME_BYTES_MAX, RelayServer, TunnelEnd, canonical};
 use super::send_budget::SendBudget;
 use super::settings::QuicSettings;
 use super::transfer::{self, BlobRange};
-use super::{REJECTED, id_prefix};
+use super::{REJECTED, settings};
 use crate::address_book::AddressBook;
 use crate::identity::CertificateFacts;
 use crate::link::{Handler, Lane, Peer, Refused};
@@ -129,7 +129,7 @@ impl Server {
             // Under load, validate the source address with a Retry, so that spoofed packets cannot occupy slots. Always
             // do so for the join endpoint, which has few slots.
             let is_crowded = self.connections.available_permits() <= self.connections_max / 2
-                || id_prefix::JOINING.is_on(&incoming);
+                || settings::JOINING.is_on(&incoming);
             if is_crowded && !incoming.remote_address_validated() && incoming.may_retry() {
                 // Cannot fail, because `may_retry` is true.
                 incoming.retry().ok();
@@ -149,7 +149,7 @@ impl Server {
     }
 
     async fn accept(self: &Arc<Self>, incoming: Incoming) {
-        if id_prefix::JOINING.is_on(&incoming) {
+        if settings::JOINING.is_on(&incoming) {
             match self.handler.join_handler() {
                 Some(join_handler) => {
                     self.join_endpoint
@@ -162,7 +162,7 @@ impl Server {
         }
         let address = canonical(incoming.remote_address());
         let handshake = async {
-            if id_prefix::GOSSIP.is_on(&incoming) {
+            if settings::GOSSIP.is_on(&incoming) {
                 let config = self.gossip.borrow().clone();
                 return incoming.accept_with(config)?.await;
             }

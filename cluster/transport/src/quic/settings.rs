@@ -10,13 +10,12 @@ use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{
     AckFrequencyConfig, ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig,
-    IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt,
+    IdleTimeout, Incoming, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt,
 };
 use rand::RngExt;
 use riftmesh_base::limits::{CALLS_PER_LANE_MAX, NODES_MAX};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::id_prefix;
 use crate::identity::{CredentialError, NodeCredential};
 use crate::tls;
 
@@ -205,7 +204,7 @@ pub(super) fn client(
         keep_alive: Some(settings.gossip_keep_alive),
         idle: settings.gossip_idle,
     })));
-    gossip.initial_dst_cid_provider(Arc::new(|| id_prefix::GOSSIP.id()));
+    gossip.initial_dst_cid_provider(Arc::new(|| GOSSIP.id()));
     Ok(DialConfigs {
         usual,
         gossip,
@@ -287,4 +286,28 @@ pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     }
     socket.bind(&address.into())?;
     Ok(socket.into())
+}
+
+/// The first eight bytes of the initial connection id, which tell the server a connection's purpose before the
+/// handshake. The other twelve are random.
+///
+/// A prefix only selects the server configuration. The caller's certificate determines its permissions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct IdPrefix([u8; 8]);
+
+pub(super) const JOINING: IdPrefix = IdPrefix(*b"rm-join1");
+pub(super) const GOSSIP: IdPrefix = IdPrefix(*b"rm-mesh1");
+
+impl IdPrefix {
+    /// Returns a random connection id with this prefix.
+    pub(super) fn id(self) -> ConnectionId {
+        let mut id = [0; 20];
+        id[..self.0.len()].copy_from_slice(&self.0);
+        rand::rng().fill(&mut id[self.0.len()..]);
+        ConnectionId::new(&id)
+    }
+
+    pub(super) fn is_on(self, incoming: &Incoming) -> bool {
+        incoming.orig_dst_cid().starts_with(&self.0)
+    }
 }

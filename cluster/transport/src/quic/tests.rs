@@ -401,7 +401,7 @@ async fn clients_without_a_certificate_cannot_call() {
         let crypto = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
         let mut config = quinn::ClientConfig::new(Arc::new(crypto));
         if marked {
-            config.initial_dst_cid_provider(Arc::new(|| id_prefix::JOINING.id()));
+            config.initial_dst_cid_provider(Arc::new(|| settings::JOINING.id()));
         }
         let address = pair.bob.local_address();
         let connection = stranger

@@ -7,7 +7,6 @@
 //! The relay sees only sender, recipient and size, because TLS is end to end. The rest of the endpoint treats a relayed
 //! node as an ordinary address ([`crate::relayed`]), which the socket routes through the tunnel.
 
-mod rate_limit;
 mod server;
 mod socket;
 mod tunnel;
@@ -20,7 +19,7 @@ use quinn::Connection;
 use riftmesh_base::NodeId;
 use tokio::time::{Duration, timeout};
 
-pub use self::rate_limit::RelayCounts;
+pub use self::server::RelayCounts;
 pub(super) use self::server::{RelayServer, TunnelEnd};
 pub(super) use self::socket::{RelaySocket, canonical};
 pub(super) use self::tunnel::Tunnels;

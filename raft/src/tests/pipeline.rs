@@ -15,11 +15,11 @@ use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
 use tokio::sync::{Barrier, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::commit_notices::{LogEnds, delay_notices};
 use crate::copy_detection::{RunRecord, RunTracker};
 use crate::disk::Disk;
 use crate::epoch::Epoch;
 use crate::network::{Answer, Network};
+use crate::pipeline::{LogEnds, delay_notices};
 use crate::tests::cluster::{SOON, address};
 use crate::tests::malformed_requests::{answer, append, id, member, message};
 use crate::types::Address;
