@@ -1,7 +1,7 @@
 //! Replay segments, checkpoints and models: files named by the BLAKE3 hash of their bytes.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use riftmesh_base::{BlobHash, Millis};
 
 use crate::disk::{DiskFile, FileSystem, HostDisk};
 use crate::durable;
-use crate::error::StorageError;
+use crate::error::{Doing, Result, StorageError, check_size};
 
 const COPY_BYTES: usize = 256 << 10;
 /// The endings of a download that broke, and of a damaged blob that was set aside.
@@ -55,11 +55,11 @@ pub(crate) fn place(root: &Path, hash: &BlobHash) -> PathBuf {
 
 impl BlobStore {
     /// Opens the store at `root`, creating it if needed, and removes what interrupted writes left behind.
-    pub fn open(root: &Path) -> Result<Self, StorageError> {
+    pub fn open(root: &Path) -> Result<Self> {
         Self::open_on(Arc::new(HostDisk), root)
     }
 
-    pub(crate) fn open_on(disk: Arc<dyn FileSystem>, root: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn open_on(disk: Arc<dyn FileSystem>, root: &Path) -> Result<Self> {
         durable::create_directory(&*disk, root)?;
         let store = Self {
             disk,
@@ -70,10 +70,8 @@ impl BlobStore {
         let temp = store.temp_directory();
         for directory in store.shards().chain([temp.clone()]) {
             if !store.disk.is_directory(&directory) {
-                store
-                    .disk
-                    .create_directory(&directory)
-                    .map_err(|e| StorageError::io("create", &directory, &e))?;
+                let created = store.disk.create_directory(&directory);
+                created.doing("create", &directory)?;
             }
             let whole = |name: &str| directory != temp && parse_name(name).is_some();
             for name in store.names(&directory)? {
@@ -99,7 +97,7 @@ impl BlobStore {
 
     /// Stores `bytes`, at most `BLOB_BYTES_MAX`, durably and returns their hash. An existing blob is only touched and
     /// its directory synced.
-    pub fn put(&self, bytes: &[u8]) -> Result<BlobHash, StorageError> {
+    pub fn put(&self, bytes: &[u8]) -> Result<BlobHash> {
         let hash = BlobHash::of(bytes);
         if !self.contains(&hash) {
             return self.put_reader(bytes).map(|(hash, _)| hash);
@@ -113,13 +111,13 @@ impl BlobStore {
     }
 
     /// Stores a copy of a file durably. Returns its hash and length.
-    pub fn put_file(&self, path: &Path) -> Result<(BlobHash, u64), StorageError> {
-        let file = File::open(path).map_err(|e| StorageError::io("open", path, &e))?;
+    pub fn put_file(&self, path: &Path) -> Result<(BlobHash, u64)> {
+        let file = File::open(path).doing("open", path)?;
         self.put_reader(file)
     }
 
     /// Reads `reader` to the end and stores the bytes durably. Returns their hash and length.
-    pub fn put_reader(&self, reader: impl Read) -> Result<(BlobHash, u64), StorageError> {
+    pub fn put_reader(&self, reader: impl Read) -> Result<(BlobHash, u64)> {
         self.check_running()?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let temp = self.temp_directory().join(number.to_string());
@@ -136,31 +134,24 @@ impl BlobStore {
     }
 
     /// Returns the content of a blob after verifying its hash. A mismatch is [`StorageError::Damaged`].
-    pub fn read(&self, hash: &BlobHash) -> Result<Vec<u8>, StorageError> {
+    pub fn read(&self, hash: &BlobHash) -> Result<Vec<u8>> {
         let path = self.path(hash);
-        let missing = || StorageError::io("read", &path, &std::io::ErrorKind::NotFound.into());
+        let missing = || StorageError::io("read", &path, &ErrorKind::NotFound.into());
         let bytes = durable::read_file(&*self.disk, &path)?.ok_or_else(missing)?;
         check(&path, hash, BlobHash::of(&bytes))?;
         Ok(bytes)
     }
 
     /// Verifies the blob's hash without keeping its content in memory.
-    pub fn verify(&self, hash: &BlobHash) -> Result<(), StorageError> {
+    pub fn verify(&self, hash: &BlobHash) -> Result<()> {
         let path = self.path(hash);
-        let file = self
-            .disk
-            .open(&path, true)
-            .map_err(|e| StorageError::io("open", &path, &e))?;
-        let mut hasher = blake3::Hasher::new();
-        copy(SequentialReader(&*file, 0), &path, |bytes| {
-            hasher.update(bytes);
-            Ok(())
-        })?;
-        check(&path, hash, BlobHash(*hasher.finalize().as_bytes()))
+        let file = self.disk.open(&path, true).doing("open", &path)?;
+        let (found, _) = hash_all(SequentialReader(&*file, 0), &path, |_, _| Ok(()))?;
+        check(&path, hash, found)
     }
 
     /// Lists the store without opening any file. It makes the folders again that someone has deleted inside it.
-    pub fn list(&self) -> Result<BlobListing, StorageError> {
+    pub fn list(&self) -> Result<BlobListing> {
         let mut listing = BlobListing::default();
         for shard in self.shards().chain([self.temp_directory()]) {
             if !self.disk.is_directory(&shard) && self.disk.is_directory(&self.root) {
@@ -181,32 +172,25 @@ impl BlobStore {
     }
 
     /// Returns the blob's length, and its first bytes.
-    pub fn peek(&self, hash: &BlobHash) -> Result<(u64, [u8; 32]), StorageError> {
+    pub fn peek(&self, hash: &BlobHash) -> Result<(u64, [u8; 32])> {
         let (path, mut start) = (self.path(hash), [0; 32]);
         let file = self.disk.open(&path, true);
         let length = file.and_then(|file| file.fill_at(&mut start, 0).and_then(|_| file.length()));
-        Ok((
-            length.map_err(|e| StorageError::io("read", &path, &e))?,
-            start,
-        ))
+        Ok((length.doing("read", &path)?, start))
     }
 
     /// Turns a damaged blob into a leftover. It is not deleted at once, because no other node may have a better copy.
-    pub fn set_aside(&self, hash: &BlobHash) -> Result<(), StorageError> {
+    pub fn set_aside(&self, hash: &BlobHash) -> Result<()> {
         self.touch(hash)?;
         let path = self.path(hash);
-        durable::rename(
-            &*self.disk,
-            &path,
-            &path.with_file_name(format!("{hash}{DAMAGED}")),
-        )
+        let aside = path.with_file_name(format!("{hash}{DAMAGED}"));
+        durable::rename(&*self.disk, &path, &aside)
     }
 
     /// Returns the wall-clock time at which the blob was last stored or touched.
-    pub fn last_use(&self, hash: &BlobHash) -> Result<Millis, StorageError> {
+    pub fn last_use(&self, hash: &BlobHash) -> Result<Millis> {
         let path = self.path(hash);
-        let modified = self.disk.modified(&path);
-        modified.map_err(|e| StorageError::io("inspect", &path, &e))
+        self.disk.modified(&path).doing("inspect", &path)
     }
 
     /// Returns true if an fsync has failed. The store then rejects writes until the process restarts.
@@ -215,14 +199,13 @@ impl BlobStore {
     }
 
     /// Sets the blob's time of last use to now. Fails if the blob is missing.
-    pub fn touch(&self, hash: &BlobHash) -> Result<(), StorageError> {
+    pub fn touch(&self, hash: &BlobHash) -> Result<()> {
         let path = self.path(hash);
-        let touched = self.disk.touch(&path);
-        touched.map_err(|e| StorageError::io("touch", &path, &e))
+        self.disk.touch(&path).doing("touch", &path)
     }
 
     /// Removes a blob. A missing blob is not an error.
-    pub fn remove(&self, hash: &BlobHash) -> Result<(), StorageError> {
+    pub fn remove(&self, hash: &BlobHash) -> Result<()> {
         durable::remove_if_present(&*self.disk, &self.path(hash))
     }
 
@@ -234,49 +217,29 @@ impl BlobStore {
         (0..=u8::MAX).map(|shard| self.root.join(format!("{shard:02x}")))
     }
 
-    fn names(&self, directory: &Path) -> Result<Vec<String>, StorageError> {
-        self.disk
-            .list(directory)
-            .map_err(|e| StorageError::io("list", directory, &e))
+    fn names(&self, directory: &Path) -> Result<Vec<String>> {
+        self.disk.list(directory).doing("list", directory)
     }
 
-    fn check_running(&self) -> Result<(), StorageError> {
-        if self.stopped.load(Ordering::Relaxed) {
-            return Err(StorageError::Stopped(
-                "an earlier sync of a blob failed".to_owned(),
-            ));
-        }
-        Ok(())
+    fn check_running(&self) -> Result<()> {
+        let stopped = || StorageError::Stopped("an earlier sync of a blob failed".to_owned());
+        (!self.is_stopped()).ok_or_else(stopped)
     }
 
     /// Passes through the result of an operation that ends in an fsync, and stops the store if it failed.
-    fn stop_on_error(&self, outcome: Result<(), StorageError>) -> Result<(), StorageError> {
+    fn stop_on_error(&self, outcome: Result<()>) -> Result<()> {
         outcome.inspect_err(|_| self.stopped.store(true, Ordering::Relaxed))
     }
 
     /// Writes and syncs a file. Returns its hash and length.
-    fn write_temp_file(
-        &self,
-        reader: impl Read,
-        path: &Path,
-    ) -> Result<(BlobHash, u64), StorageError> {
-        let file = self
-            .disk
-            .create(path)
-            .map_err(|e| StorageError::io("create", path, &e))?;
-        let mut hasher = blake3::Hasher::new();
-        let mut offset = 0;
-        let bytes = copy(reader, path, |bytes| {
-            hasher.update(bytes);
-            file.write_all_at(bytes, offset)
-                .map_err(|e| StorageError::io("write", path, &e))?;
-            offset += bytes.len() as u64;
-            Ok(())
+    fn write_temp_file(&self, reader: impl Read, path: &Path) -> Result<(BlobHash, u64)> {
+        let file = self.disk.create(path).doing("create", path)?;
+        let written = hash_all(reader, path, |bytes, offset| {
+            file.write_all_at(bytes, offset).doing("write", path)
         })?;
         // The store may go on, because the file is then removed and never synced again.
-        file.sync()
-            .map_err(|e| StorageError::io("sync", path, &e))?;
-        Ok((BlobHash(*hasher.finalize().as_bytes()), bytes))
+        file.sync().doing("sync", path)?;
+        Ok(written)
     }
 }
 
@@ -291,41 +254,30 @@ impl Read for SequentialReader<'_> {
     }
 }
 
-/// Feeds all of `reader` to `sink` and returns the number of bytes.
-fn copy(
+/// Reads `reader` to the end, and passes each piece to `sink` with its offset. Returns the hash and the length.
+fn hash_all(
     mut reader: impl Read,
     path: &Path,
-    mut sink: impl FnMut(&[u8]) -> Result<(), StorageError>,
-) -> Result<u64, StorageError> {
+    sink: impl Fn(&[u8], u64) -> Result<()>,
+) -> Result<(BlobHash, u64)> {
     let mut buffer = vec![0; COPY_BYTES];
-    let mut total = 0;
+    let mut hasher = blake3::Hasher::new();
     loop {
+        let offset = hasher.count();
         let read = match reader.read(&mut buffer) {
-            Ok(0) => return Ok(total),
-            Ok(read) => read,
-            Err(e) if e.kind() == std::io::ErrorKind::Interrupted => continue,
-            Err(e) => return Err(StorageError::io("read", path, &e)),
+            Ok(0) => return Ok((BlobHash(*hasher.finalize().as_bytes()), offset)),
+            Err(e) if e.kind() == ErrorKind::Interrupted => continue,
+            read => read.doing("read", path)?,
         };
-        total += read as u64;
-        if total > BLOB_BYTES_MAX {
-            return Err(StorageError::TooLarge {
-                what: "blob",
-                bytes: total,
-                max: BLOB_BYTES_MAX,
-            });
-        }
-        sink(&buffer[..read])?;
+        check_size("blob", offset + read as u64, BLOB_BYTES_MAX)?;
+        hasher.update(&buffer[..read]);
+        sink(&buffer[..read], offset)?;
     }
 }
 
-fn check(path: &Path, expected: &BlobHash, found: BlobHash) -> Result<(), StorageError> {
-    if found == *expected {
-        return Ok(());
-    }
-    Err(StorageError::damaged(
-        path,
-        format!("its bytes hash to {found}"),
-    ))
+fn check(path: &Path, expected: &BlobHash, found: BlobHash) -> Result<()> {
+    let damaged = || StorageError::damaged(path, format!("its bytes hash to {found}"));
+    (found == *expected).ok_or_else(damaged)
 }
 
 #[cfg(test)]

@@ -107,17 +107,15 @@ impl FileSystem for HostDisk {
     fn open(&self, path: &Path, read_only: bool) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(!read_only);
-        Ok(Arc::new(retry_until_descriptor_free(|| {
-            options.open(path)
-        })?))
+        let file = retry_until_descriptor_free(|| options.open(path))?;
+        Ok(Arc::new(file))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true);
-        Ok(Arc::new(retry_until_descriptor_free(|| {
-            options.open(path)
-        })?))
+        let file = retry_until_descriptor_free(|| options.open(path))?;
+        Ok(Arc::new(file))
     }
 
     fn create_directory(&self, path: &Path) -> io::Result<()> {
@@ -153,10 +151,8 @@ impl FileSystem for HostDisk {
     fn modified(&self, path: &Path) -> io::Result<Millis> {
         let modified = fs::metadata(path)?.modified()?;
         // Times before 1970 are clamped to zero.
-        Ok(modified
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default()
-            .into())
+        let since_1970 = modified.duration_since(UNIX_EPOCH);
+        Ok(since_1970.unwrap_or_default().into())
     }
 
     fn touch(&self, path: &Path) -> io::Result<()> {

@@ -4,13 +4,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::disk::FileSystem;
-use crate::error::StorageError;
+use crate::error::{Doing, Result, StorageError};
 
 /// Returns the temporary path that [`replace_file`] uses for `path`: the full name with `.tmp` appended.
 pub fn temp_path(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".tmp");
-    name.into()
+    path.with_added_extension("tmp")
 }
 
 /// Atomically and durably replaces the file at `path` with `content`. Writes and syncs a temporary file (see
@@ -18,11 +16,7 @@ pub fn temp_path(path: &Path) -> PathBuf {
 ///
 /// After an error, `path` holds either the old or the new content. A partly written temporary file is removed if
 /// possible.
-pub fn replace_file(
-    disk: &dyn FileSystem,
-    path: &Path,
-    content: &[&[u8]],
-) -> Result<(), StorageError> {
+pub fn replace_file(disk: &dyn FileSystem, path: &Path, content: &[&[u8]]) -> Result<()> {
     let temp = temp_path(path);
     let written = write_file(disk, &temp, content);
     if written.is_err() {
@@ -34,52 +28,44 @@ pub fn replace_file(
 }
 
 /// Writes and syncs a new file; its name is not durable yet.
-fn write_file(disk: &dyn FileSystem, path: &Path, content: &[&[u8]]) -> Result<(), StorageError> {
-    let file = disk
-        .create(path)
-        .map_err(|e| StorageError::io("create", path, &e))?;
+fn write_file(disk: &dyn FileSystem, path: &Path, content: &[&[u8]]) -> Result<()> {
+    let file = disk.create(path).doing("create", path)?;
     let mut offset = 0;
     for part in content {
-        file.write_all_at(part, offset)
-            .map_err(|e| StorageError::io("write", path, &e))?;
+        file.write_all_at(part, offset).doing("write", path)?;
         offset += part.len() as u64;
     }
-    file.sync().map_err(|e| StorageError::io("sync", path, &e))
+    file.sync().doing("sync", path)
 }
 
 /// Reads a whole file. Returns `None` if it does not exist.
-pub fn read_file(disk: &dyn FileSystem, path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
-    let failed = |e| StorageError::io("read", path, &e);
+pub fn read_file(disk: &dyn FileSystem, path: &Path) -> Result<Option<Vec<u8>>> {
     let file = match disk.open(path, true) {
-        Ok(file) => file,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(failed(e)),
+        opened => opened.doing("read", path)?,
     };
-    let len = file.length().map_err(failed)?;
-    let len = usize::try_from(len)
+    let len = usize::try_from(file.length().doing("read", path)?)
         .map_err(|_| StorageError::damaged(path, "it is too long to be read"))?;
     let mut bytes = vec![0; len];
-    let filled = file.fill_at(&mut bytes, 0).map_err(failed)?;
+    let filled = file.fill_at(&mut bytes, 0).doing("read", path)?;
     bytes.truncate(filled);
     Ok(Some(bytes))
 }
 
 /// Renames `from` to `to` within one file system and syncs the target's directory.
-pub fn rename(disk: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), StorageError> {
-    disk.rename(from, to)
-        .map_err(|e| StorageError::io("rename", from, &e))?;
+pub fn rename(disk: &dyn FileSystem, from: &Path, to: &Path) -> Result<()> {
+    disk.rename(from, to).doing("rename", from)?;
     sync_directory(disk, parent(to))
 }
 
 /// Makes the names in a directory durable.
-pub fn sync_directory(disk: &dyn FileSystem, path: &Path) -> Result<(), StorageError> {
-    disk.sync_directory(path)
-        .map_err(|e| StorageError::io("sync", path, &e))
+pub fn sync_directory(disk: &dyn FileSystem, path: &Path) -> Result<()> {
+    disk.sync_directory(path).doing("sync", path)
 }
 
 /// Durably creates a directory and its parents. Existing directories are synced too, because an earlier process may
 /// have crashed between creating and syncing them.
-pub fn create_directory(disk: &dyn FileSystem, path: &Path) -> Result<(), StorageError> {
+pub fn create_directory(disk: &dyn FileSystem, path: &Path) -> Result<()> {
     let above = parent(path);
     // Visit existing parents too, because a failed start may have left any of them unsynced.
     if above != path {
@@ -93,7 +79,7 @@ pub fn create_directory(disk: &dyn FileSystem, path: &Path) -> Result<(), Storag
     }
     match disk.sync_directory(above) {
         Err(e) if !can_be_synced(&e) => Ok(()),
-        synced => synced.map_err(|e| StorageError::io("sync", above, &e)),
+        synced => synced.doing("sync", above),
     }
 }
 
@@ -110,7 +96,7 @@ fn can_be_synced(error: &std::io::Error) -> bool {
 }
 
 /// Removes a file that may be absent; the removal need not be durable.
-pub fn remove_if_present(disk: &dyn FileSystem, path: &Path) -> Result<(), StorageError> {
+pub fn remove_if_present(disk: &dyn FileSystem, path: &Path) -> Result<()> {
     match disk.remove_file(path) {
         Err(e) if e.kind() != ErrorKind::NotFound => Err(StorageError::io("remove", path, &e)),
         _ => Ok(()),

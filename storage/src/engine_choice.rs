@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::directory_swap;
-use crate::error::StorageError;
+use crate::error::Result;
 use crate::log::{LogEngine, LogOp, each_batch};
 use crate::segments::{self, SegmentLog};
 use crate::sled_log::{self, SledLog};
@@ -30,15 +30,13 @@ impl LogKind {
     }
 
     fn found(path: &Path) -> Option<Self> {
-        let mut kinds = [
-            (segments::exists_in(path), Self::Segments),
-            (sled_log::exists_in(path), Self::Sled),
-        ]
-        .into_iter();
-        kinds.find_map(|(is_here, kind)| is_here.then_some(kind))
+        if segments::exists_in(path) {
+            return Some(Self::Segments);
+        }
+        sled_log::exists_in(path).then_some(Self::Sled)
     }
 
-    fn open(self, path: &Path) -> Result<Arc<dyn LogEngine>, StorageError> {
+    fn open(self, path: &Path) -> Result<Arc<dyn LogEngine>> {
         Ok(match self {
             Self::Sled => Arc::new(SledLog::open(path)?),
             Self::Segments => Arc::new(SegmentLog::open(path)?),
@@ -46,7 +44,7 @@ impl LogKind {
     }
 
     /// Waits until the background threads of a dropped engine have released `path`.
-    fn wait_for_release(self, path: &Path) -> Result<(), StorageError> {
+    fn wait_for_release(self, path: &Path) -> Result<()> {
         match self {
             Self::Sled => sled_log::wait_for_release(path),
             Self::Segments => Ok(()),
@@ -57,7 +55,7 @@ impl LogKind {
 /// Opens the log in `path`, creating it if needed. If `wanted` differs from the engine that wrote the log, the log is
 /// migrated first. A failed migration leaves the original in place. Without `wanted`, an existing log keeps its engine
 /// and a new log uses sled.
-pub fn open_log(path: &Path, wanted: Option<LogKind>) -> Result<Arc<dyn LogEngine>, StorageError> {
+pub fn open_log(path: &Path, wanted: Option<LogKind>) -> Result<Arc<dyn LogEngine>> {
     directory_swap::finish(path)?;
     let found = LogKind::found(path);
     let kind = wanted.or(found).unwrap_or(LogKind::Sled);
@@ -68,7 +66,7 @@ pub fn open_log(path: &Path, wanted: Option<LogKind>) -> Result<Arc<dyn LogEngin
     kind.open(path)
 }
 
-fn move_log(path: &Path, from: LogKind, to: LogKind) -> Result<(), StorageError> {
+fn move_log(path: &Path, from: LogKind, to: LogKind) -> Result<()> {
     let fresh = directory_swap::begin(path)?;
     copy(&*from.open(path)?, path, &*to.open(&fresh)?)?;
     from.wait_for_release(path)?;
@@ -77,7 +75,7 @@ fn move_log(path: &Path, from: LogKind, to: LogKind) -> Result<(), StorageError>
 }
 
 /// Copies the log `from`, which is stored at `path`, into the empty log `to`.
-fn copy(from: &dyn LogEngine, path: &Path, to: &dyn LogEngine) -> Result<(), StorageError> {
+fn copy(from: &dyn LogEngine, path: &Path, to: &dyn LogEngine) -> Result<()> {
     let head = from.head()?;
     let rest = [
         head.purged.map(LogOp::Purge),

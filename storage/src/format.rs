@@ -1,7 +1,7 @@
 //! The data directory: its owner, its format version and the lock that limits it to one process.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ use riftmesh_base::{ClusterId, DecodeError, NodeId, decode, encode};
 use rustix::fs::Mode;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::HostDisk;
+use crate::disk::{FileSystem as _, HostDisk};
 use crate::durable;
-use crate::error::StorageError;
+use crate::error::{Doing, Result, StorageError};
 
 const MAGIC: [u8; 4] = *b"RMdd";
 /// Format of everything below the data directory. Raised by any change that an older build would misread.
@@ -49,27 +49,21 @@ impl DataDir {
     /// `new_id()`, which is not called otherwise. Every opening makes the directory [private](make_private).
     ///
     /// Refuses a directory that another process holds, that has other files, or that is of another format version.
-    pub fn open(path: &Path, new_id: impl FnOnce() -> NodeId) -> Result<Self, StorageError> {
+    pub fn open(path: &Path, new_id: impl FnOnce() -> NodeId) -> Result<Self> {
         durable::create_directory(&HostDisk, path)?;
-        refuse_foreign_files(path)?;
+        // A directory without a marker must be empty, so that a mistyped path never mixes our files with others'.
+        if !path.join(MARKER).exists() {
+            refuse_others(path, &[])?;
+        }
         make_private(path)?;
         let lock = lock(path)?;
         if Self::is_unfinished(path) {
-            return Err(StorageError::Foreign {
-                path: path.to_owned(),
-                reason: "a restore into it was interrupted; repeat the restore".to_owned(),
-            });
+            let reason = "a restore into it was interrupted; repeat the restore";
+            return Err(StorageError::foreign(path, reason));
         }
         let marker = match read_marker(path)? {
             Some(marker) => marker,
-            None => {
-                let marker = Marker {
-                    node: new_id(),
-                    cluster: None,
-                };
-                write_marker(path, &marker)?;
-                marker
-            }
+            None => write_marker(path, new_id(), None)?,
         };
         Ok(Self {
             path: path.to_owned(),
@@ -80,7 +74,7 @@ impl DataDir {
 
     /// Starts restoring `node` into an empty directory. The directory cannot be opened until [`DataDir::finish`] is
     /// called. Files left by an interrupted restore are removed; no other files are.
-    pub fn begin(path: &Path, node: NodeId) -> Result<Self, StorageError> {
+    pub fn begin(path: &Path, node: NodeId) -> Result<Self> {
         durable::create_directory(&HostDisk, path)?;
         let ours = [MARKER, RAFT, BLOBS];
         refuse_others(path, &ours)?;
@@ -91,22 +85,17 @@ impl DataDir {
         refuse_others(path, left)?;
         left.iter().try_for_each(|name| remove(&path.join(name)))?;
         let mark = path.join(UNFINISHED);
-        File::create(&mark).map_err(|e| StorageError::io("create", &mark, &e))?;
+        File::create(&mark).doing("create", &mark)?;
         durable::sync_directory(&HostDisk, path)?;
-        let marker = Marker {
-            node,
-            cluster: None,
-        };
-        write_marker(path, &marker)?;
         Ok(Self {
             path: path.to_owned(),
-            marker,
+            marker: write_marker(path, node, None)?,
             _lock: lock,
         })
     }
 
     /// Marks the restore as complete.
-    pub fn finish(&self) -> Result<(), StorageError> {
+    pub fn finish(&self) -> Result<()> {
         durable::remove_if_present(&HostDisk, &self.path.join(UNFINISHED))?;
         durable::sync_directory(&HostDisk, &self.path)
     }
@@ -139,22 +128,17 @@ impl DataDir {
     }
 
     /// Records the cluster, durable on return. A directory never changes its cluster, so another one is refused.
-    pub fn join_cluster(&mut self, cluster: ClusterId) -> Result<(), StorageError> {
+    pub fn join_cluster(&mut self, cluster: ClusterId) -> Result<()> {
         match self.marker.cluster {
             Some(own) if own == cluster => Ok(()),
-            Some(own) => Err(StorageError::Foreign {
-                path: self.path.clone(),
-                reason: format!(
+            Some(own) => Err(StorageError::foreign(
+                &self.path,
+                format!(
                     "it belongs to cluster {own}, not {cluster}; use a fresh directory to join another cluster"
                 ),
-            }),
+            )),
             None => {
-                let marker = Marker {
-                    cluster: Some(cluster),
-                    ..self.marker
-                };
-                write_marker(&self.path, &marker)?;
-                self.marker = marker;
+                self.marker = write_marker(&self.path, self.marker.node, Some(cluster))?;
                 Ok(())
             }
         }
@@ -165,7 +149,7 @@ impl DataDir {
 ///
 /// The root of a container's volume often belongs to another account, so that its mode cannot be changed. Then its
 /// entries are closed instead, and the umask of this process closes those that are made later.
-pub fn make_private(path: &Path) -> Result<(), StorageError> {
+pub fn make_private(path: &Path) -> Result<()> {
     let close = |path: &Path| {
         let mode = fs::metadata(path)?.permissions().mode();
         if mode & OTHER_ACCOUNTS == 0 {
@@ -186,16 +170,16 @@ pub fn make_private(path: &Path) -> Result<(), StorageError> {
         }
         closed => closed,
     };
-    closed.map_err(|e| StorageError::io("restrict", path, &e))
+    closed.doing("restrict", path)
 }
 
-fn remove(path: &Path) -> Result<(), StorageError> {
+fn remove(path: &Path) -> Result<()> {
     let removed = match path.is_dir() {
         true => fs::remove_dir_all(path),
         false if path.exists() => fs::remove_file(path),
         false => Ok(()),
     };
-    removed.map_err(|e| StorageError::io("remove", path, &e))
+    removed.doing("remove", path)
 }
 
 /// Files that operating systems and file servers create automatically, such as `lost+found` on a new disk.
@@ -225,58 +209,32 @@ pub fn is_user_file(name: &OsStr) -> bool {
     !SYSTEM_FILES.contains(&&*name) && !beginnings.any(|begin| name.starts_with(begin))
 }
 
-/// A directory without a marker must be empty, so that a mistyped path never mixes our files with others'.
-fn refuse_foreign_files(path: &Path) -> Result<(), StorageError> {
-    if path.join(MARKER).exists() {
-        return Ok(());
-    }
-    refuse_others(path, &[])
-}
-
 /// Fails if the directory holds anything except the `known` names and the leftovers of an interrupted start.
-fn refuse_others(path: &Path, known: &[&str]) -> Result<(), StorageError> {
-    let list = fs::read_dir(path).map_err(|e| StorageError::io("list", path, &e))?;
-    for entry in list {
-        let name = entry
-            .map_err(|e| StorageError::io("list", path, &e))?
-            .file_name();
-        let name = name.to_string_lossy();
-        // Left by a first start that was interrupted.
-        let ours = !is_user_file(OsStr::new(&*name))
-            || name == LOCK
-            || name == UNFINISHED
-            || known.contains(&&*name)
-            || durable::temp_path(Path::new(MARKER)).as_os_str() == &*name;
-        if !ours {
-            return Err(StorageError::Foreign {
-                path: path.to_owned(),
-                reason: format!(
-                    "it is not a riftmesh data directory and not empty (it holds `{name}`); name an empty or new one"
-                ),
-            });
+fn refuse_others(path: &Path, known: &[&str]) -> Result<()> {
+    let half_marker = durable::temp_path(Path::new(MARKER));
+    for name in HostDisk.list(path).doing("list", path)? {
+        let is_leftover = name == LOCK || name == UNFINISHED || half_marker == name;
+        if is_user_file(name.as_ref()) && !is_leftover && !known.contains(&name.as_str()) {
+            let reason = format!(
+                "it is not a riftmesh data directory and not empty (it holds `{name}`); name an empty or new one"
+            );
+            return Err(StorageError::foreign(path, reason));
         }
     }
     Ok(())
 }
 
-fn lock(path: &Path) -> Result<File, StorageError> {
+fn lock(path: &Path) -> Result<File> {
     let name = path.join(LOCK);
-    let file = OpenOptions::new()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(&name)
-        .map_err(|e| StorageError::io("open", &name, &e))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(StorageError::InUse {
-            path: path.to_owned(),
-        }),
-        Err(TryLockError::Error(e)) => Err(StorageError::io("lock", &name, &e)),
-    }
+    let mut options = OpenOptions::new();
+    options.create(true).truncate(false).write(true);
+    let file = options.open(&name).doing("open", &name)?;
+    file.try_lock()
+        .map_err(|e| StorageError::not_locked(path, &name, e))?;
+    Ok(file)
 }
 
-pub(crate) fn read_marker(path: &Path) -> Result<Option<Marker>, StorageError> {
+pub(crate) fn read_marker(path: &Path) -> Result<Option<Marker>> {
     let name = path.join(MARKER);
     let Some(bytes) = durable::read_file(&HostDisk, &name)? else {
         return Ok(None);
@@ -286,19 +244,21 @@ pub(crate) fn read_marker(path: &Path) -> Result<Option<Marker>, StorageError> {
         Ok(marker) => Ok(Some(marker)),
         Err(DecodeError::Version {
             found, supported, ..
-        }) => Err(StorageError::Foreign {
-            path: path.to_owned(),
-            reason: format!(
+        }) => Err(StorageError::foreign(
+            path,
+            format!(
                 "its format version is {found} and this build reads {supported}; run the riftmesh that wrote it"
             ),
-        }),
+        )),
         Err(e) => Err(StorageError::damaged(&name, e)),
     }
 }
 
-fn write_marker(path: &Path, marker: &Marker) -> Result<(), StorageError> {
-    let bytes = seal(MAGIC, VERSION, &encode(marker));
-    durable::replace_file(&HostDisk, &path.join(MARKER), &[&bytes])
+fn write_marker(path: &Path, node: NodeId, cluster: Option<ClusterId>) -> Result<Marker> {
+    let marker = Marker { node, cluster };
+    let bytes = seal(MAGIC, VERSION, &encode(&marker));
+    durable::replace_file(&HostDisk, &path.join(MARKER), &[&bytes])?;
+    Ok(marker)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //!   .log()      -> Option<StoppedLog>    .report: LogReport   engine, size on disk, vote, commit mark, purge point,
 //!                                                             range, count and bytes of the entries
 //!                                        .entries(from, to, bytes_max)   the entries themselves
-//!   .snapshot() -> Option<StoppedSnapshot>   .report: SnapshotReport   sizes and hashes of its sections
+//!   .snapshot() -> Option<StoppedSnapshot>   .report: SnapshotReport   sizes, and the hash of the state
 //!                                            .saved:  SavedSnapshot    the sections
 //!   .blob(hash, bytes_max) -> Option<Vec<u8>>
 //! ```
@@ -14,7 +14,7 @@
 //! As everywhere in this crate, votes, marks, entries and snapshot sections are opaque bytes for the caller to decode.
 //! Damage results in an error that names the file and the problem, never in a partial report.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::{BlobHash, ClusterId, NodeId};
@@ -25,7 +25,7 @@ use crate::directory_swap;
 use crate::disk::HostDisk;
 use crate::durable;
 use crate::engine_choice::LogKind;
-use crate::error::StorageError;
+use crate::error::{Doing, Result, StorageError};
 use crate::format::{self, Marker};
 use crate::log::{LogEngine, LogHead, each_batch};
 use crate::segments::{self, SegmentLog};
@@ -61,14 +61,11 @@ pub struct StoppedLog {
     _copy: Option<TempDir>,
 }
 
-/// The sizes and hashes of a snapshot file's sections.
+/// The sizes of a snapshot file and of the state in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotReport {
     pub path: PathBuf,
     pub file_bytes: u64,
-    pub meta_bytes: u64,
-    /// BLAKE3 of the meta section.
-    pub meta_hash: BlobHash,
     pub image_bytes: u64,
     /// BLAKE3 of the encoded state. It is equal on all nodes at the same index.
     pub image_hash: BlobHash,
@@ -82,11 +79,10 @@ pub struct StoppedSnapshot {
 
 impl StoppedNode {
     /// Fails if `path` is not a data directory of this format version, or if a node is running on it.
-    pub fn open(path: &Path) -> Result<Self, StorageError> {
-        let marker = format::read_marker(path)?.ok_or_else(|| StorageError::Foreign {
-            path: path.to_owned(),
-            reason: "it is not a riftmesh data directory; name the directory that the node was started with".to_owned(),
-        })?;
+    pub fn open(path: &Path) -> Result<Self> {
+        let reason = "it is not a riftmesh data directory; name the directory that the node was started with";
+        let marker =
+            format::read_marker(path)?.ok_or_else(|| StorageError::foreign(path, reason))?;
         Ok(Self {
             _lock: lock_shared(path)?,
             path: path.to_owned(),
@@ -109,37 +105,34 @@ impl StoppedNode {
 
     /// Opens the log, or returns `None` if the node has none. A sled log is copied to the temporary directory and
     /// opened there, because sled writes when it opens.
-    pub fn log(&self) -> Result<Option<StoppedLog>, StorageError> {
+    pub fn log(&self) -> Result<Option<StoppedLog>> {
         let path = self.path.join(format::RAFT).join(format::LOG);
         let Some(place) = directory_swap::current_location(&path) else {
             return Ok(None);
         };
         let disk_bytes = sled_log::size_on_disk(&place)?;
-        if segments::exists_in(&place) {
-            let engine = SegmentLog::open_read_only(&place)?;
-            let report = summarize(&engine, &place, LogKind::Segments, disk_bytes)?;
-            return Ok(Some(StoppedLog {
-                report,
-                engine: Box::new(engine),
-                _copy: None,
-            }));
+        if !segments::exists_in(&place) {
+            return inspect_sled_copy(&place, disk_bytes).map(Some);
         }
-        inspect_sled_copy(&place, disk_bytes).map(Some)
+        let engine = SegmentLog::open_read_only(&place)?;
+        Ok(Some(StoppedLog {
+            report: summarize(&engine, &place, LogKind::Segments, disk_bytes)?,
+            engine: Box::new(engine),
+            _copy: None,
+        }))
     }
 
     /// Reads the snapshot, or returns `None` if the node has none.
-    pub fn snapshot(&self) -> Result<Option<StoppedSnapshot>, StorageError> {
+    pub fn snapshot(&self) -> Result<Option<StoppedSnapshot>> {
         let directory = self.path.join(format::RAFT).join(format::SNAPSHOTS);
         let path = DiskSnapshots::file(&directory);
         let Some(saved) = DiskSnapshots::read(&HostDisk, &path)? else {
             return Ok(None);
         };
-        let data = fs::metadata(&path).map_err(|e| StorageError::io("inspect", &path, &e))?;
+        let data = fs::metadata(&path).doing("inspect", &path)?;
         let report = SnapshotReport {
             path,
             file_bytes: data.len(),
-            meta_bytes: saved.meta.len() as u64,
-            meta_hash: BlobHash::of(&saved.meta),
             image_bytes: saved.image.len() as u64,
             image_hash: BlobHash::of(&saved.image),
         };
@@ -153,7 +146,7 @@ impl StoppedNode {
 
     /// Reads a blob without verifying its hash. Returns `None` if the file does not exist. A file longer than
     /// `bytes_max`, the limit for this kind of blob, counts as damaged.
-    pub fn blob(&self, hash: &BlobHash, bytes_max: u64) -> Result<Option<Vec<u8>>, StorageError> {
+    pub fn blob(&self, hash: &BlobHash, bytes_max: u64) -> Result<Option<Vec<u8>>> {
         let path = self.blob_path(hash);
         let length = fs::metadata(&path).map_or(0, |data| data.len());
         if length > bytes_max {
@@ -166,36 +159,25 @@ impl StoppedNode {
 
 impl StoppedLog {
     /// Reads entries `from..to` like [`LogEngine::read`].
-    pub fn entries(
-        &self,
-        from: u64,
-        to: u64,
-        bytes_max: usize,
-    ) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
+    pub fn entries(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<(u64, Vec<u8>)>> {
         self.engine.read(from, to, bytes_max)
     }
 }
 
 /// Takes a shared lock, which fails while a node is running and stops one from starting until the file is closed.
-fn lock_shared(path: &Path) -> Result<Option<File>, StorageError> {
+fn lock_shared(path: &Path) -> Result<Option<File>> {
     let name = path.join(format::LOCK);
     let file = match File::open(&name) {
-        Ok(file) => file,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(StorageError::io("open", &name, &e)),
+        opened => opened.doing("open", &name)?,
     };
-    match file.try_lock_shared() {
-        Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Err(StorageError::InUse {
-            path: path.to_owned(),
-        }),
-        Err(TryLockError::Error(e)) => Err(StorageError::io("lock", &name, &e)),
-    }
+    file.try_lock_shared()
+        .map_err(|e| StorageError::not_locked(path, &name, e))?;
+    Ok(Some(file))
 }
 
-fn inspect_sled_copy(place: &Path, disk_bytes: u64) -> Result<StoppedLog, StorageError> {
-    let copy = tempfile::tempdir()
-        .map_err(|e| StorageError::io("create a directory in", &std::env::temp_dir(), &e))?;
+fn inspect_sled_copy(place: &Path, disk_bytes: u64) -> Result<StoppedLog> {
+    let copy = tempfile::tempdir().doing("create a directory in", &std::env::temp_dir())?;
     let target = copy.path().join(format::LOG);
     copy_directory(place, &target)?;
     let fix_path = |error| with_original_path(error, &target, place);
@@ -213,7 +195,7 @@ fn summarize(
     path: &Path,
     kind: LogKind,
     disk_bytes: u64,
-) -> Result<LogReport, StorageError> {
+) -> Result<LogReport> {
     let mut report = LogReport {
         path: path.to_owned(),
         kind,
@@ -234,16 +216,15 @@ fn summarize(
     Ok(report)
 }
 
-fn copy_directory(from: &Path, to: &Path) -> Result<(), StorageError> {
-    fs::create_dir(to).map_err(|e| StorageError::io("create", to, &e))?;
-    let list = fs::read_dir(from).map_err(|e| StorageError::io("list", from, &e))?;
-    for entry in list {
-        let entry = entry.map_err(|e| StorageError::io("list", from, &e))?;
+fn copy_directory(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir(to).doing("create", to)?;
+    for entry in fs::read_dir(from).doing("list", from)? {
+        let entry = entry.doing("list", from)?;
         let (source, target) = (entry.path(), to.join(entry.file_name()));
         if source.is_dir() {
             copy_directory(&source, &target)?;
         } else {
-            fs::copy(&source, &target).map_err(|e| StorageError::io("copy", &source, &e))?;
+            fs::copy(&source, &target).doing("copy", &source)?;
         }
     }
     Ok(())
@@ -260,10 +241,7 @@ fn with_original_path(error: StorageError, copy: &Path, original: &Path) -> Stor
             },
             reason,
         },
-        StorageError::Foreign { reason, .. } => StorageError::Foreign {
-            path: original.to_owned(),
-            reason,
-        },
+        StorageError::Foreign { reason, .. } => StorageError::foreign(original, reason),
         other => other,
     }
 }
@@ -345,10 +323,7 @@ mod tests {
             (&b"meta"[..], &b"image"[..])
         );
         assert_eq!(snapshot.report.image_hash, BlobHash::of(b"image"));
-        assert_eq!(
-            (snapshot.report.meta_bytes, snapshot.report.image_bytes),
-            (4, 5)
-        );
+        assert_eq!(snapshot.report.image_bytes, 5);
         drop((log, snapshot, node));
         assert_eq!(files(dir.path()), before);
     }

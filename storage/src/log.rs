@@ -1,10 +1,12 @@
 //! The [`LogEngine`] trait: a Raft log of opaque entries, with its vote, commit mark and purge point.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::StorageError;
+use crate::error::{Result, StorageError, check_size};
 
 /// The maximum size of a log entry. It exceeds the largest command and still fits in a message to a follower.
 pub const ENTRY_BYTES_MAX: usize = 6 << 20;
@@ -50,7 +52,7 @@ pub struct LogHead {
 
 impl LogHead {
     /// Applies `op` to the metadata, which stays unchanged after an error. Storing the entries is left to the engine.
-    pub fn apply(&mut self, op: &LogOp) -> Result<(), StorageError> {
+    pub fn apply(&mut self, op: &LogOp) -> Result<()> {
         match op {
             LogOp::Append { index, bytes } => self.append(*index, bytes.len())?,
             LogOp::TruncateFrom(from) => {
@@ -74,51 +76,33 @@ impl LogHead {
     }
 
     /// Records an appended entry of length `bytes`.
-    pub(crate) fn append(&mut self, index: u64, bytes: usize) -> Result<(), StorageError> {
-        if bytes > ENTRY_BYTES_MAX {
-            return Err(StorageError::TooLarge {
-                what: "log entry",
-                bytes: bytes as u64,
-                max: ENTRY_BYTES_MAX as u64,
-            });
-        }
+    pub(crate) fn append(&mut self, index: u64, bytes: usize) -> Result<()> {
+        check_size("log entry", bytes as u64, ENTRY_BYTES_MAX as u64)?;
         let purged = self.purged.as_ref().map(|point| point.index);
-        match self.entries {
-            Some((first, last)) if index == last + 1 => self.entries = Some((first, index)),
-            Some((_, last)) => {
-                return Err(StorageError::Misuse(format!(
-                    "entry {index} does not follow the last entry, {last}"
-                )));
-            }
-            None if purged.is_none_or(|purged| index > purged) => {
-                self.entries = Some((index, index));
-            }
-            None => {
-                return Err(StorageError::Misuse(format!("entry {index} was purged")));
-            }
-        }
+        let misuse = |reason| Err(StorageError::Misuse(format!("entry {index} {reason}")));
+        self.entries = match self.entries {
+            Some((first, last)) if index == last + 1 => Some((first, index)),
+            Some((_, last)) => return misuse(format!("does not follow the last entry, {last}")),
+            None if purged.is_none_or(|purged| index > purged) => Some((index, index)),
+            None => return misuse("was purged".to_owned()),
+        };
         Ok(())
     }
 }
 
 /// A durable log. Writes come from one thread; reads from any.
 pub trait LogEngine: Send + Sync + 'static {
-    fn head(&self) -> Result<LogHead, StorageError>;
+    fn head(&self) -> Result<LogHead>;
 
     /// Applies `ops` in order, atomically and durably.
     ///
     /// [`StorageError::Misuse`] and [`StorageError::TooLarge`] leave the log unchanged. After any other error the
     /// engine rejects further writes with [`StorageError::Stopped`], and the process must exit.
-    fn write(&self, ops: &[LogOp]) -> Result<(), StorageError>;
+    fn write(&self, ops: &[LogOp]) -> Result<()>;
 
     /// Returns the stored entries in `from..to`, consecutively from the lowest. Stops once their size exceeds
     /// `bytes_max`, but returns at least one entry if the range has any.
-    fn read(
-        &self,
-        from: u64,
-        to: u64,
-        bytes_max: usize,
-    ) -> Result<Vec<(u64, Vec<u8>)>, StorageError>;
+    fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<(u64, Vec<u8>)>>;
 }
 
 const BATCH_BYTES: usize = 4 << 20;
@@ -128,20 +112,34 @@ const BATCH_BYTES: usize = 4 << 20;
 pub(crate) fn each_batch(
     engine: &dyn LogEngine,
     path: &Path,
-    mut take: impl FnMut(Vec<(u64, Vec<u8>)>) -> Result<(), StorageError>,
-) -> Result<(), StorageError> {
+    mut take: impl FnMut(Vec<(u64, Vec<u8>)>) -> Result<()>,
+) -> Result<()> {
     let entries = engine.head()?.entries;
     let (mut next, end) = entries.map_or((0, 0), |(first, last)| (first, last + 1));
     while next < end {
         let batch = engine.read(next, end, BATCH_BYTES)?;
         let Some((last, _)) = batch.last() else {
-            return Err(StorageError::damaged(
-                path,
-                format!("entry {next} is missing"),
-            ));
+            let reason = format!("entry {next} is missing");
+            return Err(StorageError::damaged(path, reason));
         };
         next = last + 1;
         take(batch)?;
     }
     Ok(())
+}
+
+/// Selects the entries that [`LogEngine::read`] returns from an engine's index.
+pub(crate) fn select<T>(
+    entries: &BTreeMap<u64, T>,
+    range: Range<u64>,
+    bytes_max: usize,
+    size: fn(&T) -> usize,
+) -> impl Iterator<Item = (&u64, &T)> {
+    let held = entries.range(range.start..range.end.max(range.start));
+    let mut bytes = 0;
+    held.take_while(move |(_, entry)| {
+        let fits = bytes <= bytes_max;
+        bytes += size(entry);
+        fits
+    })
 }

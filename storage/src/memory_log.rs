@@ -1,10 +1,10 @@
 //! The log in memory, for tests and as the reference the disk engine is compared with.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::error::StorageError;
-use crate::log::{LogEngine, LogHead, LogOp};
+use crate::error::Result;
+use crate::log::{LogEngine, LogHead, LogOp, select};
+use crate::mutex::StoreMutex;
 
 #[derive(Debug, Clone, Default)]
 struct Content {
@@ -13,28 +13,22 @@ struct Content {
 }
 
 #[derive(Debug, Default)]
-pub struct MemoryLog(Mutex<Content>);
-
-impl MemoryLog {
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub struct MemoryLog(StoreMutex<Content>);
 
 impl Clone for MemoryLog {
     /// Returns an independent copy.
     fn clone(&self) -> Self {
-        Self(Mutex::new(self.content().clone()))
+        Self(StoreMutex::new(self.0.lock().clone()))
     }
 }
 
 impl LogEngine for MemoryLog {
-    fn head(&self) -> Result<LogHead, StorageError> {
-        Ok(self.content().head.clone())
+    fn head(&self) -> Result<LogHead> {
+        Ok(self.0.lock().head.clone())
     }
 
-    fn write(&self, ops: &[LogOp]) -> Result<(), StorageError> {
-        let mut content = self.content();
+    fn write(&self, ops: &[LogOp]) -> Result<()> {
+        let mut content = self.0.lock();
         let mut head = content.head.clone();
         ops.iter().try_for_each(|op| head.apply(op))?;
         content.head = head;
@@ -53,24 +47,9 @@ impl LogEngine for MemoryLog {
         Ok(())
     }
 
-    fn read(
-        &self,
-        from: u64,
-        to: u64,
-        bytes_max: usize,
-    ) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
-        let mut bytes = 0;
-        let mut out = Vec::new();
-        if from >= to {
-            return Ok(out);
-        }
-        for (index, entry) in self.content().entries.range(from..to) {
-            if bytes > bytes_max {
-                break;
-            }
-            bytes += entry.len();
-            out.push((*index, entry.clone()));
-        }
-        Ok(out)
+    fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<(u64, Vec<u8>)>> {
+        let content = self.0.lock();
+        let selected = select(&content.entries, from..to, bytes_max, Vec::len);
+        Ok(selected.map(|(at, entry)| (*at, entry.clone())).collect())
     }
 }

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use crate::error::StorageError;
+use crate::error::{Result, StorageError};
 
 thread_local! {
     static CAUGHT: Cell<bool> = const { Cell::new(false) };
@@ -19,10 +19,7 @@ pub fn is_panic_caught() -> bool {
 }
 
 /// Runs `open` and reports a panic as damage to `path`. No state that `open` touched is used after a panic.
-pub(crate) fn catch_panic<T>(
-    path: &Path,
-    open: impl FnOnce() -> Result<T, StorageError>,
-) -> Result<T, StorageError> {
+pub(crate) fn catch_panic<T>(path: &Path, open: impl FnOnce() -> Result<T>) -> Result<T> {
     CAUGHT.set(true);
     let outcome = catch_unwind(AssertUnwindSafe(open));
     CAUGHT.set(false);
@@ -30,8 +27,8 @@ pub(crate) fn catch_panic<T>(
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
+    let text = panic.downcast_ref::<&str>().copied();
+    let text = text.or_else(|| panic.downcast_ref().map(String::as_str));
     format!(
         "sled panicked while reading it ({}). {}",
         text.unwrap_or_default(),

@@ -1,14 +1,15 @@
 //! Stores the current snapshot as two checksummed sections: the metadata and the encoded state.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use riftmesh_base::codec::{open, seal, seal_header};
 use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 
 use crate::disk::{FileSystem, HostDisk};
 use crate::durable;
-use crate::error::StorageError;
+use crate::error::{Result, StorageError, check_size};
+use crate::mutex::StoreMutex;
 
 const META_MAGIC: [u8; 4] = *b"RMsm";
 const IMAGE_MAGIC: [u8; 4] = *b"RMsi";
@@ -28,21 +29,14 @@ pub trait SnapshotSlot: Send + Sync + 'static {
     ///
     /// If `image` exceeds `SNAPSHOT_BYTES_MAX`, nothing is changed. After [`StorageError::Io`] either the old or the
     /// new snapshot is stored, all further calls fail with [`StorageError::Stopped`], and the process must exit.
-    fn save(&self, meta: &[u8], image: &[u8]) -> Result<(), StorageError>;
+    fn save(&self, meta: &[u8], image: &[u8]) -> Result<()>;
 
-    fn check_size(&self, image: &[u8]) -> Result<(), StorageError> {
-        if image.len() <= SNAPSHOT_BYTES_MAX {
-            return Ok(());
-        }
-        Err(StorageError::TooLarge {
-            what: "snapshot",
-            bytes: image.len() as u64,
-            max: SNAPSHOT_BYTES_MAX as u64,
-        })
+    fn check_size(&self, image: &[u8]) -> Result<()> {
+        check_size("snapshot", image.len() as u64, SNAPSHOT_BYTES_MAX as u64)
     }
 
     /// Returns the snapshot, if one was saved. A checksum mismatch is [`StorageError::Damaged`].
-    fn load(&self) -> Result<Option<SavedSnapshot>, StorageError>;
+    fn load(&self) -> Result<Option<SavedSnapshot>>;
 }
 
 /// A snapshot in a file.
@@ -51,42 +45,32 @@ pub struct DiskSnapshots {
     disk: Arc<dyn FileSystem>,
     file: PathBuf,
     /// The error that stopped the slot, if any. The lock is held while the file is replaced.
-    stopped: Mutex<Option<String>>,
+    stopped: StoreMutex<Option<String>>,
 }
 
 impl DiskSnapshots {
     /// Uses the file `snapshot` in `directory`, creating the directory if needed. Removes the temporary file of an
     /// interrupted save.
-    pub fn open(directory: &Path) -> Result<Self, StorageError> {
+    pub fn open(directory: &Path) -> Result<Self> {
         Self::open_on(Arc::new(HostDisk), directory)
     }
 
-    pub(crate) fn open_on(
-        disk: Arc<dyn FileSystem>,
-        directory: &Path,
-    ) -> Result<Self, StorageError> {
+    pub(crate) fn open_on(disk: Arc<dyn FileSystem>, directory: &Path) -> Result<Self> {
         durable::create_directory(&*disk, directory)?;
         let file = Self::file(directory);
         durable::remove_if_present(&*disk, &durable::temp_path(&file))?;
         Ok(Self {
             disk,
             file,
-            stopped: Mutex::new(None),
+            stopped: StoreMutex::new(None),
         })
-    }
-
-    fn stopped(&self) -> MutexGuard<'_, Option<String>> {
-        self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn file(directory: &Path) -> PathBuf {
         directory.join("snapshot")
     }
 
-    pub(crate) fn read(
-        disk: &dyn FileSystem,
-        file: &Path,
-    ) -> Result<Option<SavedSnapshot>, StorageError> {
+    pub(crate) fn read(disk: &dyn FileSystem, file: &Path) -> Result<Option<SavedSnapshot>> {
         let Some(bytes) = durable::read_file(disk, file)? else {
             return Ok(None);
         };
@@ -106,14 +90,14 @@ impl DiskSnapshots {
 }
 
 impl SnapshotSlot for DiskSnapshots {
-    fn save(&self, meta: &[u8], image: &[u8]) -> Result<(), StorageError> {
+    fn save(&self, meta: &[u8], image: &[u8]) -> Result<()> {
         self.check_size(image)?;
         let parts: [&[u8]; 3] = [
             &seal(META_MAGIC, VERSION, meta),
             &seal_header(IMAGE_MAGIC, VERSION, image),
             image,
         ];
-        let mut stopped = self.stopped();
+        let mut stopped = self.stopped.lock();
         if let Some(reason) = &*stopped {
             return Err(StorageError::Stopped(reason.clone()));
         }
@@ -121,30 +105,26 @@ impl SnapshotSlot for DiskSnapshots {
             .inspect_err(|error| *stopped = Some(error.to_string()))
     }
 
-    fn load(&self) -> Result<Option<SavedSnapshot>, StorageError> {
+    fn load(&self) -> Result<Option<SavedSnapshot>> {
         Self::read(&*self.disk, &self.file)
     }
 }
 
 #[derive(Debug, Default)]
-pub struct MemorySnapshots(Mutex<Option<SavedSnapshot>>);
+pub struct MemorySnapshots(StoreMutex<Option<SavedSnapshot>>);
 
 impl SnapshotSlot for MemorySnapshots {
-    fn save(&self, meta: &[u8], image: &[u8]) -> Result<(), StorageError> {
+    fn save(&self, meta: &[u8], image: &[u8]) -> Result<()> {
         self.check_size(image)?;
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(SavedSnapshot {
+        *self.0.lock() = Some(SavedSnapshot {
             meta: meta.to_vec(),
             image: image.to_vec(),
         });
         Ok(())
     }
 
-    fn load(&self) -> Result<Option<SavedSnapshot>, StorageError> {
-        Ok(self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone())
+    fn load(&self) -> Result<Option<SavedSnapshot>> {
+        Ok(self.0.lock().clone())
     }
 }
 

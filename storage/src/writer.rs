@@ -2,18 +2,19 @@
 //! one fsync and then acknowledges each.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::histogram::DurationHistogram;
 
-use crate::error::StorageError;
+use crate::error::{Result, StorageError};
 use crate::log::{LogEngine, LogOp};
+use crate::mutex::StoreMutex;
 
 /// Called exactly once, on the disk thread, when the changes are durable or have failed. Must not block.
-pub type Ack = Box<dyn FnOnce(Result<(), StorageError>) + Send>;
+pub type Ack = Box<dyn FnOnce(Result<()>) + Send>;
 
 /// Bytes of entries after which a batch is closed.
 const BATCH_BYTES: usize = 8 << 20;
@@ -30,10 +31,6 @@ struct Request {
 pub struct SyncTimes {
     pub p50: Duration,
     pub p99: Duration,
-    /// Writes since the thread started.
-    pub writes: u64,
-    /// Requests acknowledged by these writes.
-    pub requests: u64,
     /// The latencies of all writes since the thread started.
     pub all: DurationHistogram,
 }
@@ -42,7 +39,16 @@ pub struct SyncTimes {
 struct Times {
     last: VecDeque<Duration>,
     all: DurationHistogram,
-    requests: u64,
+}
+
+impl Times {
+    fn record(&mut self, took: Duration) {
+        if self.last.len() == TIMES_KEPT {
+            self.last.pop_front();
+        }
+        self.last.push_back(took);
+        self.all.record(took);
+    }
 }
 
 /// The handle to the disk thread. Dropping it writes all queued requests and joins the thread.
@@ -50,14 +56,14 @@ struct Times {
 pub struct LogWriter {
     queue: Option<SyncSender<Request>>,
     queue_max: usize,
-    times: Arc<Mutex<Times>>,
+    times: Arc<StoreMutex<Times>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl LogWriter {
-    pub fn start(engine: Arc<dyn LogEngine>, queue_max: usize) -> Result<Self, StorageError> {
+    pub fn start(engine: Arc<dyn LogEngine>, queue_max: usize) -> Result<Self> {
         let (queue, requests) = sync_channel(queue_max);
-        let times = Arc::new(Mutex::new(Times::default()));
+        let times = Arc::new(StoreMutex::new(Times::default()));
         let seen = Arc::clone(&times);
         let thread = thread::Builder::new()
             .name("log-writer".to_owned())
@@ -71,10 +77,6 @@ impl LogWriter {
         })
     }
 
-    pub fn queue_max(&self) -> usize {
-        self.queue_max
-    }
-
     /// Queues changes without blocking. `ack` is called once they are durable or have failed. If the queue is full,
     /// `ack` is called immediately with [`StorageError::Stopped`], so callers must limit their outstanding requests.
     pub fn submit(&self, ops: Vec<LogOp>, ack: Ack) {
@@ -83,20 +85,21 @@ impl LogWriter {
             Some(queue) => queue.try_send(request),
             None => Err(TrySendError::Disconnected(request)),
         };
-        match sent {
-            Ok(()) => {}
-            Err(TrySendError::Full(request)) => (request.ack)(Err(StorageError::Stopped(format!(
-                "more than {} writes are waiting",
-                self.queue_max
-            )))),
-            Err(TrySendError::Disconnected(request)) => (request.ack)(Err(StorageError::Stopped(
-                "the log's thread has ended".to_owned(),
-            ))),
-        }
+        let (request, reason) = match sent {
+            Ok(()) => return,
+            Err(TrySendError::Full(request)) => (
+                request,
+                format!("more than {} writes are waiting", self.queue_max),
+            ),
+            Err(TrySendError::Disconnected(request)) => {
+                (request, "the log's thread has ended".to_owned())
+            }
+        };
+        (request.ack)(Err(StorageError::Stopped(reason)));
     }
 
     pub fn times(&self) -> SyncTimes {
-        let times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        let times = self.times.lock();
         let mut sorted: Vec<Duration> = times.last.iter().copied().collect();
         sorted.sort_unstable();
         let at = |percent: usize| {
@@ -106,9 +109,7 @@ impl LogWriter {
         SyncTimes {
             p50: at(50),
             p99: at(99),
-            writes: times.all.count,
             all: times.all,
-            requests: times.requests,
         }
     }
 }
@@ -124,12 +125,13 @@ impl Drop for LogWriter {
     }
 }
 
-fn run(engine: &dyn LogEngine, requests: &Receiver<Request>, times: &Mutex<Times>) {
+fn run(engine: &dyn LogEngine, requests: &Receiver<Request>, times: &StoreMutex<Times>) {
     while let Ok(first) = requests.recv() {
         let (ops, acks) = gather(first, requests);
         let began = Instant::now();
         let result = engine.write(&ops);
-        record_latency(times, began.elapsed(), acks.len());
+        let took = began.elapsed();
+        times.lock().record(took);
         if let Err(error) = &result {
             tracing::error!(%error, "writing the log failed");
         }
@@ -162,16 +164,6 @@ fn size(ops: &[LogOp]) -> usize {
         .sum()
 }
 
-fn record_latency(times: &Mutex<Times>, took: Duration, requests: usize) {
-    let mut times = times.lock().unwrap_or_else(PoisonError::into_inner);
-    if times.last.len() == TIMES_KEPT {
-        times.last.pop_front();
-    }
-    times.last.push_back(took);
-    times.all.record(took);
-    times.requests += requests as u64;
-}
-
 #[cfg(test)]
 mod tests {
     use std::assert_matches;
@@ -182,24 +174,24 @@ mod tests {
 
     /// An engine whose writes block until the test lets them succeed or fail.
     struct Gate {
-        permit: Mutex<Receiver<bool>>,
-        writes: Mutex<Vec<usize>>,
+        permit: StoreMutex<Receiver<bool>>,
+        writes: StoreMutex<Vec<usize>>,
     }
 
     impl LogEngine for Gate {
-        fn head(&self) -> Result<LogHead, StorageError> {
+        fn head(&self) -> Result<LogHead> {
             Ok(LogHead::default())
         }
-        fn write(&self, ops: &[LogOp]) -> Result<(), StorageError> {
-            let good = self.permit.lock().unwrap().recv().unwrap();
-            self.writes.lock().unwrap().push(ops.len());
+        fn write(&self, ops: &[LogOp]) -> Result<()> {
+            let good = self.permit.lock().recv().unwrap();
+            self.writes.lock().push(ops.len());
             if good {
                 Ok(())
             } else {
                 Err(StorageError::Stopped("no disk".to_owned()))
             }
         }
-        fn read(&self, _: u64, _: u64, _: usize) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
+        fn read(&self, _: u64, _: u64, _: usize) -> Result<Vec<(u64, Vec<u8>)>> {
             Ok(Vec::new())
         }
     }
@@ -207,8 +199,8 @@ mod tests {
     fn gated(queue: usize) -> (Arc<Gate>, std::sync::mpsc::Sender<bool>, LogWriter) {
         let (permit, wait) = channel();
         let gate = Arc::new(Gate {
-            permit: Mutex::new(wait),
-            writes: Mutex::new(Vec::new()),
+            permit: StoreMutex::new(wait),
+            writes: StoreMutex::new(Vec::new()),
         });
         let writer = LogWriter::start(gate.clone(), queue).unwrap();
         (gate, permit, writer)
@@ -236,7 +228,7 @@ mod tests {
             })
             .collect();
         assert_eq!(order, (0..10).collect::<Vec<_>>());
-        let writes = gate.writes.lock().unwrap().clone();
+        let writes = gate.writes.lock().clone();
         assert!(writes.len() <= 3, "{writes:?}");
         assert_eq!(writes.iter().sum::<usize>(), 10);
     }

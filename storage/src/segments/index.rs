@@ -1,14 +1,13 @@
 //! The in-memory index of a segmented log: the head and the location of each entry.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::disk::DiskFile;
-use crate::error::StorageError;
-use crate::log::{LogHead, LogOp};
-
 use super::sector::{self, PAYLOAD_BYTES, SECTOR_BYTES, Sector};
+use crate::disk::DiskFile;
+use crate::error::{Doing, Result, StorageError};
+use crate::log::{LogHead, LogOp};
 
 #[derive(Debug, Clone)]
 pub struct SegmentFile {
@@ -46,7 +45,7 @@ pub struct Index {
 }
 
 impl Index {
-    pub fn append(&mut self, index: u64, place: EntryLocation) -> Result<(), StorageError> {
+    pub fn append(&mut self, index: u64, place: EntryLocation) -> Result<()> {
         self.head.append(index, place.len)?;
         self.entries.insert(index, place);
         if let Some(segment) = self.segments.get_mut(&place.batch.segment) {
@@ -56,7 +55,7 @@ impl Index {
     }
 
     /// Records a change other than an append.
-    pub fn change(&mut self, op: &LogOp) -> Result<(), StorageError> {
+    pub fn change(&mut self, op: &LogOp) -> Result<()> {
         self.head.apply(op)?;
         match op {
             LogOp::TruncateFrom(from) => drop(self.entries.split_off(from)),
@@ -76,49 +75,34 @@ impl Index {
 }
 
 /// Reads an entry and verifies each of its sectors.
-pub fn read_entry(segment: &SegmentFile, place: &EntryLocation) -> Result<Vec<u8>, StorageError> {
+pub fn read_entry(segment: &SegmentFile, place: &EntryLocation) -> Result<Vec<u8>> {
     let (first, count, within) = sector::locate(place.skip, place.len);
     let start = place.batch.start + (first * SECTOR_BYTES) as u64;
     let mut sectors = vec![0; count * SECTOR_BYTES];
-    segment
-        .file
-        .fill_at(&mut sectors, start)
-        .map_err(|e| StorageError::io("read", &segment.path, &e))?;
+    let SegmentFile { path, file, .. } = segment;
+    file.fill_at(&mut sectors, start).doing("read", path)?;
+    let expected = place.batch.batch;
     let mut region = Vec::with_capacity(count * PAYLOAD_BYTES);
     for (number, bytes) in sectors.chunks(SECTOR_BYTES).enumerate() {
         match sector::read(bytes) {
-            Sector::Whole { batch, payload, .. } if batch == place.batch.batch => {
+            Sector::Whole { batch, payload, .. } if batch == expected => {
                 region.extend_from_slice(payload);
             }
             other => {
                 let offset = start + (number * SECTOR_BYTES) as u64;
-                return Err(unexpected_sector(
-                    segment,
-                    offset,
-                    &other,
-                    place.batch.batch,
-                ));
+                return Err(unexpected_sector(path, offset, &other, expected));
             }
         }
     }
-    region
-        .get(within..within + place.len)
-        .map(<[u8]>::to_vec)
-        .ok_or_else(|| {
-            let reason = format!(
-                "the batch at offset {} is shorter than it was",
-                place.batch.start
-            );
-            StorageError::damaged(&segment.path, reason)
-        })
+    let entry = region.get(within..within + place.len).ok_or_else(|| {
+        let start = place.batch.start;
+        let reason = format!("the batch at offset {start} is shorter than it was");
+        StorageError::damaged(path, reason)
+    })?;
+    Ok(entry.to_vec())
 }
 
-pub fn unexpected_sector(
-    segment: &SegmentFile,
-    offset: u64,
-    found: &Sector<'_>,
-    expected: u64,
-) -> StorageError {
+pub fn unexpected_sector(path: &Path, offset: u64, found: &Sector, expected: u64) -> StorageError {
     let what = match found {
         Sector::Whole { batch, .. } => {
             format!("holds a part of batch {batch} instead of {expected}")
@@ -126,8 +110,5 @@ pub fn unexpected_sector(
         Sector::Missing => format!("is empty, and belongs to batch {expected}"),
         Sector::Damaged => "has a checksum mismatch".to_owned(),
     };
-    StorageError::damaged(
-        &segment.path,
-        format!("the sector at offset {offset} {what}"),
-    )
+    StorageError::damaged(path, format!("the sector at offset {offset} {what}"))
 }

@@ -21,17 +21,17 @@ mod record;
 mod replay;
 mod sector;
 
-use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use self::index::{BatchLocation, EntryLocation, Index, SegmentFile, read_entry};
+use self::replay::{LastBatch, Replayed, replay};
 
 use crate::disk::{FileSystem, HostDisk};
 use crate::durable;
-use crate::error::StorageError;
-use crate::log::{LogEngine, LogHead, LogOp};
-
-use index::{BatchLocation, EntryLocation, Index, SegmentFile, read_entry};
-use replay::{LastBatch, Replayed, replay};
+use crate::error::{Doing, Result, StorageError};
+use crate::log::{LogEngine, LogHead, LogOp, select};
+use crate::mutex::StoreMutex;
 
 /// The file size at which a new file is started. Purging frees whole files.
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -42,8 +42,8 @@ pub struct SegmentLog {
     disk: Arc<dyn FileSystem>,
     directory: PathBuf,
     segment_bytes: u64,
-    index: Mutex<Index>,
-    writer: Mutex<Writer>,
+    index: StoreMutex<Index>,
+    writer: StoreMutex<Writer>,
 }
 
 #[derive(Debug)]
@@ -55,14 +55,10 @@ struct Writer {
     stopped: Option<String>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SegmentLog {
     /// Opens the log in `directory`, creating it if needed. Removes a partial, unacknowledged write left by a crash.
     /// Fails if acknowledged data is missing or corrupt, or if the directory holds other files.
-    pub fn open(directory: &Path) -> Result<Self, StorageError> {
+    pub fn open(directory: &Path) -> Result<Self> {
         Self::open_on(Arc::new(HostDisk), directory, SEGMENT_BYTES)
     }
 
@@ -71,7 +67,7 @@ impl SegmentLog {
         disk: Arc<dyn FileSystem>,
         directory: &Path,
         segment_bytes: u64,
-    ) -> Result<Self, StorageError> {
+    ) -> Result<Self> {
         durable::create_directory(&*disk, directory)?;
         let numbers = segment_numbers(&*disk, directory)?;
         let found = replay(&*disk, directory, &numbers, false)?;
@@ -86,17 +82,17 @@ impl SegmentLog {
         let log = Self::from_replay(disk, directory, segment_bytes, found);
         match last {
             Some(last) => log.repair_tail(&last)?,
-            None => log.roll(&mut lock(&log.writer))?,
+            None => log.roll(&mut log.writer.lock())?,
         }
         Ok(log)
     }
 
-    pub(crate) fn open_read_only(directory: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn open_read_only(directory: &Path) -> Result<Self> {
         let disk = Arc::new(HostDisk);
         let numbers = segment_numbers(&*disk, directory)?;
         let found = replay(&*disk, directory, &numbers, true)?;
         let log = Self::from_replay(disk, directory, SEGMENT_BYTES, found);
-        lock(&log.writer).stopped = Some("it was opened read-only".to_owned());
+        log.writer.lock().stopped = Some("it was opened read-only".to_owned());
         Ok(log)
     }
 
@@ -111,8 +107,8 @@ impl SegmentLog {
             disk,
             directory: directory.to_owned(),
             segment_bytes,
-            index: Mutex::new(found.index),
-            writer: Mutex::new(Writer {
+            index: StoreMutex::new(found.index),
+            writer: StoreMutex::new(Writer {
                 segment: last.map_or(0, |last| last.place.segment),
                 end: last.map_or(0, |last| last.end),
                 batch: last.map_or(0, |last| last.place.batch + 1),
@@ -122,82 +118,61 @@ impl SegmentLog {
     }
 
     /// Truncates a torn write after the last complete batch, then rewrites and syncs that batch.
-    fn repair_tail(&self, last: &LastBatch) -> Result<(), StorageError> {
-        let segment = self.segment(last.place.segment)?;
-        let path = &segment.path;
-        let failed = |doing| move |e: io::Error| StorageError::io(doing, path, &e);
+    fn repair_tail(&self, last: &LastBatch) -> Result<()> {
+        let SegmentFile { path, file, .. } = &self.segment(last.place.segment)?;
         if last.precedes_torn_write {
             tracing::warn!(file = %path.display(), offset = last.end, "truncating a write torn by a crash");
         }
-        segment.file.set_length(last.end).map_err(failed("cut"))?;
+        file.set_length(last.end).doing("cut", path)?;
         let length = last.end.max(self.segment_bytes);
-        segment.file.set_length(length).map_err(failed("extend"))?;
+        file.set_length(length).doing("extend", path)?;
         // The size is bounded, because the process that wrote the batch also held it in memory.
-        let mut batch = vec![0; (last.end - last.place.start) as usize];
-        let read = segment
-            .file
-            .fill_at(&mut batch, last.place.start)
-            .map_err(failed("read"))?;
-        segment
-            .file
-            .write_all_at(&batch[..read], last.place.start)
-            .map_err(failed("write"))?;
-        segment.file.sync().map_err(failed("sync"))
+        let start = last.place.start;
+        let mut batch = vec![0; (last.end - start) as usize];
+        let read = file.fill_at(&mut batch, start).doing("read", path)?;
+        file.write_all_at(&batch[..read], start)
+            .doing("write", path)?;
+        file.sync().doing("sync", path)
     }
 
-    fn segment(&self, number: u64) -> Result<SegmentFile, StorageError> {
-        lock(&self.index)
-            .segments
-            .get(&number)
-            .cloned()
-            .ok_or_else(|| {
-                let path = segment_path(&self.directory, number);
-                StorageError::damaged(&path, "it is gone")
-            })
+    fn segment(&self, number: u64) -> Result<SegmentFile> {
+        let gone = || StorageError::damaged(&segment_path(&self.directory, number), "it is gone");
+        let segment = self.index.lock().segments.get(&number).cloned();
+        segment.ok_or_else(gone)
     }
 
-    fn roll(&self, writer: &mut Writer) -> Result<(), StorageError> {
+    fn roll(&self, writer: &mut Writer) -> Result<()> {
         let number = writer.segment + 1;
         let path = segment_path(&self.directory, number);
-        let failed = |doing| {
-            let path = &path;
-            move |e: io::Error| StorageError::io(doing, path, &e)
-        };
-        let file = self.disk.create(&path).map_err(failed("create"))?;
-        file.set_length(self.segment_bytes)
-            .map_err(failed("extend"))?;
-        let opening = record::opening(number, &lock(&self.index).head);
+        let file = self.disk.create(&path).doing("create", &path)?;
+        file.set_length(self.segment_bytes).doing("extend", &path)?;
+        let opening = record::opening(number, &self.index.lock().head);
         let sectors = sector::frame(writer.batch, &opening);
-        file.write_all_at(&sectors, 0).map_err(failed("write"))?;
-        file.sync().map_err(failed("sync"))?;
+        file.write_all_at(&sectors, 0).doing("write", &path)?;
+        file.sync().doing("sync", &path)?;
         durable::sync_directory(&*self.disk, &self.directory)?;
         let segment = SegmentFile {
             path,
             file,
             highest: None,
         };
-        lock(&self.index).segments.insert(number, segment);
+        self.index.lock().segments.insert(number, segment);
         writer.segment = number;
         writer.end = sectors.len() as u64;
         writer.batch += 1;
         Ok(())
     }
 
-    fn commit(&self, writer: &mut Writer, ops: &[LogOp]) -> Result<(), StorageError> {
+    fn commit(&self, writer: &mut Writer, ops: &[LogOp]) -> Result<()> {
         if writer.end >= self.segment_bytes {
             self.roll(writer)?;
         }
         let (payload, skips) = record::payload(ops);
         let sectors = sector::frame(writer.batch, &payload);
-        let segment = self.segment(writer.segment)?;
-        segment
-            .file
-            .write_all_at(&sectors, writer.end)
-            .map_err(|e| StorageError::io("write", &segment.path, &e))?;
-        segment
-            .file
-            .sync()
-            .map_err(|e| StorageError::io("sync", &segment.path, &e))?;
+        let SegmentFile { path, file, .. } = &self.segment(writer.segment)?;
+        file.write_all_at(&sectors, writer.end)
+            .doing("write", path)?;
+        file.sync().doing("sync", path)?;
         let place = BatchLocation {
             segment: writer.segment,
             start: writer.end,
@@ -210,26 +185,17 @@ impl SegmentLog {
     }
 
     /// Makes a written batch visible.
-    fn index_batch(
-        &self,
-        ops: &[LogOp],
-        batch: BatchLocation,
-        skips: &[usize],
-    ) -> Result<(), StorageError> {
-        let mut index = lock(&self.index);
+    fn index_batch(&self, ops: &[LogOp], batch: BatchLocation, skips: &[usize]) -> Result<()> {
+        let mut index = self.index.lock();
         let mut skips = skips.iter();
         for op in ops {
-            match (op, skips.as_slice()) {
-                (LogOp::Append { index: at, bytes }, [skip, ..]) => {
-                    let place = EntryLocation {
-                        batch,
-                        skip: *skip,
-                        len: bytes.len(),
-                    };
-                    index.append(*at, place)?;
-                    skips.next();
-                }
-                _ => index.change(op)?,
+            if let LogOp::Append { index: at, bytes } = op
+                && let Some(&skip) = skips.next()
+            {
+                let len = bytes.len();
+                index.append(*at, EntryLocation { batch, skip, len })?;
+            } else {
+                index.change(op)?;
             }
         }
         Ok(())
@@ -237,24 +203,24 @@ impl SegmentLog {
 
     /// Removes the oldest file if it is fully purged. Removing one file per write keeps latency low and cannot leave a
     /// gap.
-    fn remove_purged(&self, current: u64) -> Result<(), StorageError> {
-        let Some((number, path)) = lock(&self.index).purged_segment(current) else {
+    fn remove_purged(&self, current: u64) -> Result<()> {
+        let Some((number, path)) = self.index.lock().purged_segment(current) else {
             return Ok(());
         };
         durable::remove_if_present(&*self.disk, &path)?;
         durable::sync_directory(&*self.disk, &self.directory)?;
-        lock(&self.index).segments.remove(&number);
+        self.index.lock().segments.remove(&number);
         Ok(())
     }
 }
 
 impl LogEngine for SegmentLog {
-    fn head(&self) -> Result<LogHead, StorageError> {
-        Ok(lock(&self.index).head.clone())
+    fn head(&self) -> Result<LogHead> {
+        Ok(self.index.lock().head.clone())
     }
 
-    fn write(&self, ops: &[LogOp]) -> Result<(), StorageError> {
-        let mut writer = lock(&self.writer);
+    fn write(&self, ops: &[LogOp]) -> Result<()> {
+        let mut writer = self.writer.lock();
         if let Some(reason) = &writer.stopped {
             return Err(StorageError::Stopped(reason.clone()));
         }
@@ -263,33 +229,18 @@ impl LogEngine for SegmentLog {
         if ops.is_empty() {
             return Ok(());
         }
-        let written = self.commit(&mut writer, ops);
-        if let Err(error) = &written {
-            writer.stopped = Some(error.to_string());
-        }
-        written
+        self.commit(&mut writer, ops)
+            .inspect_err(|error| writer.stopped = Some(error.to_string()))
     }
 
-    fn read(
-        &self,
-        from: u64,
-        to: u64,
-        bytes_max: usize,
-    ) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
-        let mut wanted = Vec::new();
-        if from < to {
-            let index = lock(&self.index);
-            let mut bytes = 0;
-            for (at, place) in index.entries.range(from..to) {
-                if bytes > bytes_max {
-                    break;
-                }
-                bytes += place.len;
-                // The cloned handle keeps the file readable if it is purged concurrently.
-                let segment = index.segments.get(&place.batch.segment).cloned();
-                wanted.push((*at, *place, segment));
-            }
+    fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<(u64, Vec<u8>)>> {
+        let (index, mut wanted) = (self.index.lock(), Vec::new());
+        for (at, place) in select(&index.entries, from..to, bytes_max, |place| place.len) {
+            // The cloned handle keeps the file readable if it is purged concurrently.
+            let segment = index.segments.get(&place.batch.segment).cloned();
+            wanted.push((*at, *place, segment));
         }
+        drop(index);
         let mut out = Vec::with_capacity(wanted.len());
         for (at, place, segment) in wanted {
             let gone = || StorageError::damaged(&self.directory, format!("entry {at} is gone"));
@@ -304,21 +255,14 @@ fn segment_path(directory: &Path, number: u64) -> PathBuf {
 }
 
 /// Returns the numbers of the files in `directory` in ascending order.
-fn segment_numbers(disk: &dyn FileSystem, directory: &Path) -> Result<Vec<u64>, StorageError> {
-    let names = disk
-        .list(directory)
-        .map_err(|e| StorageError::io("list", directory, &e))?;
-    let mut numbers = Vec::with_capacity(names.len());
-    for name in names {
-        let number = name
-            .strip_suffix(SUFFIX)
-            .and_then(|number| number.parse::<u64>().ok());
-        let number = number
-            .filter(|number| *number > 0)
-            .ok_or_else(|| StorageError::Foreign {
-                path: directory.to_owned(),
-                reason: format!("it holds `{name}`, which is not a log segment; move it elsewhere"),
-            })?;
+fn segment_numbers(disk: &dyn FileSystem, directory: &Path) -> Result<Vec<u64>> {
+    let mut numbers = Vec::new();
+    for name in disk.list(directory).doing("list", directory)? {
+        let Some(Ok(number @ 1..)) = name.strip_suffix(SUFFIX).map(str::parse::<u64>) else {
+            let reason =
+                format!("it holds `{name}`, which is not a log segment; move it elsewhere");
+            return Err(StorageError::foreign(directory, reason));
+        };
         numbers.push(number);
     }
     numbers.sort_unstable();

@@ -44,9 +44,8 @@ pub fn payload(ops: &[LogOp]) -> (Vec<u8>, Vec<usize>) {
             LogOp::Append { index, bytes } => {
                 out.push(APPEND);
                 out.extend_from_slice(&index.to_le_bytes());
-                let before = out.len() + 4;
                 put(&mut out, bytes);
-                skips.push(before);
+                skips.push(out.len() - bytes.len());
             }
             LogOp::TruncateFrom(from) => {
                 out.push(TRUNCATE);
@@ -81,42 +80,43 @@ pub fn opening(number: u64, head: &LogHead) -> Vec<u8> {
 
 /// Decodes an [`opening`] into the file number and the head.
 pub fn read_opening(payload: &[u8]) -> Result<(u64, LogHead), DecodeFailure> {
-    let mut rest = Reader { payload, at: 0 };
-    if rest.take(4)? != MAGIC {
+    let mut rest = Reader(payload);
+    if rest.array()? != MAGIC {
         return Err("it is not a log segment".to_owned());
     }
-    let [low, high] = rest.array()?;
-    let version = u16::from_le_bytes([low, high]);
+    let version = u16::from_le_bytes(rest.array()?);
     if version != VERSION {
         return Err(format!(
             "its format version is {version} and this build reads {VERSION}; run the riftmesh that wrote it"
         ));
     }
     let number = u64::from_le_bytes(rest.array()?);
-    let (skip, len) = rest.piece()?;
-    let head = decode(&payload[skip..skip + len]).map_err(|e| format!("the log's head: {e}"))?;
-    rest.finish()?;
-    Ok((number, head))
+    let head = decode(rest.piece()?).map_err(|e| format!("the log's head: {e}"))?;
+    match rest.0.len() {
+        0 => Ok((number, head)),
+        left => Err(format!("{left} bytes left over after the log's head")),
+    }
 }
 
 pub fn read(payload: &[u8]) -> Result<Vec<Record>, DecodeFailure> {
-    let mut rest = Reader { payload, at: 0 };
+    let mut rest = Reader(payload);
     let mut records = Vec::new();
-    while rest.at < payload.len() {
+    while !rest.0.is_empty() {
         let [tag] = rest.array()?;
         let record = match tag {
             APPEND => {
                 let index = u64::from_le_bytes(rest.array()?);
-                let (skip, len) = rest.piece()?;
+                let len = rest.piece()?.len();
+                let skip = payload.len() - rest.0.len() - len;
                 Record::Entry { index, skip, len }
             }
             TRUNCATE => Record::Other(LogOp::TruncateFrom(u64::from_le_bytes(rest.array()?))),
             PURGE => Record::Other(LogOp::Purge(PurgePoint {
                 index: u64::from_le_bytes(rest.array()?),
-                mark: rest.bytes()?,
+                mark: rest.piece()?.to_vec(),
             })),
-            VOTE => Record::Other(LogOp::Vote(rest.bytes()?)),
-            COMMITTED => Record::Other(LogOp::Committed(rest.bytes()?)),
+            VOTE => Record::Other(LogOp::Vote(rest.piece()?.to_vec())),
+            COMMITTED => Record::Other(LogOp::Committed(rest.piece()?.to_vec())),
             other => return Err(format!("a change of unknown kind {other}")),
         };
         records.push(record);
@@ -131,47 +131,22 @@ fn put(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-struct Reader<'a> {
-    payload: &'a [u8],
-    at: usize,
-}
+/// The unread part of a payload.
+struct Reader<'a>(&'a [u8]);
+
+const CUT_OFF: &str = "a change is longer than its batch";
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeFailure> {
-        let piece = self
-            .payload
-            .get(self.at..)
-            .and_then(|rest| rest.get(..len))
-            .ok_or("a change is longer than its batch")?;
-        self.at += len;
-        Ok(piece)
-    }
-
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeFailure> {
-        let piece = self.take(N)?;
-        piece
-            .try_into()
-            .map_err(|_| "a change is cut off".to_owned())
+        let (array, rest) = self.0.split_first_chunk().ok_or(CUT_OFF)?;
+        self.0 = rest;
+        Ok(*array)
     }
 
-    /// Skips a length-prefixed value and returns its offset and length.
-    fn piece(&mut self) -> Result<(usize, usize), DecodeFailure> {
+    /// Reads what [`put`] wrote.
+    fn piece(&mut self) -> Result<&'a [u8], DecodeFailure> {
         let len = u32::from_le_bytes(self.array()?) as usize;
-        let skip = self.at;
-        self.take(len)?;
-        Ok((skip, len))
-    }
-
-    fn bytes(&mut self) -> Result<Vec<u8>, DecodeFailure> {
-        let (skip, len) = self.piece()?;
-        Ok(self.payload[skip..skip + len].to_vec())
-    }
-
-    fn finish(&self) -> Result<(), DecodeFailure> {
-        match self.payload.len() - self.at {
-            0 => Ok(()),
-            left => Err(format!("{left} bytes left over after the log's head")),
-        }
+        Ok(self.0.split_off(..len).ok_or(CUT_OFF)?)
     }
 }
 

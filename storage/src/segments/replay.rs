@@ -5,17 +5,16 @@
 
 use std::path::Path;
 
-use crate::disk::FileSystem;
-use crate::error::StorageError;
-
 use super::index::{BatchLocation, EntryLocation, Index, SegmentFile, unexpected_sector};
-use super::record::{self, Record};
+use super::record::{self, DecodeFailure, Record};
 use super::sector::{self, SECTOR_BYTES, Sector};
 use super::segment_path;
+use crate::disk::FileSystem;
+use crate::error::{Doing, Result, StorageError};
 
 const READ_SECTORS: usize = 512;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Replayed {
     /// The index of all complete batches.
     pub index: Index,
@@ -41,23 +40,15 @@ pub fn replay(
     directory: &Path,
     numbers: &[u64],
     read_only: bool,
-) -> Result<Replayed, StorageError> {
-    let mut found = Replayed {
-        index: Index::default(),
-        last: None,
-        unfinished_file: None,
-    };
+) -> Result<Replayed> {
+    let mut found = Replayed::default();
     for (at, number) in numbers.iter().enumerate() {
         let path = segment_path(directory, *number);
         if at > 0 && numbers[at - 1] + 1 != *number {
-            return Err(StorageError::damaged(
-                &path,
-                "the file before it is missing",
-            ));
+            let reason = "the file before it is missing";
+            return Err(StorageError::damaged(&path, reason));
         }
-        let file = disk
-            .open(&path, read_only)
-            .map_err(|e| StorageError::io("open", &path, &e))?;
+        let file = disk.open(&path, read_only).doing("open", &path)?;
         let segment = SegmentFile {
             path,
             file,
@@ -78,18 +69,18 @@ impl Replayed {
         segment: &SegmentFile,
         is_last: bool,
         only: bool,
-    ) -> Result<(), StorageError> {
-        let read = |e| StorageError::io("read", &segment.path, &e);
-        let mut scan = Scan::new(segment, number, self.last.map(|last| last.place.batch + 1));
+    ) -> Result<()> {
+        let SegmentFile { path, file, .. } = segment;
+        let mut scan = Scan::new(path, number, self.last.map(|last| last.place.batch + 1));
         let mut buffer = vec![0; READ_SECTORS * SECTOR_BYTES];
         let mut offset = 0;
         self.index.segments.insert(number, segment.clone());
         loop {
-            let filled = segment.file.fill_at(&mut buffer, offset).map_err(read)?;
+            let filled = file.fill_at(&mut buffer, offset).doing("read", path)?;
             for sector in buffer[..filled].chunks(SECTOR_BYTES) {
                 if let Some((place, payload)) = scan.sector(offset, sector)? {
                     offset += SECTOR_BYTES as u64;
-                    self.batch(segment, place, &payload)?;
+                    self.batch(path, place, &payload)?;
                     self.last = Some(LastBatch {
                         place,
                         end: offset,
@@ -114,7 +105,7 @@ impl Replayed {
         if !is_last || (torn == 0 && only) {
             let reason =
                 format!("the batch at offset {torn} is truncated, and a crash cannot explain it");
-            return Err(StorageError::damaged(&segment.path, reason));
+            return Err(StorageError::damaged(path, reason));
         }
         if torn == 0 {
             self.index.segments.remove(&number);
@@ -124,28 +115,18 @@ impl Replayed {
     }
 
     /// Adds a complete batch to the index.
-    fn batch(
-        &mut self,
-        segment: &SegmentFile,
-        place: BatchLocation,
-        payload: &[u8],
-    ) -> Result<(), StorageError> {
+    fn batch(&mut self, path: &Path, batch: BatchLocation, payload: &[u8]) -> Result<()> {
         let damaged = |reason: String| {
-            let reason = format!("the batch at offset {}: {reason}", place.start);
-            StorageError::damaged(&segment.path, reason)
+            let reason = format!("the batch at offset {}: {reason}", batch.start);
+            StorageError::damaged(path, reason)
         };
-        if place.start == 0 {
-            return self.opening(place, payload).map_err(damaged);
+        if batch.start == 0 {
+            return self.opening(batch, payload).map_err(damaged);
         }
         for record in record::read(payload).map_err(damaged)? {
             let taken = match record {
                 Record::Entry { index, skip, len } => {
-                    let place = EntryLocation {
-                        batch: place,
-                        skip,
-                        len,
-                    };
-                    self.index.append(index, place)
+                    self.index.append(index, EntryLocation { batch, skip, len })
                 }
                 Record::Other(op) => self.index.change(&op),
             };
@@ -155,11 +136,7 @@ impl Replayed {
     }
 
     /// The first batch of a file repeats the head, so that the files before it can be removed.
-    fn opening(
-        &mut self,
-        place: BatchLocation,
-        payload: &[u8],
-    ) -> Result<(), record::DecodeFailure> {
+    fn opening(&mut self, place: BatchLocation, payload: &[u8]) -> Result<(), DecodeFailure> {
         let (number, head) = record::read_opening(payload)?;
         if number != place.segment {
             return Err(format!("it was written as file {number}"));
@@ -172,7 +149,7 @@ impl Replayed {
     }
 
     /// Checks that no entry in the head's range is missing. Only fully purged files may have been removed.
-    fn check_entries(&self, directory: &Path) -> Result<(), StorageError> {
+    fn check_entries(&self, directory: &Path) -> Result<()> {
         let Some((first, last)) = self.index.head.entries else {
             return Ok(());
         };
@@ -180,20 +157,15 @@ impl Replayed {
         if held == Some(first) && self.index.entries.len() as u64 == last - first + 1 {
             return Ok(());
         }
-        let end = held.unwrap_or(last + 1);
-        Err(StorageError::damaged(
-            directory,
-            format!(
-                "entries {first} to {} were in a file that is gone",
-                end.saturating_sub(1)
-            ),
-        ))
+        let last_gone = held.map_or(last, |held| held.saturating_sub(1));
+        let reason = format!("entries {first} to {last_gone} were in a file that is gone");
+        Err(StorageError::damaged(directory, reason))
     }
 }
 
 /// Assembles the sectors of one file into batches.
 struct Scan<'a> {
-    segment: &'a SegmentFile,
+    path: &'a Path,
     number: u64,
     /// The number of the next expected batch. Unknown at the start of a log whose first files were purged.
     next: Option<u64>,
@@ -204,9 +176,9 @@ struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    fn new(segment: &'a SegmentFile, number: u64, next: Option<u64>) -> Self {
+    fn new(path: &'a Path, number: u64, next: Option<u64>) -> Self {
         Self {
-            segment,
+            path,
             number,
             // The very first batch has the number 0.
             next: next.or((number == 1).then_some(0)),
@@ -216,11 +188,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Processes the sector at `offset` and returns the batch that it completes, if any.
-    fn sector(
-        &mut self,
-        offset: u64,
-        bytes: &[u8],
-    ) -> Result<Option<(BatchLocation, Vec<u8>)>, StorageError> {
+    fn sector(&mut self, offset: u64, bytes: &[u8]) -> Result<Option<(BatchLocation, Vec<u8>)>> {
         let sector = sector::read(bytes);
         let Sector::Whole {
             batch,
@@ -244,7 +212,7 @@ impl<'a> Scan<'a> {
             let reason = format!(
                 "a part of the batch at offset {hole} is missing, but the later batch {batch} exists at offset {offset}"
             );
-            return Err(StorageError::damaged(&self.segment.path, reason));
+            return Err(StorageError::damaged(self.path, reason));
         }
         if batch != next || first != self.open.is_none() {
             return Err(self.unexpected_sector(offset, &sector));
@@ -271,6 +239,6 @@ impl<'a> Scan<'a> {
     }
 
     fn unexpected_sector(&self, offset: u64, found: &Sector<'_>) -> StorageError {
-        unexpected_sector(self.segment, offset, found, self.next.unwrap_or_default())
+        unexpected_sector(self.path, offset, found, self.next.unwrap_or_default())
     }
 }

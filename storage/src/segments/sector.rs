@@ -36,38 +36,19 @@ pub enum Sector<'a> {
 
 /// Parses a sector. `bytes` is shorter than [`SECTOR_BYTES`] only at the end of a file.
 pub fn read(bytes: &[u8]) -> Sector<'_> {
-    let Ok(sector) = <&[u8; SECTOR_BYTES]>::try_from(bytes) else {
+    let trailer = bytes
+        .get(PAYLOAD_BYTES..)
+        .and_then(<[u8]>::as_array::<{ SECTOR_BYTES - PAYLOAD_BYTES }>);
+    let Some(&[batch @ .., f0, f1, zero, c0, c1, c2, c3, mark @ 1..=u8::MAX]) = trailer else {
         return Sector::Missing;
     };
-    if sector[SECTOR_BYTES - 1] == 0 {
-        return Sector::Missing;
-    }
-    let [
-        ..,
-        b0,
-        b1,
-        b2,
-        b3,
-        b4,
-        b5,
-        b6,
-        b7,
-        f0,
-        f1,
-        zero,
-        c0,
-        c1,
-        c2,
-        c3,
-        mark,
-    ] = *sector;
     let flags = u16::from_le_bytes([f0, f1]);
     let length = usize::from(flags & !(FIRST | LAST));
-    let sum = checksum(&sector[..SECTOR_BYTES - 5]);
+    let sum = crc32fast::hash(&bytes[..SECTOR_BYTES - 5]);
     let fits = mark == MARK && zero == 0 && sum == u32::from_le_bytes([c0, c1, c2, c3]);
-    match sector.get(..length) {
+    match bytes.get(..length) {
         Some(payload) if fits && length <= PAYLOAD_BYTES => Sector::Whole {
-            batch: u64::from_le_bytes([b0, b1, b2, b3, b4, b5, b6, b7]),
+            batch: u64::from_le_bytes(batch),
             first: flags & FIRST != 0,
             last: flags & LAST != 0,
             payload,
@@ -97,7 +78,7 @@ pub fn frame(batch: u64, payload: &[u8]) -> Vec<u8> {
         }
         out.extend_from_slice(&flags.to_le_bytes());
         out.push(0);
-        let sum = checksum(&out[start..]);
+        let sum = crc32fast::hash(&out[start..]);
         out.extend_from_slice(&sum.to_le_bytes());
         out.push(MARK);
     }
@@ -110,10 +91,6 @@ pub fn locate(skip: usize, len: usize) -> (usize, usize, usize) {
     let first = skip / PAYLOAD_BYTES;
     let end = (skip + len).div_ceil(PAYLOAD_BYTES).max(first + 1);
     (first, end - first, skip % PAYLOAD_BYTES)
-}
-
-fn checksum(bytes: &[u8]) -> u32 {
-    crc32fast::hash(bytes)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::disk::{DiskFile, FileSystem as _, HostDisk};
 use crate::durable;
-use crate::error::StorageError;
+use crate::error::{Doing, Result, StorageError};
 use crate::segments;
 
 const SEGMENT_BYTES: usize = 2 << 20;
@@ -21,69 +21,26 @@ const PIECE_BYTES: usize = 1 << 20;
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 const LOCK_RETRY: Duration = Duration::from_millis(20);
 
+const WATERMARK: &str = "watermark";
+
 /// An open sled database, with a separate handle to its file for fsync.
 #[derive(Debug)]
 pub struct OpenSled {
     pub tree: sled::Db,
     file: File,
     path: PathBuf,
-    watermark: Watermark,
-}
-
-/// The number of durable writes, stored outside sled to detect silent data loss: sled treats corruption as the end of
-/// its log and drops everything after it. The watermark is written after each fsync but is never synced itself, so
-/// after a power cut it may be too low but never too high.
-#[derive(Debug)]
-struct Watermark {
-    path: PathBuf,
-    file: Arc<dyn DiskFile>,
-}
-
-impl Watermark {
-    fn open(directory: &Path) -> Result<Self, StorageError> {
-        let path = directory.join("watermark");
-        let opened = match HostDisk.open(&path, false) {
-            Err(e) if e.kind() == ErrorKind::NotFound => HostDisk.create(&path),
-            opened => opened,
-        };
-        let file = opened.map_err(|e| StorageError::io("open", &path, &e))?;
-        Ok(Self { path, file })
-    }
-
-    fn write(&self, writes: u64) -> Result<(), StorageError> {
-        let mut bytes = [0; 12];
-        bytes[..8].copy_from_slice(&writes.to_le_bytes());
-        bytes[8..].copy_from_slice(&crc32fast::hash(&writes.to_le_bytes()).to_le_bytes());
-        self.file
-            .write_all_at(&bytes, 0)
-            .map_err(|e| StorageError::io("write", &self.path, &e))
-    }
-
-    /// Returns the watermark, or zero if it never reached the disk.
-    fn read(&self) -> Result<u64, StorageError> {
-        let mut bytes = [0; 12];
-        self.file
-            .fill_at(&mut bytes, 0)
-            .map_err(|e| StorageError::io("read", &self.path, &e))?;
-        let [w @ .., c0, c1, c2, c3] = bytes;
-        if bytes == [0; 12] || crc32fast::hash(&w) == u32::from_le_bytes([c0, c1, c2, c3]) {
-            return Ok(u64::from_le_bytes(w));
-        }
-        Err(StorageError::damaged(
-            &self.path,
-            "it has a checksum mismatch",
-        ))
-    }
+    /// The number of durable writes, stored outside sled to detect silent data loss: sled treats corruption as the end
+    /// of its log and drops everything after it. The watermark is written after each fsync but is never synced itself,
+    /// so after a power cut it may be too low but never too high.
+    watermark: Arc<dyn DiskFile>,
 }
 
 impl OpenSled {
-    pub fn open(path: &Path) -> Result<Self, StorageError> {
+    pub fn open(path: &Path) -> Result<Self> {
         durable::create_directory(&HostDisk, path)?;
         if segments::exists_in(path) {
-            return Err(StorageError::Foreign {
-                path: path.to_owned(),
-                reason: "it holds a segmented log; this build uses sled here".to_owned(),
-            });
+            let reason = "it holds a segmented log; this build uses sled here";
+            return Err(StorageError::foreign(path, reason));
         }
         remove_partial_snapshots(path)?;
         rewrite_in_place(path)?;
@@ -94,10 +51,14 @@ impl OpenSled {
         let conf = path.join("conf");
         File::open(&conf)
             .and_then(|file| file.sync_all())
-            .map_err(|e| StorageError::io("sync", &conf, &e))?;
-        let db = path.join("db");
-        let file = open_to_lock(&db)?;
-        let watermark = Watermark::open(path)?;
+            .doing("sync", &conf)?;
+        let file = open_to_lock(&path.join("db"))?;
+        let name = path.join(WATERMARK);
+        let watermark = match HostDisk.open(&name, false) {
+            Err(e) if e.kind() == ErrorKind::NotFound => HostDisk.create(&name),
+            opened => opened,
+        };
+        let watermark = watermark.doing("open", &name)?;
         durable::sync_directory(&HostDisk, path)?;
         Ok(Self {
             tree,
@@ -107,13 +68,23 @@ impl OpenSled {
         })
     }
 
-    pub fn set_watermark(&self, writes: u64) -> Result<(), StorageError> {
-        self.watermark.write(writes)
+    pub fn set_watermark(&self, writes: u64) -> Result<()> {
+        let count = writes.to_le_bytes();
+        let bytes = [&count[..], &crc32fast::hash(&count).to_le_bytes()].concat();
+        let written = self.watermark.write_all_at(&bytes, 0);
+        written.doing("write", &self.path.join(WATERMARK))
     }
 
     /// Fails if `writes`, the number of the last write found in sled, is below the watermark.
-    pub fn check_watermark(&self, writes: u64) -> Result<(), StorageError> {
-        let durable = self.watermark.read()?;
+    pub fn check_watermark(&self, writes: u64) -> Result<()> {
+        let (name, mut bytes) = (self.path.join(WATERMARK), [0; 12]);
+        self.watermark.fill_at(&mut bytes, 0).doing("read", &name)?;
+        let [count @ .., c0, c1, c2, c3] = bytes;
+        // A watermark that never reached the disk is all zeros.
+        if bytes != [0; 12] && crc32fast::hash(&count) != u32::from_le_bytes([c0, c1, c2, c3]) {
+            return Err(StorageError::damaged(&name, "it has a checksum mismatch"));
+        }
+        let durable = u64::from_le_bytes(count);
         if writes >= durable {
             return Ok(());
         }
@@ -125,25 +96,18 @@ impl OpenSled {
     }
 
     /// Makes everything written durable.
-    pub fn sync(&self) -> Result<(), StorageError> {
-        self.tree
-            .flush()
-            .map_err(|e| engine_error("flush", &self.path, &e))?;
+    pub fn sync(&self) -> Result<()> {
+        self.tree.flush().doing("flush", &self.path)?;
         #[cfg(target_os = "linux")]
         preallocate_segment(&self.file);
-        self.file
-            .sync_data()
-            .map_err(|e| StorageError::io("sync", &self.path.join("db"), &e))
+        self.file.sync_data().doing("sync", &self.path.join("db"))
     }
 
     /// Closes the store and waits until sled's background threads have released it. The directory must not be renamed
     /// earlier, because they write to it by path.
-    pub fn close(self) -> Result<(), StorageError> {
-        let Self {
-            tree, file, path, ..
-        } = self;
-        drop(tree);
-        lock(&file, &path)
+    pub fn close(self) -> Result<()> {
+        drop(self.tree);
+        lock(&self.file, &self.path)
     }
 }
 
@@ -155,14 +119,14 @@ pub fn exists_in(directory: &Path) -> bool {
 }
 
 /// Waits until a dropped sled store has released the directory `path`.
-pub fn wait_for_release(path: &Path) -> Result<(), StorageError> {
+pub fn wait_for_release(path: &Path) -> Result<()> {
     lock(&open_to_lock(&path.join("db"))?, path)
 }
 
 /// Opens sled's file for writing, because NFS requires that for an exclusive lock.
-fn open_to_lock(db: &Path) -> Result<File, StorageError> {
+fn open_to_lock(db: &Path) -> Result<File> {
     let opened = File::options().read(true).write(true).open(db);
-    opened.map_err(|e| StorageError::io("open", db, &e))
+    opened.doing("open", db)
 }
 
 /// Extends sled's file to the end of its last segment, because a sync that changes the length must also write the
@@ -179,44 +143,37 @@ fn preallocate_segment(file: &File) {
 }
 
 /// Locks sled's file, waiting up to [`LOCK_WAIT`] for another holder to release it.
-fn lock(file: &File, path: &Path) -> Result<(), StorageError> {
+fn lock(file: &File, path: &Path) -> Result<()> {
     let begin = Instant::now();
     loop {
         match file.try_lock() {
-            Ok(()) => return Ok(()),
             Err(TryLockError::WouldBlock) if begin.elapsed() < LOCK_WAIT => {
                 std::thread::park_timeout(LOCK_RETRY);
             }
-            Err(TryLockError::WouldBlock) => {
-                let path = path.to_owned();
-                return Err(StorageError::InUse { path });
-            }
-            Err(TryLockError::Error(e)) => return Err(StorageError::io("lock", path, &e)),
+            locked => return locked.map_err(|e| StorageError::not_locked(path, path, e)),
         }
     }
 }
 
 /// Rewrites sled's file in place and syncs it. After a failed fsync the page cache keeps the unwritten data but marks
 /// it clean. sled would build on that data, and a power cut would then lose it together with all later writes.
-fn rewrite_in_place(path: &Path) -> Result<(), StorageError> {
+fn rewrite_in_place(path: &Path) -> Result<()> {
     let db = path.join("db");
-    let failed = |doing| move |e: std::io::Error| StorageError::io(doing, &path.join("db"), &e);
     let file = match File::options().read(true).write(true).open(&db) {
-        Ok(file) => file,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(e) => return Err(StorageError::io("open", &db, &e)),
+        opened => opened.doing("open", &db)?,
     };
     lock(&file, path)?;
     let content: &dyn DiskFile = &file;
     let (mut piece, mut at) = (vec![0; PIECE_BYTES], 0);
     loop {
-        let length = content.read_at(&mut piece, at).map_err(failed("read"))?;
+        let length = content.read_at(&mut piece, at).doing("read", &db)?;
         if length == 0 {
-            return content.sync().map_err(failed("sync"));
+            return content.sync().doing("sync", &db);
         }
         content
             .write_all_at(&piece[..length], at)
-            .map_err(failed("write"))?;
+            .doing("write", &db)?;
         at += length as u64;
     }
 }
@@ -230,7 +187,7 @@ fn recycle_segment_buffers() {
 
 /// Opens sled at `path`, retrying while it is locked. A lock can briefly outlive its store, either in the disk thread
 /// that drops the last handle or in a child process between fork and exec.
-fn open_tree(path: &Path) -> Result<sled::Db, StorageError> {
+fn open_tree(path: &Path) -> Result<sled::Db> {
     let begin = Instant::now();
     loop {
         let opened = sled::Config::new()
@@ -240,7 +197,6 @@ fn open_tree(path: &Path) -> Result<sled::Db, StorageError> {
             .flush_every_ms(None)
             .open();
         match opened {
-            Ok(tree) => return Ok(tree),
             // sled has no distinct error kind for a held lock.
             Err(error)
                 if error.to_string().contains("could not acquire lock")
@@ -248,21 +204,17 @@ fn open_tree(path: &Path) -> Result<sled::Db, StorageError> {
             {
                 std::thread::park_timeout(LOCK_RETRY);
             }
-            Err(error) => return Err(engine_error("open", path, &error)),
+            opened => return opened.doing("open", path),
         }
     }
 }
 
 /// A crash while sled writes a snapshot of its page table leaves a partial file behind, on which its next open
 /// fails. The log itself is whole: sled rebuilds the page table from it.
-fn remove_partial_snapshots(path: &Path) -> Result<(), StorageError> {
-    let list = fs::read_dir(path).map_err(|e| StorageError::io("list", path, &e))?;
-    for entry in list {
-        let file = entry
-            .map_err(|e| StorageError::io("list", path, &e))?
-            .path();
-        let name = file.file_name().and_then(|name| name.to_str());
-        if name.is_some_and(|name| name.starts_with("snap.") && name.ends_with(".generating")) {
+fn remove_partial_snapshots(path: &Path) -> Result<()> {
+    for name in HostDisk.list(path).doing("list", path)? {
+        if name.starts_with("snap.") && name.ends_with(".generating") {
+            let file = path.join(name);
             tracing::warn!(file = %file.display(), "removing a partial page-table snapshot left by a crash");
             durable::remove_if_present(&HostDisk, &file)?;
         }
@@ -271,17 +223,15 @@ fn remove_partial_snapshots(path: &Path) -> Result<(), StorageError> {
 }
 
 /// Bytes of the files below `path`, as allocated on disk.
-pub fn size_on_disk(path: &Path) -> Result<u64, StorageError> {
+pub fn size_on_disk(path: &Path) -> Result<u64> {
     use std::os::unix::fs::MetadataExt as _;
-    let list = fs::read_dir(path).map_err(|e| StorageError::io("list", path, &e))?;
     let mut sum = 0;
-    for entry in list {
-        let entry = entry.map_err(|e| StorageError::io("list", path, &e))?;
+    for entry in fs::read_dir(path).doing("list", path)? {
+        let entry = entry.doing("list", path)?;
         let data = match entry.metadata() {
-            Ok(data) => data,
             // sled removes files in the background.
             Err(e) if e.kind() == ErrorKind::NotFound => continue,
-            Err(e) => return Err(StorageError::io("inspect", &entry.path(), &e)),
+            data => data.doing("inspect", &entry.path())?,
         };
         sum += if data.is_dir() {
             size_on_disk(&entry.path())?
@@ -290,21 +240,6 @@ pub fn size_on_disk(path: &Path) -> Result<u64, StorageError> {
         };
     }
     Ok(sum)
-}
-
-pub fn engine_error(doing: &'static str, path: &Path, error: &sled::Error) -> StorageError {
-    match error {
-        sled::Error::Io(io) if io.kind() == ErrorKind::WouldBlock => StorageError::InUse {
-            path: path.to_owned(),
-        },
-        sled::Error::Io(io) => StorageError::io(doing, path, io),
-        sled::Error::Corruption { .. } => StorageError::damaged(path, error),
-        _ => StorageError::Io {
-            doing,
-            path: path.to_owned(),
-            reason: error.to_string(),
-        },
-    }
 }
 
 #[cfg(test)]

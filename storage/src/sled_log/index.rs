@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::error::StorageError;
-use crate::log::LogHead;
-
-use super::directory::engine_error;
 use super::writes::{Span, split_key, unpack};
+use crate::error::{Doing, Result, StorageError};
+use crate::log::{LogHead, select};
 
 #[derive(Debug, Clone, Copy)]
 pub struct SledLocation {
@@ -35,11 +33,11 @@ pub struct SledIndex {
 
 impl SledIndex {
     /// `path` is only used in errors.
-    pub fn read(tree: &sled::Db, path: &Path) -> Result<Self, StorageError> {
+    pub fn read(tree: &sled::Db, path: &Path) -> Result<Self> {
         let mut index = Self::default();
         let mut open: Option<(u64, u16, Vec<u8>)> = None;
         for item in tree.iter() {
-            let (key, value) = item.map_err(|e| engine_error("read", path, &e))?;
+            let (key, value) = item.doing("read", path)?;
             let (write, part) = split_key(&key)
                 .ok_or_else(|| StorageError::damaged(path, "a key of unknown form"))?;
             match &mut open {
@@ -60,11 +58,7 @@ impl SledIndex {
     }
 
     /// Indexes a write that has been reassembled from its parts.
-    fn replay(
-        &mut self,
-        write: Option<(u64, u16, Vec<u8>)>,
-        path: &Path,
-    ) -> Result<(), StorageError> {
+    fn replay(&mut self, write: Option<(u64, u16, Vec<u8>)>, path: &Path) -> Result<()> {
         let Some((number, parts, bytes)) = write else {
             return Ok(());
         };
@@ -79,7 +73,7 @@ impl SledIndex {
     }
 
     /// Checks that no entry in the head's range is missing.
-    fn check_entries(&self, path: &Path) -> Result<(), StorageError> {
+    fn check_entries(&self, path: &Path) -> Result<()> {
         let Some((first, last)) = self.head.entries else {
             return Ok(());
         };
@@ -99,20 +93,8 @@ impl SledIndex {
             .map_or((0, 0), |(first, last)| (first, last + 1));
         let begin = end.saturating_sub(spans.len() as u64);
         // Drop the replaced or truncated entries, then the purged ones.
-        while self
-            .entries
-            .last_key_value()
-            .is_some_and(|(at, _)| *at >= begin)
-        {
-            self.entries.pop_last();
-        }
-        while self
-            .entries
-            .first_key_value()
-            .is_some_and(|(at, _)| *at < first)
-        {
-            self.entries.pop_first();
-        }
+        self.entries.extract_if(begin.., |_, _| true).for_each(drop);
+        self.entries.extract_if(..first, |_, _| true).for_each(drop);
         let places = spans.iter().map(|span| SledLocation {
             write: number,
             span: *span,
@@ -155,20 +137,12 @@ impl SledIndex {
 
     /// Returns the locations of the stored entries in `from..to`, stopping once their size exceeds `bytes_max`.
     pub fn places(&self, from: u64, to: u64, bytes_max: usize) -> Vec<(u64, SledLocation)> {
-        let mut bytes = 0;
-        let held = self.entries.range(from..to.max(from));
-        let wanted = held.take_while(|(_, place)| {
-            let more = bytes <= bytes_max;
-            bytes += place.span.len;
-            more
-        });
+        let wanted = select(&self.entries, from..to, bytes_max, |place| place.span.len);
         wanted.map(|(index, place)| (*index, *place)).collect()
     }
 
     pub fn live_bytes(&self) -> u64 {
-        self.entries
-            .values()
-            .map(|place| place.span.len as u64)
-            .sum()
+        let places = self.entries.values();
+        places.map(|place| place.span.len as u64).sum()
     }
 }

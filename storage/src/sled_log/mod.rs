@@ -19,17 +19,19 @@ mod writes;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock};
+
+use self::directory::OpenSled;
+use self::index::{SledIndex, SledLocation};
+use self::writes::{key, pack, parts};
 
 use crate::directory_swap;
-use crate::error::StorageError;
+use crate::error::{Doing, Result, StorageError};
 use crate::log::{LogEngine, LogHead, LogOp};
+use crate::mutex::StoreMutex;
 use crate::panic_guard::catch_panic;
 
-use directory::{OpenSled, engine_error};
 pub(crate) use directory::{exists_in, size_on_disk, wait_for_release};
-use index::{SledIndex, SledLocation};
-use writes::{key, pack, parts};
 
 /// A key that only pre-release builds wrote.
 const PRERELEASE_KEY: &str = "h/writes";
@@ -47,7 +49,7 @@ pub struct SledLog {
     path: PathBuf,
     /// None after a rewrite that failed half-way.
     sled: RwLock<Option<OpenSled>>,
-    index: Mutex<SledIndex>,
+    index: StoreMutex<SledIndex>,
     failed: AtomicBool,
     rewrite_bytes: u64,
     /// Set after a failed rewrite, which is not retried until the log is reopened.
@@ -58,11 +60,11 @@ impl SledLog {
     /// Opens the log in `path`, creating the directory if needed, and checks that its entries have no gap. Waits up to
     /// five seconds for a previous user to release the lock. A directory that is far larger than its content is
     /// rewritten, both now and during later writes.
-    pub fn open(path: &Path) -> Result<Self, StorageError> {
+    pub fn open(path: &Path) -> Result<Self> {
         Self::open_bounded(path, REWRITE_BYTES)
     }
 
-    pub(crate) fn open_bounded(path: &Path, rewrite_bytes: u64) -> Result<Self, StorageError> {
+    pub(crate) fn open_bounded(path: &Path, rewrite_bytes: u64) -> Result<Self> {
         directory_swap::finish(path)?;
         let mut log = Self::open_as_is(path)?;
         log.rewrite_bytes = rewrite_bytes;
@@ -71,7 +73,7 @@ impl SledLog {
     }
 
     /// Opens the log without shrinking its directory.
-    pub(crate) fn open_as_is(path: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn open_as_is(path: &Path) -> Result<Self> {
         let (sled, index) = catch_panic(path, || {
             let sled = OpenSled::open(path)?;
             reject_prerelease_layout(&sled.tree, path)?;
@@ -80,7 +82,7 @@ impl SledLog {
             Ok((sled, index))
         })?;
         Ok(Self {
-            index: Mutex::new(index),
+            index: StoreMutex::new(index),
             path: path.to_owned(),
             sled: RwLock::new(Some(sled)),
             failed: AtomicBool::new(false),
@@ -90,24 +92,19 @@ impl SledLog {
     }
 
     /// Bytes of the directory's files, as allocated on disk.
-    pub fn disk_bytes(&self) -> Result<u64, StorageError> {
+    pub fn disk_bytes(&self) -> Result<u64> {
         size_on_disk(&self.path)
     }
 
     pub fn live_bytes(&self) -> u64 {
-        self.index().live_bytes()
+        self.index.lock().live_bytes()
     }
 
     /// Rewrites the directory if it has outgrown its content.
-    fn shrink(&self) -> Result<(), StorageError> {
-        let bound = self
-            .rewrite_bytes
-            .max(REWRITE_RATIO.saturating_mul(self.live_bytes()));
+    fn shrink(&self) -> Result<()> {
+        let bound = REWRITE_RATIO.saturating_mul(self.live_bytes());
         let bytes = self.disk_bytes()?;
-        if bytes <= bound {
-            return Ok(());
-        }
-        if self.rewrite_failed.load(Ordering::Relaxed) {
+        if bytes <= bound.max(self.rewrite_bytes) || self.rewrite_failed.load(Ordering::Relaxed) {
             return Ok(());
         }
         tracing::info!(path = %self.path.display(), bytes, "rewriting the log directory: it is far larger than its content");
@@ -116,7 +113,7 @@ impl SledLog {
 
     /// Copies the content to a new directory and swaps it in, blocking readers meanwhile. If copying fails, for example
     /// on a full disk, the old directory stays in use.
-    fn rewrite(&self) -> Result<(), StorageError> {
+    fn rewrite(&self) -> Result<()> {
         let mut sled = self.sled.write().unwrap_or_else(PoisonError::into_inner);
         let fresh = match self.smaller_copy(sled.as_ref().ok_or_else(rewrite_failed_error)?) {
             Ok(fresh) => fresh,
@@ -131,25 +128,23 @@ impl SledLog {
         sled.take().ok_or_else(rewrite_failed_error)?.close()?;
         directory_swap::put(&fresh, &self.path)?;
         *sled = Some(OpenSled::open(&self.path)?);
-        let mut index = self.index();
+        let mut index = self.index.lock();
         let first = index.first_needed();
         index.forget_before(first);
         Ok(())
     }
 
     /// Copies the writes of `old` that are still needed into a new directory and returns its path.
-    fn smaller_copy(&self, old: &OpenSled) -> Result<PathBuf, StorageError> {
+    fn smaller_copy(&self, old: &OpenSled) -> Result<PathBuf> {
         let fresh = directory_swap::begin(&self.path)?;
         let copy = OpenSled::open(&fresh)?;
         let (first, last) = {
-            let index = self.index();
+            let index = self.index.lock();
             (index.first_needed(), index.last_write())
         };
         for item in old.tree.range(key(first, 0)..) {
-            let (key, value) = item.map_err(|e| engine_error("read", &self.path, &e))?;
-            copy.tree
-                .insert(key, value)
-                .map_err(|e| engine_error("write", &fresh, &e))?;
+            let (key, value) = item.doing("read", &self.path)?;
+            copy.tree.insert(key, value).doing("write", &fresh)?;
         }
         copy.sync()?;
         copy.set_watermark(last)?;
@@ -157,22 +152,15 @@ impl SledLog {
         Ok(fresh)
     }
 
-    fn index(&self) -> MutexGuard<'_, SledIndex> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn with_sled<T>(
-        &self,
-        act: impl FnOnce(&OpenSled) -> Result<T, StorageError>,
-    ) -> Result<T, StorageError> {
+    fn with_sled<T>(&self, act: impl FnOnce(&OpenSled) -> Result<T>) -> Result<T> {
         let sled = self.sled.read().unwrap_or_else(PoisonError::into_inner);
         act(sled.as_ref().ok_or_else(rewrite_failed_error)?)
     }
 
     /// Writes `ops`, which result in `head`. Also removes obsolete writes if enough have accumulated.
-    fn commit(&self, ops: &[LogOp], head: LogHead) -> Result<(), StorageError> {
+    fn commit(&self, ops: &[LogOp], head: LogHead) -> Result<()> {
         let (number, garbage) = {
-            let index = self.index();
+            let index = self.index.lock();
             (index.last_write() + 1, index.garbage(SWEEP_KEYS))
         };
         let (bytes, spans) = pack(&head, ops);
@@ -183,11 +171,11 @@ impl SledLog {
                 [(key, value)] if garbage.is_empty() => sled.tree.insert(key, *value).map(drop),
                 _ => sled.tree.apply_batch(batch(&added, &garbage)),
             };
-            applied.map_err(|e| engine_error("write", &self.path, &e))?;
+            applied.doing("write", &self.path)?;
             sled.sync()?;
             sled.set_watermark(number)
         })?;
-        let mut index = self.index();
+        let mut index = self.index.lock();
         // Parts are numbered in 16 bits.
         index.add(number, added.len() as u16, head, &spans);
         if let Some((removed, _)) = garbage.last() {
@@ -201,10 +189,7 @@ impl SledLog {
     }
 
     /// Reads the entries at `places` and verifies their checksums.
-    fn read_places(
-        &self,
-        places: &[(u64, SledLocation)],
-    ) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
+    fn read_places(&self, places: &[(u64, SledLocation)]) -> Result<Vec<(u64, Vec<u8>)>> {
         // Small entries share a part, which is fetched once. Writes are numbered from 1.
         let mut held = ((0, (0, 0)), Vec::new());
         let mut entries = Vec::with_capacity(places.len());
@@ -221,15 +206,12 @@ impl SledLog {
     }
 
     /// Returns parts `first..=last` of a write concatenated, or `None` if one is missing.
-    fn fetch(
-        &self,
-        (write, (first, last)): (u64, (u16, u16)),
-    ) -> Result<Option<Vec<u8>>, StorageError> {
+    fn fetch(&self, (write, (first, last)): (u64, (u16, u16))) -> Result<Option<Vec<u8>>> {
         self.with_sled(|sled| {
             let mut bytes = Vec::new();
             for part in first..=last {
                 let value = sled.tree.get(key(write, part));
-                match value.map_err(|e| engine_error("read", &self.path, &e))? {
+                match value.doing("read", &self.path)? {
                     Some(value) => bytes.extend_from_slice(&value),
                     None => return Ok(None),
                 }
@@ -251,17 +233,13 @@ fn batch(added: &[([u8; 11], &[u8])], garbage: &[(u64, u16)]) -> sled::Batch {
 }
 
 /// Fails if `tree` has the layout of pre-release builds, which would otherwise be reported as damage.
-fn reject_prerelease_layout(tree: &sled::Db, path: &Path) -> Result<(), StorageError> {
-    let found = tree.contains_key(PRERELEASE_KEY);
-    if !found.map_err(|e| engine_error("read", path, &e))? {
+fn reject_prerelease_layout(tree: &sled::Db, path: &Path) -> Result<()> {
+    if !tree.contains_key(PRERELEASE_KEY).doing("read", path)? {
         return Ok(());
     }
-    Err(StorageError::Foreign {
-        path: path.to_owned(),
-        reason: "its log has a pre-release layout that this build cannot read; start the node once with the first \
-                 release of riftmesh, which converts it"
-            .to_owned(),
-    })
+    let reason = "its log has a pre-release layout that this build cannot read; start the node once with the first \
+                  release of riftmesh, which converts it";
+    Err(StorageError::foreign(path, reason))
 }
 
 fn rewrite_failed_error() -> StorageError {
@@ -269,11 +247,11 @@ fn rewrite_failed_error() -> StorageError {
 }
 
 impl LogEngine for SledLog {
-    fn head(&self) -> Result<LogHead, StorageError> {
-        Ok(self.index().head.clone())
+    fn head(&self) -> Result<LogHead> {
+        Ok(self.index.lock().head.clone())
     }
 
-    fn write(&self, ops: &[LogOp]) -> Result<(), StorageError> {
+    fn write(&self, ops: &[LogOp]) -> Result<()> {
         if self.failed.load(Ordering::Relaxed) {
             return Err(StorageError::Stopped("an earlier write failed".to_owned()));
         }
@@ -286,15 +264,10 @@ impl LogEngine for SledLog {
             .inspect_err(|_| self.failed.store(true, Ordering::Relaxed))
     }
 
-    fn read(
-        &self,
-        from: u64,
-        to: u64,
-        bytes_max: usize,
-    ) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
+    fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<(u64, Vec<u8>)>> {
         loop {
             let purged = self.head()?.purged;
-            let places = self.index().places(from, to, bytes_max);
+            let places = self.index.lock().places(from, to, bytes_max);
             let entries = self.read_places(&places);
             // Retry if a concurrent purge may have removed the entries being read.
             if entries.is_ok() || self.head()?.purged == purged {

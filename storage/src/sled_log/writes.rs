@@ -48,14 +48,11 @@ impl Span {
     pub fn extract(self, parts: &[u8]) -> Result<Vec<u8>, &'static str> {
         let start = self.start() % PART_BYTES;
         let entry = parts.get(start..).ok_or("cut off")?;
-        match read_entry(entry) {
-            Some((bytes, crc)) if bytes.len() == self.len => {
-                let whole = crc32fast::hash(bytes) == crc;
-                whole.then(|| bytes.to_vec()).ok_or("not what was written")
-            }
-            Some(_) => Err("not what was written"),
-            None => Err("cut off"),
-        }
+        let (bytes, crc) = read_entry(entry).ok_or("cut off")?;
+        let is_whole = bytes.len() == self.len && crc32fast::hash(bytes) == crc;
+        is_whole
+            .then(|| bytes.to_vec())
+            .ok_or("not what was written")
     }
 }
 
@@ -68,10 +65,8 @@ pub fn key(write: u64, part: u16) -> [u8; 11] {
 
 pub fn split_key(key: &[u8]) -> Option<(u64, u16)> {
     let (write, part) = key.strip_prefix(&[PREFIX])?.split_first_chunk::<8>()?;
-    Some((
-        u64::from_be_bytes(*write),
-        u16::from_be_bytes(part.try_into().ok()?),
-    ))
+    let part = u16::from_be_bytes(*part.as_array()?);
+    Some((u64::from_be_bytes(*write), part))
 }
 
 pub fn parts(write: u64, bytes: &[u8]) -> impl Iterator<Item = ([u8; 11], &[u8])> {
@@ -91,11 +86,8 @@ pub fn pack(head: &LogHead, ops: &[LogOp]) -> (Vec<u8>, Vec<Span>) {
         }
     }
     let mut out = seal(MAGIC, VERSION, &encode(&(head, added.len() as u64)));
-    let entries: usize = added
-        .iter()
-        .map(|(_, b)| ENTRY_HEADER_BYTES + b.len())
-        .sum();
-    out.reserve_exact(entries);
+    let sizes = added.iter().map(|(_, b)| ENTRY_HEADER_BYTES + b.len());
+    out.reserve_exact(sizes.sum());
     let mut spans = Vec::with_capacity(added.len());
     for (_, bytes) in added {
         // Bounded by `ENTRY_BYTES_MAX`.
