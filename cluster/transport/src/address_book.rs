@@ -117,9 +117,8 @@ impl AddressBook {
     /// a wiped disk returns as a new node.
     pub(crate) fn owners(&self, address: SocketAddr) -> Vec<NodeId> {
         let nodes = self.read();
-        let owners = nodes
-            .iter()
-            .filter(|(_, known)| known.addresses.contains(&address));
+        let all = nodes.iter();
+        let owners = all.filter(|(_, known)| known.addresses.contains(&address));
         owners.map(|(node, _)| *node).collect()
     }
 
@@ -137,13 +136,9 @@ impl AddressBook {
 
     /// Rewrites an address relayed by this node to use `home`, so that each attached node has one address here.
     fn canonical_route(&self, address: SocketAddr) -> SocketAddr {
-        let home = match relayed::route(address) {
-            Some(RelayRoute {
-                relay: Some(relay),
-                node,
-            }) if self.is_own(relay) => relayed::through(self.home, node),
-            _ => None,
-        };
+        let is_own = |route: &RelayRoute| route.relay.is_some_and(|relay| self.is_own(relay));
+        let route = relayed::route(address).filter(is_own);
+        let home = route.and_then(|route| relayed::through(self.home, route.node));
         home.unwrap_or(address)
     }
 

@@ -14,7 +14,8 @@ use rustls::pki_types::CertificateDer;
 use zeroize::Zeroizing;
 
 use crate::identity::{
-    CredentialError, NodeCredential, NodeName, parse, read_certificates, read_key,
+    CredentialError, NodeCredential, NodeName, TOKEN_UNIT, crypto, malformed, parse,
+    read_certificates, read_key,
 };
 use crate::key::{KeyRequest, NodeKey};
 use crate::secret::{self, pem};
@@ -94,7 +95,7 @@ impl ClusterAuthority {
     ) -> Result<Vec<u8>, CredentialError> {
         let mut params = self.node_params(node, role)?;
         let subject = &mut params.distinguished_name;
-        subject.push(DnType::OrganizationalUnitName, crate::identity::TOKEN_UNIT);
+        subject.push(DnType::OrganizationalUnitName, TOKEN_UNIT);
         self.sign_params(params, request.public(), lifetime, now)
     }
 
@@ -106,9 +107,8 @@ impl ClusterAuthority {
             NodeName::any_with_role(role, cluster),
         ];
         let mut params = CertificateParams::new(names).map_err(crypto)?;
-        params
-            .distinguished_name
-            .push(DnType::CommonName, format!("riftmesh node {node}"));
+        let subject = &mut params.distinguished_name;
+        subject.push(DnType::CommonName, format!("riftmesh node {node}"));
 
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
@@ -144,44 +144,48 @@ impl ClusterAuthority {
         TokenSecret(Zeroizing::new(hasher.finalize().into()))
     }
 
+    /// Issues a DER certificate for a server with these host names and IP addresses, which must be ASCII. It names
+    /// no node, so no node accepts it from a peer. `now` is wall-clock time.
+    pub fn certify_server(
+        &self,
+        request: &KeyRequest,
+        names: &[String],
+        lifetime: Millis,
+        now: Millis,
+    ) -> Result<Vec<u8>, CredentialError> {
+        let mut params = CertificateParams::new(names).map_err(crypto)?;
+        let subject = &mut params.distinguished_name;
+        subject.push(DnType::CommonName, "riftmesh API");
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        self.sign_params(params, request.public(), lifetime, now)
+    }
+
     /// Signs that nodes may begin to run the binary with this hash until `expires`. The signature is in hex.
     pub fn sign_build(&self, hash: BlobHash, expires: Millis) -> Result<String, CredentialError> {
-        let signature = self
-            .key
-            .sign(&build_statement(hash, expires))
-            .map_err(crypto)?;
-        Ok(HEXLOWER.encode(&signature))
+        let signature = self.key.sign(&build_statement(hash, expires));
+        Ok(HEXLOWER.encode(&signature.map_err(crypto)?))
     }
 
     /// Returns the private key and certificate as PEM. The result must be kept secret.
     pub fn to_pem(&self) -> String {
-        [
-            pem("PRIVATE KEY", self.key.serialized_der()),
-            pem("CERTIFICATE", &self.certificate),
-        ]
-        .concat()
+        pem("PRIVATE KEY", self.key.serialized_der()) + &pem("CERTIFICATE", &self.certificate)
     }
 
     /// Parses the output of [`ClusterAuthority::to_pem`], and checks that the key matches the certificate.
     pub fn from_pem(text: &str) -> Result<Self, CredentialError> {
         let key = KeyPair::try_from(&read_key(text)?).map_err(crypto)?;
-        let [certificate] = read_certificates(text)?;
+        let found = read_certificates(text)?;
+        let [certificate] = <[_; 1]>::try_from(found)
+            .map_err(|found| malformed(format!("{} certificates instead of 1", found.len())))?;
         let parsed = parse(&certificate)?;
         if parsed.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
-            let reason = "the key does not belong to the certificate";
-            return Err(CredentialError::Malformed(reason.to_owned()));
+            return Err(malformed("the key does not belong to the certificate"));
         }
         Ok(Self {
             cluster: authority_cluster(&certificate)?,
             certificate,
             key,
         })
-    }
-
-    /// Returns the start of the certificate's validity, in milliseconds since the Unix epoch.
-    pub fn begins(&self) -> Result<Millis, CredentialError> {
-        let begins = parse(&self.certificate)?.validity().not_before.timestamp();
-        Ok(Millis::from_secs(u64::try_from(begins).unwrap_or(0)))
     }
 
     /// Writes the authority to `path`, readable by its owner only.
@@ -222,11 +226,9 @@ pub(crate) fn authority_cluster(certificate: &[u8]) -> Result<ClusterId, Credent
     let parsed = parse(certificate)?;
     let name = parsed.subject().iter_common_name().next();
     let name = name.and_then(|name| name.as_str().ok()).unwrap_or_default();
-    let cluster = name
-        .strip_prefix(AUTHORITY_NAME)
-        .and_then(|id| id.parse().ok());
-    let reason = || CredentialError::Malformed(format!("`{name}` is not a cluster authority"));
-    cluster.ok_or_else(reason)
+    let id = name.strip_prefix(AUTHORITY_NAME);
+    let cluster = id.and_then(|id| id.parse().ok());
+    cluster.ok_or_else(|| malformed(format!("`{name}` is not a cluster authority")))
 }
 
 /// The prefix of the authority's common name, which is followed by the cluster id.
@@ -236,9 +238,8 @@ const AUTHORITY_NAME: &str = "riftmesh authority ";
 /// reconstruct them.
 fn authority_params(cluster: ClusterId) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params
-        .distinguished_name
-        .push(DnType::CommonName, format!("{AUTHORITY_NAME}{cluster}"));
+    let subject = &mut params.distinguished_name;
+    subject.push(DnType::CommonName, format!("{AUTHORITY_NAME}{cluster}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![
         KeyUsagePurpose::KeyCertSign,
@@ -251,34 +252,4 @@ fn set_validity(params: &mut CertificateParams, now: Millis, lifetime: Millis) {
     let epoch = date_time_ymd(1970, 1, 1);
     params.not_before = epoch + now.since(CLOCK_SKEW).duration();
     params.not_after = epoch + (now + lifetime.min(AUTHORITY_LIFETIME)).duration();
-}
-
-pub(crate) fn crypto(error: rcgen::Error) -> CredentialError {
-    CredentialError::Crypto(error.to_string())
-}
-
-impl ClusterAuthority {
-    /// Issues a DER certificate for a server with these host names and IP addresses, which must be ASCII. It names
-    /// no node, so no node accepts it from a peer. `now` is wall-clock time.
-    pub fn certify_server(
-        &self,
-        request: &KeyRequest,
-        names: &[String],
-        lifetime: Millis,
-        now: Millis,
-    ) -> Result<Vec<u8>, CredentialError> {
-        let mut params = CertificateParams::new(names).map_err(crypto)?;
-        params
-            .distinguished_name
-            .push(DnType::CommonName, "riftmesh API");
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        self.sign_params(params, request.public(), lifetime, now)
-    }
-}
-
-impl NodeCredential {
-    /// Returns the public certificates of the trusted authorities as PEM, for HTTPS clients.
-    pub fn authorities_pem(&self) -> String {
-        self.roots().map(|root| pem("CERTIFICATE", root)).collect()
-    }
 }

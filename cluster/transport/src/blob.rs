@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use riftmesh_base::BlobHash;
 use riftmesh_base::limits::BLOB_BYTES_MAX;
+use riftmesh_userio::path::folder_of;
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 
@@ -25,7 +26,7 @@ pub struct BlobFetch<'a> {
 }
 
 impl<'a> BlobFetch<'a> {
-    /// Describes a download of any size .
+    /// Describes a download of any size.
     pub fn new(hash: BlobHash, into: &'a Path, silence: Duration) -> Self {
         Self {
             hash,
@@ -38,10 +39,7 @@ impl<'a> BlobFetch<'a> {
     /// Checks the size that the peer announces.
     pub(crate) fn check_size(&self, bytes: u64) -> Result<(), CallError> {
         let (what, max) = ("blob", self.bytes_max.min(BLOB_BYTES_MAX));
-        if bytes > max {
-            return Err(CallError::TooLarge { what, bytes, max });
-        }
-        Ok(())
+        (bytes <= max).ok_or(CallError::TooLarge { what, bytes, max })
     }
 
     /// Returns the file in which a broken download leaves its bytes for the next one.
@@ -73,9 +71,8 @@ impl BlobSink {
                 hasher,
             })
         });
-        opening
-            .await
-            .map_err(|error| CallError::Local(error.to_string()))?
+        let opened = opening.await;
+        opened.map_err(|error| CallError::Local(error.to_string()))?
     }
 
     pub(crate) fn length(&self) -> u64 {
@@ -84,10 +81,8 @@ impl BlobSink {
 
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), CallError> {
         self.hasher.update(bytes);
-        self.file
-            .write_all(bytes)
-            .await
-            .map_err(local(&self.partial))
+        let written = self.file.write_all(bytes).await;
+        written.map_err(local(&self.partial))
     }
 
     /// Ends a transfer from `peer` that had the outcome `received`. If all bytes are there, verifies the hash, fsyncs
@@ -124,13 +119,7 @@ impl BlobSink {
     async fn store(&self, into: &Path) -> io::Result<()> {
         self.file.sync_all().await?;
         tokio::fs::rename(&self.partial, into).await?;
-        let folder = into
-            .parent()
-            .filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))
-            .await?
-            .sync_all()
-            .await
+        File::open(folder_of(into)).await?.sync_all().await
     }
 }
 

@@ -50,6 +50,14 @@ pub enum CredentialError {
     Crypto(String),
 }
 
+pub(crate) fn malformed(reason: impl ToString) -> CredentialError {
+    CredentialError::Malformed(reason.to_string())
+}
+
+pub(crate) fn crypto(error: impl ToString) -> CredentialError {
+    CredentialError::Crypto(error.to_string())
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeName {
     pub node: NodeId,
@@ -80,18 +88,13 @@ impl NodeName {
     }
 
     fn parse(name: &str) -> Option<Self> {
-        let (node, cluster) = labels(name)?;
-        let node = node.parse().ok()?;
+        let (node, cluster) = name
+            .strip_suffix(REALM)?
+            .strip_suffix('.')?
+            .split_once('.')?;
+        let (node, cluster) = (node.parse().ok()?, cluster.parse().ok()?);
         Some(Self { node, cluster })
     }
-}
-
-/// Parses `<label>.<cluster>.riftmesh` into its label and cluster id.
-fn labels(name: &str) -> Option<(&str, ClusterId)> {
-    let mut labels = name.split('.');
-    let (first, cluster, realm) = (labels.next()?, labels.next()?, labels.next()?);
-    let ours = realm == REALM && labels.next().is_none();
-    ours.then_some((first, cluster.parse().ok()?))
 }
 
 /// The organizational unit of a certificate that a voter has issued for a join token.
@@ -118,9 +121,7 @@ impl CertificateFacts {
     /// Parses a DER certificate. Does not verify the signature or validity period, which the TLS handshake does.
     pub fn read(certificate: &[u8]) -> Result<Self, CredentialError> {
         let parsed = parse(certificate)?;
-        let names = parsed
-            .subject_alternative_name()
-            .map_err(|e| CredentialError::Malformed(e.to_string()))?;
+        let names = parsed.subject_alternative_name().map_err(malformed)?;
         let names = names.map_or(&[][..], |extension| &extension.value.general_names);
         let names = names.iter().filter_map(|name| match name {
             GeneralName::DNSName(name) => Some(*name),
@@ -138,10 +139,8 @@ impl CertificateFacts {
             names.clone().any(|name| name == wanted)
         };
         let role = only(roles.filter(has)).ok_or_else(|| not_a_node("role"))?;
-        let (validity, mut units) = (
-            parsed.validity(),
-            parsed.subject().iter_organizational_unit(),
-        );
+        let validity = parsed.validity();
+        let mut units = parsed.subject().iter_organizational_unit();
         Ok(Self {
             name,
             role,
@@ -160,28 +159,25 @@ fn date(time: ASN1Time) -> Millis {
 }
 
 fn issuer(certificate: &X509Certificate<'_>) -> Option<BlobHash> {
-    let named =
-        certificate
-            .iter_extensions()
-            .find_map(|extension| match extension.parsed_extension() {
-                ParsedExtension::AuthorityKeyIdentifier(named) => named.key_identifier.as_ref(),
-                _ => None,
-            });
+    let mut extensions = certificate.iter_extensions();
+    let named = extensions.find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(named) => named.key_identifier.as_ref(),
+        _ => None,
+    });
     named.map(|key| BlobHash::of(key.0))
 }
 
 /// Returns the hash of an authority's subject key identifier, which matches `issuer` in the certificates it signs.
 pub(crate) fn key_of_authority(certificate: &[u8]) -> Result<BlobHash, CredentialError> {
     let parsed = parse(certificate)?;
-    let own = parsed
-        .iter_extensions()
-        .find_map(|extension| match extension.parsed_extension() {
-            ParsedExtension::SubjectKeyIdentifier(own) => Some(own.0),
-            _ => None,
-        });
-    let key = own.map(BlobHash::of);
-    let missing = || "the authority's certificate does not identify its key".to_owned();
-    key.ok_or_else(|| CredentialError::Malformed(missing()))
+    for extension in parsed.iter_extensions() {
+        if let ParsedExtension::SubjectKeyIdentifier(own) = extension.parsed_extension() {
+            return Ok(BlobHash::of(own.0));
+        }
+    }
+    Err(malformed(
+        "the authority's certificate does not identify its key",
+    ))
 }
 
 fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
@@ -190,9 +186,7 @@ fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
 }
 
 pub(crate) fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, CredentialError> {
-    X509Certificate::from_der(certificate)
-        .map(|(_, parsed)| parsed)
-        .map_err(|e| CredentialError::Malformed(e.to_string()))
+    Ok(X509Certificate::from_der(certificate).map_err(malformed)?.1)
 }
 
 /// The maximum number of trusted authorities. There are two during a rotation.
@@ -249,14 +243,11 @@ impl NodeCredential {
             return Err(CredentialError::Malformed(reason));
         }
         for certificate in &others {
-            authority_cluster(certificate).and_then(|cluster| {
-                if cluster == self.cluster() {
-                    return Ok(());
-                }
-                Err(CredentialError::WrongCluster(format!(
-                    "an authority of {cluster}"
-                )))
-            })?;
+            let cluster = authority_cluster(certificate)?;
+            if cluster != self.cluster() {
+                let name = format!("an authority of {cluster}");
+                return Err(CredentialError::WrongCluster(name));
+            }
         }
         Ok(Self {
             facts: self.facts,
@@ -278,9 +269,7 @@ impl NodeCredential {
 
     /// Returns the hashed key identifiers of the trusted authorities; see [`CertificateFacts::issuer`].
     pub(crate) fn trusted_keys(&self) -> Result<BTreeSet<BlobHash>, CredentialError> {
-        self.roots()
-            .map(|authority| key_of_authority(authority))
-            .collect()
+        self.roots().map(|root| key_of_authority(root)).collect()
     }
 
     pub fn facts(&self) -> &CertificateFacts {
@@ -344,21 +333,22 @@ impl NodeCredential {
 
     /// Returns the private key, certificate and authorities as PEM. The result must be kept secret.
     pub fn to_pem(&self) -> String {
-        let mut text = pem("PRIVATE KEY", self.key.secret_pkcs8_der());
-        text.push_str(&pem("CERTIFICATE", &self.certificate));
-        for authority in self.roots() {
-            text.push_str(&pem("CERTIFICATE", authority));
-        }
-        text
+        let key = pem("PRIVATE KEY", self.key.secret_pkcs8_der());
+        key + &pem("CERTIFICATE", &self.certificate) + &self.authorities_pem()
+    }
+
+    /// Returns the public certificates of the trusted authorities as PEM, for HTTPS clients.
+    pub fn authorities_pem(&self) -> String {
+        self.roots().map(|root| pem("CERTIFICATE", root)).collect()
     }
 
     /// Parses and verifies the output of [`NodeCredential::to_pem`]. `now` is wall-clock time.
     pub fn from_pem(text: &str, now: Millis) -> Result<Self, CredentialError> {
         let key = read_key(text)?;
-        let mut found = all_certificates(text)?.into_iter();
+        let mut found = read_certificates(text)?.into_iter();
         let (Some(certificate), Some(authority)) = (found.next(), found.next()) else {
             let reason = "a certificate and that of its authority are needed";
-            return Err(CredentialError::Malformed(reason.to_owned()));
+            return Err(malformed(reason));
         };
         let others: Vec<_> = found.map(|other| other.to_vec()).collect();
         Self::new(certificate, authority, key, now)?.trusting(&others)
@@ -368,7 +358,7 @@ impl NodeCredential {
     /// Works even if the node's certificate has expired.
     pub fn authorities_in(path: &Path) -> Result<Vec<Vec<u8>>, CredentialError> {
         let text = secret::read(path)?;
-        let found = all_certificates(&text)?.into_iter().skip(1);
+        let found = read_certificates(&text)?.into_iter().skip(1);
         Ok(found.map(|authority| authority.to_vec()).collect())
     }
 
@@ -394,19 +384,13 @@ fn without_bom(text: &str) -> &[u8] {
 
 pub(crate) fn read_key(text: &str) -> Result<PrivatePkcs8KeyDer<'static>, CredentialError> {
     PrivatePkcs8KeyDer::from_pem_slice(without_bom(text))
-        .map_err(|e| CredentialError::Malformed(format!("private key: {e}")))
+        .map_err(|e| malformed(format!("private key: {e}")))
 }
 
-pub(crate) fn read_certificates<const N: usize>(
+pub(crate) fn read_certificates(
     text: &str,
-) -> Result<[CertificateDer<'static>; N], CredentialError> {
-    <[_; N]>::try_from(all_certificates(text)?).map_err(|found| {
-        CredentialError::Malformed(format!("{} certificates instead of {N}", found.len()))
-    })
-}
-
-fn all_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
+) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
     CertificateDer::pem_slice_iter(without_bom(text))
         .collect::<Result<_, _>>()
-        .map_err(|e| CredentialError::Malformed(format!("certificate: {e}")))
+        .map_err(|e| malformed(format!("certificate: {e}")))
 }

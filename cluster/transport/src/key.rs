@@ -13,8 +13,7 @@ use rustls::pki_types::{
     CertificateDer, CertificateSigningRequestDer, PrivateKeyDer, PrivatePkcs8KeyDer,
 };
 
-use crate::authority::crypto;
-use crate::identity::{CredentialError, NodeCredential, read_key};
+use crate::identity::{CredentialError, NodeCredential, crypto, read_key};
 use crate::secret::{self, pem};
 
 /// The size of an uncompressed P-256 point. Only P-256 keys are certified.
@@ -31,9 +30,8 @@ impl fmt::Debug for NodeKey {
 
 impl NodeKey {
     pub fn generate() -> Result<Self, CredentialError> {
-        KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-            .map(Self)
-            .map_err(crypto)
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256);
+        key.map(Self).map_err(crypto)
     }
 
     pub(crate) fn from_der(der: &PrivatePkcs8KeyDer<'_>) -> Result<Self, CredentialError> {
@@ -56,10 +54,8 @@ impl NodeKey {
 
     /// Creates a certificate signing request (PKCS #10, DER). It proves possession of the key and claims nothing else.
     pub fn request(&self) -> Result<Vec<u8>, CredentialError> {
-        let request = CertificateParams::default()
-            .serialize_request(&self.0)
-            .map_err(crypto)?;
-        Ok(request.der().to_vec())
+        let request = CertificateParams::default().serialize_request(&self.0);
+        Ok(request.map_err(crypto)?.der().to_vec())
     }
 
     /// Builds a credential from this key, its certificate and the issuing authority (both DER). The certificate must be

@@ -18,6 +18,7 @@ pub mod identity;
 mod key;
 pub mod link;
 pub mod memory;
+pub mod mutex;
 pub mod quic;
 pub mod relayed;
 mod secret;
@@ -37,9 +38,7 @@ pub use link::{
     Target,
 };
 pub use memory::{MemoryLink, MemoryNetwork};
-pub use quic::{
-    BindError, OversizeCounts, QuicLink, QuicSettings, RejectedPeers, RelayCounts, request_join,
-};
+pub use quic::{BindError, OversizeCounts, QuicLink, QuicSettings, RejectedPeers, request_join};
 pub use riftmesh_base::traffic::PeerTraffic;
 pub use tls::{PROTOCOL_VERSION, crypto_provider};
 pub use token::{JoinToken, TokenError, TokenSecret};

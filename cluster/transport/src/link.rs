@@ -136,6 +136,19 @@ pub enum CallError {
     Local(String),
 }
 
+impl CallError {
+    pub(crate) fn unreachable(target: Target, reason: impl ToString) -> Self {
+        let reason = reason.to_string();
+        Self::Unreachable { target, reason }
+    }
+}
+
+/// Fails if `message`, of the kind `what`, is longer than `max`.
+pub(crate) fn check_size(what: &'static str, message: &[u8], max: usize) -> Result<(), CallError> {
+    let (bytes, max) = (message.len() as u64, max as u64);
+    (bytes <= max).ok_or(CallError::TooLarge { what, bytes, max })
+}
+
 /// A handler's refusal; its text reaches the caller as [`CallError::Refused`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused(pub String);
@@ -177,26 +190,14 @@ pub trait JoinHandler: Send + Sync + 'static {
 
 /// A registration with a relay, which forwards packets to this node until this is dropped; see [`crate::relayed`].
 pub struct Attachment {
-    relay: Target,
-    round_trip: Duration,
-    lost: BoxFuture<'static, ()>,
+    pub(crate) relay: Target,
+    pub(crate) round_trip: Duration,
+    /// Completes when the relay stops responding. It owns the tunnel to the relay, so that dropping the attachment
+    /// releases the tunnel.
+    pub(crate) lost: BoxFuture<'static, ()>,
 }
 
 impl Attachment {
-    /// Creates an attachment. The future `lost` must complete when the relay stops responding. It must also own the
-    /// tunnel to the relay, so that dropping the attachment releases the tunnel.
-    pub(crate) fn new(
-        relay: Target,
-        round_trip: Duration,
-        lost: impl Future<Output = ()> + Send + 'static,
-    ) -> Self {
-        Self {
-            relay,
-            round_trip,
-            lost: Box::pin(lost),
-        }
-    }
-
     pub fn relay(&self) -> Target {
         self.relay
     }
@@ -214,21 +215,15 @@ impl Attachment {
 
 impl fmt::Debug for Attachment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Attachment")
-            .field("relay", &self.relay)
-            .field("round_trip", &self.round_trip)
-            .finish_non_exhaustive()
+        write!(f, "Attachment({})", self.relay)
     }
 }
 
 /// Runs `attempt`, and retries it once with the remaining time if it fails with [`CallError::Lost`].
-pub(crate) async fn retry_if_lost<T, F>(
+pub(crate) async fn retry_if_lost<T, F: Future<Output = Result<T, CallError>>>(
     deadline: Duration,
     attempt: impl Fn(Duration) -> F,
-) -> Result<T, CallError>
-where
-    F: Future<Output = Result<T, CallError>>,
-{
+) -> Result<T, CallError> {
     let end = Instant::now() + deadline;
     match attempt(deadline).await {
         Err(CallError::Lost(_)) => attempt(end.saturating_duration_since(Instant::now())).await,

@@ -11,7 +11,7 @@ use riftmesh_userio::text::decode_text;
 use rustix::fs::{StatVfsMountFlags, fstatvfs};
 use rustix::process::geteuid;
 
-use crate::identity::CredentialError;
+use crate::identity::{CredentialError, malformed};
 
 const OTHERS: u32 = 0o077;
 const GROUP_READS: u32 = 0o040;
@@ -20,10 +20,7 @@ const SECRET_BYTES_MAX: u64 = 64 << 10;
 
 /// Atomically and durably writes `text` to `path` with mode 0600.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), CredentialError> {
-    replace_file(path, text.as_bytes(), 0o600).map_err(|error| CredentialError::Disk {
-        path: path.to_owned(),
-        error: error.to_string(),
-    })
+    replace_file(path, text.as_bytes(), 0o600).map_err(unusable(path))
 }
 
 /// Returns true if `mode` is private enough. Group read is allowed if this process cannot change the mode, because
@@ -42,38 +39,34 @@ fn can_change(file: &File, owner: u32) -> io::Result<bool> {
 
 /// Reads a secret file. Fails if other users can read it.
 pub(crate) fn read(path: &Path) -> Result<String, CredentialError> {
-    let disk = |error: io::Error| CredentialError::Disk {
-        path: path.to_owned(),
-        error: error.to_string(),
-    };
+    let disk = unusable(path);
     let file = File::open(path).map_err(disk)?;
     let metadata = file.metadata().map_err(disk)?;
     let mode = metadata.permissions().mode() & 0o777;
     if !is_secret(mode, can_change(&file, metadata.uid()).map_err(disk)?) {
-        return Err(CredentialError::Permissions {
-            path: path.to_owned(),
-            mode,
-        });
+        let path = path.to_owned();
+        return Err(CredentialError::Permissions { path, mode });
     }
+    let (path, length) = (path.display(), metadata.len());
     if mode & OTHERS != 0 {
-        let path = path.display();
         tracing::info!(%path, "accepting a group-readable credential because this process cannot change its mode");
     }
-    if metadata.len() > SECRET_BYTES_MAX {
-        return Err(CredentialError::Malformed(format!(
-            "{} has {} bytes, a credential has at most {SECRET_BYTES_MAX}",
-            path.display(),
-            metadata.len()
-        )));
+    if length > SECRET_BYTES_MAX {
+        let reason =
+            format!("{path} has {length} bytes, a credential has at most {SECRET_BYTES_MAX}");
+        return Err(malformed(reason));
     }
     let mut bytes = Vec::new();
     decode_text(file).read_to_end(&mut bytes).map_err(disk)?;
-    String::from_utf8(bytes).map_err(|_| {
-        CredentialError::Malformed(format!(
-            "{} is not text; unpack it, or copy it again",
-            path.display()
-        ))
-    })
+    String::from_utf8(bytes)
+        .map_err(|_| malformed(format!("{path} is not text; unpack it, or copy it again")))
+}
+
+fn unusable(path: &Path) -> impl Fn(io::Error) -> CredentialError + Copy {
+    |error| CredentialError::Disk {
+        path: path.to_owned(),
+        error: error.to_string(),
+    }
 }
 
 pub(crate) fn pem(label: &str, der: &[u8]) -> String {

@@ -19,7 +19,7 @@ use rustls::{
     ServerConfig, SignatureScheme,
 };
 
-use crate::identity::{CredentialError, NodeCredential, NodeName};
+use crate::identity::{CredentialError, NodeCredential, NodeName, crypto};
 
 /// The ALPN protocol between nodes. Other versions and services are rejected during the handshake.
 const PROTOCOL: &[u8] = b"riftmesh/4";
@@ -67,11 +67,9 @@ struct JoinKeys(Vec<(String, Arc<CertifiedKey>)>);
 
 impl ResolvesServerCert for JoinKeys {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let asked = hello.server_name();
-        let mut keys = self.0.iter();
-        let wanted = keys.find(|(name, _)| Some(name.as_str()) == asked);
-        let shown = wanted.or_else(|| self.0.first());
-        shown.map(|(_, key)| Arc::clone(key))
+        let is_asked = |(name, _): &&(String, _)| Some(name.as_str()) == hello.server_name();
+        let (_, key) = self.0.iter().find(is_asked).or(self.0.first())?;
+        Some(Arc::clone(key))
     }
 }
 
@@ -90,7 +88,7 @@ pub(crate) fn join_client(
     cluster: ClusterId,
 ) -> Result<ClientConfig, CredentialError> {
     let voter = NodeName::any_with_role(Role::Voter, cluster);
-    let voter = ServerName::try_from(voter).map_err(|e| CredentialError::Crypto(e.to_string()))?;
+    let voter = ServerName::try_from(voter).map_err(crypto)?;
     let verifier = PinnedAuthority {
         fingerprint: authority,
         voter,
@@ -131,7 +129,7 @@ pub(crate) fn check(credential: &NodeCredential, now: Millis) -> Result<(), Cred
 
 fn classify(error: &rustls::Error, name: &str) -> CredentialError {
     let rustls::Error::InvalidCertificate(reason) = error else {
-        return CredentialError::Crypto(error.to_string());
+        return crypto(error);
     };
     match reason {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
@@ -152,7 +150,7 @@ fn client_verifier(
 ) -> Result<Arc<dyn ClientCertVerifier>, CredentialError> {
     WebPkiClientVerifier::builder_with_provider(Arc::new(roots(credential)?), crypto_provider())
         .build()
-        .map_err(|e| CredentialError::Crypto(e.to_string()))
+        .map_err(crypto)
 }
 
 fn roots(credential: &NodeCredential) -> Result<RootCertStore, CredentialError> {
@@ -170,10 +168,6 @@ fn roots(credential: &NodeCredential) -> Result<RootCertStore, CredentialError> 
 )]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
-}
-
-fn crypto(error: rustls::Error) -> CredentialError {
-    CredentialError::Crypto(error.to_string())
 }
 
 /// Trusts a single authority, identified by the hash of its certificate. The server must include that certificate in
@@ -229,8 +223,7 @@ impl ServerCertVerifier for PinnedAuthority {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider
-            .signature_verification_algorithms
-            .supported_schemes()
+        let algorithms = &self.provider.signature_verification_algorithms;
+        algorithms.supported_schemes()
     }
 }

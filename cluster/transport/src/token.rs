@@ -124,23 +124,20 @@ impl FromStr for JoinToken {
             return Err(TokenError::Damaged(reason));
         }
         let sealed = BASE64URL_NOPAD.decode(body.as_bytes());
-        let sealed = sealed.map_err(|error| TokenError::Damaged(error.kind.to_string()))?;
-        let sealed = Zeroizing::new(sealed);
-        let is_plain = matches!(
-            open(MAGIC, VERSION, &sealed),
-            Err(DecodeError::Version {
-                found: PLAIN_VERSION,
-                ..
-            })
-        );
-        let version = if is_plain { PLAIN_VERSION } else { VERSION };
-        let (payload, rest) = open(MAGIC, version, &sealed).map_err(|error| match error {
+        let sealed = Zeroizing::new(sealed.map_err(|error| damaged(error.kind))?);
+        let mut opened = open(MAGIC, VERSION, &sealed);
+        let is_plain =
+            matches!(opened, Err(DecodeError::Version { found, .. }) if found == PLAIN_VERSION);
+        if is_plain {
+            opened = open(MAGIC, PLAIN_VERSION, &sealed);
+        }
+        let (payload, rest) = opened.map_err(|error| match error {
             DecodeError::Version { found, .. } => TokenError::Version { found },
             DecodeError::Magic { .. } => TokenError::NotAToken,
-            other => TokenError::Damaged(other.to_string()),
+            other => damaged(other),
         })?;
         if !rest.is_empty() {
-            return Err(TokenError::Damaged("trailing data".to_owned()));
+            return Err(damaged("trailing data"));
         }
         if is_plain {
             return decode(payload).map_err(damaged);

@@ -9,7 +9,7 @@ use std::future::ready;
 use std::io::SeekFrom;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,7 +23,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::address_book::{AddressBook, first};
 use crate::blob::{BlobFetch, BlobSink};
-use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Peer, Refused, Target};
+use crate::link::{
+    Attachment, BoxFuture, CallError, Handler, Lane, Link, Peer, Refused, Target, check_size,
+};
+use crate::mutex::LinkMutex;
 use crate::relayed;
 
 /// The retransmission delay after the first loss of a packet. It doubles with each further loss.
@@ -37,7 +40,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// A simulated network within this process. Clones share the same network.
 #[derive(Clone)]
-pub struct MemoryNetwork(Arc<Mutex<NetworkState>>);
+pub struct MemoryNetwork(Arc<LinkMutex<NetworkState>>);
 
 struct NetworkState {
     rng: StdRng,
@@ -65,7 +68,7 @@ struct Endpoint {
 impl MemoryNetwork {
     /// Creates a network with a latency of 0.2 to 2 ms and no loss.
     pub fn new(seed: Seed) -> Self {
-        Self(Arc::new(Mutex::new(NetworkState {
+        Self(Arc::new(LinkMutex::new(NetworkState {
             rng: StdRng::seed_from_u64(seed.0),
             latency: Duration::from_micros(200)..=Duration::from_millis(2),
             loss: 0.0,
@@ -78,13 +81,13 @@ impl MemoryNetwork {
 
     /// Sets the range of one-way delays.
     pub fn set_latency(&self, latency: RangeInclusive<Duration>) {
-        self.state().latency = latency;
+        self.0.lock().latency = latency;
     }
 
     /// Sets the probability of losing a packet, which must be in `0.0..1.0`.
     pub fn set_loss(&self, loss: f64) {
         assert!((0.0..1.0).contains(&loss), "loss is a share below 1");
-        self.state().loss = loss;
+        self.0.lock().loss = loss;
     }
 
     /// Starts an endpoint for `node` at `address`. Stops the node's previous endpoint and any other at this address.
@@ -104,7 +107,7 @@ impl MemoryNetwork {
             running: watch::Sender::new(true),
             address_book: Arc::new(AddressBook::new(node, address)),
         });
-        let previous = self.state().endpoints.insert(address, endpoint.clone());
+        let previous = self.0.lock().endpoints.insert(address, endpoint.clone());
         if let Some(previous) = previous {
             previous.running.send_replace(false);
         }
@@ -116,7 +119,7 @@ impl MemoryNetwork {
 
     /// Crashes `node`: its running handlers are cancelled, and its machine refuses connections.
     pub fn stop(&self, node: NodeId) {
-        for endpoint in self.state().endpoints.values() {
+        for endpoint in self.0.lock().endpoints.values() {
             if endpoint.machine == node {
                 endpoint.running.send_replace(false);
             }
@@ -125,16 +128,16 @@ impl MemoryNetwork {
 
     /// Silently drops all further packets from `from` to `to`.
     pub fn cut(&self, from: NodeId, to: NodeId) {
-        self.state().cuts.insert((from, to));
+        self.0.lock().cuts.insert((from, to));
     }
 
     pub fn heal(&self, from: NodeId, to: NodeId) {
-        self.state().cuts.remove(&(from, to));
+        self.0.lock().cuts.remove(&(from, to));
     }
 
     /// Cuts `node` off from every node known so far, in both directions.
     pub fn isolate(&self, node: NodeId) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let others: Vec<NodeId> = state.endpoints.values().map(|s| s.machine).collect();
         for other in others.into_iter().filter(|other| *other != node) {
             state.cuts.insert((node, other));
@@ -144,15 +147,11 @@ impl MemoryNetwork {
 
     /// Simulates NAT: `node` can dial, but packets sent to its address are dropped.
     pub fn hide(&self, node: NodeId) {
-        self.state().hidden.insert(node);
+        self.0.lock().hidden.insert(node);
     }
 
     pub fn heal_all(&self) {
-        self.state().cuts.clear();
-    }
-
-    fn state(&self) -> MutexGuard<'_, NetworkState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().cuts.clear();
     }
 }
 
@@ -218,7 +217,7 @@ struct Reached {
 impl MemoryLink {
     /// Sleeps for one packet's delay, or forever if the path is cut.
     async fn travel(&self, from: NodeId, to: NodeId) {
-        let trip = self.network.state().trip(from, to, true);
+        let trip = self.network.0.lock().trip(from, to, true);
         match trip {
             Some(delay) => sleep(delay).await,
             None => std::future::pending().await,
@@ -226,7 +225,7 @@ impl MemoryLink {
     }
 
     fn at(&self, address: SocketAddr) -> Option<Arc<Endpoint>> {
-        self.network.state().endpoints.get(&address).cloned()
+        self.network.0.lock().endpoints.get(&address).cloned()
     }
 
     async fn back(&self, from: &Reached) {
@@ -249,7 +248,7 @@ impl MemoryLink {
             .map_err(|mut failures| failures.swap_remove(0))?;
         let (own, endpoint) = (&self.endpoint, &reached.endpoint);
         own.address_book.answered(endpoint.node, endpoint.address);
-        let is_hidden = self.network.state().hidden.contains(&own.machine);
+        let is_hidden = self.network.0.lock().hidden.contains(&own.machine);
         if !is_hidden && reached.relay.is_none() {
             endpoint.address_book.dialled_from(own.node, own.address);
         }
@@ -272,7 +271,7 @@ impl MemoryLink {
         let relay = self.dial(Target::any_node_at(address));
         let relay = relay.await?.node;
         self.travel(relay, route.node).await;
-        let endpoint = self.network.state().behind(address, route.node);
+        let endpoint = self.network.0.lock().behind(address, route.node);
         match endpoint {
             Some(endpoint) => Self::expect(to, &endpoint).map(|()| Reached {
                 endpoint,
@@ -294,22 +293,18 @@ impl MemoryLink {
     }
 
     async fn dial(&self, to: Target) -> Result<Arc<Endpoint>, CallError> {
-        let unreachable = |reason: &str| CallError::Unreachable {
-            target: to,
-            reason: reason.to_owned(),
-        };
         if !self.endpoint.is_running() {
-            return Err(unreachable("this node's link is closed"));
+            return Err(CallError::unreachable(to, "this node's link is closed"));
         }
         let resident = self.at(to.address).map(|endpoint| endpoint.machine);
         let resident = resident.or(to.node).unwrap_or_default();
         self.travel(self.endpoint.machine, resident).await;
-        if self.network.state().hidden.contains(&resident) {
+        if self.network.0.lock().hidden.contains(&resident) {
             std::future::pending::<()>().await;
         }
         let Some(endpoint) = self.at(to.address).filter(|endpoint| endpoint.is_running()) else {
             self.travel(resident, self.endpoint.machine).await;
-            return Err(unreachable("connection refused"));
+            return Err(CallError::unreachable(to, "connection refused"));
         };
         Self::expect(to, &endpoint).map(|()| endpoint)
     }
@@ -339,7 +334,7 @@ impl MemoryLink {
         let reply = work.await.map_err(died)?.ok_or_else(lost)?;
         self.back(&reached).await;
         match reply {
-            Ok(reply) => Ok(within(reply, "reply", MESSAGE_BYTES_MAX)?),
+            Ok(reply) => check_size("reply", &reply, MESSAGE_BYTES_MAX).map(|()| reply),
             Err(Refused(reason)) => Err(CallError::Refused(reason)),
         }
     }
@@ -392,7 +387,7 @@ impl MemoryLink {
     /// port is closed.
     fn route_datagram(&self, address: SocketAddr) -> Option<(Arc<Endpoint>, Option<Duration>)> {
         let own = self.endpoint.machine;
-        let mut state = self.network.state();
+        let mut state = self.network.0.lock();
         let at = |state: &NetworkState, address| {
             let endpoint = state.endpoints.get(&address).cloned();
             endpoint.filter(|endpoint| endpoint.is_running())
@@ -440,7 +435,7 @@ struct Tunnel {
 impl Tunnel {
     fn new(network: &MemoryNetwork, relay: SocketAddr, node: NodeId) -> Self {
         let key = (relay, node);
-        *network.state().attached.entry(key).or_insert(0) += 1;
+        *network.0.lock().attached.entry(key).or_insert(0) += 1;
         Self {
             network: network.clone(),
             key,
@@ -450,7 +445,7 @@ impl Tunnel {
 
 impl Drop for Tunnel {
     fn drop(&mut self) {
-        let mut state = self.network.state();
+        let mut state = self.network.0.lock();
         if let Some(count) = state.attached.get_mut(&self.key) {
             *count -= 1;
             if *count == 0 {
@@ -472,18 +467,6 @@ async fn answer(
             biased;
         reply = work => reply,
         () = endpoint.stopped() => None,
-    }
-}
-
-fn within(bytes: Bytes, what: &'static str, max: usize) -> Result<Bytes, CallError> {
-    if bytes.len() <= max {
-        Ok(bytes)
-    } else {
-        Err(CallError::TooLarge {
-            what,
-            bytes: bytes.len() as u64,
-            max: max as u64,
-        })
     }
 }
 
@@ -509,7 +492,7 @@ impl Link for MemoryLink {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         Box::pin(async move {
-            let request = within(request, "request", MESSAGE_BYTES_MAX)?;
+            check_size("request", &request, MESSAGE_BYTES_MAX)?;
             self.bounded(deadline, self.exchange(to, lane, request))
                 .await
         })
@@ -517,13 +500,9 @@ impl Link for MemoryLink {
 
     fn datagram(&self, to: Target, payload: Bytes) -> BoxFuture<'_, Result<(), CallError>> {
         Box::pin(async move {
-            let payload = within(payload, "datagram", DATAGRAM_BYTES_MAX)?;
-            let unreachable = |reason: &str| CallError::Unreachable {
-                target: to,
-                reason: reason.to_owned(),
-            };
+            check_size("datagram", &payload, DATAGRAM_BYTES_MAX)?;
             if !self.endpoint.is_running() {
-                return Err(unreachable("this node's link is closed"));
+                return Err(CallError::unreachable(to, "this node's link is closed"));
             }
             let from = self.peer();
             let known = match self.endpoint.address_book.to(to)[..] {
@@ -540,7 +519,7 @@ impl Link for MemoryLink {
                 }
             };
             let Some((endpoint, trip)) = self.route_datagram(address) else {
-                return Err(unreachable("connection refused"));
+                return Err(CallError::unreachable(to, "connection refused"));
             };
             if let Some(delay) = trip {
                 tokio::spawn(async move {
@@ -612,12 +591,16 @@ impl Link for MemoryLink {
                 node: Some(relay),
                 ..target
             };
-            Ok(Attachment::new(target, asked.elapsed(), async move {
-                let _tunnel = tunnel;
-                while let Ok(Ok(_)) = timeout(SILENCE_MAX, own.ping(target)).await {
-                    sleep(HEARTBEAT_EVERY).await;
-                }
-            }))
+            Ok(Attachment {
+                relay: target,
+                round_trip: asked.elapsed(),
+                lost: Box::pin(async move {
+                    let _tunnel = tunnel;
+                    while let Ok(Ok(_)) = timeout(SILENCE_MAX, own.ping(target)).await {
+                        sleep(HEARTBEAT_EVERY).await;
+                    }
+                }),
+            })
         })
     }
 

@@ -2,7 +2,7 @@
 //! much.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, ConnectionError, RecvStream};
@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::chunks::{self, Chunk, ChunkReader, Message};
 use super::frame::{self, FrameError, Kind, Outcome};
 use crate::link::Lane;
+use crate::mutex::LinkMutex;
 
 /// Callers wait when the write queue is full.
 const QUEUE_MAX: usize = 1_024;
@@ -21,7 +22,7 @@ type Answer = Result<(Outcome, Bytes), FrameError>;
 
 pub(super) struct Calls {
     queue: mpsc::Sender<Message>,
-    pending: Arc<Mutex<PendingCalls>>,
+    pending: Arc<LinkMutex<PendingCalls>>,
 }
 
 /// The calls that are waiting for a response, by call number.
@@ -37,10 +38,6 @@ struct Waiting {
     so_far: BytesMut,
 }
 
-/// The stream was lost before the call was put on it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct NotSent;
-
 impl Calls {
     pub(super) async fn open(
         connection: &Connection,
@@ -48,11 +45,11 @@ impl Calls {
     ) -> Result<Self, ConnectionError> {
         let (mut send, recv) = connection.open_bi().await?;
         let (queue, messages) = mpsc::channel(QUEUE_MAX);
-        let pending = Arc::<Mutex<PendingCalls>>::default();
+        let pending = Arc::<LinkMutex<PendingCalls>>::default();
         let reader = ResponseReader(Arc::clone(&pending));
         runtime.spawn(async move {
             let written = async {
-                frame::write_opening(&mut send, Kind::Calls).await?;
+                frame::write_open(&mut send, Kind::Calls.byte(), Bytes::new()).await?;
                 chunks::write_all(send, messages).await
             };
             if let Err(error) = written.await {
@@ -64,18 +61,19 @@ impl Calls {
     }
 
     pub(super) fn is_lost(&self) -> bool {
-        self.queue.is_closed() || lock(&self.pending).lost
+        self.queue.is_closed() || self.pending.lock().lost
     }
 
     #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
-        lock(&self.pending).waiting.len()
+        self.pending.lock().waiting.len()
     }
 
-    pub(super) async fn ask(&self, lane: Lane, body: Bytes) -> Result<PendingCall, NotSent> {
-        let permit = self.queue.reserve().await.map_err(|_| NotSent)?;
+    /// Returns `None` if the stream was lost before the call was put on it.
+    pub(super) async fn ask(&self, lane: Lane, body: Bytes) -> Option<PendingCall> {
+        let permit = self.queue.reserve().await.ok()?;
         let (caller, answer) = oneshot::channel();
-        let number = lock(&self.pending).enter(caller)?;
+        let number = self.pending.lock().enter(caller)?;
         let tag = Kind::Call(lane).byte();
         permit.send(Message {
             tag,
@@ -83,25 +81,24 @@ impl Calls {
             body,
             _permit: None,
         });
-        let pending = Arc::clone(&self.pending);
-        Ok(PendingCall {
+        Some(PendingCall {
             number,
             answer,
-            pending,
+            pending: Arc::clone(&self.pending),
         })
     }
 }
 
 impl PendingCalls {
-    fn enter(&mut self, caller: oneshot::Sender<Answer>) -> Result<u32, NotSent> {
+    fn enter(&mut self, caller: oneshot::Sender<Answer>) -> Option<u32> {
         if self.lost {
-            return Err(NotSent);
+            return None;
         }
         self.last = self.last.wrapping_add(1);
         let so_far = BytesMut::new();
         // If the number wraps around, a call that is still pending under it fails without a response.
         self.waiting.insert(self.last, Waiting { caller, so_far });
-        Ok(self.last)
+        Some(self.last)
     }
 
     /// Handles one chunk of a response. Chunks of cancelled calls are dropped.
@@ -134,7 +131,7 @@ impl PendingCalls {
 pub(super) struct PendingCall {
     number: u32,
     answer: oneshot::Receiver<Answer>,
-    pending: Arc<Mutex<PendingCalls>>,
+    pending: Arc<LinkMutex<PendingCalls>>,
 }
 
 impl PendingCall {
@@ -147,29 +144,28 @@ impl PendingCall {
 
 impl Drop for PendingCall {
     fn drop(&mut self) {
-        lock(&self.pending).waiting.remove(&self.number);
+        self.pending.lock().waiting.remove(&self.number);
     }
 }
 
 /// Reads responses and passes them to their callers. Dropping it fails all pending calls.
-struct ResponseReader(Arc<Mutex<PendingCalls>>);
+struct ResponseReader(Arc<LinkMutex<PendingCalls>>);
 
 impl ResponseReader {
     async fn listen(self, recv: RecvStream) {
         let mut chunks = ChunkReader::new(recv);
         let error = loop {
-            match chunks.next().await {
-                Ok(Some(chunk)) => {
-                    if let Err(error) = lock(&self.0).take(chunk) {
-                        break error;
-                    }
-                }
-                Ok(None) => break FrameError::Lost("the peer ended the stream".to_owned()),
-                Err(error) => break error,
+            let taken = match chunks.next().await {
+                Ok(Some(chunk)) => self.0.lock().take(chunk),
+                Ok(None) => Err(FrameError::Lost("the peer ended the stream".to_owned())),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = taken {
+                break error;
             }
         };
         let reason = error.to_string();
-        let mut pending = lock(&self.0);
+        let mut pending = self.0.lock();
         pending.lost = true;
         for (_, waiting) in pending.waiting.drain() {
             let answer = Err(FrameError::Lost(reason.clone()));
@@ -180,12 +176,8 @@ impl ResponseReader {
 
 impl Drop for ResponseReader {
     fn drop(&mut self) {
-        let mut pending = lock(&self.0);
+        let mut pending = self.0.lock();
         pending.lost = true;
         pending.waiting.clear();
     }
-}
-
-fn lock(pending: &Mutex<PendingCalls>) -> MutexGuard<'_, PendingCalls> {
-    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }

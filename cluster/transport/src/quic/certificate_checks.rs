@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError};
@@ -14,9 +13,8 @@ use tokio::sync::watch;
 use super::peer_stats::EndpointStats;
 use super::pool::DialFailure;
 use super::{REJECTED, dial_errors};
-use crate::identity::{CertificateFacts, CredentialError};
-
-pub(super) type Revoked = Arc<BTreeSet<NodeId>>;
+use crate::identity::CertificateFacts;
+use crate::mutex::LinkMutex;
 
 /// The reason for rejecting a peer: a metric label, and a message for both sides.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,9 +23,20 @@ pub(super) struct Reason {
     pub(super) text: String,
 }
 
+impl Reason {
+    fn new(label: &'static str, text: impl ToString) -> Self {
+        let text = text.to_string();
+        Self { label, text }
+    }
+
+    fn about(facts: &CertificateFacts, label: &'static str, what: &str) -> Self {
+        Self::new(label, format!("the certificate of {} {what}", facts.name))
+    }
+}
+
 pub(super) struct CertificateChecks {
-    cluster: ClusterId,
-    revoked: watch::Sender<Revoked>,
+    pub(super) cluster: ClusterId,
+    revoked: watch::Sender<BTreeSet<NodeId>>,
     /// The hashed key identifiers of the trusted authorities.
     trusted: watch::Sender<BTreeSet<BlobHash>>,
     pub(super) refusals: RejectedPeers,
@@ -39,7 +48,7 @@ impl CertificateChecks {
         Self {
             cluster,
             trusted: watch::Sender::new(trusted),
-            revoked: watch::Sender::new(Revoked::default()),
+            revoked: watch::Sender::default(),
             refusals: RejectedPeers::default(),
             peer_stats: EndpointStats::default(),
         }
@@ -47,22 +56,12 @@ impl CertificateChecks {
 
     /// Replaces the set of revoked nodes. Returns true if it changed.
     pub(super) fn revoke(&self, nodes: BTreeSet<NodeId>) -> bool {
-        self.revoked.send_if_modified(|revoked| {
-            let changed = **revoked != nodes;
-            if changed {
-                *revoked = Arc::new(nodes);
-            }
-            changed
-        })
+        replace(&self.revoked, nodes)
     }
 
     /// Replaces the set of trusted authorities. Returns true if it changed.
     pub(super) fn trust(&self, trusted: BTreeSet<BlobHash>) -> bool {
-        self.trusted.send_if_modified(|known| {
-            let changed = *known != trusted;
-            *known = trusted;
-            changed
-        })
+        replace(&self.trusted, trusted)
     }
 
     /// Returns true if the certificate's issuer, which was trusted during the handshake, is still trusted.
@@ -86,15 +85,11 @@ impl CertificateChecks {
     }
 
     fn validate(&self, facts: CertificateFacts) -> Result<CertificateFacts, Reason> {
-        let name = facts.name;
-        let because = |label, what: &str| Reason {
-            label,
-            text: format!("the certificate of {name} {what}"),
-        };
-        if name.cluster != self.cluster {
+        let because = |label, what| Reason::about(&facts, label, what);
+        if facts.name.cluster != self.cluster {
             return Err(because("wrong-cluster", "belongs to another cluster"));
         }
-        if self.is_revoked(name.node) {
+        if self.is_revoked(facts.name.node) {
             return Err(because("revoked", "was revoked"));
         }
         // TLS compares whole seconds, so it accepts a certificate for up to a second after it expires.
@@ -131,25 +126,23 @@ impl CertificateChecks {
 
     /// Waits until the certificate expires or is revoked, or its authority is no longer trusted.
     pub(super) async fn invalidated(&self, facts: &CertificateFacts) -> Reason {
-        let name = facts.name;
         let (mut revoked, mut trusted) = (self.revoked.subscribe(), self.trusted.subscribe());
         let left: Duration = facts.expires.since(wall_clock()).duration();
-        tokio::select! {
+        let (label, what) = tokio::select! {
             // The sender lives in `self`, so waiting cannot fail.
-            _ = revoked.wait_for(|nodes| nodes.contains(&name.node)) => Reason {
-                label: "revoked",
-                text: format!("the certificate of {name} was revoked"),
-            },
-            _ = trusted.wait_for(|trusted| !has_trusted_issuer(facts, trusted)) => Reason {
-                label: "authority-retired",
-                text: format!("the certificate of {name} was issued by an authority that was replaced"),
-            },
-            () = tokio::time::sleep(left) => Reason {
-                label: "expired",
-                text: format!("the certificate of {name} has expired"),
-            },
-        }
+            _ = revoked.wait_for(|nodes| nodes.contains(&facts.name.node)) => ("revoked", "was revoked"),
+            _ = trusted.wait_for(|trusted| !has_trusted_issuer(facts, trusted)) => {
+                ("authority-retired", "was issued by an authority that was replaced")
+            }
+            () = tokio::time::sleep(left) => ("expired", "has expired"),
+        };
+        Reason::about(facts, label, what)
     }
+}
+
+/// Replaces the watched value and wakes its watchers if `new` differs. Returns true if it did.
+fn replace<T: PartialEq>(watched: &watch::Sender<T>, new: T) -> bool {
+    watched.send_if_modified(|known| std::mem::replace(known, new) != *known)
 }
 
 fn has_trusted_issuer(facts: &CertificateFacts, trusted: &BTreeSet<BlobHash>) -> bool {
@@ -157,37 +150,27 @@ fn has_trusted_issuer(facts: &CertificateFacts, trusted: &BTreeSet<BlobHash>) ->
 }
 
 fn peer_certificate(connection: &Connection) -> Result<CertificateFacts, Reason> {
-    let because = |label, text: &str| Reason {
-        label,
-        text: text.to_owned(),
-    };
+    let missing = |text| Reason::new("no-certificate", text);
     let identity = connection.peer_identity();
-    let identity = identity.ok_or_else(|| because("no-certificate", "no certificate was shown"))?;
+    let identity = identity.ok_or_else(|| missing("no certificate was shown"))?;
     let chain = identity
         .downcast::<Vec<CertificateDer<'static>>>()
-        .map_err(|_| because("not-a-node", "the peer's identity is not a certificate"))?;
+        .map_err(|_| Reason::new("not-a-node", "the peer's identity is not a certificate"))?;
     let leaf = chain.first();
-    let leaf = leaf.ok_or_else(|| because("no-certificate", "the certificate shown is empty"))?;
-    CertificateFacts::read(leaf).map_err(|error: CredentialError| Reason {
-        label: "not-a-node",
-        text: error.to_string(),
-    })
+    let leaf = leaf.ok_or_else(|| missing("the certificate shown is empty"))?;
+    CertificateFacts::read(leaf).map_err(|error| Reason::new("not-a-node", error))
 }
 
 /// Counts rejected peers by reason. Reasons are static strings, which keeps the map small.
 #[derive(Debug, Default)]
-pub struct RejectedPeers(Mutex<BTreeMap<&'static str, u64>>);
+pub struct RejectedPeers(LinkMutex<BTreeMap<&'static str, u64>>);
 
 impl RejectedPeers {
     pub fn note(&self, reason: &'static str) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *counts.entry(reason).or_default() += 1;
+        *self.0.lock().entry(reason).or_default() += 1;
     }
 
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 }

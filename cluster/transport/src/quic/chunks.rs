@@ -80,9 +80,8 @@ pub(super) async fn write_all(
 
 /// Appends the message's next chunk to `buffer` and returns the remainder, if any.
 fn put_chunk(mut message: Message, buffer: &mut BytesMut) -> Option<Message> {
-    let body = message
-        .body
-        .split_to(message.body.len().min(CHUNK_BYTES_MAX));
+    let length = message.body.len().min(CHUNK_BYTES_MAX);
+    let body = message.body.split_to(length);
     let more = if message.body.is_empty() { 0 } else { MORE };
     buffer.reserve(HEADER_BYTES + body.len());
     buffer.put_u8(message.tag | more);

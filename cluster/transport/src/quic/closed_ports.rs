@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::settings::any_local_address;
 use crate::relayed;
 
 /// The probe interval. Probes are repeated because machines rate-limit ICMP errors.
@@ -73,22 +74,18 @@ impl ClosedPorts {
 
 /// Probes `address` and completes if its port is closed. Never completes otherwise.
 pub(super) async fn refused(address: SocketAddr) {
-    if relayed::route(address).is_some() {
-        // A relayed node's machine cannot be probed, and an error from the relay would prove nothing about the node.
-        std::future::pending::<()>().await;
-    }
-    if let Err(error) = probe(address).await {
+    // A relayed node's machine cannot be probed, and an error from the relay would prove nothing about the node.
+    if relayed::route(address).is_none() {
+        let Err(error) = probe(address).await else {
+            return;
+        };
         tracing::debug!(%address, %error, "cannot probe for a closed port");
-        std::future::pending::<()>().await;
     }
+    std::future::pending().await
 }
 
 async fn probe(address: SocketAddr) -> io::Result<()> {
-    let any: SocketAddr = match address {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(any).await?;
+    let socket = UdpSocket::bind(any_local_address(address)).await?;
     socket.connect(address).await?;
     loop {
         let heard = async {

@@ -9,32 +9,24 @@ use super::pool::DialFailure;
 const TLS_ALERT_BASE: u64 = 0x100;
 
 pub(super) fn classify(error: &ConnectionError) -> DialFailure {
-    match error {
-        ConnectionError::TransportError(ours) => match alert(ours.code.into()) {
-            Some(alert) => DialFailure::Untrusted(format!(
+    let rejection = match error {
+        ConnectionError::TransportError(ours) => alert(ours.code.into()).map(|alert| {
+            format!(
                 "the peer's certificate was refused here: {}",
                 meaning(alert)
-            )),
-            None => DialFailure::Unreachable(error.to_string()),
-        },
-        ConnectionError::ConnectionClosed(theirs) => match alert(theirs.error_code.into()) {
-            Some(alert) => DialFailure::Untrusted(format!(
-                "the peer refused our certificate: {}",
-                meaning(alert)
-            )),
-            None => DialFailure::Unreachable(error.to_string()),
-        },
+            )
+        }),
+        ConnectionError::ConnectionClosed(theirs) => alert(theirs.error_code.into())
+            .map(|alert| format!("the peer refused our certificate: {}", meaning(alert))),
         ConnectionError::ApplicationClosed(close) if close.error_code == REJECTED => {
             let reason = String::from_utf8_lossy(&close.reason);
-            DialFailure::Untrusted(format!("the peer rejected this node: {reason}"))
+            Some(format!("the peer rejected this node: {reason}"))
         }
-        ConnectionError::VersionMismatch => DialFailure::Untrusted(error.to_string()),
-        ConnectionError::ApplicationClosed(_)
-        | ConnectionError::Reset
-        | ConnectionError::TimedOut
-        | ConnectionError::LocallyClosed
-        | ConnectionError::CidsExhausted => DialFailure::Unreachable(error.to_string()),
-    }
+        ConnectionError::VersionMismatch => Some(error.to_string()),
+        _ => None,
+    };
+    let unreachable = || DialFailure::Unreachable(error.to_string());
+    rejection.map_or_else(unreachable, DialFailure::Untrusted)
 }
 
 fn alert(code: u64) -> Option<u64> {

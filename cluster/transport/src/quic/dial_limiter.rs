@@ -4,12 +4,13 @@
 //! Dials therefore wait for a slot, and the number of slots adapts like a congestion window. A dial to an unresponsive
 //! address releases its slot early and does not affect the limit.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::pin;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
+
+use crate::mutex::LinkMutex;
 
 const INITIAL_SLOTS: usize = 4;
 /// Maximum dials waiting for a slot. Gossip can report any number of dead addresses, which would otherwise delay dials
@@ -21,7 +22,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 const SLOW_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) struct DialLimiter {
-    window: Mutex<Window>,
+    window: LinkMutex<Window>,
     freed: Notify,
     waiting: Semaphore,
 }
@@ -52,7 +53,7 @@ impl DialLimiter {
     pub(super) fn new(slots_max: usize) -> Self {
         let slots_max = slots_max.max(1);
         Self {
-            window: Mutex::new(Window {
+            window: LinkMutex::new(Window {
                 slots: INITIAL_SLOTS.min(slots_max),
                 slots_max,
                 taken: 0,
@@ -84,14 +85,10 @@ impl DialLimiter {
     }
 
     fn take_slot(&self) -> bool {
-        let mut window = self.lock();
+        let mut window = self.window.lock();
         let is_free = window.taken < window.slots;
         window.taken += usize::from(is_free);
         is_free
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Window> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -115,7 +112,7 @@ impl DialPermit<'_> {
 
     fn release(&mut self) {
         if std::mem::take(&mut self.has_slot) {
-            self.dials.lock().taken -= 1;
+            self.dials.window.lock().taken -= 1;
             self.dials.freed.notify_one();
         }
     }
@@ -124,7 +121,10 @@ impl DialPermit<'_> {
 impl Drop for DialPermit<'_> {
     fn drop(&mut self) {
         if self.heard {
-            self.dials.lock().note(self.begin.elapsed() > SLOW_AFTER);
+            self.dials
+                .window
+                .lock()
+                .note(self.begin.elapsed() > SLOW_AFTER);
             // The limit may have grown, which frees a slot in addition to this dial's.
             self.dials.freed.notify_one();
         }
@@ -209,7 +209,7 @@ mod tests {
         assert!(begin.elapsed() <= 5 * SILENCE_MAX, "{:?}", begin.elapsed());
         // Dials to dead nodes do not lower the limit either.
         sleep(2 * SLOW).await;
-        assert_eq!(dials.lock().slots, INITIAL_SLOTS);
+        assert_eq!(dials.window.lock().slots, INITIAL_SLOTS);
     }
 
     #[tokio::test(start_paused = true)]

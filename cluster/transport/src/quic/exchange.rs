@@ -23,7 +23,7 @@ impl Stream {
         kind: Kind,
         body: Bytes,
     ) -> Result<Bytes, CallError> {
-        frame::write_request(&mut self.send, kind, body)
+        frame::write(&mut self.send, kind.byte(), body)
             .await
             .map_err(|error| unanswered(to, &error))?;
         call_result(to, frame::read_reply(&mut self.recv).await)
@@ -45,7 +45,7 @@ pub(super) fn call_result(
 ) -> Result<Bytes, CallError> {
     match reply {
         Ok((outcome, body)) => check_outcome(to, outcome, body),
-        Err(FrameError::TooLarge(bytes)) => Err(too_large("reply", bytes)),
+        Err(FrameError::TooLarge(bytes)) => Err(reply_too_large(bytes)),
         Err(error) => Err(unanswered(to, &error)),
     }
 }
@@ -64,7 +64,7 @@ pub(super) fn check_outcome(to: Target, outcome: Outcome, body: Bytes) -> Result
     match outcome {
         Outcome::Done => Ok(body),
         Outcome::Refused => Err(CallError::Refused(text())),
-        Outcome::ReplyTooLarge => Err(too_large("reply", text().parse().unwrap_or(0))),
+        Outcome::ReplyTooLarge => Err(reply_too_large(text().parse().unwrap_or(0))),
         Outcome::Died => Err(CallError::Unknown(format!("{to} aborted the call"))),
         Outcome::TooLarge => Err(CallError::Unknown(format!(
             "{to} takes requests of {} bytes at most",
@@ -73,10 +73,7 @@ pub(super) fn check_outcome(to: Target, outcome: Outcome, body: Bytes) -> Result
     }
 }
 
-pub(super) fn too_large(what: &'static str, bytes: u64) -> CallError {
-    CallError::TooLarge {
-        what,
-        bytes,
-        max: MESSAGE_BYTES_MAX as u64,
-    }
+fn reply_too_large(bytes: u64) -> CallError {
+    let (what, max) = ("reply", MESSAGE_BYTES_MAX as u64);
+    CallError::TooLarge { what, bytes, max }
 }

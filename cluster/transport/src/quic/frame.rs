@@ -1,7 +1,7 @@
 //! The wire format of a stream: one request and one response, each a type byte, a length and a body.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quinn::{ReadExactError, RecvStream, SendStream, WriteError};
+use quinn::{Connection, ConnectionError, ReadExactError, RecvStream, SendStream, WriteError};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 
 use crate::link::Lane;
@@ -29,15 +29,15 @@ pub(super) enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// The body is the response.
-    Done,
+    Done = 0,
     /// The request was not executed. The body is the reason.
-    Refused,
+    Refused = 1,
     /// The request was too large. The body is the limit, as text.
-    TooLarge,
+    TooLarge = 2,
     /// The request was executed, but its response was too large.
-    ReplyTooLarge,
+    ReplyTooLarge = 3,
     /// The handler of a multiplexed call ended without a response.
-    Died,
+    Died = 4,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +56,12 @@ impl From<ReadExactError> for FrameError {
             ReadExactError::FinishedEarly(_) => "the peer ended the stream early".to_owned(),
             ReadExactError::ReadError(error) => error.to_string(),
         })
+    }
+}
+
+impl From<ConnectionError> for FrameError {
+    fn from(error: ConnectionError) -> Self {
+        Self::Lost(error.to_string())
     }
 }
 
@@ -95,16 +101,6 @@ impl Kind {
 }
 
 impl Outcome {
-    pub(super) fn byte(self) -> u8 {
-        match self {
-            Self::Done => 0,
-            Self::Refused => 1,
-            Self::TooLarge => 2,
-            Self::ReplyTooLarge => 3,
-            Self::Died => 4,
-        }
-    }
-
     pub(super) fn of(byte: u8) -> Result<Self, FrameError> {
         match byte {
             0 => Ok(Self::Done),
@@ -117,45 +113,31 @@ impl Outcome {
     }
 }
 
-pub(super) async fn write_opening(send: &mut SendStream, kind: Kind) -> Result<(), FrameError> {
-    write_open(send, kind.byte(), Bytes::new()).await
-}
-
-/// Writes a whole request and ends the stream.
-pub(super) async fn write_request(
-    send: &mut SendStream,
+/// Sends a request on a new stream and reads the response.
+pub(super) async fn ask(
+    connection: &Connection,
     kind: Kind,
     body: Bytes,
-) -> Result<(), FrameError> {
-    write(send, kind.byte(), body).await
+) -> Result<(Outcome, Bytes), FrameError> {
+    let (mut send, mut recv) = connection.open_bi().await?;
+    write(&mut send, kind.byte(), body).await?;
+    read_reply(&mut recv).await
 }
 
-/// Writes a whole reply and ends the stream.
-pub(super) async fn write_reply(
-    send: &mut SendStream,
-    outcome: Outcome,
-    body: Bytes,
-) -> Result<(), FrameError> {
-    write(send, outcome.byte(), body).await
-}
-
-/// Writes a reply and leaves the stream open for the bytes that follow it.
-pub(super) async fn write_head(
-    send: &mut SendStream,
-    outcome: Outcome,
-    body: Bytes,
-) -> Result<(), FrameError> {
-    write_open(send, outcome.byte(), body).await
-}
-
-async fn write(send: &mut SendStream, first: u8, body: Bytes) -> Result<(), FrameError> {
+/// Writes a request or a response, whose type is `first`, and ends the stream.
+pub(super) async fn write(send: &mut SendStream, first: u8, body: Bytes) -> Result<(), FrameError> {
     write_open(send, first, body).await?;
     // `finish` fails only on a stream that has already ended, and this one was just written to.
     send.finish().ok();
     Ok(())
 }
 
-async fn write_open(send: &mut SendStream, first: u8, body: Bytes) -> Result<(), FrameError> {
+/// Like [`write()`], but leaves the stream open for the bytes that follow.
+pub(super) async fn write_open(
+    send: &mut SendStream,
+    first: u8,
+    body: Bytes,
+) -> Result<(), FrameError> {
     let length = u32::try_from(body.len()).map_err(|_| FrameError::TooLarge(body.len() as u64))?;
     let mut header = BytesMut::with_capacity(5);
     header.put_u8(first);

@@ -3,8 +3,8 @@
 //! Join connections are recognised by a connection id prefix and use a separate TLS configuration, so that the normal
 //! configuration can always require a client certificate. The prefix grants nothing else.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,8 +24,9 @@ use super::frame::{self, FrameError, Kind, Outcome};
 use super::pool::DialFailure;
 use super::relay::canonical;
 use super::{CLOSED, dial_errors, settings};
-use crate::identity::{CredentialError, NodeCredential, NodeName};
+use crate::identity::{CredentialError, NodeCredential, NodeName, crypto};
 use crate::link::{CallError, JoinHandler, Refused, Target};
+use crate::mutex::LinkMutex;
 use crate::tls;
 
 pub(super) const JOINS_MAX: usize = 32;
@@ -35,31 +36,31 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct JoinEndpoint {
-    config: Mutex<Arc<ServerConfig>>,
+    config: LinkMutex<Arc<ServerConfig>>,
     /// Credentials for joining nodes that trust a different authority than the issuer of this node's certificate.
-    others: Mutex<Vec<NodeCredential>>,
+    others: LinkMutex<Vec<NodeCredential>>,
     permits: Semaphore,
 }
 
 impl JoinEndpoint {
     pub(super) fn new(credential: &NodeCredential) -> Result<Self, CredentialError> {
         Ok(Self {
-            config: Mutex::new(server(&[credential])?),
-            others: Mutex::default(),
+            config: LinkMutex::new(server(&[credential])?),
+            others: LinkMutex::default(),
             permits: Semaphore::new(JOINS_MAX),
         })
     }
 
     pub(super) fn renew(&self, credential: &NodeCredential) -> Result<(), CredentialError> {
-        let others = lock(&self.others);
+        let others = self.others.lock();
         let all: Vec<_> = std::iter::once(credential).chain(others.iter()).collect();
-        *lock(&self.config) = server(&all)?;
+        *self.config.lock() = server(&all)?;
         Ok(())
     }
 
     /// Replaces the additional credentials. Takes effect at the next [`JoinEndpoint::renew`].
     pub(super) fn replace_others(&self, others: Vec<NodeCredential>) {
-        *lock(&self.others) = others;
+        *self.others.lock() = others;
     }
 
     /// Serves one join connection. Failed handshakes are counted in `checks`.
@@ -74,7 +75,7 @@ impl JoinEndpoint {
             tracing::warn!(%from, "refused a join connection: too many in progress");
             return incoming.refuse();
         };
-        let config = Arc::clone(&lock(&self.config));
+        let config = Arc::clone(&self.config.lock());
         let handshake = async { incoming.accept_with(config)?.await };
         let connection = match timeout(STEP_TIMEOUT, handshake).await {
             Ok(Ok(connection)) => connection,
@@ -90,19 +91,14 @@ impl JoinEndpoint {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 async fn listen(
     connection: &Connection,
     from: SocketAddr,
     join_handler: &dyn JoinHandler,
 ) -> Result<(), FrameError> {
-    let lost = |error: quinn::ConnectionError| FrameError::Lost(error.to_string());
     let late = |_| FrameError::Lost("it took too long".to_owned());
     let asked = async {
-        let (send, mut recv) = connection.accept_bi().await.map_err(lost)?;
+        let (send, mut recv) = connection.accept_bi().await?;
         let (kind, length) = frame::read_kind(&mut recv).await?;
         if kind != Kind::Join {
             return Err(FrameError::Lost(format!("{kind:?} is not a join request")));
@@ -118,7 +114,7 @@ async fn listen(
             Ok(body) => (Outcome::Done, body),
             Err(Refused(reason)) => (Outcome::Refused, Bytes::from(reason)),
         };
-        frame::write_reply(&mut send, outcome, body).await
+        frame::write(&mut send, outcome as u8, body).await
     };
     timeout(RESPONSE_TIMEOUT, answered).await.map_err(late)?
 }
@@ -134,40 +130,35 @@ pub async fn request_join(
     deadline: Duration,
 ) -> Result<Bytes, CallError> {
     let to = Target::any_node_at(address);
-    let unreachable = |reason: String| CallError::Unreachable { target: to, reason };
-    let endpoint = join_client(address).map_err(|error| unreachable(error.to_string()))?;
-    let config = client(authority, cluster).map_err(|error| unreachable(error.to_string()))?;
+    let endpoint = UdpSocket::bind(settings::any_local_address(address)).and_then(|socket| {
+        Endpoint::new(
+            EndpointConfig::default(),
+            None,
+            socket,
+            Arc::new(TokioRuntime),
+        )
+    });
+    let endpoint = endpoint.map_err(|error| CallError::unreachable(to, error))?;
+    let config = client(authority, cluster).map_err(|error| CallError::unreachable(to, error))?;
     let asked = async {
         let connection = endpoint
             .connect_with(config, address, &NodeName::join_server(authority, cluster))
-            .map_err(|error| unreachable(error.to_string()))?
+            .map_err(|error| CallError::unreachable(to, error))?
             .await
             .map_err(|error| classify_join_error(&error).classify(to))?;
-        let answer = ask(&connection, to, request).await;
+        let answer = frame::ask(&connection, Kind::Join, request).await;
         connection.close(CLOSED, b"thank you");
-        answer
+        let (outcome, body) =
+            answer.map_err(|error| CallError::Unknown(format!("{to}: {error}")))?;
+        check_outcome(to, outcome, body)
     };
     let answer = timeout(deadline, asked).await.unwrap_or_else(|_| {
-        Err(CallError::Unknown(format!(
-            "{to} did not answer within {deadline:?}"
-        )))
+        let reason = format!("{to} did not answer within {deadline:?}");
+        Err(CallError::Unknown(reason))
     });
     // Wait for the close frame to be sent.
     timeout(STEP_TIMEOUT, endpoint.wait_idle()).await.ok();
     answer
-}
-
-async fn ask(connection: &Connection, to: Target, request: Bytes) -> Result<Bytes, CallError> {
-    let unknown = |error: String| CallError::Unknown(format!("{to}: {error}"));
-    let opened = connection.open_bi().await;
-    let (mut send, mut recv) = opened.map_err(|error| unknown(error.to_string()))?;
-    frame::write_request(&mut send, Kind::Join, request)
-        .await
-        .map_err(|error| unknown(error.to_string()))?;
-    let (outcome, body) = frame::read_reply(&mut recv)
-        .await
-        .map_err(|error| unknown(error.to_string()))?;
-    check_outcome(to, outcome, body)
 }
 
 /// Explains a failed join handshake. Only a voter that holds the certificate authority accepts join connections.
@@ -183,29 +174,17 @@ fn classify_join_error(error: &quinn::ConnectionError) -> DialFailure {
     }
 }
 
-fn join_client(address: SocketAddr) -> std::io::Result<Endpoint> {
-    let any: SocketAddr = match address {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = std::net::UdpSocket::bind(any)?;
-    let config = EndpointConfig::default();
-    Endpoint::new(config, None, socket, Arc::new(TokioRuntime))
-}
-
 fn client(authority: BlobHash, cluster: ClusterId) -> Result<ClientConfig, CredentialError> {
-    let crypto = QuicClientConfig::try_from(tls::join_client(authority, cluster)?)
-        .map_err(|e| CredentialError::Crypto(e.to_string()))?;
-    let mut config = ClientConfig::new(Arc::new(crypto));
+    let tls = QuicClientConfig::try_from(tls::join_client(authority, cluster)?).map_err(crypto)?;
+    let mut config = ClientConfig::new(Arc::new(tls));
     config.transport_config(transport());
     config.initial_dst_cid_provider(Arc::new(|| settings::JOINING.id()));
     Ok(config)
 }
 
 fn server(credentials: &[&NodeCredential]) -> Result<Arc<ServerConfig>, CredentialError> {
-    let crypto = QuicServerConfig::try_from(tls::join_server(credentials)?)
-        .map_err(|e| CredentialError::Crypto(e.to_string()))?;
-    let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+    let tls = QuicServerConfig::try_from(tls::join_server(credentials)?).map_err(crypto)?;
+    let mut config = ServerConfig::with_crypto(Arc::new(tls));
     config.transport_config(transport());
     Ok(Arc::new(config))
 }
@@ -213,7 +192,7 @@ fn server(credentials: &[&NodeCredential]) -> Result<Arc<ServerConfig>, Credenti
 /// Limits a join connection to one stream, no datagrams and a small receive window.
 fn transport() -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
-    let window = VarInt::from_u32(4 * settings::bytes_u32(JOIN_BYTES_MAX));
+    let window = VarInt::from_u32(4 * JOIN_BYTES_MAX as u32);
     config
         .max_idle_timeout(IdleTimeout::try_from(RESPONSE_TIMEOUT + STEP_TIMEOUT).ok())
         .max_concurrent_bidi_streams(VarInt::from_u32(1))

@@ -40,26 +40,27 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use self::calls::NotSent;
 use self::certificate_checks::CertificateChecks;
-pub use self::certificate_checks::RejectedPeers;
 use self::chunks::CHUNK_BYTES_MAX;
 use self::closed_ports::{ClosedPorts, REPORT_TTL};
-use self::exchange::{Stream, call_result, may_answer, too_large};
+use self::exchange::{Stream, call_result, may_answer};
 use self::frame::Kind;
 use self::join_endpoint::JoinEndpoint;
-pub use self::join_endpoint::request_join;
-pub use self::peer_stats::OversizeCounts;
-use self::pool::{Class, Dialled, Pool, lost};
-pub use self::relay::RelayCounts;
+use self::pool::{Class, Dialled, Pool};
 use self::relay::{RelayServer, RelaySocket, Tunnels};
 use self::serve::Server;
-pub use self::settings::QuicSettings;
 use self::udp::Udp;
 use crate::address_book::AddressBook;
 use crate::blob::BlobFetch;
 use crate::identity::{CredentialError, NodeCredential};
-use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Target, retry_if_lost};
+use crate::link::{
+    Attachment, BoxFuture, CallError, Handler, Lane, Link, Target, check_size, retry_if_lost,
+};
+
+pub use self::certificate_checks::RejectedPeers;
+pub use self::join_endpoint::request_join;
+pub use self::peer_stats::OversizeCounts;
+pub use self::settings::QuicSettings;
 
 /// A pending call checks that its peer is alive after receiving no packets for this long.
 const LIVENESS_CHECK_AFTER: Duration = Duration::from_millis(300);
@@ -122,13 +123,8 @@ impl QuicLink {
         let address = socket.local_addr().map_err(failed)?;
         let (arrived, arrivals) = RelaySocket::queue();
         let address_book = Arc::new(AddressBook::new(credential.node(), address));
-        let relay_server = RelayServer::start(
-            credential.node(),
-            Arc::clone(&address_book),
-            settings.relay_attached_max,
-            settings.relay_bytes_per_second,
-            arrived.clone(),
-        );
+        let book = Arc::clone(&address_book);
+        let relay_server = RelayServer::start(credential.node(), book, &settings, arrived.clone());
         let tunnels = Arc::new(Tunnels::new(Arc::clone(&relay_server), arrived));
         let ports = Arc::new(ClosedPorts::default());
         let udp = Udp::new(socket, Arc::clone(&ports)).map_err(failed)?;
@@ -141,13 +137,10 @@ impl QuicLink {
             Arc::new(TokioRuntime),
         )
         .map_err(failed)?;
-        let checks = Arc::new(CertificateChecks::new(
-            credential.cluster(),
-            credential.trusted_keys()?,
-        ));
+        let trusted = credential.trusted_keys()?;
+        let checks = Arc::new(CertificateChecks::new(credential.cluster(), trusted));
         let pool = Arc::new(Pool::new(
             endpoint.clone(),
-            credential.cluster(),
             Arc::clone(&checks),
             Arc::clone(&address_book),
             ports,
@@ -237,11 +230,7 @@ impl QuicLink {
     }
 
     pub fn oversize(&self) -> OversizeCounts {
-        self.checks.peer_stats.oversize()
-    }
-
-    pub fn relay_counts(&self) -> RelayCounts {
-        self.relay_server.counts()
+        *self.checks.peer_stats.oversize.lock()
     }
 
     /// Returns QUIC's round-trip time estimate for each peer that this node has dialled.
@@ -249,59 +238,27 @@ impl QuicLink {
         self.pool.round_trips()
     }
 
-    fn server(&self, handler: Arc<dyn Handler>) -> Arc<Server> {
-        let (checks, join_endpoint) = (Arc::clone(&self.checks), Arc::clone(&self.join_endpoint));
-        let (address_book, relay_server) = (
-            Arc::clone(&self.address_book),
-            Arc::clone(&self.relay_server),
-        );
-        let (gossip, settings) = (self.gossip.subscribe(), &self.settings);
-        Arc::new(Server::new(
-            checks,
-            join_endpoint,
-            gossip,
-            address_book,
-            relay_server,
-            handler,
-            settings,
-        ))
-    }
-
-    /// Runs `begin` on a connection to `to`, redialling once if the connection is closed. The retry is safe because
-    /// `begin` sends no request.
+    /// Runs `begin` on a connection to `to` before the deadline, redialling once if the connection is closed. The retry
+    /// is safe because `begin` sends no request.
     async fn begin<T>(
-        &self,
-        to: Target,
-        class: Class,
-        begin: impl AsyncFn(&Dialled) -> Result<T, ConnectionError>,
-    ) -> Result<(Arc<Dialled>, T), CallError> {
-        let dialled = self.pool.get(to, class).await?;
-        if let Ok(begun) = begin(&dialled).await {
-            return Ok((dialled, begun));
-        }
-        let dialled = self.pool.get(to, class).await?;
-        match begin(&dialled).await {
-            Ok(begun) => Ok((dialled, begun)),
-            Err(error) => {
-                let reason = lost(&error);
-                Err(CallError::Unreachable { target: to, reason })
-            }
-        }
-    }
-
-    /// Like [`QuicLink::begin`], with a deadline.
-    async fn begin_before<T>(
         &self,
         to: Target,
         class: Class,
         until: Until,
         begin: impl AsyncFn(&Dialled) -> Result<T, ConnectionError>,
     ) -> Result<(Arc<Dialled>, T), CallError> {
-        let begun = timeout_at(until.end, self.begin(to, class, begin)).await;
-        begun.unwrap_or_else(|_| {
-            let reason = format!("no connection within {:?}", until.deadline);
-            Err(CallError::Unreachable { target: to, reason })
-        })
+        let twice = async {
+            let dialled = self.pool.get(to, class).await?;
+            if let Ok(begun) = begin(&dialled).await {
+                return Ok((dialled, begun));
+            }
+            let dialled = self.pool.get(to, class).await?;
+            let lost = |error| CallError::unreachable(to, format!("connection lost: {error}"));
+            let begun = begin(&dialled).await.map_err(lost)?;
+            Ok((dialled, begun))
+        };
+        let begun = timeout_at(until.end, twice).await;
+        begun.map_err(|_| no_connection(to, until.deadline))?
     }
 
     /// Awaits `exchange`, failing if the deadline passes or the peer's port is found closed.
@@ -333,7 +290,7 @@ impl QuicLink {
         until: Until,
     ) -> Result<Stream, CallError> {
         let open = async |dialled: &Dialled| dialled.connection.open_bi().await;
-        let (dialled, (send, recv)) = self.begin_before(to, class, until, open).await?;
+        let (dialled, (send, recv)) = self.begin(to, class, until, open).await?;
         Ok(Stream {
             dialled,
             send,
@@ -368,15 +325,13 @@ impl QuicLink {
         let (class, mut until) = (lane.into(), Until::now(deadline));
         until.is_poll = lane == Lane::Poll;
         let open = async |dialled: &Dialled| dialled.calls().await;
-        let (dialled, calls) = self.begin_before(to, class, until, open).await?;
+        let (dialled, calls) = self.begin(to, class, until, open).await?;
         may_answer(to, lane, &dialled)?;
         let exchange = pin!(async {
             let asked = calls.ask(lane, request).await;
-            let mut asked = asked.map_err(|NotSent| {
-                let reason = "the connection was lost".to_owned();
-                CallError::Unreachable { target: to, reason }
-            })?;
-            dialled.traffic.call_made();
+            let mut asked =
+                asked.ok_or_else(|| CallError::unreachable(to, "the connection was lost"))?;
+            dialled.traffic.count(|n| n.calls_made += 1);
             call_result(to, asked.answer().await)
         });
         self.await_response(to, class, until, &dialled, exchange)
@@ -412,6 +367,8 @@ impl QuicLink {
     }
 
     async fn send_datagram(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
+        check_size("datagram", &payload, DATAGRAM_BYTES_MAX)
+            .inspect_err(|_| self.checks.peer_stats.oversize.lock().refused += 1)?;
         let dialled = self.for_datagrams(to).await?;
         let is_fresh = dialled.is_fresh(self.settings.idle);
         self.put(&dialled, to, payload.clone()).await?;
@@ -432,31 +389,29 @@ impl QuicLink {
 
     async fn for_datagrams(&self, to: Target) -> Result<Arc<Dialled>, CallError> {
         let dialled = timeout(DATAGRAM_DIAL, self.pool.get(to, Class::Gossip)).await;
-        dialled.unwrap_or_else(|_| {
-            let reason = format!("no connection within {DATAGRAM_DIAL:?}");
-            Err(CallError::Unreachable { target: to, reason })
-        })
+        dialled.map_err(|_| no_connection(to, DATAGRAM_DIAL))?
     }
 
     /// Sends `payload` as a QUIC datagram, or on a stream if it does not fit.
     async fn put(&self, dialled: &Dialled, to: Target, payload: Bytes) -> Result<(), CallError> {
         let connection = &dialled.connection;
-        let fits = connection
-            .max_datagram_size()
-            .is_some_and(|max| payload.len() <= max);
-        let sent = if fits {
+        let sent = if connection.max_datagram_size() >= Some(payload.len()) {
             connection.send_datagram(payload).map_err(|e| e.to_string())
         } else {
             // The path MTU is too small for this datagram.
-            self.checks.peer_stats.streamed();
+            self.checks.peer_stats.oversize.lock().streamed += 1;
             timeout(DATAGRAM_DIAL, send_as_stream(connection, &payload))
                 .await
                 .unwrap_or_else(|_| Err("the peer takes no more datagrams".to_owned()))
         };
         sent.map_err(|reason| CallError::Unreachable { target: to, reason })?;
-        dialled.traffic.datagram_sent();
+        dialled.traffic.count(|n| n.datagrams_sent += 1);
         Ok(())
     }
+}
+
+fn no_connection(to: Target, within: Duration) -> CallError {
+    CallError::unreachable(to, format!("no connection within {within:?}"))
 }
 
 async fn send_as_stream(connection: &quinn::Connection, payload: &[u8]) -> Result<(), String> {
@@ -513,10 +468,8 @@ async fn wait_for_closed_port(pool: &Pool, class: Class, dialled: &Dialled, is_p
             continue;
         }
         let refused = pool.ports.refused(dialled.address, since);
-        if Box::pin(timeout(LIVENESS_CHECK_AFTER, refused))
-            .await
-            .is_ok()
-        {
+        let refused = Box::pin(timeout(LIVENESS_CHECK_AFTER, refused));
+        if refused.await.is_ok() {
             return;
         }
         pool.suspect(class, dialled);
@@ -529,7 +482,7 @@ impl Link for QuicLink {
             tracing::error!(node = %self.node, "serve was called twice; the first handler stays");
             return;
         }
-        let server = self.server(handler);
+        let server = Arc::new(Server::new(self, handler));
         self.runtime.spawn(server.run(self.endpoint.clone()));
     }
 
@@ -545,12 +498,10 @@ impl Link for QuicLink {
             return Box::pin(self.small_call(to, lane, request, deadline));
         }
         Box::pin(async move {
-            if request.len() > MESSAGE_BYTES_MAX {
-                return Err(too_large("request", request.len() as u64));
-            }
+            check_size("request", &request, MESSAGE_BYTES_MAX)?;
             self.request(to, lane.into(), deadline, async |stream| {
                 may_answer(to, lane, &stream.dialled)?;
-                stream.dialled.traffic.call_made();
+                stream.dialled.traffic.count(|n| n.calls_made += 1);
                 stream.ask(to, Kind::Call(lane), request).await
             })
             .await
@@ -558,17 +509,7 @@ impl Link for QuicLink {
     }
 
     fn datagram(&self, to: Target, payload: Bytes) -> BoxFuture<'_, Result<(), CallError>> {
-        Box::pin(async move {
-            if payload.len() > DATAGRAM_BYTES_MAX {
-                self.checks.peer_stats.refused();
-                return Err(CallError::TooLarge {
-                    what: "datagram",
-                    bytes: payload.len() as u64,
-                    max: DATAGRAM_BYTES_MAX as u64,
-                });
-            }
-            self.send_datagram(to, payload).await
-        })
+        Box::pin(self.send_datagram(to, payload))
     }
 
     fn fetch<'a>(

@@ -1,10 +1,11 @@
 //! Holds all transfers of one direction to a rate.
 
 use std::num::NonZeroU64;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
+
+use crate::mutex::LinkMutex;
 
 /// The unused time that may be made up for. It covers a round trip and a late timer.
 const CREDIT_MAX: Duration = Duration::from_millis(250);
@@ -14,14 +15,14 @@ const CREDIT_MAX: Duration = Duration::from_millis(250);
 pub(super) struct Pace {
     per_second: NonZeroU64,
     /// The time at which all bytes so far are paid for.
-    paid: Mutex<Instant>,
+    paid: LinkMutex<Instant>,
 }
 
 impl Pace {
     pub(super) fn new(per_second: NonZeroU64) -> Self {
         Self {
             per_second,
-            paid: Mutex::new(Instant::now()),
+            paid: LinkMutex::new(Instant::now()),
         }
     }
 
@@ -33,7 +34,7 @@ impl Pace {
     /// Counts bytes, and returns the time at which all earlier ones are paid for.
     pub(super) fn charge(&self, bytes: usize) -> Instant {
         let now = Instant::now();
-        let mut paid = self.paid.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paid = self.paid.lock();
         let turn = now.checked_sub(CREDIT_MAX).unwrap_or(now).max(*paid);
         *paid = turn + Duration::from_secs_f64(bytes as f64 / self.per_second.get() as f64);
         turn

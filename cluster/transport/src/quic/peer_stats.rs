@@ -1,8 +1,7 @@
 //! Per-peer traffic statistics and call limits. Byte counts are read from quinn on demand.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use quinn::Connection;
 use riftmesh_base::NodeId;
@@ -11,6 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::CLOSED;
 use crate::link::Lane;
+use crate::mutex::LinkMutex;
 
 /// The maximum number of peers tracked individually, equal to the mesh size limit. At the limit, a disconnected peer's
 /// counts are moved to a shared entry. If all peers are connected, new ones use the shared entry.
@@ -28,17 +28,15 @@ pub struct OversizeCounts {
 
 #[derive(Default)]
 pub(super) struct EndpointStats {
-    peers: Mutex<BTreeMap<NodeId, Arc<PeerStats>>>,
+    peers: LinkMutex<BTreeMap<NodeId, Arc<PeerStats>>>,
     others: Arc<PeerStats>,
-    refused: AtomicU64,
-    streamed: AtomicU64,
-    dropped: AtomicU64,
+    pub(super) oversize: LinkMutex<OversizeCounts>,
 }
 
 impl EndpointStats {
     /// Returns the peer's entry, or the shared entry if there is no room.
     pub(super) fn of(&self, node: NodeId) -> Arc<PeerStats> {
-        let mut peers = lock(&self.peers);
+        let mut peers = self.peers.lock();
         if let Some(stats) = peers.get(&node) {
             return Arc::clone(stats);
         }
@@ -51,29 +49,22 @@ impl EndpointStats {
     /// Evicts a peer that has no connections. Returns false if there is none.
     fn close_one(&self, peers: &mut BTreeMap<NodeId, Arc<PeerStats>>) -> bool {
         // Every user of an entry holds a reference, and no new reference can be taken while the map is locked.
-        let mut idle = peers
-            .iter()
-            .filter(|(_, stats)| Arc::strong_count(stats) == 1);
-        let Some(gone) = idle.next().map(|(node, _)| *node) else {
+        let mut idle = peers.extract_if(.., |_, stats| Arc::strong_count(stats) == 1);
+        let Some((_, gone)) = idle.next() else {
             return false;
         };
-        if let Some(stats) = peers.remove(&gone) {
-            self.others.take_over(&stats);
-        }
+        let gone = gone.read();
+        add(&mut self.others.tracked.lock().counted, &gone);
         true
     }
 
     /// Closes all but the newest `max` incoming connections of a peer, so that it cannot use up all slots. Does nothing
     /// for peers on the shared entry.
     pub(super) fn keep_latest(&self, node: NodeId, max: usize) {
-        let Some(stats) = lock(&self.peers).get(&node).cloned() else {
+        let Some(stats) = self.peers.lock().get(&node).cloned() else {
             return;
         };
-        // These references must outlive the lock guard, as in `bytes`.
-        let live: Vec<_> = {
-            let tracked = lock(&stats.tracked);
-            tracked.live.iter().filter_map(Weak::upgrade).collect()
-        };
+        let (live, _) = stats.connections();
         let connections = live.iter().map(|traffic| &traffic.connection);
         let theirs: Vec<_> = connections
             .filter(|connection| connection.side().is_server())
@@ -88,61 +79,36 @@ impl EndpointStats {
 
     /// Returns the peer's traffic if it is tracked individually.
     pub(super) fn peer(&self, node: NodeId) -> Option<PeerTraffic> {
-        let stats = lock(&self.peers).get(&node).cloned();
+        let stats = self.peers.lock().get(&node).cloned();
         stats.map(|stats| stats.read())
     }
 
     pub(super) fn total(&self) -> PeerTraffic {
-        let all: Vec<_> = lock(&self.peers).values().cloned().collect();
-        let all = all.iter().chain([&self.others]);
-        all.fold(PeerTraffic::default(), |sum, stats| {
-            let one = stats.read();
-            PeerTraffic {
-                bytes_sent: sum.bytes_sent + one.bytes_sent,
-                bytes_received: sum.bytes_received + one.bytes_received,
-                calls_made: sum.calls_made + one.calls_made,
-                calls_answered: sum.calls_answered + one.calls_answered,
-                datagrams_sent: sum.datagrams_sent + one.datagrams_sent,
-                datagrams_received: sum.datagrams_received + one.datagrams_received,
-            }
-        })
-    }
-
-    pub(super) fn refused(&self) {
-        add(&self.refused);
-    }
-
-    pub(super) fn streamed(&self) {
-        add(&self.streamed);
-    }
-
-    pub(super) fn dropped(&self) {
-        add(&self.dropped);
-    }
-
-    pub(super) fn oversize(&self) -> OversizeCounts {
-        OversizeCounts {
-            refused: read(&self.refused),
-            streamed: read(&self.streamed),
-            dropped: read(&self.dropped),
+        let all: Vec<_> = self.peers.lock().values().cloned().collect();
+        let mut total = PeerTraffic::default();
+        for stats in all.iter().chain([&self.others]) {
+            add(&mut total, &stats.read());
         }
+        total
     }
 }
 
 #[derive(Default)]
 pub(super) struct PeerStats {
-    calls_made: AtomicU64,
-    calls_answered: AtomicU64,
-    datagrams_sent: AtomicU64,
-    datagrams_received: AtomicU64,
-    tracked: Mutex<Connections>,
-    calls: OnceLock<Arc<PeerPermits>>,
+    tracked: LinkMutex<Tracked>,
+    /// The permits that limit the peer's concurrent calls, across all its connections.
+    pub(super) calls: OnceLock<LanePermits>,
 }
 
-/// The permits for one peer's concurrent calls, per lane.
-pub(super) struct PeerPermits([Arc<Semaphore>; 3]);
+/// The permits for concurrent calls, per lane. Clones share them.
+#[derive(Clone)]
+pub(super) struct LanePermits([Arc<Semaphore>; 3]);
 
-impl PeerPermits {
+impl LanePermits {
+    pub(super) fn new(max: usize) -> Self {
+        Self([(); 3].map(|()| Arc::new(Semaphore::new(max))))
+    }
+
     pub(super) fn on(&self, lane: Lane) -> &Arc<Semaphore> {
         let [raft, client, mesh] = &self.0;
         match lane {
@@ -154,27 +120,13 @@ impl PeerPermits {
 }
 
 #[derive(Default)]
-struct Connections {
+struct Tracked {
     live: Vec<Weak<ConnectionStats>>,
-    /// The bytes of closed connections.
-    ended: ByteCounts,
-    /// The highest total reported so far. Keeps the total monotonic while a closing connection is in neither `live` nor
-    /// `ended`.
-    read: ByteCounts,
-}
-
-/// Bytes sent and bytes received.
-#[derive(Debug, Clone, Copy, Default)]
-struct ByteCounts(u64, u64);
-
-impl ByteCounts {
-    fn plus(self, other: Self) -> Self {
-        Self(self.0 + other.0, self.1 + other.1)
-    }
-
-    fn max(self, other: Self) -> Self {
-        Self(self.0.max(other.0), self.1.max(other.1))
-    }
+    /// All calls and datagrams, and the bytes of closed connections.
+    counted: PeerTraffic,
+    /// The most bytes sent and received that were reported so far. Keeps the totals monotonic while a closing
+    /// connection is in neither `live` nor `counted`.
+    reported: (u64, u64),
 }
 
 impl PeerStats {
@@ -184,58 +136,28 @@ impl PeerStats {
             connection: connection.clone(),
             stats: Arc::clone(self),
         });
-        lock(&self.tracked).live.push(Arc::downgrade(&traffic));
+        self.tracked.lock().live.push(Arc::downgrade(&traffic));
         traffic
     }
 
-    /// Returns the permits that limit the peer to `max` concurrent calls per lane, across all its connections.
-    pub(super) fn calls(&self, max: usize) -> Arc<PeerPermits> {
-        let permits = || Arc::new(PeerPermits([(); 3].map(|()| Arc::new(Semaphore::new(max)))));
-        Arc::clone(self.calls.get_or_init(permits))
-    }
-
-    /// Adds the counts of an evicted peer.
-    fn take_over(&self, gone: &Self) {
-        for (own, theirs) in [
-            (&self.calls_made, &gone.calls_made),
-            (&self.calls_answered, &gone.calls_answered),
-            (&self.datagrams_sent, &gone.datagrams_sent),
-            (&self.datagrams_received, &gone.datagrams_received),
-        ] {
-            own.fetch_add(read(theirs), Ordering::Relaxed);
-        }
-        let bytes = gone.bytes();
-        let mut tracked = lock(&self.tracked);
-        tracked.ended = tracked.ended.plus(bytes);
-    }
-
-    fn bytes(&self) -> ByteCounts {
-        // These references must outlive the lock guard, because dropping the last one takes the lock.
-        let (live, ended): (Vec<_>, _) = {
-            let tracked = lock(&self.tracked);
-            let live = tracked.live.iter().filter_map(Weak::upgrade).collect();
-            (live, tracked.ended)
-        };
-        let sum = live
-            .iter()
-            .fold(ended, |sum, traffic: &Arc<ConnectionStats>| {
-                sum.plus(traffic.bytes())
-            });
-        let mut tracked = lock(&self.tracked);
-        tracked.read = tracked.read.max(sum);
-        tracked.read
+    /// Returns the open connections, and all traffic except their bytes. The references must outlive the lock guard,
+    /// because dropping the last one takes the lock.
+    fn connections(&self) -> (Vec<Arc<ConnectionStats>>, PeerTraffic) {
+        let tracked = self.tracked.lock();
+        let live = tracked.live.iter().filter_map(Weak::upgrade).collect();
+        (live, tracked.counted)
     }
 
     fn read(&self) -> PeerTraffic {
-        let ByteCounts(bytes_sent, bytes_received) = self.bytes();
-        PeerTraffic {
-            bytes_sent,
-            bytes_received,
-            calls_made: read(&self.calls_made),
-            calls_answered: read(&self.calls_answered),
-            datagrams_sent: read(&self.datagrams_sent),
-            datagrams_received: read(&self.datagrams_received),
+        let (live, mut sum) = self.connections();
+        for connection in &live {
+            add(&mut sum, &connection.bytes());
         }
+        let mut tracked = self.tracked.lock();
+        sum.bytes_sent = sum.bytes_sent.max(tracked.reported.0);
+        sum.bytes_received = sum.bytes_received.max(tracked.reported.1);
+        tracked.reported = (sum.bytes_sent, sum.bytes_received);
+        sum
     }
 }
 
@@ -245,47 +167,37 @@ pub(super) struct ConnectionStats {
 }
 
 impl ConnectionStats {
-    fn bytes(&self) -> ByteCounts {
+    fn bytes(&self) -> PeerTraffic {
         let stats = self.connection.stats();
-        ByteCounts(stats.udp_tx.bytes, stats.udp_rx.bytes)
+        PeerTraffic {
+            bytes_sent: stats.udp_tx.bytes,
+            bytes_received: stats.udp_rx.bytes,
+            ..PeerTraffic::default()
+        }
     }
 
-    pub(super) fn call_made(&self) {
-        add(&self.stats.calls_made);
-    }
-
-    pub(super) fn call_answered(&self) {
-        add(&self.stats.calls_answered);
-    }
-
-    pub(super) fn datagram_sent(&self) {
-        add(&self.stats.datagrams_sent);
-    }
-
-    pub(super) fn datagram_received(&self) {
-        add(&self.stats.datagrams_received);
+    /// Counts a call or a datagram.
+    pub(super) fn count(&self, count: fn(&mut PeerTraffic)) {
+        count(&mut self.stats.tracked.lock().counted);
     }
 }
 
 impl Drop for ConnectionStats {
     fn drop(&mut self) {
         let bytes = self.bytes();
-        let mut tracked = lock(&self.stats.tracked);
-        tracked.ended = tracked.ended.plus(bytes);
+        let mut tracked = self.stats.tracked.lock();
+        add(&mut tracked.counted, &bytes);
         tracked.live.retain(|traffic| traffic.strong_count() > 0);
     }
 }
 
-fn add(counter: &AtomicU64) {
-    counter.fetch_add(1, Ordering::Relaxed);
-}
-
-fn read(counter: &AtomicU64) -> u64 {
-    counter.load(Ordering::Relaxed)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn add(sum: &mut PeerTraffic, more: &PeerTraffic) {
+    sum.bytes_sent += more.bytes_sent;
+    sum.bytes_received += more.bytes_received;
+    sum.calls_made += more.calls_made;
+    sum.calls_answered += more.calls_answered;
+    sum.datagrams_sent += more.datagrams_sent;
+    sum.datagrams_received += more.datagrams_received;
 }
 
 #[cfg(test)]
@@ -298,13 +210,14 @@ mod tests {
         let peer_stats = EndpointStats::default();
         let max = PEERS_MAX as u64;
         let mut here: Vec<_> = (0..max).map(|node| peer_stats.of(NodeId(node))).collect();
-        here.iter().for_each(|stats| add(&stats.calls_made));
+        let call = |stats: &Arc<PeerStats>| stats.tracked.lock().counted.calls_made += 1;
+        here.iter().for_each(call);
         let (first, last) = (NodeId(0), NodeId(max));
-        add(&peer_stats.of(last).calls_made);
+        call(&peer_stats.of(last));
         assert_eq!(peer_stats.peer(last), None);
         assert_eq!(peer_stats.peer(first).unwrap().calls_made, 1);
         here.swap_remove(0);
-        add(&peer_stats.of(last).calls_made);
+        call(&peer_stats.of(last));
         assert_eq!(peer_stats.peer(last).unwrap().calls_made, 1);
         assert_eq!(peer_stats.peer(first), None);
         assert_eq!(peer_stats.total().calls_made, max + 2);

@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::Shared;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
+use riftmesh_base::NodeId;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{ClusterId, NodeId};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
@@ -25,6 +26,7 @@ use super::{REJECTED, dial_errors};
 use crate::address_book::{AddressBook, first};
 use crate::identity::{CertificateFacts, NodeName};
 use crate::link::{BoxFuture, CallError, Lane, Target};
+use crate::mutex::LinkMutex;
 use crate::relayed;
 
 /// A connection is dropped from the pool after being unused for this long.
@@ -74,9 +76,9 @@ pub(super) struct Dialled {
     pub(super) traffic: Arc<ConnectionStats>,
     /// The end of the handshake.
     since: Instant,
-    progress: Mutex<Progress>,
+    progress: LinkMutex<Progress>,
     /// The multiplexed stream for small calls, opened on first use.
-    calls: Mutex<Option<Arc<Calls>>>,
+    calls: LinkMutex<Option<Arc<Calls>>>,
     runtime: Handle,
 }
 
@@ -93,13 +95,13 @@ impl Dialled {
 
     /// Returns the multiplexed stream for small calls, opening it if needed.
     pub(super) async fn calls(&self) -> Result<Arc<Calls>, ConnectionError> {
-        let existing = lock(&self.calls).clone();
+        let existing = self.calls.lock().clone();
         if let Some(calls) = existing.filter(|calls| !calls.is_lost()) {
             return Ok(calls);
         }
         // If two callers race, both streams work and the later one is kept.
         let calls = Arc::new(Calls::open(&self.connection, &self.runtime).await?);
-        *lock(&self.calls) = Some(Arc::clone(&calls));
+        *self.calls.lock() = Some(Arc::clone(&calls));
         Ok(calls)
     }
 
@@ -110,20 +112,20 @@ impl Dialled {
     /// Returns true if no packet has arrived for `SILENCE_MAX`.
     fn is_silent(&self) -> bool {
         self.note_progress();
-        lock(&self.progress).at.elapsed() >= SILENCE_MAX
+        self.progress.lock().at.elapsed() >= SILENCE_MAX
     }
 
     /// Returns true if an earlier check saw new packets within `within`. Called before each use, to detect the first
     /// use after a long idle period.
     pub(super) fn is_fresh(&self, within: Duration) -> bool {
-        let noted = lock(&self.progress).at;
+        let noted = self.progress.lock().at;
         self.note_progress();
         noted.elapsed() < within
     }
 
     fn note_progress(&self) {
         let packets = self.packets();
-        let mut progress = lock(&self.progress);
+        let mut progress = self.progress.lock();
         if packets != progress.packets {
             let at = Instant::now();
             *progress = Progress { packets, at };
@@ -172,6 +174,11 @@ struct Entry {
 }
 
 impl Entry {
+    /// Returns the connection once the dial has succeeded.
+    fn dialled(&self) -> Option<&Arc<Dialled>> {
+        self.dial.peek()?.as_ref().ok()
+    }
+
     /// Returns true if the dial is in progress, or the connection is open and the peer's certificate has not expired.
     fn is_usable(&self) -> bool {
         match self.dial.peek() {
@@ -186,23 +193,23 @@ impl Entry {
 
 pub(super) struct Pool {
     endpoint: Endpoint,
-    cluster: ClusterId,
+
     checks: Arc<CertificateChecks>,
     address_book: Arc<AddressBook>,
     pub(super) ports: Arc<ClosedPorts>,
-    configs: Mutex<DialConfigs>,
+    configs: LinkMutex<DialConfigs>,
     dial_timeout: Duration,
     connections_max: usize,
     gossip_dials: Arc<DialLimiter>,
     /// The runtime for dials and connections, which may differ from the callers' runtimes.
     runtime: Handle,
-    entries: Mutex<HashMap<(SocketAddr, Class), Entry>>,
+    entries: LinkMutex<HashMap<(SocketAddr, Class), Entry>>,
 }
 
 impl Pool {
     pub(super) fn new(
         endpoint: Endpoint,
-        cluster: ClusterId,
+
         checks: Arc<CertificateChecks>,
         address_book: Arc<AddressBook>,
         ports: Arc<ClosedPorts>,
@@ -211,31 +218,29 @@ impl Pool {
     ) -> Self {
         Self {
             endpoint,
-            cluster,
             checks,
             address_book,
             ports,
-            configs: Mutex::new(configs),
+            configs: LinkMutex::new(configs),
             dial_timeout: settings.dial,
             connections_max: settings.connections_dialled_max,
             gossip_dials: Arc::new(DialLimiter::new(settings.gossip_dials_max)),
             runtime: Handle::current(),
-            entries: Mutex::new(HashMap::new()),
+            entries: LinkMutex::new(HashMap::new()),
         }
     }
 
     pub(super) fn replace_configs(&self, configs: DialConfigs) {
-        *lock(&self.configs) = configs;
+        *self.configs.lock() = configs;
     }
 
     /// Returns the lowest round-trip time among each peer's connections.
     pub(super) fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
         let mut shortest = BTreeMap::new();
-        for entry in lock(&self.entries)
-            .values()
-            .filter(|entry| entry.is_usable())
-        {
-            if let Some(Ok(dialled)) = entry.dial.peek() {
+        for entry in self.entries.lock().values() {
+            if entry.is_usable()
+                && let Some(dialled) = entry.dialled()
+            {
                 let rtt = dialled.connection.rtt();
                 let known = shortest.entry(dialled.node()).or_insert(rtt);
                 *known = rtt.min(*known);
@@ -246,9 +251,8 @@ impl Pool {
 
     /// Closes connections to peers that are revoked or whose authority is no longer trusted.
     pub(super) fn close_untrusted(&self) {
-        lock(&self.entries).retain(|_, entry| {
-            let dialled = entry.dial.peek().and_then(|result| result.as_ref().ok());
-            let unwelcome = dialled.filter(|dialled| {
+        self.entries.lock().retain(|_, entry| {
+            let unwelcome = entry.dialled().filter(|dialled| {
                 self.checks.is_revoked(dialled.node()) || !self.checks.is_trusted(&dialled.peer)
             });
             if let Some(dialled) = unwelcome {
@@ -267,9 +271,8 @@ impl Pool {
         class: Class,
     ) -> Result<Arc<Dialled>, CallError> {
         let addresses = self.address_book.to(target);
-        let known = addresses
-            .first()
-            .and_then(|at| self.established(*at, class));
+        let likeliest = addresses.first();
+        let known = likeliest.and_then(|at| self.established(*at, class));
         let is_target = |known: &Arc<Dialled>| target.node.is_none_or(|node| node == known.node());
         let dialled = match known.filter(is_target) {
             Some(known) => known,
@@ -282,12 +285,11 @@ impl Pool {
 
     /// Returns the connection to `address` if it is established and usable.
     fn established(&self, address: SocketAddr, class: Class) -> Option<Arc<Dialled>> {
-        let mut entries = lock(&self.entries);
-        let entry = entries
-            .get_mut(&(address, class))
-            .filter(|entry| entry.is_usable())?;
+        let mut entries = self.entries.lock();
+        let entry = entries.get_mut(&(address, class));
+        let entry = entry.filter(|entry| entry.is_usable())?;
         entry.used = Instant::now();
-        entry.dial.peek()?.as_ref().ok().cloned()
+        entry.dialled().cloned()
     }
 
     /// Returns a connection to the first of the target's `addresses` that answers.
@@ -335,7 +337,7 @@ impl Pool {
     }
 
     fn entry(&self, address: SocketAddr, class: Class) -> Dial {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let now = Instant::now();
         if let Some(entry) = entries.get_mut(&(address, class))
             && entry.is_usable()
@@ -346,10 +348,7 @@ impl Pool {
         entries
             .retain(|(_, class), entry| entry.is_usable() && now - entry.used < class.unused_max());
         if entries.len() >= self.connections_max
-            && let Some(oldest) = entries
-                .iter()
-                .min_by_key(|(_, entry)| entry.used)
-                .map(|(key, _)| *key)
+            && let Some((&oldest, _)) = entries.iter().min_by_key(|(_, entry)| entry.used)
         {
             entries.remove(&oldest);
         }
@@ -364,13 +363,13 @@ impl Pool {
 
     fn dial(&self, address: SocketAddr, class: Class) -> Dial {
         let endpoint = self.endpoint.clone();
-        let configs = lock(&self.configs).clone();
+        let configs = self.configs.lock().clone();
         let (config, limiter) = match class {
             Class::Gossip => (configs.gossip, Some(Arc::clone(&self.gossip_dials))),
             Class::Bulk => (configs.bulk, None),
             Class::Consensus | Class::General | Class::Relay => (configs.usual, None),
         };
-        let (cluster, dial_timeout) = (self.cluster, self.dial_timeout);
+        let dial_timeout = self.dial_timeout;
         let (checks, ports) = (Arc::clone(&self.checks), Arc::clone(&self.ports));
         let task = self.runtime.spawn(async move {
             let mut permit = match &limiter {
@@ -381,7 +380,7 @@ impl Pool {
                 None => None,
             };
             let begin = Instant::now();
-            let established = establish(&endpoint, config, address, cluster, &checks, permit.as_mut());
+            let established = establish(&endpoint, config, address, &checks, permit.as_mut());
             tokio::select! {
                 result = timeout(dial_timeout, established) => result.unwrap_or_else(|_| {
                     Err(DialFailure::Unreachable(format!("no answer within {dial_timeout:?}")))
@@ -405,14 +404,12 @@ impl Pool {
 
     /// Makes the next caller dial again. Calls under way keep the connection.
     fn evict(&self, class: Class, dialled: &Dialled) {
-        let address = dialled.address;
-        let mut entries = lock(&self.entries);
-        let is_current = entries.get(&(address, class)).is_some_and(|entry| {
-            let current = entry.dial.peek().and_then(|result| result.as_ref().ok());
-            current.is_some_and(|c| c.connection.stable_id() == dialled.connection.stable_id())
-        });
-        if is_current {
-            entries.remove(&(address, class));
+        let key = (dialled.address, class);
+        let mut entries = self.entries.lock();
+        if let Some(current) = entries.get(&key).and_then(Entry::dialled)
+            && current.connection.stable_id() == dialled.connection.stable_id()
+        {
+            entries.remove(&key);
         }
     }
 }
@@ -423,13 +420,13 @@ async fn establish(
     endpoint: &Endpoint,
     config: ClientConfig,
     address: SocketAddr,
-    cluster: ClusterId,
+
     checks: &CertificateChecks,
     permit: Option<&mut DialPermit<'_>>,
 ) -> Result<Arc<Dialled>, DialFailure> {
     can_dial(endpoint, address)?;
     let mut connecting = endpoint
-        .connect_with(config, address, &NodeName::any_of(cluster))
+        .connect_with(config, address, &NodeName::any_of(checks.cluster))
         .map_err(|error| DialFailure::Unreachable(error.to_string()))?;
     if let Some(permit) = permit {
         permit.first_response(connecting.handshake_data()).await;
@@ -441,28 +438,27 @@ async fn establish(
     let peer = checks
         .check(&connection)
         .map_err(|reason| DialFailure::Untrusted(reason.text))?;
-    let lost = |connection: &Connection, reason: String| match connection.close_reason() {
-        Some(error) => dial_errors::classify(&error),
-        None => DialFailure::Unreachable(reason),
-    };
-    match greet(&connection).await {
-        Ok(Outcome::Done) => Ok(Arc::new(Dialled {
+    match frame::ask(&connection, Kind::Hello, Bytes::new()).await {
+        Ok((Outcome::Done, _)) => Ok(Arc::new(Dialled {
             since: Instant::now(),
-            progress: Mutex::new(Progress {
+            progress: LinkMutex::new(Progress {
                 packets: connection.stats().udp_rx.datagrams,
                 at: Instant::now(),
             }),
-            calls: Mutex::default(),
+            calls: LinkMutex::default(),
             runtime: Handle::current(),
             traffic: checks.peer_stats.of(peer.name.node).open(&connection),
             connection,
             address,
             peer,
         })),
-        Ok(outcome) => Err(DialFailure::Unreachable(format!(
+        Ok((outcome, _)) => Err(DialFailure::Unreachable(format!(
             "the peer answered the greeting with {outcome:?}"
         ))),
-        Err(reason) => Err(lost(&connection, reason)),
+        Err(error) => Err(match connection.close_reason() {
+            Some(closed) => dial_errors::classify(&closed),
+            None => DialFailure::Unreachable(error.to_string()),
+        }),
     }
 }
 
@@ -479,23 +475,4 @@ fn can_dial(endpoint: &Endpoint, address: SocketAddr) -> Result<(), DialFailure>
         }
         Some(_) | None => Ok(()),
     }
-}
-
-async fn greet(connection: &Connection) -> Result<Outcome, String> {
-    let (mut send, mut recv) = connection.open_bi().await.map_err(|e| e.to_string())?;
-    frame::write_request(&mut send, Kind::Hello, bytes::Bytes::new())
-        .await
-        .map_err(|e| e.to_string())?;
-    let (outcome, _) = frame::read_reply(&mut recv)
-        .await
-        .map_err(|e| e.to_string())?;
-    Ok(outcome)
-}
-
-pub(super) fn lost(error: &ConnectionError) -> String {
-    format!("connection lost: {error}")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -16,12 +16,12 @@ use super::chunks::{self, ChunkReader, Message};
 use super::frame::{self, FrameError, Kind, Outcome};
 use super::join_endpoint::JoinEndpoint;
 use super::pace::Pace;
-use super::peer_stats::{ConnectionStats, PeerPermits};
+use super::peer_stats::{ConnectionStats, LanePermits};
 use super::relay::{FRAME_BYTES_MAX, RelayServer, TunnelEnd, canonical};
 use super::send_budget::SendBudget;
 use super::settings::QuicSettings;
 use super::transfer::{self, BlobRange};
-use super::{REJECTED, settings};
+use super::{QuicLink, REJECTED, settings};
 use crate::address_book::AddressBook;
 use crate::identity::CertificateFacts;
 use crate::link::{Handler, Lane, Peer, Refused};
@@ -51,7 +51,7 @@ struct Caller {
     /// Set once the connection has become a relay tunnel.
     tunnel: Arc<OnceCell<TunnelEnd>>,
     /// The peer's call permits, shared by all its connections.
-    open: Arc<PeerPermits>,
+    open: LanePermits,
 }
 
 impl Caller {
@@ -65,10 +65,10 @@ impl Caller {
         } else if let Some(tunnel) = self.tunnel.get() {
             tunnel.take(payload);
         } else if payload.len() <= DATAGRAM_BYTES_MAX {
-            self.traffic.datagram_received();
+            self.traffic.count(|n| n.datagrams_received += 1);
             handler.datagram(self.from, payload);
         } else {
-            self.checks.peer_stats.dropped();
+            self.checks.peer_stats.oversize.lock().dropped += 1;
             tracing::debug!(peer = %self.from.node, bytes = payload.len(), "datagram too long");
         }
     }
@@ -81,46 +81,30 @@ pub(super) struct Server {
     address_book: Arc<AddressBook>,
     relay_server: Arc<RelayServer>,
     handler: Arc<dyn Handler>,
-    raft: Arc<Semaphore>,
-    client: Arc<Semaphore>,
-    mesh: Arc<Semaphore>,
+    lanes: LanePermits,
     blobs: Arc<Semaphore>,
     upload_pace: Option<Pace>,
     send_budget: SendBudget,
     connections: Arc<Semaphore>,
-    connections_max: usize,
-    calls_per_peer_max: usize,
-    permit_timeout: Duration,
+    settings: QuicSettings,
 }
 
 impl Server {
-    pub(super) fn new(
-        checks: Arc<CertificateChecks>,
-        join_endpoint: Arc<JoinEndpoint>,
-        gossip: watch::Receiver<Arc<ServerConfig>>,
-        address_book: Arc<AddressBook>,
-        relay_server: Arc<RelayServer>,
-        handler: Arc<dyn Handler>,
-        settings: &QuicSettings,
-    ) -> Self {
-        let lane = || Arc::new(Semaphore::new(settings.calls_per_lane_max));
+    pub(super) fn new(link: &QuicLink, handler: Arc<dyn Handler>) -> Self {
+        let settings = link.settings.clone();
         Self {
-            checks,
-            join_endpoint,
-            gossip,
-            address_book,
-            relay_server,
+            checks: Arc::clone(&link.checks),
+            join_endpoint: Arc::clone(&link.join_endpoint),
+            gossip: link.gossip.subscribe(),
+            address_book: Arc::clone(&link.address_book),
+            relay_server: Arc::clone(&link.relay_server),
             handler,
-            raft: lane(),
-            client: lane(),
-            mesh: lane(),
+            lanes: LanePermits::new(settings.calls_per_lane_max),
             blobs: Arc::new(Semaphore::new(settings.blobs_served_max)),
             upload_pace: settings.upload_limit.map(Pace::new),
             send_budget: SendBudget::new(),
             connections: Arc::new(Semaphore::new(settings.connections_accepted_max)),
-            connections_max: settings.connections_accepted_max,
-            calls_per_peer_max: settings.calls_per_peer_max,
-            permit_timeout: settings.permit_timeout,
+            settings,
         }
     }
 
@@ -128,8 +112,9 @@ impl Server {
         while let Some(incoming) = endpoint.accept().await {
             // Under load, validate the source address with a Retry, so that spoofed packets cannot occupy slots. Always
             // do so for the join endpoint, which has few slots.
-            let is_crowded = self.connections.available_permits() <= self.connections_max / 2
-                || settings::JOINING.is_on(&incoming);
+            let half = self.settings.connections_accepted_max / 2;
+            let is_crowded =
+                self.connections.available_permits() <= half || settings::JOINING.is_on(&incoming);
             if is_crowded && !incoming.remote_address_validated() && incoming.may_retry() {
                 // Cannot fail, because `may_retry` is true.
                 incoming.retry().ok();
@@ -150,15 +135,13 @@ impl Server {
 
     async fn accept(self: &Arc<Self>, incoming: Incoming) {
         if settings::JOINING.is_on(&incoming) {
-            match self.handler.join_handler() {
-                Some(join_handler) => {
-                    self.join_endpoint
-                        .open(incoming, join_handler, &self.checks)
-                        .await
-                }
-                None => incoming.refuse(),
-            }
-            return;
+            let Some(handler) = self.handler.join_handler() else {
+                return incoming.refuse();
+            };
+            return self
+                .join_endpoint
+                .open(incoming, handler, &self.checks)
+                .await;
         }
         let address = canonical(incoming.remote_address());
         let handshake = async {
@@ -196,18 +179,18 @@ impl Server {
             address,
         };
         self.address_book.dialled_from(from.node, address);
-        let stats = self.checks.peer_stats.of(from.node);
+        let peer_stats = &self.checks.peer_stats;
+        let stats = peer_stats.of(from.node);
+        let permits = || LanePermits::new(self.settings.calls_per_peer_max);
         let caller = Caller {
             from,
             connection: connection.clone(),
             checks: Arc::clone(&self.checks),
             traffic: stats.open(connection),
             tunnel: Arc::default(),
-            open: stats.calls(self.calls_per_peer_max),
+            open: stats.calls.get_or_init(permits).clone(),
         };
-        self.checks
-            .peer_stats
-            .keep_latest(from.node, CONNECTIONS_PER_NODE_MAX);
+        peer_stats.keep_latest(from.node, CONNECTIONS_PER_NODE_MAX);
         let end = self.checks.invalidated(facts);
         tokio::pin!(end);
         loop {
@@ -249,24 +232,24 @@ impl Server {
         match kind {
             Kind::Hello => reply(send, Outcome::Done, Bytes::new()).await,
             Kind::Call(lane) => {
-                caller.traffic.call_answered();
+                caller.traffic.count(|n| n.calls_answered += 1);
                 self.call(&caller, lane, length, send, recv).await
             }
             Kind::Calls => self.calls(caller, send, recv).await,
             Kind::Blob => {
-                caller.traffic.call_answered();
+                caller.traffic.count(|n| n.calls_answered += 1);
                 self.blob(from, length, send, recv).await
             }
             Kind::Relay if relayed::route(from.address).is_some() => {
                 let reason = "a relay tunnel cannot itself be relayed";
-                reply(send, Outcome::Refused, reason.into()).await
+                refuse(send, reason).await
             }
             Kind::Relay => {
                 // A repeated request reuses the existing tunnel.
                 let connect = async || self.relay_server.connect(from.node, &caller.connection);
                 match caller.tunnel.get_or_try_init(connect).await {
                     Ok(_) => reply(send, Outcome::Done, Bytes::new()).await,
-                    Err(reason) => reply(send, Outcome::Refused, reason.into()).await,
+                    Err(reason) => refuse(send, reason).await,
                 }
             }
             Kind::Join => Err(FrameError::Lost(
@@ -282,7 +265,7 @@ impl Server {
         send: SendStream,
         recv: RecvStream,
     ) -> Result<(), FrameError> {
-        let (replies, queue) = mpsc::channel(self.calls_per_peer_max);
+        let (replies, queue) = mpsc::channel(self.settings.calls_per_peer_max);
         tokio::spawn(async move {
             if let Err(error) = chunks::write_all(send, queue).await {
                 tracing::debug!(%error, "replies dropped");
@@ -298,38 +281,30 @@ impl Server {
                 Kind::Call(lane) if request.is_last => lane,
                 _ => return Err(FrameError::Unknown(request.tag)),
             };
-            caller.traffic.call_answered();
+            caller.traffic.count(|n| n.calls_answered += 1);
             // Backpressure: stop reading while too many responses on this stream are pending or unwritten.
             let Ok(permit) = replies.clone().reserve_owned().await else {
                 return Ok(());
             };
-            let answer = Answer {
+            let mut answer = Answer {
                 permit: Some(permit),
                 number: request.number,
             };
-            let (server, from) = (Arc::clone(&self), caller.from);
-            let open = Arc::clone(&caller.open);
+            let (server, from, open) = (Arc::clone(&self), caller.from, caller.open.clone());
             tokio::spawn(async move {
-                let (done, own) = server.execute(from, &open, lane, request.body).await;
-                answer.give(done, own);
+                match server.admit(from, &open, lane).await {
+                    // The peer's permit is held until the response is written, which throttles a peer that does not
+                    // read.
+                    Ok((own, permit)) => {
+                        let (outcome, body) = server.handle(from, lane, request.body).await;
+                        drop(permit);
+                        answer.send(outcome, body, Some(own));
+                    }
+                    Err(reason) => answer.send(Outcome::Refused, reason, None),
+                }
             });
         }
         Ok(())
-    }
-
-    /// Handles a call and returns the response with the peer's permit. The permit is held until the response is
-    /// written, which throttles a peer that does not read.
-    async fn execute(
-        &self,
-        from: Peer,
-        open: &PeerPermits,
-        lane: Lane,
-        request: Bytes,
-    ) -> ((Outcome, Bytes), Option<OwnedSemaphorePermit>) {
-        match self.admit(from, open, lane).await {
-            Ok((own, _permit)) => (self.handle(from, lane, request).await, Some(own)),
-            Err(reason) => ((Outcome::Refused, reason), None),
-        }
     }
 
     /// Checks the caller's role and acquires the per-peer and per-lane permits. On failure, returns the refusal
@@ -337,7 +312,7 @@ impl Server {
     async fn admit(
         &self,
         from: Peer,
-        open: &PeerPermits,
+        open: &LanePermits,
         lane: Lane,
     ) -> Result<(OwnedSemaphorePermit, OwnedSemaphorePermit), Bytes> {
         if !lane.may_ask(from.role) {
@@ -345,7 +320,7 @@ impl Server {
         }
         let own = self.permit(open.on(lane)).await;
         let own = own.ok_or_else(|| self.overloaded(lane))?;
-        let permit = self.permit(self.permits(lane)).await;
+        let permit = self.permit(self.lanes.on(lane)).await;
         Ok((own, permit.ok_or_else(|| self.overloaded(lane))?))
     }
 
@@ -372,7 +347,7 @@ impl Server {
         let from = caller.from;
         let _permits = match self.admit(from, &caller.open, lane).await {
             Ok(permits) => permits,
-            Err(reason) => return reply(send, Outcome::Refused, reason).await,
+            Err(reason) => return refuse(send, reason).await,
         };
         let request = match with_peer_timeout(frame::read_body(&mut recv, length)).await {
             Err(FrameError::TooLarge(_)) => {
@@ -393,19 +368,14 @@ impl Server {
         mut recv: RecvStream,
     ) -> Result<(), FrameError> {
         let Some(_permit) = self.permit(&self.blobs).await else {
-            return reply(send, Outcome::Refused, self.overloaded("blob")).await;
+            return refuse(send, self.overloaded("blob")).await;
         };
         let body = with_peer_timeout(frame::read_body(&mut recv, length)).await?;
         let Some(range) = BlobRange::from_bytes(&body) else {
-            return reply(
-                send,
-                Outcome::Refused,
-                "malformed request for a blob".into(),
-            )
-            .await;
+            return refuse(send, "malformed request for a blob").await;
         };
         if let Err(refused) = self.handler.permit_blob(from, range.hash).await {
-            return reply(send, Outcome::Refused, refused.0.into()).await;
+            return refuse(send, refused.0).await;
         }
         let opened = match self.handler.blob(from, range.hash) {
             Some(path) => transfer::open_range(&path, range).await,
@@ -416,15 +386,7 @@ impl Server {
                 let (pace, budget) = (self.upload_pace.as_ref(), self.send_budget.transfer());
                 transfer::send_range(file, range, pace, budget, send).await
             }
-            Err(reason) => reply(send, Outcome::Refused, reason.into()).await,
-        }
-    }
-
-    fn permits(&self, lane: Lane) -> &Arc<Semaphore> {
-        match lane {
-            Lane::Raft => &self.raft,
-            Lane::Client | Lane::Inspect | Lane::Poll => &self.client,
-            Lane::Mesh => &self.mesh,
+            Err(reason) => refuse(send, reason).await,
         }
     }
 
@@ -433,16 +395,14 @@ impl Server {
         if let Ok(permit) = Arc::clone(permits).try_acquire_owned() {
             return Some(permit);
         }
-        let waiting = timeout(self.permit_timeout, Arc::clone(permits).acquire_owned());
+        let acquired = Arc::clone(permits).acquire_owned();
+        let waiting = timeout(self.settings.permit_timeout, acquired);
         Box::pin(waiting).await.ok()?.ok()
     }
 
     fn overloaded(&self, what: impl std::fmt::Display) -> Bytes {
-        format!(
-            "overloaded: no capacity on lane {what} within {:?}; try again later",
-            self.permit_timeout
-        )
-        .into()
+        let within = self.settings.permit_timeout;
+        format!("overloaded: no capacity on lane {what} within {within:?}; try again later").into()
     }
 }
 
@@ -452,13 +412,9 @@ struct Answer {
 }
 
 impl Answer {
-    fn give(mut self, (outcome, body): (Outcome, Bytes), own: Option<OwnedSemaphorePermit>) {
-        self.send(outcome, body, own);
-    }
-
     fn send(&mut self, outcome: Outcome, body: Bytes, own: Option<OwnedSemaphorePermit>) {
         if let Some(permit) = self.permit.take() {
-            let (tag, number) = (outcome.byte(), self.number);
+            let (tag, number) = (outcome as u8, self.number);
             permit.send(Message {
                 tag,
                 number,
@@ -477,17 +433,18 @@ impl Drop for Answer {
 }
 
 async fn reply(mut send: SendStream, outcome: Outcome, body: Bytes) -> Result<(), FrameError> {
-    with_peer_timeout(frame::write_reply(&mut send, outcome, body)).await
+    with_peer_timeout(frame::write(&mut send, outcome as u8, body)).await
+}
+
+async fn refuse(send: SendStream, reason: impl Into<Bytes>) -> Result<(), FrameError> {
+    reply(send, Outcome::Refused, reason.into()).await
 }
 
 async fn with_peer_timeout<T>(
     work: impl Future<Output = Result<T, FrameError>>,
 ) -> Result<T, FrameError> {
-    timeout(PEER_TIMEOUT, work).await.unwrap_or_else(|_| {
-        Err(FrameError::Lost(format!(
-            "the peer took over {PEER_TIMEOUT:?}"
-        )))
-    })
+    let slow = |_| FrameError::Lost(format!("the peer took over {PEER_TIMEOUT:?}"));
+    timeout(PEER_TIMEOUT, work).await.map_err(slow)?
 }
 
 /// Receives a datagram that was sent as a stream because it did not fit a packet.

@@ -1,7 +1,7 @@
 //! Endpoint settings, and the sockets and quinn configurations built from them.
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use rand::RngExt;
 use riftmesh_base::limits::{CALLS_PER_LANE_MAX, NODES_MAX};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::identity::{CredentialError, NodeCredential};
+use crate::identity::{CredentialError, NodeCredential, crypto};
 use crate::tls;
 
 /// Tuning of a QUIC endpoint. The defaults are meant for production; tests shorten some of them.
@@ -100,21 +100,11 @@ const ACK_WITHIN: Duration = Duration::from_millis(5);
 /// The requested socket buffer size. The operating system may grant less.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
-pub(super) const fn bytes_u32(bytes: usize) -> u32 {
-    assert!(bytes <= 1 << 24, "small enough for every window");
-    bytes as u32
-}
-
-struct Timeouts {
-    keep_alive: Option<Duration>,
-    idle: Duration,
-}
-
-fn transport(timeouts: &Timeouts) -> TransportConfig {
+fn transport(keep_alive: Option<Duration>, idle: Duration) -> TransportConfig {
     let mut config = TransportConfig::default();
     config
-        .keep_alive_interval(timeouts.keep_alive)
-        .max_idle_timeout(IdleTimeout::try_from(timeouts.idle).ok())
+        .keep_alive_interval(keep_alive)
+        .max_idle_timeout(IdleTimeout::try_from(idle).ok())
         .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(UNI_STREAMS_MAX))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
@@ -136,8 +126,8 @@ fn transport(timeouts: &Timeouts) -> TransportConfig {
 
 /// Disables MTU discovery, because gossip fits minimum-size packets. Discovery sends over 80 kB per connection, ten
 /// times as much as the handshake, and there is a connection to every member.
-fn gossip_transport(timeouts: &Timeouts) -> TransportConfig {
-    let mut config = transport(timeouts);
+fn gossip_transport(keep_alive: Option<Duration>, idle: Duration) -> TransportConfig {
+    let mut config = transport(keep_alive, idle);
     config
         .mtu_discovery_config(None)
         .send_window(GOSSIP_WINDOW_BYTES);
@@ -145,8 +135,8 @@ fn gossip_transport(timeouts: &Timeouts) -> TransportConfig {
 }
 
 /// Gives all downloads from one node the window of a single one. A disk that is slower than the link keeps it full.
-fn bulk_transport(timeouts: &Timeouts) -> TransportConfig {
-    let mut config = transport(timeouts);
+fn bulk_transport(keep_alive: Option<Duration>, idle: Duration) -> TransportConfig {
+    let mut config = transport(keep_alive, idle);
     config.receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES));
     config
 }
@@ -162,17 +152,13 @@ pub(super) fn server(
     credential: &NodeCredential,
     settings: &QuicSettings,
 ) -> Result<AcceptConfigs, CredentialError> {
-    let crypto = QuicServerConfig::try_from(tls::server(credential)?)
-        .map_err(|e| CredentialError::Crypto(e.to_string()))?;
-    let timeouts = Timeouts {
-        keep_alive: None,
-        idle: settings.gossip_idle.max(settings.idle),
-    };
-    let mut usual = ServerConfig::with_crypto(Arc::new(crypto));
+    let tls = QuicServerConfig::try_from(tls::server(credential)?).map_err(crypto)?;
+    let idle = settings.gossip_idle.max(settings.idle);
+    let mut usual = ServerConfig::with_crypto(Arc::new(tls));
     usual.max_incoming(settings.connections_accepted_max);
     let mut gossip = usual.clone();
-    usual.transport_config(Arc::new(transport(&timeouts)));
-    gossip.transport_config(Arc::new(gossip_transport(&timeouts)));
+    usual.transport_config(Arc::new(transport(None, idle)));
+    gossip.transport_config(Arc::new(gossip_transport(None, idle)));
     Ok(AcceptConfigs {
         usual,
         gossip: Arc::new(gossip),
@@ -190,20 +176,14 @@ pub(super) fn client(
     credential: &NodeCredential,
     settings: &QuicSettings,
 ) -> Result<DialConfigs, CredentialError> {
-    let crypto = QuicClientConfig::try_from(tls::client(credential)?)
-        .map_err(|e| CredentialError::Crypto(e.to_string()))?;
-    let mut usual = ClientConfig::new(Arc::new(crypto));
+    let tls = QuicClientConfig::try_from(tls::client(credential)?).map_err(crypto)?;
+    let mut usual = ClientConfig::new(Arc::new(tls));
     let (mut gossip, mut bulk) = (usual.clone(), usual.clone());
-    let timeouts = Timeouts {
-        keep_alive: Some(settings.keep_alive),
-        idle: settings.idle,
-    };
-    usual.transport_config(Arc::new(transport(&timeouts)));
-    bulk.transport_config(Arc::new(bulk_transport(&timeouts)));
-    gossip.transport_config(Arc::new(gossip_transport(&Timeouts {
-        keep_alive: Some(settings.gossip_keep_alive),
-        idle: settings.gossip_idle,
-    })));
+    let (keep_alive, idle) = (Some(settings.keep_alive), settings.idle);
+    usual.transport_config(Arc::new(transport(keep_alive, idle)));
+    bulk.transport_config(Arc::new(bulk_transport(keep_alive, idle)));
+    let (keep_alive, idle) = (Some(settings.gossip_keep_alive), settings.gossip_idle);
+    gossip.transport_config(Arc::new(gossip_transport(keep_alive, idle)));
     gossip.initial_dst_cid_provider(Arc::new(|| GOSSIP.id()));
     Ok(DialConfigs {
         usual,
@@ -221,7 +201,7 @@ pub(super) fn endpoint(credential: &NodeCredential) -> Result<EndpointConfig, Cr
     config.cid_generator(|| Box::new(RandomIds));
     config
         .max_udp_payload_size(PACKET_BYTES_MAX)
-        .map_err(|e| CredentialError::Crypto(e.to_string()))?;
+        .map_err(crypto)?;
     Ok(config)
 }
 
@@ -263,20 +243,22 @@ impl ConnectionIdGenerator for RandomIds {
     }
 }
 
+/// Returns the address to bind for a temporary socket that sends to `peer`.
+pub(super) fn any_local_address(peer: SocketAddr) -> SocketAddr {
+    match peer {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    }
+}
+
 /// Binds a socket with large buffers, because the default ones drop bursts while the process is busy.
 pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(
-        Domain::for_address(address),
-        Type::DGRAM,
-        Some(Protocol::UDP),
-    )?;
+    let domain = Domain::for_address(address);
+    let socket = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
     // Linux cuts a size down to its limit, but macOS refuses it.
     for bytes in (0..8).map(|halvings| SOCKET_BUFFER_BYTES >> halvings) {
-        if socket
-            .set_recv_buffer_size(bytes)
-            .and(socket.set_send_buffer_size(bytes))
-            .is_ok()
-        {
+        let receiving = socket.set_recv_buffer_size(bytes);
+        if receiving.and(socket.set_send_buffer_size(bytes)).is_ok() {
             break;
         }
     }

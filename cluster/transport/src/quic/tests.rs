@@ -410,7 +410,7 @@ async fn clients_without_a_certificate_cannot_call() {
             .await?;
         // The client's handshake completes before the server notices the missing certificate.
         let (mut send, mut recv) = connection.open_bi().await?;
-        frame::write_request(&mut send, Kind::Call(Lane::Client), "x".into())
+        frame::write(&mut send, Kind::Call(Lane::Client).byte(), "x".into())
             .await
             .ok();
         recv.read_to_end(100).await.ok();
@@ -513,10 +513,11 @@ async fn relays_enforce_their_rate_limit() {
     let tunnel = greedy.pool.get(to_relay, Class::Relay).await.unwrap();
     let mut flood = hidden.node().0.to_be_bytes().to_vec();
     flood.resize(1_000, 0);
+    let server = &pair.bob.relay_server;
     let limited = async {
-        let is_seen = |counts: RelayCounts| counts.over_budget >= 1_000 && counts.malformed > 0;
+        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         // Keep sending, because any datagram may be lost.
-        while !is_seen(pair.bob.relay_counts()) {
+        while count(&server.over_budget) < 1_000 || count(&server.malformed) == 0 {
             for packet in [flood.clone(), b"junk".to_vec()] {
                 let sent = tunnel.connection.send_datagram_wait(packet.into());
                 sent.await.unwrap();
@@ -526,7 +527,7 @@ async fn relays_enforce_their_rate_limit() {
     timeout(DEADLINE, limited)
         .await
         .expect("the flood is limited, and the junk counted");
-    assert_eq!(pair.bob.relay_counts().tunnels, 2);
+    assert_eq!(server.tunnels.lock().len(), 2);
     assert_eq!(
         ask(&pair.alice, to_hidden, Lane::Mesh, "hello")
             .await

@@ -113,14 +113,9 @@ impl QuicLink {
             fetch.check_size(length)?;
             let dialled = stream.dialled.clone();
             let receiving = self.receive(from, &mut stream, range.length_in(length), fetch, sink);
-            self.await_response(
-                from,
-                Class::Bulk,
-                Until::now(RANGE_MAX),
-                &dialled,
-                pin!(receiving),
-            )
-            .await?;
+            let until = Until::now(RANGE_MAX);
+            self.await_response(from, Class::Bulk, until, &dialled, pin!(receiving))
+                .await?;
             if sink.length() >= length {
                 return Ok(());
             }
@@ -137,7 +132,7 @@ impl QuicLink {
         let until = Until::now(deadline);
         let mut stream = self.open_stream(from, Class::Bulk, until).await?;
         let dialled = stream.dialled.clone();
-        dialled.traffic.call_made();
+        dialled.traffic.count(|n| n.calls_made += 1);
         let asking = stream.ask(from, Kind::Blob, range.to_bytes());
         let length = self
             .await_response(from, Class::Bulk, until, &dialled, pin!(asking))
@@ -161,18 +156,15 @@ impl QuicLink {
         loop {
             let Ok(read) = timeout(fetch.silence, stream.recv.read(&mut buffer)).await else {
                 self.pool.suspect(Class::Bulk, &stream.dialled);
-                return Err(CallError::Unknown(format!(
-                    "{from} sent no byte for {:?}",
-                    fetch.silence
-                )));
+                let reason = format!("{from} sent no byte for {:?}", fetch.silence);
+                return Err(CallError::Unknown(reason));
             };
             let read = match read.map_err(|error| CallError::Unknown(format!("{from}: {error}")))? {
                 Some(read) => read,
                 None if left == 0 => return Ok(()),
                 None => {
-                    return Err(CallError::Unknown(format!(
-                        "{from} left out {left} bytes of a blob"
-                    )));
+                    let reason = format!("{from} left out {left} bytes of a blob");
+                    return Err(CallError::Unknown(reason));
                 }
             };
             left = left
@@ -221,7 +213,7 @@ pub(super) async fn send_range(
     // Fails only on a stream that has ended; writing would report that.
     send.set_priority(BULK_PRIORITY).ok();
     let announced = Bytes::copy_from_slice(&length.to_be_bytes());
-    let announcing = frame::write_head(&mut send, Outcome::Done, announced);
+    let announcing = frame::write_open(&mut send, Outcome::Done as u8, announced);
     timeout(WRITE_TIMEOUT, announcing)
         .await
         .map_err(stalled)??;

@@ -6,9 +6,7 @@
 //! An ICMP error is pending on the socket until it is read, so it can fail an unrelated send or receive. Those
 //! operations are retried, and a separate task drains the error queue.
 
-use std::fmt;
 use std::io::{self, ErrorKind, IoSliceMut};
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,8 +14,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use quinn::UdpPoller;
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
-use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::task::AbortHandle;
@@ -35,9 +33,10 @@ const UNREACHABLE_RETRIES_MAX: usize = 8;
 /// does not work, because the socket always reports writable after an error.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 
+#[derive(Debug)]
 pub(super) struct Udp {
-    socket: Arc<UdpSocket>,
-    state: UdpSocketState,
+    pub(super) socket: Arc<UdpSocket>,
+    pub(super) state: UdpSocketState,
     ports: Arc<ClosedPorts>,
     is_full: AtomicBool,
     listening: AbortHandle,
@@ -110,29 +109,21 @@ async fn listen(socket: Arc<UdpSocket>, ports: Arc<ClosedPorts>) {
     }
 }
 
-impl fmt::Debug for Udp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Udp").field(&self.socket).finish()
-    }
-}
-
-impl AsyncUdpSocket for Udp {
-    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+/// The parts of quinn's `AsyncUdpSocket` that `RelaySocket` leaves to the real socket.
+impl Udp {
+    pub(super) fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Box::pin(WritePoller {
             socket: self,
             waiting: None,
         })
     }
 
-    fn try_send(&self, transmit: &Transmit) -> io::Result<()> {
-        let sent = self.send(transmit);
-        if sent.is_err() {
-            self.is_full.store(true, Ordering::Release);
-        }
-        sent
+    pub(super) fn try_send(&self, transmit: &Transmit) -> io::Result<()> {
+        self.send(transmit)
+            .inspect_err(|_| self.is_full.store(true, Ordering::Release))
     }
 
-    fn poll_recv(
+    pub(super) fn poll_recv(
         &self,
         cx: &mut Context,
         bufs: &mut [IoSliceMut<'_>],
@@ -149,33 +140,12 @@ impl AsyncUdpSocket for Udp {
             }
         }
     }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
-    }
-
-    fn may_fragment(&self) -> bool {
-        self.state.may_fragment()
-    }
-
-    fn max_transmit_segments(&self) -> usize {
-        self.state.max_gso_segments()
-    }
-
-    fn max_receive_segments(&self) -> usize {
-        self.state.gro_segments()
-    }
 }
 
+#[derive(Debug)]
 struct WritePoller {
     socket: Arc<Udp>,
     waiting: Option<Pin<Box<Sleep>>>,
-}
-
-impl fmt::Debug for WritePoller {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Room").field(&self.socket).finish()
-    }
 }
 
 impl UdpPoller for WritePoller {
@@ -234,12 +204,9 @@ mod errors {
             let mut packet = [0; 1];
             let mut packet = [IoSliceMut::new(&mut packet)];
             let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
-            let reported = recvmsg::<SockaddrStorage>(
-                socket.as_raw_fd(),
-                &mut packet,
-                Some(&mut control),
-                flags,
-            );
+            let socket = socket.as_raw_fd();
+            let reported =
+                recvmsg::<SockaddrStorage>(socket, &mut packet, Some(&mut control), flags);
             let Ok(reported) = reported else {
                 return refused;
             };
@@ -253,13 +220,8 @@ mod errors {
                 })
             });
             // The address is the destination of the original packet.
-            refused.extend(
-                reported
-                    .address
-                    .as_ref()
-                    .and_then(address)
-                    .filter(|_| is_refusal),
-            );
+            let destination = reported.address.as_ref().and_then(address);
+            refused.extend(destination.filter(|_| is_refusal));
         }
     }
 
@@ -272,7 +234,7 @@ mod errors {
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
-    use std::net::Ipv4Addr;
+    use std::net::{Ipv4Addr, SocketAddr};
     use std::time::Duration;
 
     use tokio::time::{Instant, timeout};
@@ -288,7 +250,7 @@ mod tests {
     }
 
     fn send(from: &Udp, to: SocketAddr) {
-        let destination = match from.local_addr().unwrap() {
+        let destination = match from.socket.local_addr().unwrap() {
             SocketAddr::V4(_) => to,
             SocketAddr::V6(_) => match to.ip() {
                 std::net::IpAddr::V4(ip) => (ip.to_ipv6_mapped(), to.port()).into(),
@@ -322,7 +284,7 @@ mod tests {
         for own in ["127.0.0.1:0", "[::]:0"] {
             let (one, ports) = open(own);
             let (other, _) = open("127.0.0.1:0");
-            let own_port = one.local_addr().unwrap().port();
+            let own_port = one.socket.local_addr().unwrap().port();
             let closed = {
                 let socket = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
                 socket.local_addr().unwrap()
@@ -330,14 +292,14 @@ mod tests {
             let begin = Instant::now();
             for _ in 0..20 {
                 send(&one, closed);
-                send(&one, other.local_addr().unwrap());
+                send(&one, other.socket.local_addr().unwrap());
                 assert_eq!(receive(&other).await, 6);
                 send(&other, (Ipv4Addr::LOCALHOST, own_port).into());
                 assert_eq!(receive(&one).await, 6);
             }
             let heard = timeout(DEADLINE, ports.reported(closed, begin)).await;
             heard.expect("the closed port was not detected");
-            let never = ports.reported(other.local_addr().unwrap(), begin);
+            let never = ports.reported(other.socket.local_addr().unwrap(), begin);
             assert!(timeout(Duration::from_millis(20), never).await.is_err());
         }
     }
@@ -373,7 +335,7 @@ mod tests {
                 }
             }
         });
-        let to = other.local_addr().unwrap();
+        let to = other.socket.local_addr().unwrap();
         for _ in 0..5_000 {
             send(&one, to);
             assert_eq!(receive(&other).await, 6);

@@ -13,13 +13,12 @@ mod tunnel;
 
 use std::net::SocketAddr;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use quinn::Connection;
 use riftmesh_base::NodeId;
 use tokio::time::{Duration, timeout};
 
-pub use self::server::RelayCounts;
 pub(super) use self::server::{RelayServer, TunnelEnd};
 pub(super) use self::socket::{RelaySocket, canonical};
 pub(super) use self::tunnel::Tunnels;
@@ -56,33 +55,25 @@ fn open(mut frame: Bytes) -> Option<(NodeId, Bytes)> {
     if frame.len() <= HEAD_BYTES || frame.len() > FRAME_BYTES_MAX {
         return None;
     }
-    let packet = frame.split_off(HEAD_BYTES);
-    let node = <[u8; HEAD_BYTES]>::try_from(&frame[..]).ok()?;
-    Some((NodeId(u64::from_be_bytes(node)), packet))
+    Some((NodeId(frame.get_u64()), frame))
 }
 
-/// Sends a message through a tunnel without blocking. Returns false if it was dropped.
-fn pass(tunnel: &Connection, frame: Bytes) -> bool {
-    if tunnel
-        .max_datagram_size()
-        .is_some_and(|max| frame.len() <= max)
-    {
-        return tunnel.send_datagram(frame).is_ok();
-    }
-    if frame.len() > HEAD_BYTES + PACKET_BYTES_GUARANTEED {
-        return false;
+/// Sends a message through a tunnel without blocking. Any failure counts as packet loss.
+fn pass(tunnel: &Connection, frame: Bytes) {
+    if tunnel.max_datagram_size() >= Some(frame.len()) {
+        tunnel.send_datagram(frame).ok();
+        return;
     }
     // Until MTU discovery has run on the tunnel, even a minimal Initial packet does not fit a datagram. The peer limits
     // the number of these streams.
-    let Some(Ok(mut stream)) = tunnel.open_uni().now_or_never() else {
-        return false;
-    };
-    tokio::spawn(timeout(STREAM_TIMEOUT, async move {
-        // A failure counts as packet loss.
-        stream.write_all(&frame).await.ok();
-        stream.finish().ok();
-    }));
-    true
+    if frame.len() <= HEAD_BYTES + PACKET_BYTES_GUARANTEED
+        && let Some(Ok(mut stream)) = tunnel.open_uni().now_or_never()
+    {
+        tokio::spawn(timeout(STREAM_TIMEOUT, async move {
+            stream.write_all(&frame).await.ok();
+            stream.finish().ok();
+        }));
+    }
 }
 
 #[cfg(test)]

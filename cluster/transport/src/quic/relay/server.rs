@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use quinn::Connection;
@@ -12,6 +12,8 @@ use tokio::time::{Duration, Instant};
 
 use super::{ARRIVALS_MAX, Arrival, canonical, frame, open, pass};
 use crate::address_book::AddressBook;
+use crate::mutex::LinkMutex;
+use crate::quic::QuicSettings;
 use crate::relayed;
 
 /// The number of caller tunnels allowed per attachment slot. Callers only talk to attached nodes, and keep their
@@ -26,15 +28,17 @@ pub(in crate::quic) struct RelayServer {
     pub(super) address_book: Arc<AddressBook>,
     attached_max: usize,
     bytes_per_second: u32,
-    tunnels: Mutex<HashMap<NodeId, Tunnel>>,
+    pub(in crate::quic) tunnels: LinkMutex<HashMap<NodeId, Tunnel>>,
     arrivals: mpsc::Sender<Arrival>,
     /// Queues this node's own packets for a separate task. Sending them directly could deadlock, because the sender
     /// holds a connection's lock and the tunnel may be that same connection.
     own: mpsc::Sender<(NodeId, Bytes)>,
-    counters: Counters,
+    /// The packets that were dropped because their sender exceeded its rate limit.
+    pub(in crate::quic) over_budget: AtomicU64,
+    pub(in crate::quic) malformed: AtomicU64,
 }
 
-struct Tunnel {
+pub(in crate::quic) struct Tunnel {
     connection: Connection,
     heartbeat: Option<Instant>,
 }
@@ -52,27 +56,27 @@ pub(in crate::quic) struct TunnelEnd {
     relay_server: Arc<RelayServer>,
     from: NodeId,
     tunnel: usize,
-    rate_limit: Mutex<RateLimit>,
+    rate_limit: LinkMutex<RateLimit>,
 }
 
 impl RelayServer {
     pub(in crate::quic) fn start(
         node: NodeId,
         address_book: Arc<AddressBook>,
-        attached_max: usize,
-        bytes_per_second: u32,
+        settings: &QuicSettings,
         arrivals: mpsc::Sender<Arrival>,
     ) -> Arc<Self> {
         let (own, waiting) = mpsc::channel(ARRIVALS_MAX);
         let relay_server = Arc::new(Self {
             node,
             address_book,
-            attached_max,
-            bytes_per_second,
-            tunnels: Mutex::default(),
+            attached_max: settings.relay_attached_max,
+            bytes_per_second: settings.relay_bytes_per_second,
+            tunnels: LinkMutex::default(),
             arrivals,
             own,
-            counters: Counters::default(),
+            over_budget: AtomicU64::new(0),
+            malformed: AtomicU64::new(0),
         });
         tokio::spawn(pass_on(Arc::downgrade(&relay_server), waiting));
         relay_server
@@ -89,11 +93,8 @@ impl RelayServer {
         if relayed::through(self.address_book.home(), from).is_none() {
             return Err("this node cannot relay: it has no IPv4 address");
         }
-        let mut tunnels = self.tunnels();
-        let held = tunnels
-            .values()
-            .filter(|tunnel| tunnel.is_attached())
-            .count();
+        let mut tunnels = self.tunnels.lock();
+        let held = tunnels.values().filter(|it| it.is_attached()).count();
         let callers = tunnels.len() - held;
         // It is not yet known whether the new tunnel will be attached, so reject it if either limit is reached.
         let is_full = held >= self.attached_max || callers >= CALLERS_PER_SLOT * self.attached_max;
@@ -110,42 +111,24 @@ impl RelayServer {
             relay_server: Arc::clone(self),
             from,
             tunnel: connection.stable_id(),
-            rate_limit: Mutex::new(RateLimit::new(self.bytes_per_second, Instant::now())),
+            rate_limit: LinkMutex::new(RateLimit::new(self.bytes_per_second, Instant::now())),
         })
     }
 
     /// Sends one of this node's own packets to a node that has a tunnel here.
     pub(super) fn send(&self, to: NodeId, packet: &[u8]) {
-        if self.own.try_send((to, frame(self.node, packet))).is_err() {
-            self.counters.undeliverable();
-        }
-    }
-
-    pub(in crate::quic) fn counts(&self) -> RelayCounts {
-        self.counters.read(self.tunnels().len())
+        // The packet is dropped if the queue is full.
+        self.own.try_send((to, frame(self.node, packet))).ok();
     }
 
     fn deliver(&self, to: NodeId, frame: Bytes) {
-        let bytes = frame.len();
-        let tunnel = self
-            .tunnels()
-            .get(&to)
-            .map(|tunnel| tunnel.connection.clone());
+        let tunnel = self.tunnels.lock().get(&to).map(|it| it.connection.clone());
         // Never use a tunnel that is itself relayed, because each packet would generate another.
-        let direct =
-            |tunnel: &Connection| relayed::route(canonical(tunnel.remote_address())).is_none();
-        if tunnel
-            .filter(direct)
-            .is_some_and(|tunnel| pass(&tunnel, frame))
+        if let Some(tunnel) = tunnel
+            && relayed::route(canonical(tunnel.remote_address())).is_none()
         {
-            self.counters.passed(bytes);
-        } else {
-            self.counters.undeliverable();
+            pass(&tunnel, frame);
         }
-    }
-
-    fn tunnels(&self) -> MutexGuard<'_, HashMap<NodeId, Tunnel>> {
-        self.tunnels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -159,46 +142,32 @@ async fn pass_on(relay_server: Weak<RelayServer>, mut waiting: mpsc::Receiver<(N
 
 impl TunnelEnd {
     pub(in crate::quic) fn heartbeat(&self) {
-        if let Some(tunnel) = self.relay_server.tunnels().get_mut(&self.from) {
+        if let Some(tunnel) = self.relay_server.tunnels.lock().get_mut(&self.from) {
             tunnel.heartbeat = Some(Instant::now());
         }
     }
 
     /// Relays a message from this tunnel. The sender's id is taken from the tunnel's certificate.
     pub(in crate::quic) fn take(&self, message: Bytes) {
-        let bytes = message.len();
+        let (server, bytes) = (&self.relay_server, message.len());
         let Some((to, packet)) = open(message) else {
-            return self.relay_server.counters.malformed();
+            server.malformed.fetch_add(1, Ordering::Relaxed);
+            return;
         };
-        let mut rate_limit = self
-            .rate_limit
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let granted = rate_limit.spend(bytes, Instant::now());
-        drop(rate_limit);
-        if !granted {
-            return self.relay_server.counters.over_budget();
-        }
-        if to != self.relay_server.node {
-            return self.relay_server.deliver(to, frame(self.from, &packet));
-        }
-        let Some(from) = relayed::through(self.relay_server.address_book.home(), self.from) else {
-            return self.relay_server.counters.undeliverable();
-        };
-        match self
-            .relay_server
-            .arrivals
-            .try_send(Arrival { from, packet })
-        {
-            Ok(()) => self.relay_server.counters.passed(bytes),
-            Err(_) => self.relay_server.counters.undeliverable(),
+        if !self.rate_limit.lock().spend(bytes, Instant::now()) {
+            server.over_budget.fetch_add(1, Ordering::Relaxed);
+        } else if to != server.node {
+            server.deliver(to, frame(self.from, &packet));
+        } else if let Some(from) = relayed::through(server.address_book.home(), self.from) {
+            // The packet is dropped if the queue is full.
+            server.arrivals.try_send(Arrival { from, packet }).ok();
         }
     }
 }
 
 impl Drop for TunnelEnd {
     fn drop(&mut self) {
-        let mut tunnels = self.relay_server.tunnels();
+        let mut tunnels = self.relay_server.tunnels.lock();
         let own = tunnels.get(&self.from);
         if own.is_some_and(|tunnel| tunnel.connection.stable_id() == self.tunnel) {
             tunnels.remove(&self.from);
@@ -206,69 +175,16 @@ impl Drop for TunnelEnd {
     }
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RelayCounts {
-    /// The number of nodes that currently have a tunnel to this relay.
-    pub tunnels: u64,
-    pub passed: u64,
-    pub bytes: u64,
-    /// Packets dropped because their sender exceeded its rate limit.
-    pub over_budget: u64,
-    /// Packets dropped because the recipient has no tunnel or they do not fit its tunnel.
-    pub undeliverable: u64,
-    pub malformed: u64,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Counters {
-    passed: AtomicU64,
-    bytes: AtomicU64,
-    over_budget: AtomicU64,
-    undeliverable: AtomicU64,
-    malformed: AtomicU64,
-}
-
-impl Counters {
-    pub(super) fn passed(&self, bytes: usize) {
-        self.passed.fetch_add(1, Ordering::Relaxed);
-        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-    }
-
-    pub(super) fn over_budget(&self) {
-        self.over_budget.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn undeliverable(&self) {
-        self.undeliverable.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn malformed(&self) {
-        self.malformed.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn read(&self, tunnels: usize) -> RelayCounts {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        RelayCounts {
-            tunnels: tunnels as u64,
-            passed: read(&self.passed),
-            bytes: read(&self.bytes),
-            over_budget: read(&self.over_budget),
-            undeliverable: read(&self.undeliverable),
-            malformed: read(&self.malformed),
-        }
-    }
-}
-
 /// A token bucket that limits a node's bytes per second, with a burst of one second's worth.
 #[derive(Debug)]
-pub(super) struct RateLimit {
+struct RateLimit {
     per_second: u32,
     left: f64,
     at: Instant,
 }
 
 impl RateLimit {
-    pub(super) fn new(per_second: u32, now: Instant) -> Self {
+    fn new(per_second: u32, now: Instant) -> Self {
         Self {
             per_second,
             left: f64::from(per_second),
@@ -277,7 +193,7 @@ impl RateLimit {
     }
 
     /// Takes `bytes` from the bucket. Returns false, taking nothing, if there are too few.
-    pub(super) fn spend(&mut self, bytes: usize, now: Instant) -> bool {
+    fn spend(&mut self, bytes: usize, now: Instant) -> bool {
         let rate = f64::from(self.per_second);
         self.left = (self.left + (now - self.at).as_secs_f64() * rate).min(rate);
         self.at = now;

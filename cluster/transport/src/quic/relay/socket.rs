@@ -7,8 +7,8 @@ use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -18,13 +18,15 @@ use tokio::sync::mpsc;
 
 use super::tunnel::Tunnels;
 use super::{ARRIVALS_MAX, Arrival};
+use crate::mutex::LinkMutex;
+use crate::quic::udp::Udp;
 use crate::relayed;
 
 pub(in crate::quic) struct RelaySocket {
-    udp: Arc<dyn AsyncUdpSocket>,
+    udp: Arc<Udp>,
     takes_ipv6: bool,
     tunnels: Arc<Tunnels>,
-    arrivals: Mutex<mpsc::Receiver<Arrival>>,
+    arrivals: LinkMutex<mpsc::Receiver<Arrival>>,
     sent: Arc<AtomicU64>,
 }
 
@@ -34,15 +36,15 @@ impl RelaySocket {
     }
 
     pub(in crate::quic) fn new(
-        udp: Arc<dyn AsyncUdpSocket>,
+        udp: Arc<Udp>,
         tunnels: Arc<Tunnels>,
         arrivals: mpsc::Receiver<Arrival>,
     ) -> Self {
         Self {
-            takes_ipv6: udp.local_addr().is_ok_and(|own| own.is_ipv6()),
+            takes_ipv6: udp.socket.local_addr().is_ok_and(|own| own.is_ipv6()),
             udp,
             tunnels,
-            arrivals: Mutex::new(arrivals),
+            arrivals: LinkMutex::new(arrivals),
             sent: Arc::default(),
         }
     }
@@ -55,7 +57,7 @@ impl RelaySocket {
     /// Fills `bufs` with packets received through tunnels and returns their number. Registers the waker if the queue
     /// runs empty.
     fn take(&self, cx: &mut Context, bufs: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> usize {
-        let mut arrivals = self.arrivals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut arrivals = self.arrivals.lock();
         let mut taken = 0;
         while let (Some(buf), Some(meta)) = (bufs.get_mut(taken), meta.get_mut(taken)) {
             let Poll::Ready(Some(Arrival { from, packet })) = arrivals.poll_recv(cx) else {
@@ -80,9 +82,7 @@ impl RelaySocket {
 
 impl fmt::Debug for RelaySocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RelaySocket")
-            .field("udp", &self.udp)
-            .finish_non_exhaustive()
+        self.udp.fmt(f)
     }
 }
 
@@ -93,19 +93,13 @@ impl AsyncUdpSocket for RelaySocket {
 
     fn try_send(&self, transmit: &Transmit) -> io::Result<()> {
         let Some(route) = relayed::route(transmit.destination) else {
-            self.udp.try_send(&Transmit {
-                destination: if self.takes_ipv6 {
-                    transmit.destination
-                } else {
-                    canonical(transmit.destination)
-                },
-                ecn: transmit.ecn,
-                contents: transmit.contents,
-                segment_size: transmit.segment_size,
-                src_ip: transmit.src_ip,
-            })?;
-            self.sent
-                .fetch_add(transmit.contents.len() as u64, Ordering::Relaxed);
+            let mut transmit = transmit.clone();
+            if !self.takes_ipv6 {
+                transmit.destination = canonical(transmit.destination);
+            }
+            self.udp.try_send(&transmit)?;
+            let bytes = transmit.contents.len() as u64;
+            self.sent.fetch_add(bytes, Ordering::Relaxed);
             return Ok(());
         };
         let whole = transmit.contents.len();
@@ -135,19 +129,19 @@ impl AsyncUdpSocket for RelaySocket {
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.udp.local_addr().map(mapped)
+        self.udp.socket.local_addr().map(mapped)
     }
 
     fn max_transmit_segments(&self) -> usize {
-        self.udp.max_transmit_segments()
+        self.udp.state.max_gso_segments()
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.udp.max_receive_segments()
+        self.udp.state.gro_segments()
     }
 
     fn may_fragment(&self) -> bool {
-        self.udp.may_fragment()
+        self.udp.state.may_fragment()
     }
 }
 

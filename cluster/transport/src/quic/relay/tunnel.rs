@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,10 +17,11 @@ use tokio::time::{Instant, timeout};
 
 use super::super::CLOSED;
 use super::super::exchange::check_outcome;
-use super::super::frame::{self as stream_frame, Kind, Outcome};
+use super::super::frame::{self as stream_frame, Kind};
 use super::super::pool::{Class, Dialled, Pool};
 use super::{Arrival, FRAME_BYTES_MAX, STREAM_TIMEOUT, frame, open, pass};
 use crate::link::{Attachment, CallError, Target};
+use crate::mutex::LinkMutex;
 use crate::relayed::{self, RelayRoute};
 
 /// Maximum open tunnels. A packet that would need another one is dropped.
@@ -40,7 +41,7 @@ pub(in crate::quic) struct Tunnels {
     pool: OnceLock<Weak<Pool>>,
     relay_server: Arc<super::RelayServer>,
     arrivals: mpsc::Sender<Arrival>,
-    tunnels: Mutex<HashMap<SocketAddr, Tunnel>>,
+    tunnels: LinkMutex<HashMap<SocketAddr, Tunnel>>,
     runtime: Handle,
 }
 
@@ -54,7 +55,7 @@ struct Tunnel {
 }
 
 /// The relay address used for each relayed node. Its responses must appear to come from that same address.
-type RelayAddresses = Arc<Mutex<HashMap<NodeId, SocketAddr>>>;
+type RelayAddresses = Arc<LinkMutex<HashMap<NodeId, SocketAddr>>>;
 
 #[derive(Debug, Clone)]
 enum TunnelState {
@@ -72,7 +73,7 @@ impl Tunnels {
             pool: OnceLock::new(),
             relay_server,
             arrivals,
-            tunnels: Mutex::default(),
+            tunnels: LinkMutex::default(),
             runtime: Handle::current(),
         }
     }
@@ -90,7 +91,7 @@ impl Tunnels {
             return self.relay_server.send(route.node, &packet);
         }
         if let Some(tunnel) = self.tunnel(relay) {
-            lock(&tunnel.relay_addresses).insert(route.node, relay);
+            tunnel.relay_addresses.lock().insert(route.node, relay);
             // The packet is dropped if the queue is full.
             tunnel.packets.try_send((route.node, packet)).ok();
         }
@@ -103,10 +104,7 @@ impl Tunnels {
         within: Duration,
     ) -> Result<Attachment, CallError> {
         let to = Target::any_node_at(relay);
-        let unreachable = |reason: &str| CallError::Unreachable {
-            target: to,
-            reason: reason.to_owned(),
-        };
+        let unreachable = |reason: &str| CallError::unreachable(to, reason);
         if !relay.ip().to_canonical().is_ipv4() {
             return Err(unreachable("a relay must have an IPv4 address"));
         }
@@ -121,32 +119,30 @@ impl Tunnels {
             Ok(settled) => settled.map(|state| state.clone()),
             Err(_) => return Err(unreachable(&format!("no relay tunnel within {within:?}"))),
         };
-        match settled {
-            Ok(TunnelState::Open {
-                relay: node,
-                round_trip,
-            }) => Ok(Attachment::new(
-                Target {
-                    node: Some(node),
-                    address: relay,
-                },
-                round_trip,
-                async move {
-                    let _held = held;
-                    let closed = |state: &TunnelState| matches!(state, TunnelState::Closed(_));
-                    // An error means that the task has ended, so the tunnel is closed too.
-                    state.wait_for(closed).await.ok();
-                },
-            )),
-            Ok(TunnelState::Closed(error)) => Err(error),
-            Ok(TunnelState::Opening) | Err(_) => Err(unreachable("this node's link is closed")),
-        }
+        let (node, round_trip) = match settled {
+            Ok(TunnelState::Open { relay, round_trip }) => (Some(relay), round_trip),
+            Ok(TunnelState::Closed(error)) => return Err(error),
+            Ok(TunnelState::Opening) | Err(_) => {
+                return Err(unreachable("this node's link is closed"));
+            }
+        };
+        let lost = Box::pin(async move {
+            let _held = held;
+            let closed = |state: &TunnelState| matches!(state, TunnelState::Closed(_));
+            // An error means that the task has ended, so the tunnel is closed too.
+            state.wait_for(closed).await.ok();
+        });
+        Ok(Attachment {
+            relay: Target { node, ..to },
+            round_trip,
+            lost,
+        })
     }
 
     /// Returns the tunnel to `relay`, opening it if needed. Reuses a tunnel to another address of the same node,
     /// because a relay accepts only one tunnel per node.
     fn tunnel(self: &Arc<Self>, relay: SocketAddr) -> Option<Tunnel> {
-        let mut tunnels = lock(&self.tunnels);
+        let mut tunnels = self.tunnels.lock();
         if let Some(tunnel) = tunnels.get(&relay) {
             return Some(tunnel.clone());
         }
@@ -203,35 +199,27 @@ impl Task {
                 });
                 let reason = self.work(&connection, waiting).await;
                 connection.close(CLOSED, reason.as_bytes());
-                self.unreachable(reason)
+                CallError::unreachable(self.to, reason)
             }
             Err(error) => error,
         };
         tracing::debug!(relay = %self.to, %ended, "a relay tunnel closed");
         // Remove the entry before reporting, so that a retry opens a new tunnel.
-        lock(&self.tunnels.tunnels).remove(&self.to.address);
+        self.tunnels.tunnels.lock().remove(&self.to.address);
         self.report.send_replace(TunnelState::Closed(ended));
     }
 
     async fn open_tunnel(&self) -> Result<(Connection, NodeId), CallError> {
         let to = self.to;
         let pool = self.tunnels.pool.get().and_then(Weak::upgrade);
-        let pool = pool.ok_or_else(|| self.unreachable("this node's link is closed"))?;
+        let pool = pool.ok_or_else(|| CallError::unreachable(to, "this node's link is closed"))?;
         let dialled = self.dial(&pool).await?;
-        let lost = |reason: String| CallError::Unreachable { target: to, reason };
-        let asked = async {
-            let opened = dialled.connection.open_bi().await;
-            let (mut send, mut recv) = opened.map_err(|error| lost(error.to_string()))?;
-            stream_frame::write_request(&mut send, Kind::Relay, Bytes::new())
-                .await
-                .map_err(|error| lost(error.to_string()))?;
-            let (outcome, body): (Outcome, Bytes) = stream_frame::read_reply(&mut recv)
-                .await
-                .map_err(|error| lost(error.to_string()))?;
-            check_outcome(to, outcome, body).map(drop)
-        };
-        let answered = timeout(STREAM_TIMEOUT, asked).await;
-        answered.unwrap_or_else(|_| Err(self.unreachable("it does not answer as a relay")))?;
+        let asked = stream_frame::ask(&dialled.connection, Kind::Relay, Bytes::new());
+        let (outcome, body) = timeout(STREAM_TIMEOUT, asked)
+            .await
+            .map_err(|_| CallError::unreachable(to, "it does not answer as a relay"))?
+            .map_err(|error| CallError::unreachable(to, error))?;
+        check_outcome(to, outcome, body)?;
         Ok((dialled.connection.clone(), dialled.node()))
     }
 
@@ -294,13 +282,6 @@ impl Task {
             }
         }
     }
-
-    fn unreachable(&self, reason: &str) -> CallError {
-        CallError::Unreachable {
-            target: self.to,
-            reason: reason.to_owned(),
-        }
-    }
 }
 
 /// Delivers the packets from a tunnel to the endpoint's socket.
@@ -316,7 +297,7 @@ impl Inlet {
         let Some((from, packet)) = open(message) else {
             return;
         };
-        let relay = lock(&self.relay_addresses).get(&from).copied();
+        let relay = self.relay_addresses.lock().get(&from).copied();
         if let Some(from) = relayed::through(relay.unwrap_or(self.relay), from) {
             // The packet is dropped if the queue is full.
             self.arrivals.try_send(Arrival { from, packet }).ok();
@@ -330,8 +311,4 @@ impl Inlet {
             self.deliver(message.into());
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

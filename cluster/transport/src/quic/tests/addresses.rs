@@ -62,5 +62,5 @@ async fn one_tunnel_serves_all_addresses_of_a_relay() {
             }
         }
     }
-    assert_eq!(relay.relay_counts().tunnels, 3);
+    assert_eq!(relay.relay_server.tunnels.lock().len(), 3);
 }

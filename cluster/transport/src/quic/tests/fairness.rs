@@ -3,11 +3,8 @@
 use super::*;
 
 async fn request_tunnel(dialled: &Dialled) -> Outcome {
-    let (mut send, mut recv) = dialled.connection.open_bi().await.unwrap();
-    frame::write_request(&mut send, Kind::Relay, Bytes::new())
-        .await
-        .unwrap();
-    let answer = timeout(DEADLINE, frame::read_reply(&mut recv)).await;
+    let asked = frame::ask(&dialled.connection, Kind::Relay, Bytes::new());
+    let answer = timeout(DEADLINE, asked).await;
     answer.expect("the relay did not respond").unwrap().0
 }
 
@@ -19,7 +16,7 @@ async fn tunnel_request_is_idempotent() {
     let target = Target::any_node_at(relay);
     let tunnel = pair.alice.pool.get(target, Class::Relay).await.unwrap();
     assert_eq!(request_tunnel(&tunnel).await, Outcome::Done);
-    assert_eq!(pair.bob.relay_counts().tunnels, 1);
+    assert_eq!(pair.bob.relay_server.tunnels.lock().len(), 1);
 }
 
 /// A relay refuses a tunnel that runs through itself, which would deadlock it.
@@ -118,7 +115,9 @@ async fn unread_responses_hold_their_permits() {
     pair.handler.permits.add_permits(100);
     let connection = pair.dialled().await.connection.clone();
     let (mut send, unread) = connection.open_bi().await.unwrap();
-    frame::write_opening(&mut send, Kind::Calls).await.unwrap();
+    frame::write_open(&mut send, Kind::Calls.byte(), Bytes::new())
+        .await
+        .unwrap();
     // The responses add up to three times the stream's receive window.
     let (queue, requests) = mpsc::channel(300);
     for number in 0..300 {

@@ -20,9 +20,7 @@ impl Handler for Voter {
     fn call(&self, _: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         Box::pin(async move { Ok(request) })
     }
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<std::path::PathBuf> {
-        None
-    }
+
     fn join_handler(&self) -> Option<&dyn JoinHandler> {
         self.authority.is_some().then_some(self)
     }
