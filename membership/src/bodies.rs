@@ -37,8 +37,8 @@ impl Bodies {
         self.nodes.get(&node)
     }
 
-    pub(crate) fn keep(&mut self, node: NodeId, body: KnownBody) {
-        self.nodes.insert(node, body);
+    pub(crate) fn keep(&mut self, node: NodeId, hash: BlobHash, bytes: Bytes, since: Millis) {
+        self.nodes.insert(node, KnownBody { hash, bytes, since });
         self.learned.insert(node);
     }
 

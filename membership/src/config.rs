@@ -28,8 +28,6 @@ pub struct MembershipSettings {
     /// The suspicion timeout once two members have found the suspect's port closed. Together with the preceding ack
     /// timeout, it gives the suspect 2 s.
     pub evidence_patience: Millis,
-    /// If true, an unhealthy node lengthens its timeouts (Lifeguard). Disable this only to measure its effect.
-    pub local_health: bool,
     /// True if this node cannot accept incoming connections. It then picks a member as its relay.
     pub dial_out: bool,
 }
@@ -43,7 +41,6 @@ impl Default for MembershipSettings {
             repair_every: Millis::from_secs(30),
             seek_every: Millis::from_secs(1),
             evidence_patience: Millis(1_700),
-            local_health: true,
             dial_out: false,
         }
     }
@@ -63,11 +60,6 @@ const REMEMBER_GONE: Millis = Millis::from_secs(24 * 3_600);
 const PACKET_BYTES: NonZeroUsize = NonZeroUsize::new(DATAGRAM_BYTES_MAX).unwrap();
 
 impl MembershipSettings {
-    /// Returns the suspicion timeout: the time that a suspect has to refute.
-    pub fn suspicion(&self) -> Millis {
-        self.pause_tolerance
-    }
-
     pub(crate) fn protocol(&self, suspicion: Millis) -> Config {
         Config {
             probe_period: self.probe_every.duration(),

@@ -179,10 +179,8 @@ impl Membership {
 
     pub async fn update_seeds(&self, addresses: Vec<SocketAddr>) {
         // The send fails only after leaving, when seeds are no longer needed.
-        self.inputs
-            .send(Command::Input(Input::Seeds(addresses)))
-            .await
-            .ok();
+        let seeds = Command::Input(Input::Seeds(addresses));
+        self.inputs.send(seeds).await.ok();
     }
 
     /// Replaces this node's metadata body. Other members fetch it within seconds. An unchanged body causes no traffic,
@@ -190,10 +188,8 @@ impl Membership {
     pub async fn publish(&self, body: Bytes) -> Result<(), MetadataError> {
         within("body", body.len(), BODY_BYTES_MAX)?;
         // The send fails only after leaving, when the update no longer matters.
-        self.inputs
-            .send(Command::Input(Input::Publish(body)))
-            .await
-            .ok();
+        let publish = Command::Input(Input::Publish(body));
+        self.inputs.send(publish).await.ok();
         Ok(())
     }
 
@@ -265,7 +261,7 @@ impl Driver {
         mut commands: mpsc::Receiver<Command>,
         mut results: mpsc::Receiver<Input>,
     ) {
-        let effects = self.agent.start(self.now());
+        let effects = self.agent.start(self.clock.now());
         self.perform(effects);
         let mut in_a_row = 0;
         loop {
@@ -277,7 +273,7 @@ impl Driver {
                 self.publish_view();
             }
             let publish_view = self.view_changed.then_some(self.next_publish);
-            let due = self.timers.peek().map(|Reverse((due, _))| *due);
+            let due = self.next_timer();
             // Prefer messages to timers, so that acks queued during a stall are handled before their timeouts.
             tokio::select! {
                 biased;
@@ -319,16 +315,9 @@ impl Driver {
             self.step(result);
         }
         let now = Instant::now();
-        let is_due = |due: Option<&Reverse<(Instant, TimerId)>>| {
-            due.is_some_and(|Reverse((due, _))| *due <= now)
-        };
-        while is_due(self.timers.peek()) {
+        while self.next_timer().is_some_and(|due| due <= now) {
             self.timer();
         }
-    }
-
-    fn now(&self) -> Millis {
-        self.clock.now()
     }
 
     fn command(&mut self, command: Command) {
@@ -349,6 +338,10 @@ impl Driver {
         }
     }
 
+    fn next_timer(&self) -> Option<Instant> {
+        self.timers.peek().map(|Reverse((due, _))| *due)
+    }
+
     fn timer(&mut self) {
         if let Some(Reverse((_, timer))) = self.timers.pop() {
             self.step(Input::Timer(timer));
@@ -356,7 +349,7 @@ impl Driver {
     }
 
     fn step(&mut self, input: Input) {
-        let effects = self.agent.step(self.now(), input);
+        let effects = self.agent.step(self.clock.now(), input);
         if let Some(address) = self.agent.take_twin_address() {
             self.ask_twin(address);
         }
@@ -411,7 +404,7 @@ impl Driver {
 
     fn publish_view(&mut self) {
         let begin = Instant::now();
-        let view = Arc::new(self.agent.view(self.now()));
+        let view = Arc::new(self.agent.view(self.clock.now()));
         self.publish.send_replace(view);
         let pause = (PUBLISH_PAUSE_FACTOR * begin.elapsed()).min(PUBLISH_PAUSE_MAX);
         (self.view_changed, self.next_publish) = (false, Instant::now() + pause);
@@ -490,21 +483,16 @@ impl Driver {
                 answer.map_err(refused).ok()
             });
             let say = async |relay| drop(results.send(Input::Relayed { relay }).await);
-            match found.min_by_key(Attachment::round_trip) {
-                Some(attachment) => {
-                    let relay = attachment.relay();
-                    let round_trip = attachment.round_trip();
-                    tracing::info!(%relay, ?round_trip, "reached through a relay from now on");
-                    say(Some(relay.address)).await;
-                    attachment.lost().await;
-                    tracing::warn!(%relay, "the relay is lost");
-                    say(None).await;
-                }
-                None => {
-                    tracing::warn!("no relay answers: this node is unreachable");
-                    say(None).await;
-                }
+            if let Some(attachment) = found.min_by_key(Attachment::round_trip) {
+                let (relay, round_trip) = (attachment.relay(), attachment.round_trip());
+                tracing::info!(%relay, ?round_trip, "reached through a relay from now on");
+                say(Some(relay.address)).await;
+                attachment.lost().await;
+                tracing::warn!(%relay, "the relay is lost");
+            } else {
+                tracing::warn!("no relay answers: this node is unreachable");
             }
+            say(None).await;
         });
     }
 

@@ -60,14 +60,9 @@ pub enum Input {
 }
 
 impl Input {
-    /// Returns true if the input came from a member other than `own`. A node can receive its own datagrams, because
-    /// foca periodically contacts down members, including this node's earlier generations.
-    pub(crate) fn is_from_another(&self, own: NodeId) -> bool {
-        matches!(self, Self::Exchanged { .. }) || self.dialled_by(own).is_some()
-    }
-
     /// Returns the sender of an incoming datagram or request, unless it is `own`. Responses do not count, because they
-    /// do not show that this node can be dialled.
+    /// do not show that this node can be dialled. A node can receive its own datagrams, because foca periodically
+    /// contacts down members, including this node's earlier generations.
     pub(crate) fn dialled_by(&self, own: NodeId) -> Option<NodeId> {
         match self {
             Self::Datagram { from, .. } | Self::Request { from, .. } => {

@@ -1,7 +1,7 @@
 //! SWIM membership: a pure agent built on foca, its async driver, the view of the mesh, and node metadata.
 //!
-//! The results of this crate ([`MembershipView`], [`Suspicion`]) are only timestamped hints. Entries in the replicated
-//! log decide which nodes belong to the cluster and which lose their jobs.
+//! A [`MembershipView`] is only a timestamped hint. Entries in the replicated log decide which nodes belong to the
+//! cluster and which lose their jobs.
 
 pub mod agent;
 pub mod bodies;
@@ -20,7 +20,7 @@ mod track;
 pub mod twin;
 pub mod view;
 
-pub use agent::{Agent, KnownMembers};
+pub use agent::Agent;
 pub use bodies::{BODY_BYTES_MAX, KnownBody};
 pub use config::{MembershipSettings, PAUSE_TOLERANCES};
 pub use driver::{Membership, StartError};
@@ -30,4 +30,4 @@ pub use message::goodbye;
 pub use metadata::{ADVERTISED_MAX, AdvertisedRole, MetadataError, NodeMetadata, can_advertise};
 pub use peers::{PeerFile, Seeds};
 pub use twin::{Twin, twin_at};
-pub use view::{MembershipView, NodeState, NodeView, Suspicion};
+pub use view::{MembershipView, NodeState, NodeView};

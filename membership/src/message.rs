@@ -78,15 +78,9 @@ pub(crate) fn digest(
 ) -> BlobHash {
     let mut lines: Vec<_> = members
         .map(|(identity, state)| {
-            let announcement = announced.get(&identity.node);
-            let age = announcement.map(|a| (a.generation, a.version));
-            (
-                identity.node,
-                identity.generation,
-                identity.address,
-                state,
-                age,
-            )
+            let node = identity.node;
+            let age = announced.get(&node).map(|announcement| announcement.age());
+            (node, identity.generation, identity.address, state, age)
         })
         .collect();
     lines.sort_unstable();

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use foca::{BroadcastHandler, Invalidates};
 use riftmesh_base::limits::{MESSAGE_BYTES_MAX, NODE_NAME_BYTES_MAX};
 use riftmesh_base::{BlobHash, DecodeError, NodeId, decode, encode};
+use riftmesh_transport::mutex::LinkMutex;
 use riftmesh_transport::relayed;
 use serde::{Deserialize, Serialize};
 
@@ -82,17 +83,12 @@ impl NodeMetadata {
 pub fn can_advertise(address: SocketAddr) -> Result<(), MetadataError> {
     let ip = address.ip().to_canonical();
     let is_of_one = !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST;
-    if is_of_one && address.port() != 0 && relayed::route(address).is_none() {
-        return Ok(());
-    }
-    Err(MetadataError::Unreachable(address))
+    let is_dialled = is_of_one && address.port() != 0 && relayed::route(address).is_none();
+    is_dialled.ok_or(MetadataError::Unreachable(address))
 }
 
 pub(crate) fn within(field: &'static str, bytes: usize, max: usize) -> Result<(), MetadataError> {
-    if bytes > max {
-        return Err(MetadataError::TooLong { field, bytes, max });
-    }
-    Ok(())
+    (bytes <= max).ok_or(MetadataError::TooLong { field, bytes, max })
 }
 
 /// One version of a node's metadata, as sent by gossip.
@@ -107,7 +103,6 @@ pub(crate) struct Announcement {
     /// The address of the node's relay, for a dial-out node.
     pub(crate) relay: Option<SocketAddr>,
     /// Shared with the published views.
-    #[serde(with = "shared")]
     pub(crate) metadata: Arc<NodeMetadata>,
     /// The hash of the node's metadata body, if it has one.
     pub(crate) body: Option<BlobHash>,
@@ -116,25 +111,6 @@ pub(crate) struct Announcement {
 impl Announcement {
     pub(crate) fn age(&self) -> (u64, u32) {
         (self.generation, self.version)
-    }
-}
-
-/// Serialises an `Arc<T>` as a plain `T`.
-mod shared {
-    use super::{Arc, Deserialize, Serialize};
-    use serde::{Deserializer, Serializer};
-
-    pub(super) fn serialize<T: Serialize, S: Serializer>(
-        value: &Arc<T>,
-        to: S,
-    ) -> Result<S::Ok, S::Error> {
-        value.as_ref().serialize(to)
-    }
-
-    pub(super) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
-        from: D,
-    ) -> Result<Arc<T>, D::Error> {
-        T::deserialize(from).map(Arc::new)
     }
 }
 
@@ -205,6 +181,13 @@ impl AnnouncementStore {
         own.is_some_and(|own| announcement.generation > max_plausible_generation(own.generation))
     }
 
+    /// Returns true if `announcement` is acceptable and newer than the one that is known of its node, if any.
+    fn is_news(&mut self, announcement: &Announcement) -> bool {
+        let is_refused = self.is_foreign(announcement) || self.is_implausible(announcement);
+        let known = self.nodes.get(&announcement.node);
+        !is_refused && known.is_none_or(|known| announcement.age() > known.age())
+    }
+
     fn keep(&mut self, announcement: Arc<Announcement>) {
         let node = announcement.node;
         let before = self.nodes.insert(node, announcement);
@@ -212,26 +195,11 @@ impl AnnouncementStore {
         self.changes += 1;
     }
 
-    /// Adds the announcements of nodes that have none yet.
-    pub(crate) fn extend(&mut self, announced: &[Arc<Announcement>]) {
-        for announcement in announced {
-            if !self.nodes.contains_key(&announcement.node) && self.nodes.len() < NODES_MAX {
-                self.keep(Arc::clone(announcement));
-            }
-        }
-        // Rebuilding the map packs it tightly.
-        self.nodes = std::mem::take(&mut self.nodes).into_iter().collect();
-    }
-
     /// Drops the announcements of nodes that were not members at this call and the previous one. The delay is needed
     /// because an announcement can arrive before the update that adds its node.
     pub(crate) fn prune_non_members(&mut self, is_member: impl Fn(NodeId) -> bool) {
-        let non_members: BTreeSet<_> = self
-            .nodes
-            .keys()
-            .copied()
-            .filter(|node| !is_member(*node))
-            .collect();
+        let nodes = self.nodes.keys().copied();
+        let non_members: BTreeSet<_> = nodes.filter(|node| !is_member(*node)).collect();
         self.nodes
             .retain(|node, _| !(non_members.contains(node) && self.non_members.contains(node)));
         self.non_members = non_members;
@@ -240,25 +208,20 @@ impl AnnouncementStore {
 
 /// The announcement store, shared between the agent and foca's broadcast handler.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Announcements(Arc<Mutex<AnnouncementStore>>);
+pub(crate) struct Announcements(Arc<LinkMutex<AnnouncementStore>>);
 
 impl Announcements {
     pub(crate) fn store(&self) -> MutexGuard<'_, AnnouncementStore> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Stores `announcement` and returns true if it is newer than the known one.
     fn learn(&self, announcement: Announcement) -> Result<bool, MetadataError> {
         announcement.metadata.check()?;
         let mut store = self.store();
-        if store.is_foreign(&announcement) || store.is_implausible(&announcement) {
-            return Ok(false);
-        }
-        let known = store.nodes.get(&announcement.node);
-        let is_news = match known {
-            Some(known) => announcement.age() > known.age(),
-            None => store.nodes.len() < NODES_MAX,
-        };
+        let has_room =
+            store.nodes.len() < NODES_MAX || store.nodes.contains_key(&announcement.node);
+        let is_news = store.is_news(&announcement) && has_room;
         if is_news {
             store.keep(Arc::new(announcement));
         }
@@ -268,16 +231,8 @@ impl Announcements {
     /// Returns the encodings of the announcements that are newer than the known ones, for rebroadcasting.
     pub(crate) fn select_newer(&self, announcements: Vec<Announcement>) -> Vec<Vec<u8>> {
         let mut store = self.store();
-        let mut is_news = |a: &Announcement| {
-            let is_refused = store.is_foreign(a) || store.is_implausible(a);
-            let known = store.nodes.get(&a.node);
-            !is_refused && known.is_none_or(|known| a.age() > known.age())
-        };
-        announcements
-            .iter()
-            .filter(|a| is_news(a))
-            .map(encode)
-            .collect()
+        let newer = announcements.iter().filter(|a| store.is_news(a));
+        newer.map(encode).collect()
     }
 }
 

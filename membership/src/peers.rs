@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use riftmesh_base::NodeId;
 use riftmesh_transport::{Target, relayed};
 use riftmesh_userio::path::replace_file;
 use tokio::task::spawn_blocking;
@@ -124,17 +123,10 @@ fn present(view: &MembershipView) -> Vec<Target> {
         (!votes, node.since, node.id)
     });
     let targets = others.into_iter().flat_map(|node| {
-        let further = node
-            .metadata
-            .iter()
-            .flat_map(|announced| &announced.advertised);
-        [&node.address]
-            .into_iter()
-            .chain(further)
-            .map(|address| Target {
-                node: Some(node.id),
-                address: *address,
-            })
+        let further = node.metadata.iter().flat_map(|it| &it.advertised);
+        let addresses = [&node.address].into_iter().chain(further);
+        let node = Some(node.id);
+        addresses.map(move |&address| Target { node, address })
     });
     targets.collect()
 }
@@ -152,18 +144,17 @@ fn remember(present: Vec<Target>, before: &[Target]) -> Vec<Target> {
 }
 
 fn text(peers: &[Target]) -> String {
-    let lines = peers.iter().filter_map(|peer| {
-        let node = peer.node?;
-        Some(format!("{node} {}\n", peer.address))
-    });
-    [format!("{HEAD}\n")].into_iter().chain(lines).collect()
+    let line = |peer: &Target| Some(format!("{} {}\n", peer.node?, peer.address));
+    format!(
+        "{HEAD}\n{}",
+        String::from_iter(peers.iter().filter_map(line))
+    )
 }
 
 fn read(path: &Path) -> Result<Vec<Target>, PeersError> {
     let file = match File::open(path) {
-        Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error.into()),
+        opened => opened?,
     };
     let mut text = String::new();
     file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
@@ -185,18 +176,17 @@ fn read(path: &Path) -> Result<Vec<Target>, PeersError> {
 
 fn peer(line: &str) -> Option<Target> {
     let (node, address) = line.split_once(' ')?;
-    let node: NodeId = node.parse().ok()?;
+    let node = Some(node.parse().ok()?);
     let address: SocketAddr = address.parse().ok()?;
     let dialled = relayed::route(address).is_none() && address.port() != 0;
-    dialled.then_some(Target {
-        node: Some(node),
-        address,
-    })
+    dialled.then_some(Target { node, address })
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
+
+    use riftmesh_base::NodeId;
 
     use super::*;
 

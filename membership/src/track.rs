@@ -36,10 +36,9 @@ pub(crate) fn reach(identity: &NodeIdentity, relay: Option<SocketAddr>) -> Targe
 
 /// A member's identity and state according to foca, and the time of the last change. Metadata is in
 /// [`AnnouncementStore`].
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 struct Record {
-    /// In an `Arc` so that thousands of simulated agents can share it.
-    identity: Arc<NodeIdentity>,
+    identity: NodeIdentity,
     state: NodeState,
     since: Millis,
 }
@@ -55,7 +54,7 @@ struct MemberSummary {
 impl Record {
     fn new((identity, state): (NodeIdentity, NodeState), since: Millis) -> Self {
         Self {
-            identity: Arc::new(identity),
+            identity,
             state,
             since,
         }
@@ -120,19 +119,6 @@ impl Tracker {
         self.nodes.get(&node).map(|record| record.identity.address)
     }
 
-    /// Shrinks the map after a bulk insert, and shares the identities in `identities` with other agents of this
-    /// process.
-    pub(crate) fn pack(&mut self, identities: &[Arc<NodeIdentity>]) {
-        self.nodes = std::mem::take(&mut self.nodes).into_iter().collect();
-        for identity in identities {
-            if let Some(record) = self.nodes.get_mut(&identity.node)
-                && record.identity == *identity
-            {
-                record.identity = Arc::clone(identity);
-            }
-        }
-    }
-
     /// Returns true if the node is alive or suspect.
     pub(crate) fn is_active(&self, node: NodeId) -> bool {
         let record = self.nodes.get(&node);
@@ -159,14 +145,11 @@ impl Tracker {
         &'a self,
         store: &'a AnnouncementStore,
     ) -> impl Iterator<Item = NodeIdentity> + 'a {
-        let down = self
-            .nodes
-            .iter()
-            .filter(|(_, r)| r.state == NodeState::Down);
-        let lost = down.filter(|(node, record)| {
-            record.summary(store.announcement_of(**node)).state == NodeState::Down
+        let lost = self.nodes.iter().filter(|(node, record)| {
+            record.state == NodeState::Down
+                && record.summary(store.announcement_of(**node)).state == NodeState::Down
         });
-        lost.map(|(_, record)| *record.identity)
+        lost.map(|(_, record)| record.identity)
     }
 
     /// Returns the member that has been down longest, including those that left gracefully.
@@ -174,7 +157,7 @@ impl Tracker {
         let records = self.nodes.values();
         let gone = records.filter(|record| record.state == NodeState::Down);
         let longest = gone.min_by_key(|record| record.since)?;
-        Some(*longest.identity)
+        Some(longest.identity)
     }
 
     pub(crate) fn view(
@@ -211,8 +194,8 @@ impl Tracker {
         let mut events = Vec::new();
         for node in news.nodes() {
             // A node with an announcement but no member record is skipped until foca reports it.
-            if let Some(known) = self.nodes.get(&node).cloned() {
-                self.update(now, node, &known, news, store, &mut events);
+            if let Some(&known) = self.nodes.get(&node) {
+                self.update(now, known, news, store, &mut events);
             } else if let Some(&member) = news.members.get(&node) {
                 let record = Record::new(member, now);
                 let announced = store.announcement_of(node);
@@ -233,20 +216,17 @@ impl Tracker {
     fn update(
         &mut self,
         now: Millis,
-        node: NodeId,
-        known: &Record,
+        known: Record,
         news: &ViewChanges,
         store: &AnnouncementStore,
         events: &mut Vec<MeshEvent>,
     ) {
+        let node = known.identity.node;
         let announced = store.announcement_of(node);
-        let previous = news
-            .announced
-            .get(&node)
-            .map_or(announced, Option::as_deref);
+        let replaced = news.announced.get(&node);
+        let previous = replaced.map_or(announced, Option::as_deref);
         let member = news.members.get(&node);
-        let same = || known.clone();
-        let mut record = member.map_or_else(same, |member| Record::new(*member, known.since));
+        let mut record = member.map_or(known, |member| Record::new(*member, known.since));
         let (before, summary) = (known.summary(previous), record.summary(announced));
         if (before.generation, before.state) != (summary.generation, summary.state) {
             record.since = now;
@@ -255,9 +235,7 @@ impl Tracker {
         if before != summary {
             events.push(changed(node, summary));
         }
-        if announced.map(|announced| &announced.metadata)
-            != previous.map(|announced| &announced.metadata)
-        {
+        if announced.map(|it| &it.metadata) != previous.map(|it| &it.metadata) {
             events.push(MeshEvent::MetadataChanged { node });
         }
         if news.learned.contains(&node) {

@@ -69,17 +69,6 @@ impl NodeView {
     }
 }
 
-/// A hint that a node may have stopped. Combine it with other evidence before acting.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Suspicion {
-    pub node: NodeId,
-    pub generation: u64,
-    /// The node's state, which is never `Alive`.
-    pub state: NodeState,
-    /// The time for which the node has been in this state.
-    pub age: Millis,
-}
-
 /// All nodes as one node sees them, itself included.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipView {
@@ -101,16 +90,5 @@ impl MembershipView {
         self.nodes
             .values()
             .filter(|node| matches!(node.state, NodeState::Alive | NodeState::Suspect))
-    }
-
-    /// Returns a hint for each node that is not alive, as of `now` on the mesh clock.
-    pub fn suspicions(&self, now: Millis) -> impl Iterator<Item = Suspicion> {
-        let doubtful = self.nodes.values().filter(|n| n.state != NodeState::Alive);
-        doubtful.map(move |n| Suspicion {
-            node: n.id,
-            generation: n.generation,
-            state: n.state,
-            age: now.since(n.since),
-        })
     }
 }

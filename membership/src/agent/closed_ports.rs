@@ -4,13 +4,11 @@
 //! observer's network. A closed port therefore counts only once this member and another have both observed it. The
 //! first observer asks a few members to check, and they ask a few more, so that the result spreads quickly.
 
-use bytes::Bytes;
 use rand::seq::IteratorRandom;
-use riftmesh_base::{Millis, NodeId, encode};
+use riftmesh_base::{Millis, NodeId};
 use riftmesh_transport::Target;
 
 use super::{Agent, Alarm, INVESTIGATORS};
-use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 use crate::message::MeshRequest;
 
@@ -23,18 +21,6 @@ pub(super) struct PortReports {
     elsewhere: Option<Millis>,
     /// True if the reporting member asked for the check to be passed on.
     is_to_spread: bool,
-}
-
-impl PortReports {
-    fn forget_before(&mut self, limit: Millis) {
-        for seen in [&mut self.here, &mut self.elsewhere] {
-            *seen = seen.filter(|at| *at >= limit);
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.here.is_none() && self.elsewhere.is_none()
-    }
 }
 
 impl Agent {
@@ -62,7 +48,8 @@ impl Agent {
         if is_alone || is_news && spreads {
             self.request_port_checks(identity, is_alone);
         }
-        if !is_alone || !self.has_others(node) {
+        // Without other members, nobody could confirm the observation.
+        if !is_alone || self.core.iter_members().all(|it| it.id().node == node) {
             self.schedule_down(now, identity);
         } else if let Some(known) = self.member(node) {
             self.suspect(now, &known);
@@ -96,19 +83,13 @@ impl Agent {
     }
 
     fn port_reports(&mut self, now: Millis, identity: NodeIdentity) -> &mut PortReports {
-        let limit = Millis(now.0.saturating_sub(REPORT_TTL.0));
-        self.port_reports.retain(|_, port_reports| {
-            port_reports.forget_before(limit);
-            !port_reports.is_empty()
+        let limit = now.since(REPORT_TTL);
+        self.port_reports.retain(|_, reports| {
+            reports.here.take_if(|at| *at < limit);
+            reports.elsewhere.take_if(|at| *at < limit);
+            reports.here.is_some() || reports.elsewhere.is_some()
         });
         self.port_reports.entry(identity).or_default()
-    }
-
-    /// Returns true if any member other than `node` could confirm the observation.
-    fn has_others(&self, node: NodeId) -> bool {
-        self.core
-            .iter_members()
-            .any(|member| member.id().node != node)
     }
 
     fn request_port_checks(&mut self, identity: NodeIdentity, spread: bool) {
@@ -120,10 +101,8 @@ impl Agent {
             generation: identity.generation,
             spread,
         };
-        let body = Bytes::from(encode(&request));
         for other in asked {
-            let (to, body) = (self.target(&other), body.clone());
-            self.effects.push(MeshEffect::Exchange { to, body });
+            self.call(self.target(&other), &request);
         }
     }
 

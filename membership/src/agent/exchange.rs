@@ -12,7 +12,6 @@ use riftmesh_transport::Target;
 
 use super::local_health::LocalHealth;
 use super::{Agent, Alarm, SEEK_SLOWDOWN_MAX};
-use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::metadata::NODES_MAX;
@@ -35,10 +34,8 @@ impl Agent {
             self.exchange(Target::any_node_at(seed));
         }
         if tries > 0 {
-            for peer in self
-                .saved_peers()
-                .sample(&mut self.rng, SAVED_PEERS_PER_TRY)
-            {
+            let peers = self.saved_peers();
+            for peer in peers.sample(&mut self.rng, SAVED_PEERS_PER_TRY) {
                 self.exchange(peer);
             }
         }
@@ -60,8 +57,8 @@ impl Agent {
         self.announcements.store().prune_non_members(is_known);
         self.bodies.retain(is_known);
         let member = self.random_member();
-        let members: Vec<_> = self.core.iter_members().map(|m| m.id().node).collect();
-        let known = members.into_iter().flat_map(|node| self.addresses_of(node));
+        let members = self.core.iter_members();
+        let known = members.flat_map(|member| self.addresses_of(member.id().node));
         let known: BTreeSet<_> = known.collect();
         let mut seeds = self.foreign_seeds();
         seeds.retain(|seed| !known.contains(seed));
@@ -70,8 +67,7 @@ impl Agent {
         let gone = self.random_down();
         if let Some(to) = member {
             self.compare(to);
-            let body = encode(&MeshRequest::Tolerance).into();
-            self.effects.push(MeshEffect::Exchange { to, body });
+            self.call(to, &MeshRequest::Tolerance);
         }
         for partner in [seed, gone].into_iter().flatten() {
             self.exchange(partner);
@@ -96,17 +92,15 @@ impl Agent {
     }
 
     pub(super) fn random_member(&mut self) -> Option<Target> {
-        let member = self.core.iter_members().choose(&mut self.rng);
-        let member = member.map(|member| *member.id());
-        member.map(|identity| self.target(&identity))
+        let member = self.core.iter_members().choose(&mut self.rng)?;
+        Some(self.target(member.id()))
     }
 
     pub(super) fn random_down(&mut self) -> Option<Target> {
-        let lost = self
-            .tracker
-            .lost(&self.announcements.store())
-            .choose(&mut self.rng);
-        lost.map(|identity| self.target(&identity))
+        let store = self.announcements.store();
+        let lost = self.tracker.lost(&store).choose(&mut self.rng)?;
+        drop(store);
+        Some(self.target(&lost))
     }
 
     /// Notifies a few members over a reliable stream that this node is leaving. Gossip datagrams can be lost when the
@@ -115,23 +109,18 @@ impl Agent {
         let members = self.core.iter_members().map(|member| *member.id());
         let recipients = members.sample(&mut self.rng, GOODBYES);
         for identity in recipients {
-            let target = self.target(&identity);
-            self.exchange(target);
+            self.exchange(self.target(&identity));
         }
     }
 
     pub(super) fn exchange(&mut self, to: Target) {
-        let body = encode(&MeshRequest::Exchange(self.whole_view())).into();
-        self.effects.push(MeshEffect::Exchange { to, body });
+        self.call(to, &MeshRequest::Exchange(self.whole_view()));
     }
 
     /// Sends the digest of this node's view, so that full views are exchanged only if they differ.
     pub(super) fn compare(&mut self, with: Target) {
-        let request = MeshRequest::Compare {
-            digest: self.digest(),
-        };
-        let body = encode(&request).into();
-        self.effects.push(MeshEffect::Exchange { to: with, body });
+        let digest = self.digest();
+        self.call(with, &MeshRequest::Compare { digest });
     }
 
     pub(super) fn own_state(&self) -> NodeState {
@@ -156,18 +145,12 @@ impl Agent {
     pub(super) fn whole_view(&self) -> WholeView {
         let sender = self.identity();
         let members = self.core.iter_membership_state();
+        let others = members.filter(|member| member.id().node != sender.node);
         let store = self.announcements.store();
         WholeView {
             sender,
-            members: members
-                .filter(|m| m.id().node != sender.node)
-                .cloned()
-                .collect(),
-            announcements: store
-                .nodes
-                .values()
-                .map(|announced| (**announced).clone())
-                .collect(),
+            members: others.cloned().collect(),
+            announcements: store.nodes.values().map(|it| (**it).clone()).collect(),
         }
     }
 
@@ -242,8 +225,7 @@ impl Agent {
             incarnation: suspect.incarnation(),
             widely: 2 * suspects.count() > self.core.num_members(),
         };
-        let (to, body) = (self.target(suspect.id()), encode(&request).into());
-        self.effects.push(MeshEffect::Exchange { to, body });
+        self.call(self.target(suspect.id()), &request);
     }
 
     /// Refutes a suspicion of this node. If the suspicion is about another generation, only returns the current
@@ -261,10 +243,7 @@ impl Agent {
             if !widely {
                 self.note_suspicion(now, Some((generation, incarnation)));
             }
-            let announced = [Member::new(sender, incarnation, State::Suspect)].into_iter();
-            self.run(now, |core, runtime| {
-                core.apply_many(announced, true, runtime)
-            });
+            self.apply(now, [Member::new(sender, incarnation, State::Suspect)]);
             // foca's incarnation is now at least this number.
             let newer = incarnation.saturating_add(1);
             members.push(Member::new(sender, newer, State::Alive));
@@ -326,9 +305,7 @@ impl Agent {
                 tracing::warn!(node = %member.id(), "the mesh is full; a node was refused");
                 continue;
             }
-            self.run(now, |core, runtime| {
-                core.apply_many([member].into_iter(), true, runtime)
-            });
+            self.apply(now, [member]);
         }
         for news in self.announcements.select_newer(view.announcements) {
             self.run(now, |core, _| core.add_broadcast(&news).map(drop));

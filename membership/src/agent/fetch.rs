@@ -9,8 +9,7 @@ use rand::seq::IteratorRandom;
 use riftmesh_base::{BlobHash, Millis, encode};
 
 use super::{Agent, Alarm};
-use crate::bodies::{BODIES_PER_CALL, BODY_BYTES_MAX, KnownBody};
-use crate::effect::MeshEffect;
+use crate::bodies::{BODIES_PER_CALL, BODY_BYTES_MAX};
 use crate::message::{MeshReply, MeshRequest};
 use crate::metadata::within;
 
@@ -30,12 +29,7 @@ impl Agent {
         if self.own.body == Some(hash) {
             return;
         }
-        let body = KnownBody {
-            hash,
-            bytes,
-            since: now,
-        };
-        self.bodies.keep(self.identity().node, body);
+        self.bodies.keep(self.own.node, hash, bytes, now);
         self.own.body = Some(hash);
         self.own.version += 1;
         self.publish(now);
@@ -74,8 +68,7 @@ impl Agent {
             .sample(&mut self.rng, BODIES_PER_CALL - 1);
         let hashes = [hash].into_iter().chain(rest).collect();
         if let Some(to) = partner {
-            let body = encode(&MeshRequest::Bodies { hashes }).into();
-            self.effects.push(MeshEffect::Exchange { to, body });
+            self.call(to, &MeshRequest::Bodies { hashes });
         }
         self.failed_fetches += 1;
         let slowdown = self.failed_fetches.min(FETCH_SLOWDOWN_MAX);
@@ -108,12 +101,7 @@ impl Agent {
             let (hash, bytes) = (BlobHash::of(&bytes), Bytes::from(bytes));
             // Nothing matches if the body is corrupt or has already been received.
             for (node, _) in missing.iter().filter(|(_, wanted)| **wanted == hash) {
-                let body = KnownBody {
-                    hash,
-                    bytes: bytes.clone(),
-                    since: now,
-                };
-                self.bodies.keep(*node, body);
+                self.bodies.keep(*node, hash, bytes.clone(), now);
                 self.failed_fetches = 0;
             }
         }

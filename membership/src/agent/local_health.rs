@@ -92,14 +92,11 @@ impl Agent {
     fn change_health(&mut self, change: impl FnOnce(&mut LocalHealth)) {
         let before = self.health;
         change(&mut self.health);
-        if self.health == before || !self.settings.local_health {
+        if self.health == before {
             return;
         }
-        let suspicion_timeout = self.suspicion_timeout();
-        if let Err(error) = self
-            .core
-            .set_config(self.settings.protocol(suspicion_timeout))
-        {
+        let config = self.settings.protocol(self.suspicion_timeout());
+        if let Err(error) = self.core.set_config(config) {
             tracing::error!(%error, "foca refused its settings");
         }
     }
@@ -110,23 +107,14 @@ impl Agent {
         match timer {
             Timer::ProbeRandomMember(_)
             | Timer::SendIndirectProbe { .. }
-            | Timer::PeriodicGossip(_)
-                if self.settings.local_health =>
-            {
-                self.health.slow(after)
-            }
+            | Timer::PeriodicGossip(_) => self.health.slow(after),
             _ => after,
         }
     }
 
     /// Returns the suspicion timeout, scaled by local health.
     pub(super) fn suspicion_timeout(&self) -> Millis {
-        let suspicion_timeout = self.settings.suspicion();
-        if self.settings.local_health {
-            self.health.stretch(suspicion_timeout)
-        } else {
-            suspicion_timeout
-        }
+        self.health.stretch(self.settings.pause_tolerance)
     }
 }
 

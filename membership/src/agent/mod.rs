@@ -27,23 +27,24 @@ use foca::{AccumulatingRuntime, Foca, Member, OwnedNotification, State, Timer};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use riftmesh_base::{Millis, NodeId, Seed, decode, encode};
+use riftmesh_transport::Target;
 
 use self::closed_ports::PortReports;
 use self::local_health::LocalHealth;
 use self::neighbour::WATCH_EVERY;
-pub(crate) use self::refute::max_plausible_generation;
-pub use self::view_update::KnownMembers;
 use self::view_update::LastDigest;
 use crate::bodies::Bodies;
 use crate::config::MembershipSettings;
 use crate::effect::{Input, MeshEffect, MeshEvent, TimerId};
 use crate::identity::NodeIdentity;
-use crate::member_changes::{MemberChanges, RecordingCodec};
-use crate::message::MeshReply;
+use crate::member_changes::MemberChanges;
+use crate::message::{MeshReply, MeshRequest};
 use crate::metadata::{Announcement, Announcements, MetadataError, NodeMetadata};
 use crate::peers::Seeds;
 use crate::track::Tracker;
 use crate::view::NodeState;
+
+pub(crate) use self::refute::max_plausible_generation;
 
 /// A timer that fires this late means that this process was stalled, so missed acks are not the peers' fault.
 const STALL: Millis = Millis::from_secs(2);
@@ -57,7 +58,7 @@ const GOSSIP_GRACE: Millis = Millis(500);
 /// The maximum backoff between join attempts, as a multiple of `seek_every`.
 const SEEK_SLOWDOWN_MAX: u64 = 5;
 
-type Core = Foca<NodeIdentity, RecordingCodec, StdRng, Announcements>;
+type Core = Foca<NodeIdentity, MemberChanges, StdRng, Announcements>;
 type CoreRuntime = AccumulatingRuntime<NodeIdentity>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,9 +145,9 @@ impl Agent {
         let member_changes = MemberChanges::default();
         let core = Foca::with_custom_broadcast(
             identity,
-            settings.protocol(settings.suspicion()),
+            settings.protocol(settings.pause_tolerance),
             StdRng::seed_from_u64(seed.derive("foca", 0).0),
-            RecordingCodec::new(member_changes.clone()),
+            member_changes.clone(),
             announcements.clone(),
         );
         let own = Announcement {
@@ -206,13 +207,11 @@ impl Agent {
 
     /// Processes one input and returns the effects to perform. `now` must never decrease.
     pub fn step(&mut self, now: Millis, input: Input) -> Vec<MeshEffect> {
-        if input.is_from_another(self.own.node) {
+        let caller = input.dialled_by(self.own.node);
+        if caller.is_some() || matches!(input, Input::Exchanged { .. }) {
             self.record_contact(now);
         }
-        if input
-            .dialled_by(self.own.node)
-            .is_some_and(|by| !self.is_relay(by))
-        {
+        if caller.is_some_and(|by| !self.is_relay(by)) {
             self.reached = now;
         }
         match input {
@@ -283,6 +282,17 @@ impl Agent {
         }
     }
 
+    /// Tells foca about the state of members, which it then gossips if it is news.
+    fn apply(&mut self, now: Millis, members: impl IntoIterator<Item = Member<NodeIdentity>>) {
+        let members = members.into_iter();
+        self.run(now, |core, runtime| core.apply_many(members, true, runtime));
+    }
+
+    fn call(&mut self, to: Target, request: &MeshRequest) {
+        let body = encode(request).into();
+        self.effects.push(MeshEffect::Exchange { to, body });
+    }
+
     fn notified(&mut self, now: Millis, notification: &OwnedNotification<NodeIdentity>) {
         match notification {
             OwnedNotification::Active => {
@@ -298,11 +308,7 @@ impl Agent {
                 self.effects.push(MeshEffect::Renew { floor });
             }
             // These notifications omit suspicions, so member changes are recorded by the codec instead.
-            OwnedNotification::Defunct
-            | OwnedNotification::MemberUp(_)
-            | OwnedNotification::MemberDown(_)
-            | OwnedNotification::Rename(..)
-            | OwnedNotification::Rejoin(_) => {}
+            _ => {}
         }
     }
 
@@ -384,9 +390,7 @@ impl Agent {
         self.own.version = 0;
         self.publish(now);
         // An empty update makes foca notice that it is connected again.
-        self.run(now, |core, runtime| {
-            core.apply_many([].into_iter(), true, runtime)
-        });
+        self.apply(now, []);
         match self.random_member() {
             Some(partner) => self.exchange(partner),
             None => self.seek(now, 0),

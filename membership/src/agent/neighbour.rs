@@ -6,10 +6,9 @@
 //! as it knows suspects, up to [`NEIGHBOURS_MAX`].
 
 use foca::Member;
-use riftmesh_base::{Millis, encode};
+use riftmesh_base::Millis;
 
 use super::{Agent, Alarm};
-use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 use crate::message::MeshRequest;
 
@@ -31,10 +30,8 @@ impl Agent {
         self.check_relay(now);
         let may_suspect = now >= self.grace_until && !self.lacks_relay() && !self.is_cut_off(now);
         let mut wanted = 1;
-        for silent in std::mem::take(&mut self.asked)
-            .into_iter()
-            .filter(|_| may_suspect)
-        {
+        let unanswered = std::mem::take(&mut self.asked);
+        for silent in unanswered.into_iter().filter(|_| may_suspect) {
             if self.member(silent.id().node).as_ref() == Some(&silent) {
                 self.suspect(now, &silent);
                 self.check_port(*silent.id());
@@ -44,11 +41,8 @@ impl Agent {
         let next = self.tracker.living_after(self.identity().node).take(wanted);
         self.asked = next.filter_map(|next| self.member(next)).collect();
         for asked in self.asked.clone() {
-            let to = self.target(asked.id());
-            let body = encode(&MeshRequest::Ping).into();
-            let late = Alarm::NeighbourLate(asked);
-            self.effects.push(MeshEffect::Exchange { to, body });
-            self.schedule(now, CHECK_PORT_AFTER, late);
+            self.call(self.target(asked.id()), &MeshRequest::Ping);
+            self.schedule(now, CHECK_PORT_AFTER, Alarm::NeighbourLate(asked));
         }
         self.schedule(now, WATCH_EVERY, Alarm::Watch);
     }

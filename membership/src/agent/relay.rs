@@ -22,10 +22,8 @@ impl Agent {
     /// Returns the target for messages to a member, through its relay if it has one.
     pub(super) fn target(&self, identity: &NodeIdentity) -> Target {
         let store = self.announcements.store();
-        reach(
-            identity,
-            relay_of(identity, store.announcement_of(identity.node)),
-        )
+        let relay = relay_of(identity, store.announcement_of(identity.node));
+        reach(identity, relay)
     }
 
     /// Returns true for a dial-out node without a relay. It receives no acks, so it must not declare members down.

@@ -89,11 +89,8 @@ impl Agent {
     /// Starts a suspicion timer on this node. foca starts one only on the node that probed the suspect, whose timeout
     /// may be stretched by poor local health.
     pub(super) fn start_suspicion_timer(&mut self, now: Millis, suspect: Member<NodeIdentity>) {
-        self.schedule(
-            now,
-            self.suspicion_timeout() + GOSSIP_GRACE,
-            Alarm::SuspicionTimeout(suspect),
-        );
+        let after = self.suspicion_timeout() + GOSSIP_GRACE;
+        self.schedule(now, after, Alarm::SuspicionTimeout(suspect));
     }
 
     /// Suspects a member in the generation and incarnation of `known`, and returns the suspect record.
@@ -104,8 +101,7 @@ impl Agent {
     ) -> Member<NodeIdentity> {
         let suspect = Member::new(*known.id(), known.incarnation(), State::Suspect);
         if known.state() == State::Alive {
-            let news = [suspect.clone()].into_iter();
-            self.run(now, |core, runtime| core.apply_many(news, true, runtime));
+            self.apply(now, [suspect.clone()]);
         }
         suspect
     }
@@ -114,9 +110,7 @@ impl Agent {
     pub(super) fn declare_down(&mut self, now: Millis, known: &Member<NodeIdentity>) {
         if self.member(known.id().node).as_ref() == Some(known) {
             let down = Member::new(*known.id(), known.incarnation(), State::Down);
-            self.run(now, |core, runtime| {
-                core.apply_many([down].into_iter(), true, runtime)
-            });
+            self.apply(now, [down]);
         }
     }
 }

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use foca::{Member, Timer};
+use foca::Timer;
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_transport::relayed;
 
@@ -12,7 +11,6 @@ use super::Agent;
 use crate::effect::{MeshEffect, MeshEvent};
 use crate::identity::NodeIdentity;
 use crate::message::digest;
-use crate::metadata::Announcement;
 use crate::track::ViewChanges;
 use crate::view::{MembershipView, NodeState};
 
@@ -22,26 +20,6 @@ type DigestKey = (u64, u64, NodeIdentity, bool);
 /// The cached digest of the agent's view.
 #[derive(Debug, Default)]
 pub(super) struct LastDigest(Option<(DigestKey, BlobHash)>);
-
-/// A list of members and their announcements for preloading agents; see [`Agent::preload_members`].
-#[derive(Debug, Default)]
-pub struct KnownMembers {
-    identities: Vec<Arc<NodeIdentity>>,
-    announced: Vec<Arc<Announcement>>,
-}
-
-impl<'a> FromIterator<&'a Agent> for KnownMembers {
-    fn from_iter<T: IntoIterator<Item = &'a Agent>>(agents: T) -> Self {
-        let (identities, announced) = agents
-            .into_iter()
-            .map(|agent| (Arc::new(agent.identity()), Arc::new(agent.own.clone())))
-            .unzip();
-        Self {
-            identities,
-            announced,
-        }
-    }
-}
 
 impl Agent {
     /// Returns this node's current view of the mesh.
@@ -62,29 +40,8 @@ impl Agent {
         };
         let store = self.announcements.store();
         let announced = store.announcement_of(node);
-        let further = announced
-            .iter()
-            .flat_map(|announced| &announced.metadata.advertised);
+        let further = announced.iter().flat_map(|it| &it.metadata.advertised);
         [first].into_iter().chain(further.copied()).collect()
-    }
-
-    /// Adds members and their announcements without gossiping about them. Lets simulations start from a converged mesh
-    /// that would take too long to form.
-    pub fn preload_members(&mut self, now: Millis, with: &KnownMembers) -> Vec<MeshEffect> {
-        let own = self.identity().node;
-        let others = with
-            .identities
-            .iter()
-            .filter(|identity| identity.node != own);
-        let others = others.map(|identity| Member::alive(**identity));
-        for member in others.clone() {
-            self.member_changes.note(member);
-        }
-        self.run(now, |core, runtime| core.apply_many(others, false, runtime));
-        self.announcements.store().extend(&with.announced);
-        let effects = self.finish(now);
-        self.tracker.pack(&with.identities);
-        effects
     }
 
     /// Applies the changes of the current step to the view and returns the step's effects.

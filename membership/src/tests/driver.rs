@@ -255,8 +255,8 @@ async fn member_lifecycle(network: Network) {
     }
     // A busy machine makes members suspect each other for a moment.
     one.sees("two leave, and nothing else", |view| {
-        let doubts = view.suspicions(view.at);
-        let doubts: Vec<_> = doubts.map(|doubt| (doubt.node, doubt.state)).collect();
+        let states = view.nodes.values().map(|node| (node.id, node.state));
+        let doubts = Vec::from_iter(states.filter(|(_, state)| *state != NodeState::Alive));
         doubts == [(NodeId(2), NodeState::Left)]
     })
     .await;

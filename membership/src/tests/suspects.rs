@@ -7,7 +7,7 @@ use riftmesh_base::{Millis, NodeId};
 
 use super::{agent, ask, exchanged, identity_of, replied, requests, view};
 use crate::message::MeshRequest;
-use crate::{Agent, Input, KnownMembers, MeshEffect, NodeState, TimerId};
+use crate::{Agent, Input, MeshEffect, NodeState, TimerId};
 
 fn view_reporting(of: impl Iterator<Item = u64>, incarnation: u16, state: State) -> Input {
     let members = of.map(|node| Member::new(identity_of(node), incarnation, state));
@@ -18,10 +18,7 @@ fn view_reporting(of: impl Iterator<Item = u64>, incarnation: u16, state: State)
 #[test]
 fn notified_suspect_refutes_in_its_response() {
     let (mut one, mut two) = (agent(1), agent(2));
-    let crowd: Vec<_> = (3..200).map(agent).collect();
-    let all: KnownMembers = crowd.iter().chain([&one, &two]).collect();
-    one.preload_members(Millis(0), &all);
-    two.preload_members(Millis(0), &all);
+    one.step(Millis(0), view_reporting(3..200, 0, State::Alive));
     // Only a random subset of members notifies a suspect, so repeat until this agent does.
     let notified = (0..500).find_map(|incarnation| {
         one.step(
@@ -53,8 +50,7 @@ fn notified_suspect_refutes_in_its_response() {
 #[test]
 fn many_suspects_cost_no_more_comparisons_than_one() {
     let mut agent = agent(1);
-    let crowd: Vec<_> = (2..=60).map(super::agent).collect();
-    agent.preload_members(Millis(0), &crowd.iter().collect());
+    agent.step(Millis(0), view_reporting(3..=60, 0, State::Alive));
     let mut timers: BTreeMap<(u64, TimerId), TimerId> = BTreeMap::new();
     let mut comparisons = 0;
     for now in 1..14_000 {
@@ -85,8 +81,7 @@ fn many_suspects_cost_no_more_comparisons_than_one() {
 /// Returns the number of members that an agent pings in each of its first two rounds. None of them answers.
 fn pings_beside(suspects: u64) -> Vec<usize> {
     let mut agent = agent(1);
-    let crowd: Vec<_> = (2..=60).map(super::agent).collect();
-    agent.preload_members(Millis(0), &crowd.iter().collect());
+    agent.step(Millis(0), view_reporting(3..=60, 0, State::Alive));
     let news = view_reporting(40..40 + suspects, 0, State::Suspect);
     agent.step(Millis(0), news);
     // The timers of the first start were dropped.
