@@ -1,9 +1,10 @@
 //! Adapts the replicated state to openraft's state machine trait. Applies entries, replies to proposers, notifies
 //! watchers, and builds and installs snapshots.
 
+use std::fmt::Display;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use futures::{Stream, TryStreamExt};
@@ -11,6 +12,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use riftmesh_base::{LogIndex, decode, encode};
 use riftmesh_statemachine::{Batch, Effect, State};
+use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_storage::{SavedSnapshot, SnapshotSlot, StorageError};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -34,18 +36,18 @@ struct Shared {
     slot: Arc<dyn SnapshotSlot>,
     disk: Disk,
     /// Last log id of the snapshot in the slot; held while the slot is written.
-    saved: Mutex<Option<LogId>>,
+    saved: StoreMutex<Option<LogId>>,
     /// The highest applied index at which the state was too large for a snapshot, or zero.
     too_large: AtomicU64,
     feed: Feed,
     spans: LogSpans,
     index: watch::Sender<LogIndex>,
     /// The instant at which a timestamped entry was last applied.
-    stamped: Mutex<Instant>,
+    stamped: StoreMutex<Instant>,
 }
 
 /// The state with its last applied entry and membership, which must always change together.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Replica {
     pub state: State,
     pub last: Option<LogId>,
@@ -54,23 +56,14 @@ pub(crate) struct Replica {
 
 impl Replica {
     pub fn of(saved: &SavedSnapshot) -> Result<Self, OpenError> {
-        let (last, membership) =
-            decode(&saved.meta).map_err(|e| OpenError::Content(format!("snapshot: {e}")))?;
-        let state = State::restore(&saved.image)
-            .map_err(|e| OpenError::Content(format!("snapshot: {e}")))?;
+        let wrong = |e: &dyn Display| OpenError::Content(format!("snapshot: {e}"));
+        let (last, membership) = decode(&saved.meta).map_err(|e| wrong(&e))?;
+        let state = State::restore(&saved.image).map_err(|e| wrong(&e))?;
         Ok(Self {
             state,
             last,
             membership,
         })
-    }
-
-    fn new() -> Self {
-        Self {
-            state: State::new(),
-            last: None,
-            membership: Membership::default(),
-        }
     }
 }
 
@@ -79,7 +72,7 @@ impl Applier {
     pub fn open(slot: Arc<dyn SnapshotSlot>, disk: Disk) -> Result<Self, OpenError> {
         let applied = match slot.load()? {
             Some(saved) => Replica::of(&saved)?,
-            None => Replica::new(),
+            None => Replica::default(),
         };
         let saved = applied.last;
         let index = watch::Sender::new(index_of(applied.last));
@@ -87,12 +80,12 @@ impl Applier {
             applied: RwLock::new(Arc::new(applied)),
             slot,
             disk,
-            saved: Mutex::new(saved),
+            saved: StoreMutex::new(saved),
             too_large: AtomicU64::new(0),
             feed: Feed::new(index_of(saved)),
             spans: LogSpans::new(index_of(saved)),
             index,
-            stamped: Mutex::new(Instant::now()),
+            stamped: StoreMutex::new(Instant::now()),
         })))
     }
 
@@ -108,13 +101,7 @@ impl Applier {
 
     /// Returns the time since a timestamped entry was last applied, or since opening.
     pub fn time_since_entry(&self) -> Duration {
-        let stamped = self.0.stamped.lock();
-        stamped.unwrap_or_else(PoisonError::into_inner).elapsed()
-    }
-
-    fn note_time(&self) {
-        let stamped = self.0.stamped.lock();
-        *stamped.unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        self.0.stamped.lock().elapsed()
     }
 
     pub fn feed(&self) -> &Feed {
@@ -127,10 +114,8 @@ impl Applier {
 
     /// Applies an entry from a stopped node's log.
     pub fn replay(&self, entry: Entry) -> Result<(), OpenError> {
-        let applied = self.apply_entry(entry);
-        applied
-            .map(drop)
-            .map_err(|e| OpenError::Content(e.to_string()))
+        let applied = self.apply_entry(entry).map(drop);
+        applied.map_err(|e| OpenError::Content(e.to_string()))
     }
 
     /// The snapshot in the slot; blocks on the disk.
@@ -151,32 +136,27 @@ impl Applier {
     }
 
     fn applied_mut(&self) -> RwLockWriteGuard<'_, Arc<Replica>> {
-        self.0
-            .applied
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
+        let applied = self.0.applied.write();
+        applied.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies one entry. An entry that this build cannot read is not applied: the core stops before it.
     fn apply_entry(&self, entry: Entry) -> io::Result<(Replies, Vec<Effect>, Stamp)> {
         let index = LogIndex(entry.log_id.index);
+        let wrong = |e: &dyn Display| io::Error::other(format!("log entry {index}: {e}"));
         let batch = match &entry.payload {
-            EntryPayload::Normal(payload) => Some(
-                Batch::from_bytes(&payload.0)
-                    .map_err(|e| io::Error::other(format!("log entry {index}: {e}")))?,
-            ),
+            EntryPayload::Normal(bytes) => {
+                Some(Batch::from_bytes(&bytes.0).map_err(|e| wrong(&e))?)
+            }
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
         let mut applied = self.applied_mut();
         let applied = Arc::make_mut(&mut applied);
         let batch = batch.map(|batch| as_applied(batch, &applied.state));
-        if let Some(batch) = &batch {
-            let check = applied.state.check(batch);
-            check.map_err(|e| io::Error::other(format!("log entry {index}: {e}")))?;
-        }
         let (replies, effects) = match &batch {
             Some(batch) => {
-                self.note_time();
+                applied.state.check(batch).map_err(|e| wrong(&e))?;
+                *self.0.stamped.lock() = Instant::now();
                 applied.state.apply(index, batch)
             }
             None => (Vec::new(), Vec::new()),
@@ -197,7 +177,7 @@ impl Applier {
 
     /// Puts a snapshot in the slot unless a newer one is there; blocks on the disk.
     fn save(&self, meta: &SnapshotMeta, image: &SnapshotBytes) -> Result<(), StorageError> {
-        let mut saved = self.0.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saved = self.0.saved.lock();
         if *saved > meta.last_log_id {
             return Ok(());
         }
@@ -243,14 +223,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
     type SnapshotData = SnapshotBytes;
     type SnapshotBuilder = Frozen;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), io::Error> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         let applied = self.replica();
         Ok((applied.last, applied.membership.clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
             let index = LogIndex(entry.log_id.index);
@@ -275,15 +255,11 @@ impl RaftStateMachine<TypeConfig> for Applier {
         &mut self,
         meta: &SnapshotMeta,
         image: SnapshotBytes,
-    ) -> Result<(), io::Error> {
+    ) -> io::Result<()> {
         let bytes = Arc::clone(&image.0);
         let restore = move || State::restore(&bytes);
-        let state = self
-            .0
-            .disk
-            .run(restore)
-            .await?
-            .map_err(|e| io::Error::other(format!("the leader's snapshot: {e}")))?;
+        let state = self.0.disk.run(restore).await?;
+        let state = state.map_err(|e| io::Error::other(format!("the leader's snapshot: {e}")))?;
         let saved = self.save_async(meta.clone(), image).await?;
         saved.map_err(io::Error::other)?;
         *self.applied_mut() = Arc::new(Replica {
@@ -291,14 +267,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
             last: meta.last_log_id,
             membership: meta.last_membership.clone(),
         });
-        self.note_time();
+        *self.0.stamped.lock() = Instant::now();
         let index = index_of(meta.last_log_id);
         self.0.index.send_replace(index);
         self.0.feed.gap(index);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let slot = Arc::clone(&self.0.slot);
         let loaded = self.0.disk.run(move || slot.load()).await?;
         let Some(SavedSnapshot { meta, image }) = loaded.map_err(io::Error::other)? else {
@@ -324,22 +300,17 @@ pub(crate) struct Frozen {
 impl RaftSnapshotBuilder<TypeConfig> for Frozen {
     type SnapshotData = SnapshotBytes;
 
-    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let view = Arc::clone(&self.view);
         let meta = SnapshotMeta {
             last_log_id: view.last,
             last_membership: view.membership.clone(),
         };
-        let disk = &self.applier.0.disk;
-        let image = disk
-            .run(move || SnapshotBytes(Arc::new(view.state.snapshot())))
-            .await?;
-        let saved = self.applier.save_async(meta.clone(), image.clone()).await?;
-        match saved {
-            Ok(()) => Ok(Snapshot {
-                meta,
-                snapshot: image,
-            }),
+        let encode = move || SnapshotBytes(Arc::new(view.state.snapshot()));
+        let snapshot = self.applier.0.disk.run(encode).await?;
+        let saving = self.applier.save_async(meta.clone(), snapshot.clone());
+        match saving.await? {
+            Ok(()) => Ok(Snapshot { meta, snapshot }),
             Err(error @ StorageError::TooLarge { .. }) => {
                 tracing::error!(
                     %error,

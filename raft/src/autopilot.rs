@@ -69,10 +69,6 @@ impl SilenceTimers {
     pub fn note(&mut self, status: &RaftStatus, now: Instant) {
         self.0.note(status, now, |member| !is_responsive(member));
     }
-
-    fn of(&self, node: NodeId, now: Instant) -> Option<Millis> {
-        self.0.of(node, now)
-    }
 }
 
 /// Returns the next step towards a healthy set of voters. `status` is the leader's status.
@@ -134,7 +130,7 @@ impl<'a> Group<'a> {
             Member {
                 status: member,
                 fact,
-                gone: silences.of(member.node, now).filter(|_| is_gone),
+                gone: silences.0.of(member.node, now).filter(|_| is_gone),
             }
         };
         let all = status.members.iter().map(member);
@@ -148,9 +144,9 @@ impl<'a> Group<'a> {
         let able = |fact: &&VoterFact| fact.presence == Presence::Here && fact.willing;
         let mut standby: Vec<_> = nodes.iter().filter(able).filter(|f| !votes(f)).collect();
         // A learner that the leader cannot reach must not block a reachable node.
-        let is_stuck = |fact: &VoterFact| silences.of(fact.node, now) >= Some(STUCK_AFTER);
+        let is_stuck = |fact: &VoterFact| silences.0.of(fact.node, now) >= Some(STUCK_AFTER);
         standby.sort_by_key(|fact| {
-            let (zone, learns) = (group.voters_in(&fact.zone), group.learns(fact));
+            let (zone, learns) = (group.voters_in(&fact.zone), group.learner(fact).is_some());
             (is_stuck(fact), zone, !learns, fact.node)
         });
         group.standby = standby;
@@ -169,10 +165,6 @@ impl<'a> Group<'a> {
         learners.find(|learner| learner.node == fact.node)
     }
 
-    fn learns(&self, fact: &VoterFact) -> bool {
-        self.learner(fact).is_some()
-    }
-
     /// Returns the voters that have been gone for at least `long`, longest first.
     fn lost_for(&self, long: Millis) -> Vec<&Member<'a>> {
         let is_lost = |voter: &&Member| voter.gone.is_some_and(|gone| gone >= long);
@@ -185,9 +177,7 @@ impl<'a> Group<'a> {
     /// number needs a larger quorum without tolerating more failures.
     fn goal(&self, policy: &AutopilotPolicy, lost: usize) -> usize {
         let present = odd(self.voters.len());
-        let wanted = policy
-            .voters
-            .map_or(present, |voters| odd(usize::from(voters)));
+        let wanted = policy.voters.map(usize::from).map_or(present, odd);
         let reachable = odd(self.voters.len() - lost + self.standby.len());
         present.min(wanted).max(wanted.min(reachable))
     }
@@ -206,19 +196,10 @@ impl<'a> Group<'a> {
             let reason = format!("{node} has been gone for {gone}, and {rest} voters are enough");
             return AutopilotStep::Order(MemberOrder::Remove { node }, reason);
         }
-        if let Some(by) = self.standby.first() {
-            let reason = format!(
-                "{node} has been gone for {gone}; {} takes its place",
-                by.node
-            );
-            return self.prepare(
-                by,
-                || MemberOrder::Replace {
-                    gone: node,
-                    by: by.node,
-                },
-                reason,
-            );
+        if let Some(fact) = self.standby.first() {
+            let by = fact.node;
+            let reason = format!("{node} has been gone for {gone}; {by} takes its place");
+            return self.prepare(fact, MemberOrder::Replace { gone: node, by }, reason);
         }
         if gone >= policy.remove_after && rest >= VOTERS_MIN && healthy >= quorum {
             let reason = format!("{node} has been gone for {gone}, and no node can replace it");
@@ -231,41 +212,22 @@ impl<'a> Group<'a> {
 
     /// Adds `missing` voters. All of them catch up as learners first, so that the voter count is even only briefly.
     fn grow(&self, missing: usize) -> AutopilotStep {
-        let chosen: Vec<_> = self.standby.iter().take(missing).collect();
-        let Some(first) = chosen.first() else {
+        let mut chosen = self.standby.iter().take(missing);
+        let behind = chosen.find(|fact| !self.learner(fact).is_some_and(caught_up));
+        let Some(fact) = behind.or(self.standby.first()) else {
             return AutopilotStep::Idle;
         };
-        let next = chosen.iter().find(|fact| !self.is_ready(fact));
-        let fact = next.unwrap_or(first);
-        let reason = format!(
-            "{missing} more voters are wanted; {} becomes one",
-            fact.node
-        );
-        let vote = || MemberOrder::AddVoter {
-            node: fact.node,
-            address: fact.address.clone(),
-        };
-        self.prepare(fact, vote, reason)
-    }
-
-    fn is_ready(&self, fact: &VoterFact) -> bool {
-        self.learner(fact).is_some_and(caught_up)
+        let (node, address) = (fact.node, fact.address.clone());
+        let reason = format!("{missing} more voters are wanted; {node} becomes one");
+        self.prepare(fact, MemberOrder::AddVoter { node, address }, reason)
     }
 
     /// Returns `order` if the node is a learner that has caught up. Otherwise adds it as a learner or waits.
-    fn prepare(
-        &self,
-        fact: &VoterFact,
-        order: impl FnOnce() -> MemberOrder,
-        reason: String,
-    ) -> AutopilotStep {
-        let learn = || MemberOrder::AddLearner {
-            node: fact.node,
-            address: fact.address.clone(),
-        };
+    fn prepare(&self, fact: &VoterFact, order: MemberOrder, reason: String) -> AutopilotStep {
+        let (node, address) = (fact.node, fact.address.clone());
         match self.learner(fact) {
-            None => AutopilotStep::Order(learn(), reason),
-            Some(learner) if caught_up(learner) => AutopilotStep::Order(order(), reason),
+            None => AutopilotStep::Order(MemberOrder::AddLearner { node, address }, reason),
+            Some(learner) if caught_up(learner) => AutopilotStep::Order(order, reason),
             Some(_) => AutopilotStep::Wait(format!("{reason} once it has caught up")),
         }
     }

@@ -5,7 +5,6 @@
 //! with data never does. Any disagreement is an error on every node that sees it, because waiting silently would hide
 //! it.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
@@ -77,19 +76,12 @@ pub fn decide_bootstrap(own: &SeedFact, others: &[SeedFact]) -> BootstrapDecisio
 fn disagreement(own: &SeedFact, others: &[SeedFact]) -> Option<String> {
     let expect = own.expect?;
     // One DNS name may resolve to several voters.
-    let has_names = own
-        .seeds
-        .iter()
-        .any(|seed| seed.parse::<SocketAddr>().is_err());
-    let is_wrong = match own.seeds.len().cmp(&usize::from(expect)) {
-        Ordering::Less => !has_names,
-        Ordering::Equal => false,
-        Ordering::Greater => true,
-    };
+    let is_name = |seed: &String| seed.parse::<SocketAddr>().is_err();
+    let (named, expected) = (own.seeds.len(), usize::from(expect));
+    let is_wrong = named > expected || named < expected && !own.seeds.iter().any(is_name);
     if is_wrong && !own.has_data {
         return Some(format!(
-            "--bootstrap-expect is {expect}, but the seed list names {} addresses ({}); name every voter once",
-            own.seeds.len(),
+            "--bootstrap-expect is {expect}, but the seed list names {named} addresses ({}); name every voter once",
             list(&own.seeds)
         ));
     }
@@ -122,11 +114,10 @@ fn differs(own: &SeedFact, other: &SeedFact, others: &[SeedFact], expect: u16) -
         return stranger.then(|| not_a_member_message(own, other, others));
     }
     if other.expect != Some(expect) {
-        let theirs = other
-            .expect
-            .map_or("no --bootstrap-expect".to_owned(), |n| {
-                format!("--bootstrap-expect {n}")
-            });
+        let theirs = match other.expect {
+            Some(count) => format!("--bootstrap-expect {count}"),
+            None => "no --bootstrap-expect".to_owned(),
+        };
         return Some(format!(
             "{who} was started with {theirs}, this node with {expect}"
         ));
@@ -182,25 +173,17 @@ fn agree(own: &SeedFact, others: &[SeedFact]) -> BootstrapDecision {
     if ids.len() < expect {
         return BootstrapDecision::Wait(format!("{} of {expect} nodes have answered", ids.len()));
     }
-    if let Some(member) = all.values().find(|fact| fact.has_data) {
-        return BootstrapDecision::Wait(format!(
-            "{} has data; waiting for its leader",
-            member.node
-        ));
+    if let Some((member, _)) = all.iter().find(|(_, fact)| fact.has_data) {
+        return BootstrapDecision::Wait(format!("{member} has data; waiting for its leader"));
     }
     if let Some(deaf) = all.values().find(|fact| fact.heard != ids) {
         return BootstrapDecision::Wait(format!("{} has not heard from all others yet", deaf.node));
     }
-    match ids.first() {
-        Some(lowest) if *lowest != own.node => {
-            BootstrapDecision::Wait(format!("for {lowest} to write the first entry"))
-        }
-        _ => BootstrapDecision::Initialise(
-            all.values()
-                .map(|fact| (fact.node, fact.address.clone()))
-                .collect(),
-        ),
+    if let Some(lowest) = ids.first().filter(|lowest| **lowest != own.node) {
+        return BootstrapDecision::Wait(format!("for {lowest} to write the first entry"));
     }
+    let voters = all.values().map(|fact| (fact.node, fact.address.clone()));
+    BootstrapDecision::Initialise(voters.collect())
 }
 
 fn list(items: impl IntoIterator<Item = impl ToString>) -> String {

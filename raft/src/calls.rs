@@ -32,7 +32,7 @@ impl Network {
         request: Request,
         deadline: Duration,
     ) -> Result<Response, WireError> {
-        match self.runs().blocked_reason() {
+        match self.runs.blocked_reason() {
             Some(reason) => Err(WireError::Refused(reason)),
             None => self.call_unchecked(to, address, request, deadline).await,
         }
@@ -47,16 +47,13 @@ impl Network {
         deadline: Duration,
     ) -> Result<Response, WireError> {
         let end = Instant::now() + deadline;
-        let request = request.within(self.epoch());
+        let request = request.within(self.epoch.get());
         let target = self.target(to, address).await?;
         for _ in 0..TRIES_MAX {
-            let header = self.runs().header_for(to);
-            let bytes = write_request(to, header, &request);
+            let header = self.runs.header_for(to);
+            let (link, bytes) = (&self.link, write_request(to, header, &request).into());
             let left = end.saturating_duration_since(Instant::now());
-            let reply = self
-                .link()
-                .call_repeatable(target, Lane::Raft, bytes.into(), left)
-                .await;
+            let reply = link.call_repeatable(target, Lane::Raft, bytes, left).await;
             self.note_outcome(target, &reply);
             let answer = reply?;
             let asked = header.and_then(|header| header.to);
@@ -83,7 +80,7 @@ impl Network {
             Response::GivenUp { epoch } => Err(self.note_superseded(from, epoch)),
             Response::OtherRun(other) => self.handle_other_run(from, other).await.map(|()| None),
             Response::FromRun(run) => {
-                self.runs().note_peer_address(from, target.address);
+                self.runs.note_peer_address(from, target.address);
                 self.accept_responder(from, asked, run).await?;
                 decode(rest).map(Some).map_err(wrong)
             }
@@ -100,7 +97,7 @@ impl Network {
         asked: Option<RunId>,
         run: RunId,
     ) -> Result<(), WireError> {
-        let known = self.runs().of(node);
+        let known = self.runs.of(node);
         if known.is_some_and(|known| known.is_same_run(run)) {
             return Ok(());
         }
@@ -125,7 +122,7 @@ impl Network {
         known: Option<RunId>,
         to: RunId,
     ) -> Result<Option<OtherRun>, StorageError> {
-        let places = self.runs().places(node);
+        let places = self.runs.places(node);
         if let Some(known) = known
             && let Some(place) = self.find(node, known, places.clone()).await
         {
@@ -135,7 +132,7 @@ impl Network {
                 places: vec![place],
             }));
         }
-        let now = self.runs().replace(node, known, to).await?;
+        let now = self.runs.replace(node, known, to).await?;
         let other = now.filter(|now| !now.is_same_run(to));
         Ok(other.map(|run| OtherRun::of(run, places)))
     }
@@ -143,7 +140,7 @@ impl Network {
     /// Handles a response saying that the voter accepts another run of this node. An earlier run of this directory is
     /// normal after a restart. Any other run means that the directory was copied.
     async fn handle_other_run(&self, from: u64, other: OtherRun) -> Result<(), WireError> {
-        let runs = self.runs();
+        let runs = &self.runs;
         if !other.is_alive && runs.is_in_history(other.run) {
             runs.note_accepted_by(from, other.run);
             return Ok(());
@@ -151,9 +148,9 @@ impl Network {
         let own = runs.node;
         let copied = Copied {
             there: self.find(own.0, other.run, other.places).await,
-            here: self.link().local_address(),
+            here: self.link.local_address(),
         };
-        runs.note_copied(copied);
+        runs.copied.send_replace(Some(copied));
         Err(WireError::Refused(copied.explain(own)))
     }
 
@@ -169,11 +166,11 @@ impl Network {
     }
 
     pub async fn run_at(&self, node: u64, place: SocketAddr) -> Option<RunId> {
-        let request = Request::WhichRun.within(self.epoch());
+        let request = Request::WhichRun.within(self.epoch.get());
         let bytes = write_request(node, None, &request).into();
         let target = Target::any_node_at(place);
         let call = self
-            .link()
+            .link
             .call_repeatable(target, Lane::Raft, bytes, PROBE_TIMEOUT);
         match decode(&call.await.ok()?) {
             Ok(Response::FromRun(run)) => Some(run),

@@ -18,12 +18,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use rand::RngExt as _;
 use riftmesh_base::NodeId;
 use riftmesh_storage::StorageError;
+use riftmesh_storage::mutex::StoreMutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
@@ -138,7 +138,7 @@ impl Copied {
     }
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct RunHistory {
     /// This directory's runs, oldest first, each with its last turn.
     own: Vec<RunId>,
@@ -173,10 +173,7 @@ pub struct RunRecord {
 impl RunRecord {
     /// Loads the record from `directory`.
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
-        let created = directory
-            .metadata()
-            .and_then(|metadata| metadata.created())
-            .ok();
+        let created = directory.metadata().and_then(|it| it.created()).ok();
         Ok(Self {
             history: DurableValue::open(directory.join("lives"), *b"RMli")?,
             directory_created: created.and_then(|time| time.duration_since(UNIX_EPOCH).ok()),
@@ -204,46 +201,32 @@ impl RunRecord {
     /// Returns true if the files were written in another directory, where the original voter may still be running.
     pub(crate) fn is_relocated(&self) -> bool {
         let before = self.history.read(|past| past.directory_created);
-        before
-            .zip(self.directory_created)
-            .is_some_and(|(before, now)| before != now)
+        matches!((before, self.directory_created), (Some(before), Some(now)) if before != now)
     }
 
     /// Durably records that the voter takes part from this directory.
     pub(crate) async fn adopt_directory(&self) -> Result<(), StorageError> {
-        let directory_created = self.directory_created;
-        let change = move |past: &RunHistory| {
-            Some(RunHistory {
-                directory_created,
-                ..past.clone()
-            })
-        };
-        self.history.change_async(change).await
+        let created = self.directory_created;
+        let adopt = move |past: &mut RunHistory| past.directory_created = created;
+        self.history.change_async(adopt).await
     }
 
     /// Returns the evidence if this directory was found to be a copy in `epoch`.
     pub(crate) fn copied_in(&self, epoch: u64) -> Option<Copied> {
-        let known = self.history.read(|past| past.copied);
-        known
-            .filter(|(at, _)| *at == epoch)
-            .map(|(_, copied)| copied)
+        let (at, copied) = self.history.read(|past| past.copied)?;
+        (at == epoch).then_some(copied)
     }
 
     /// Durably marks this directory as a copy.
     pub(crate) fn note_copied(&self, epoch: u64, copied: Copied) -> Result<(), StorageError> {
-        self.history.change(|past| {
-            Some(RunHistory {
-                copied: Some((epoch, copied)),
-                ..past.clone()
-            })
-        })
+        self.history
+            .change(|past| past.copied = Some((epoch, copied)))
     }
 
     /// Durably records the start of a new run.
     pub(crate) fn begin(&self) -> Result<(), StorageError> {
         let drawn = rand::rng().random();
         self.history.change(|past| {
-            let mut past = past.clone();
             past.directory_created = past.directory_created.or(self.directory_created);
             let start = past.own.last().map_or(0, |last| last.start) + 1;
             let too_many = (past.own.len() + 1).saturating_sub(STARTS_KEPT);
@@ -253,7 +236,6 @@ impl RunRecord {
                 drawn,
                 turn: 0,
             });
-            Some(past)
         })
     }
 }
@@ -271,11 +253,12 @@ struct Contacts {
 #[derive(Debug)]
 pub(crate) struct RunTracker {
     pub node: NodeId,
-    record: RunRecord,
-    contacts: Mutex<Contacts>,
+    pub record: RunRecord,
+    contacts: StoreMutex<Contacts>,
     has_entered: AtomicBool,
-    copied: watch::Sender<Option<Copied>>,
-    greeting_requests: Notify,
+    pub copied: watch::Sender<Option<Copied>>,
+    /// Notified for an early greeting round, because a peer addressed an unknown run of this node.
+    pub greeting_requests: Notify,
 }
 
 impl RunTracker {
@@ -283,19 +266,11 @@ impl RunTracker {
         Self {
             node,
             record,
-            contacts: Mutex::default(),
+            contacts: StoreMutex::default(),
             has_entered: AtomicBool::new(false),
             copied: watch::Sender::new(None),
             greeting_requests: Notify::new(),
         }
-    }
-
-    pub fn record(&self) -> &RunRecord {
-        &self.record
-    }
-
-    fn contacts(&self) -> MutexGuard<'_, Contacts> {
-        self.contacts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn own(&self) -> Option<RunId> {
@@ -307,16 +282,15 @@ impl RunTracker {
     }
 
     pub fn of(&self, voter: u64) -> Option<RunId> {
-        self.record
-            .history
-            .read(|past| past.others.get(&voter).copied())
+        let history = &self.record.history;
+        history.read(|past| past.others.get(&voter).copied())
     }
 
     pub fn header_for(&self, voter: u64) -> Option<RunHeader> {
         if is_planted(Mutant::CopiedVoter) {
             return None;
         }
-        let after = self.contacts().accepted_by.get(&voter).copied();
+        let after = self.contacts.lock().accepted_by.get(&voter).copied();
         self.record.history.read(|past| {
             Some(RunHeader {
                 from: *past.own.last()?,
@@ -328,11 +302,11 @@ impl RunTracker {
 
     /// Records that voter `by` accepts this earlier run of this node.
     pub fn note_accepted_by(&self, by: u64, run: RunId) {
-        self.contacts().accepted_by.insert(by, run);
+        self.contacts.lock().accepted_by.insert(by, run);
     }
 
     pub fn note_peer_address(&self, voter: u64, place: SocketAddr) {
-        let mut contacts = self.contacts();
+        let mut contacts = self.contacts.lock();
         let places = contacts.places.entry(voter).or_default();
         if places.last() != Some(&place) {
             places.retain(|known| *known != place);
@@ -343,7 +317,7 @@ impl RunTracker {
     }
 
     pub fn places(&self, voter: u64) -> Vec<SocketAddr> {
-        let contacts = self.contacts();
+        let contacts = self.contacts.lock();
         contacts.places.get(&voter).cloned().unwrap_or_default()
     }
 
@@ -354,13 +328,10 @@ impl RunTracker {
         known: Option<RunId>,
         to: RunId,
     ) -> Result<Option<RunId>, StorageError> {
-        let change = move |past: &RunHistory| {
-            let is_known = past.others.get(&voter).copied() == known;
-            is_known.then(|| {
-                let mut past = past.clone();
+        let change = move |past: &mut RunHistory| {
+            if past.others.get(&voter).copied() == known {
                 past.others.insert(voter, to);
-                past
-            })
+            }
         };
         self.record.history.change_async(change).await?;
         Ok(self.of(voter))
@@ -378,11 +349,10 @@ impl RunTracker {
 
     /// Durably increments this run's turn counter.
     pub async fn turn(&self) -> Result<(), StorageError> {
-        let change = |past: &RunHistory| {
-            let mut past = past.clone();
-            let own = past.own.last_mut()?;
-            own.turn += 1;
-            Some(past)
+        let change = |past: &mut RunHistory| {
+            if let Some(own) = past.own.last_mut() {
+                own.turn += 1;
+            }
         };
         self.record.history.change_async(change).await
     }
@@ -403,27 +373,8 @@ impl RunTracker {
         })
     }
 
-    pub fn note_copied(&self, copied: Copied) {
-        self.copied.send_replace(Some(copied));
-    }
-
     pub fn copied(&self) -> Option<Copied> {
         *self.copied.borrow()
-    }
-
-    pub async fn copy_detected(&self) {
-        // The sender lives in `self`, so waiting cannot fail.
-        drop(self.copied.subscribe().wait_for(Option::is_some).await);
-    }
-
-    /// Requests an early greeting round, because a peer addressed an unknown run of this node.
-    pub fn request_greeting(&self) {
-        self.greeting_requests.notify_one();
-    }
-
-    /// Waits for the next call of [`RunTracker::request_greeting`].
-    pub async fn greeting_requested(&self) {
-        self.greeting_requests.notified().await;
     }
 }
 

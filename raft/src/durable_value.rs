@@ -1,11 +1,12 @@
 //! A small durable value, stored in its own file next to the log.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use riftmesh_base::codec::{open, seal};
-use riftmesh_base::{DecodeError, decode, encode};
+use riftmesh_base::{decode, encode};
 use riftmesh_storage::disk::HostDisk;
+use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_storage::{StorageError, durable};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,23 +22,27 @@ struct Shared<T> {
     /// `None` for an in-memory value.
     file: Option<PathBuf>,
     magic: [u8; 4],
-    value: Mutex<T>,
+    value: StoreMutex<T>,
     /// Serializes writers. It is separate from `value` so that reads do not wait for the disk.
-    writing: Mutex<()>,
+    writing: StoreMutex<()>,
 }
 
-impl<T: Serialize + DeserializeOwned + Clone + Default> DurableValue<T> {
+impl<T: Serialize + DeserializeOwned + Clone + Default + PartialEq + Send + 'static>
+    DurableValue<T>
+{
     /// Loads the value from `file`, which is sealed with `magic`. Uses the default if the file is missing.
     pub fn open(file: PathBuf, magic: [u8; 4]) -> Result<Self, StorageError> {
         let value = match durable::read_file(&HostDisk, &file)? {
-            Some(bytes) => read(magic, &bytes).map_err(|e| StorageError::damaged(&file, e))?,
+            Some(bytes) => open(magic, VERSION, &bytes)
+                .and_then(|(payload, _)| decode(payload))
+                .map_err(|e| StorageError::damaged(&file, e))?,
             None => T::default(),
         };
         Ok(Self(Arc::new(Shared {
             file: Some(file),
             magic,
-            value: Mutex::new(value),
-            writing: Mutex::default(),
+            value: StoreMutex::new(value),
+            writing: StoreMutex::default(),
         })))
     }
 
@@ -46,56 +51,41 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> DurableValue<T> {
         Self(Arc::new(Shared {
             file: None,
             magic: self.0.magic,
-            value: Mutex::new(self.get()),
-            writing: Mutex::default(),
+            value: StoreMutex::new(self.read(T::clone)),
+            writing: StoreMutex::default(),
         }))
     }
 
-    fn value(&self) -> MutexGuard<'_, T> {
-        self.0.value.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub fn get(&self) -> T {
-        self.value().clone()
-    }
-
     pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
-        read(&self.value())
+        read(&self.0.value.lock())
     }
 
-    /// Durably replaces the value with the result of `next`, unless that is `None`. A failure leaves the value
-    /// unchanged.
-    pub fn change(&self, next: impl FnOnce(&T) -> Option<T>) -> Result<(), StorageError> {
-        let writing = self.0.writing.lock();
-        let _writing = writing.unwrap_or_else(PoisonError::into_inner);
-        let Some(next) = self.read(next) else {
+    /// Edits the value, and writes it durably if it has changed. A failure leaves the value unchanged.
+    pub fn change(&self, edit: impl FnOnce(&mut T)) -> Result<(), StorageError> {
+        let _writing = self.0.writing.lock();
+        let mut next = self.read(T::clone);
+        edit(&mut next);
+        if self.read(|value| *value == next) {
             return Ok(());
-        };
+        }
         if let Some(file) = &self.0.file {
             let bytes = seal(self.0.magic, VERSION, &encode(&next));
             durable::replace_file(&HostDisk, file, &[&bytes])?;
         }
-        *self.value() = next;
+        *self.0.value.lock() = next;
         Ok(())
     }
-}
 
-impl<T: Serialize + DeserializeOwned + Clone + Default + Send + 'static> DurableValue<T> {
     /// Like [`DurableValue::change`], but runs on the blocking pool.
     pub async fn change_async(
         &self,
-        next: impl FnOnce(&T) -> Option<T> + Send + 'static,
+        edit: impl FnOnce(&mut T) + Send + 'static,
     ) -> Result<(), StorageError> {
         if self.0.file.is_none() {
-            return self.change(next);
+            return self.change(edit);
         }
         let kept = self.clone();
-        let written = tokio::task::spawn_blocking(move || kept.change(next)).await;
+        let written = tokio::task::spawn_blocking(move || kept.change(edit)).await;
         written.unwrap_or_else(|error| Err(StorageError::Stopped(error.to_string())))
     }
-}
-
-fn read<T: DeserializeOwned>(magic: [u8; 4], bytes: &[u8]) -> Result<T, DecodeError> {
-    let (payload, _) = open(magic, VERSION, bytes)?;
-    decode(payload)
 }

@@ -57,12 +57,12 @@ impl Epoch {
     }
 
     pub fn get(&self) -> u64 {
-        self.0.get()
+        self.0.read(|epoch| *epoch)
     }
 
     /// Durably raises the epoch to `to`. Does nothing unless `to` is higher. A failure leaves the epoch unchanged.
     pub fn raise(&self, to: u64) -> Result<(), StorageError> {
-        self.0.change(|epoch| (to > *epoch).then_some(to))
+        self.0.change(|epoch| *epoch = to.max(*epoch))
     }
 }
 

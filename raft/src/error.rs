@@ -5,6 +5,9 @@ use riftmesh_storage::StorageError;
 
 use riftmesh_base::consensus::LeaderHint;
 
+/// The reason in each `Stopped` error of a node that was asked to stop.
+pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     #[error(transparent)]

@@ -9,18 +9,18 @@
 //! firewalled follower and the leader could thus depose each other forever. To prevent this, a second voter must also
 //! have missed heartbeats and find the port closed.
 
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
-use riftmesh_base::NodeId;
+use riftmesh_base::{Millis, NodeId};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::node::{Inner, RaftNode};
-use crate::types::Vote;
+use crate::types::{Vote, is_voter, voters_except};
 use crate::watchdog::may_campaign;
 use crate::wire::{Request, Response};
 
@@ -46,15 +46,14 @@ struct SilentLeader {
 }
 
 /// Monitors the leader until the node is dropped.
-async fn watch(inner: Weak<Inner>, heartbeat: Duration) {
+pub(crate) async fn watch(inner: Weak<Inner>, heartbeat: Duration) {
     let mut looks = interval(heartbeat / 2);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        let Some(inner) = inner.upgrade() else {
+        let Some(node) = inner.upgrade().map(RaftNode) else {
             return;
         };
-        let node = RaftNode(inner);
         if let Some(silent) = node.silent_leader(heartbeat)
             && node.port_is_refused(silent.leader, &silent.address).await
             && node.is_missed_elsewhere(&silent).await
@@ -70,22 +69,16 @@ impl RaftNode {
     fn silent_leader(&self, heartbeat: Duration) -> Option<SilentLeader> {
         let metrics = self.0.core.metrics();
         let metrics = metrics.borrow_watched();
-        let leader = metrics
-            .current_leader
-            .filter(|leader| *leader != metrics.id)?;
-        let age = self.leader_age()?;
-        let members = metrics.membership_config.membership();
-        let address = |id: u64| Some(members.get_node(&id)?.0.clone());
-        let followers: Vec<u64> = members.voter_ids().filter(|id| *id != leader).collect();
-        if age.duration() < heartbeat * BEATS_MISSED || !followers.contains(&metrics.id) {
+        let leader = metrics.current_leader.filter(|id| *id != metrics.id)?;
+        let (age, members) = (self.leader_age()?, &metrics.membership_config);
+        if age.duration() < heartbeat * BEATS_MISSED || !is_voter(members, metrics.id) {
             return None;
         }
-        let others = followers.into_iter().filter(|id| *id != metrics.id);
-        let others: Vec<_> = others.filter_map(|id| Some((id, address(id)?))).collect();
+        let others = voters_except(members, &[leader, metrics.id]);
         let before = others.iter().filter(|(id, _)| *id < metrics.id).count();
         Some(SilentLeader {
             leader,
-            address: address(leader)?,
+            address: members.membership().get_node(&leader)?.0.clone(),
             vote: metrics.vote,
             others,
             rank: u32::try_from(before).ok()?,
@@ -95,21 +88,17 @@ impl RaftNode {
     async fn port_is_refused(&self, leader: u64, address: &str) -> bool {
         let network = &self.0.network;
         match network.target(leader, address).await {
-            Ok(leader) => network.link().port_refused(leader, ASK_MAX).await,
+            Ok(leader) => network.link.port_refused(leader, ASK_MAX).await,
             Err(_) => false,
         }
     }
 
     /// Asks all other voters concurrently and returns true as soon as one confirms that the leader is gone.
     async fn is_missed_elsewhere(&self, silent: &SilentLeader) -> bool {
-        let (by, leader) = (self.0.node.0, silent.vote);
+        let (network, by, leader) = (&self.0.network, self.0.node.0, silent.vote);
         let others = silent.others.iter().map(|(voter, address)| async move {
             let question = Request::Missed { by, leader };
-            let answer = self
-                .0
-                .network
-                .call(*voter, address, question, ASK_MAX)
-                .await;
+            let answer = network.call(*voter, address, question, ASK_MAX).await;
             matches!(answer, Ok(Response::Missed(true)))
         });
         let answers: FuturesUnordered<_> = others.collect();
@@ -123,9 +112,7 @@ impl RaftNode {
         let metrics = self.metrics();
         let known = metrics.vote;
         let patience = self.0.timings.heartbeat.duration() * BEATS_MISSED_ELSEWHERE;
-        let is_late = self
-            .leader_age()
-            .is_some_and(|age| age.duration() >= patience);
+        let is_late = self.leader_age().map(Millis::duration) >= Some(patience);
         if known != leader || !is_late {
             return known > leader;
         }
@@ -152,13 +139,6 @@ impl RaftNode {
             Err(fatal) => tracing::debug!(%fatal, "consensus has died"),
         }
     }
-}
-
-pub(crate) fn start(inner: &Arc<Inner>) {
-    tokio::spawn(watch(
-        Arc::downgrade(inner),
-        inner.timings.heartbeat.duration(),
-    ));
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::copy_detection::{Copied, RunTracker};
 use crate::node::{Inner, RaftNode};
+use crate::types::voters_except;
 use crate::wire::{Request, Response};
 
 /// The interval between greeting rounds. Every reachable voter can detect a copy that is older than this.
@@ -25,7 +26,7 @@ const STARTUP_GREETINGS_MAX: Duration = Duration::from_millis(1_500);
 const COPY_DELAY: Duration = Duration::from_secs(2);
 
 async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
-    if runs.record().is_relocated() {
+    if runs.record.is_relocated() {
         sleep(COPY_DELAY).await;
     }
     let mut has_entered = false;
@@ -49,10 +50,11 @@ async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
         drop(node);
         let pause = async {
             sleep(ROUND_MIN).await;
-            drop(timeout(pause, runs.greeting_requested()).await);
+            drop(timeout(pause, runs.greeting_requests.notified()).await);
         };
+        let mut copied = runs.copied.subscribe();
         tokio::select! {
-            () = runs.copy_detected() => {}
+            _ = copied.wait_for(Option::is_some) => {}
             () = pause => {}
         }
     }
@@ -61,8 +63,8 @@ async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
 impl RaftNode {
     /// Greets the other voters, then starts participating in Raft. Returns false if this voter has to wait.
     async fn enter(&self) -> bool {
-        let runs = self.0.network.runs();
-        if !runs.record().is_relocated() {
+        let runs = &self.0.network.runs;
+        if !runs.record.is_relocated() {
             self.greet_at_startup().await;
         } else if !self.replace_original().await {
             return false;
@@ -88,7 +90,7 @@ impl RaftNode {
             );
             return false;
         }
-        if let Err(error) = self.0.network.runs().record().adopt_directory().await {
+        if let Err(error) = self.0.network.runs.record.adopt_directory().await {
             tracing::warn!(%error, "could not record the new directory; the next start will wait again");
         }
         true
@@ -117,7 +119,7 @@ impl RaftNode {
         if others.is_empty() {
             return false;
         }
-        if let Err(error) = self.0.network.runs().turn().await {
+        if let Err(error) = self.0.network.runs.turn().await {
             tracing::warn!(%error, "could not save this run's turn counter");
         }
         self.greet_all(others).await;
@@ -132,10 +134,8 @@ impl RaftNode {
 
     /// Greets a voter and returns true if it accepts this run.
     async fn greet(&self, voter: u64, address: &str) -> bool {
-        let greeting = self
-            .0
-            .network
-            .call_unchecked(voter, address, Request::Greet, GREETING_MAX);
+        let network = &self.0.network;
+        let greeting = network.call_unchecked(voter, address, Request::Greet, GREETING_MAX);
         match greeting.await {
             Ok(response) => matches!(response, Response::Greeted),
             Err(error) => {
@@ -150,18 +150,15 @@ impl RaftNode {
     async fn other_voters(&self) -> Vec<(u64, String)> {
         let own = self.0.node.0;
         let members = self.0.core.with_raft_state(move |state| {
-            let members = state.membership_state.effective().membership();
-            let others = members.voter_ids().filter(|voter| *voter != own);
-            let others = others.filter_map(|id| Some((id, members.get_node(&id)?.0.clone())));
-            others.collect()
+            voters_except(state.membership_state.effective(), &[own])
         });
         members.await.unwrap_or_default()
     }
 
     /// Stops Raft permanently, because this process was started from a copied directory.
     async fn stop_as_copy(&self, copied: Copied) {
-        let epoch = self.0.epoch.get();
-        if let Err(error) = self.0.network.runs().record().note_copied(epoch, copied) {
+        let epoch = self.0.network.epoch.get();
+        if let Err(error) = self.0.network.runs.record.note_copied(epoch, copied) {
             tracing::error!(%error, "could not mark the directory as a copy; a restart will not be blocked");
         }
         let reason = copied.explain(self.0.node);
@@ -171,6 +168,6 @@ impl RaftNode {
 }
 
 pub(crate) fn start(inner: &Arc<Inner>) {
-    let runs = Arc::clone(inner.network.runs());
+    let runs = Arc::clone(&inner.network.runs);
     tokio::spawn(run(Arc::downgrade(inner), runs));
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::applier::{Applier, Replica};
 use crate::disk::Disk;
 use crate::error::{OpenError, RecoverError};
-use crate::types::{Entry, LogId, Membership, Vote};
+use crate::types::{LogId, Vote, decode_entry};
 
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 8 << 20;
@@ -59,22 +59,20 @@ pub fn summary(head: &LogHead) -> Result<LogSummary, OpenError> {
     let wrong = |e: riftmesh_base::DecodeError| OpenError::Content(format!("log: {e}"));
     let vote = head.vote.as_deref().map(decode::<Vote>).transpose();
     let committed = head.committed.as_deref().map(decode::<LogId>).transpose();
+    let vote = vote.map_err(wrong)?.map(|vote| vote.leader_id);
     Ok(LogSummary {
-        vote: vote
-            .map_err(wrong)?
-            .map(|vote| (Term(vote.leader_id.term), NodeId(vote.leader_id.node_id))),
+        vote: vote.map(|by| (Term(by.term), NodeId(by.node_id))),
         committed: committed.map_err(wrong)?.map(|id| LogIndex(id.index)),
         purged: head.purged.as_ref().map(|point| LogIndex(point.index)),
         entries: head
             .entries
-            .map(|(first, last)| (LogIndex(first), LogIndex(last))),
+            .map(|(from, to)| (LogIndex(from), LogIndex(to))),
     })
 }
 
 /// Decodes an entry. Fails if it is invalid or was written by a newer build.
 pub fn entry(index: u64, bytes: &[u8]) -> Result<EntryView, OpenError> {
-    let wrong = |e: &dyn std::fmt::Display| OpenError::Content(format!("log entry {index}: {e}"));
-    let entry: Entry = decode(bytes).map_err(|e| wrong(&e))?;
+    let entry = decode_entry(index, bytes).map_err(OpenError::Content)?;
     let content = match &entry.payload {
         EntryPayload::Blank => EntryContent::Blank,
         EntryPayload::Membership(members) => EntryContent::Members {
@@ -86,7 +84,8 @@ pub fn entry(index: u64, bytes: &[u8]) -> Result<EntryView, OpenError> {
             learners: members.non_write_voter_ids().map(NodeId).collect(),
         },
         EntryPayload::Normal(payload) => {
-            let batch = Batch::from_bytes(&payload.0).map_err(|e| wrong(&e))?;
+            let batch = Batch::from_bytes(&payload.0)
+                .map_err(|e| OpenError::Content(format!("log entry {index}: {e}")))?;
             EntryContent::Commands {
                 now: batch.now,
                 commands: batch.commands.iter().map(ToString::to_string).collect(),
@@ -131,12 +130,8 @@ fn stopped_state(replica: Replica) -> StoppedState {
     StoppedState {
         state: replica.state,
         last: replica.last.map(last),
-        voters: voters(&replica.membership),
+        voters: replica.membership.voter_ids().map(NodeId).collect(),
     }
-}
-
-fn voters(membership: &Membership) -> Vec<NodeId> {
-    membership.membership().voter_ids().map(NodeId).collect()
 }
 
 pub(crate) fn replay(
@@ -159,9 +154,7 @@ pub(crate) fn replay(
             return Err(RecoverError::Gap { index: next });
         }
         for (index, bytes) in entries {
-            let entry: Entry = decode(&bytes)
-                .map_err(|e| OpenError::Content(format!("log entry {index}: {e}")))?;
-            applier.replay(entry)?;
+            applier.replay(decode_entry(index, &bytes).map_err(OpenError::Content)?)?;
             next = index + 1;
         }
     }
@@ -177,7 +170,7 @@ mod tests {
     use riftmesh_storage::{LogEngine, LogOp, MemoryLog};
 
     use super::*;
-    use crate::types::Payload;
+    use crate::types::{Entry, Payload};
 
     fn cancel(index: u64) -> Vec<u8> {
         let command = Command {

@@ -21,7 +21,6 @@ mod log_store;
 pub mod lost_writes;
 pub mod members;
 mod membership_rules;
-mod membership_write;
 pub mod mutants;
 mod network;
 pub mod node;

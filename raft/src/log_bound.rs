@@ -78,12 +78,8 @@ pub(crate) fn start(inner: &Arc<Inner>) {
                 core.trigger().snapshot().await.ok();
             } else {
                 let snapshot = snapshots.borrow_and_update().0;
-                purge(
-                    &core,
-                    snapshot,
-                    obsolete.0.max(snapshot.saturating_sub(kept)),
-                )
-                .await;
+                let last = obsolete.0.max(snapshot.saturating_sub(kept));
+                purge(&core, snapshot, last).await;
             }
         }
     });

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use riftmesh_base::{decode, encode};
+use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_storage::{LogEngine, LogOp, PurgePoint, StorageError, SyncTimes};
 use tokio::sync::{Semaphore, oneshot, watch};
 
@@ -18,7 +19,7 @@ use crate::disk::{Disk, LogQueue, WRITES_WAITING_MAX};
 use crate::error::OpenError;
 use crate::mutants::{Mutant, is_planted};
 use crate::pipeline::LogEnds;
-use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::types::{Entry, LogId, TypeConfig, Vote, decode_entry};
 
 /// Bytes of recent entries kept in memory for replication.
 const CACHE_BYTES: usize = 8 << 20;
@@ -37,7 +38,7 @@ struct Shared {
     room: Arc<Semaphore>,
     /// Shared separately with pending ack callbacks. They must not keep the writer alive, because dropping the writer
     /// waits for them.
-    view: Arc<Mutex<View>>,
+    view: Arc<StoreMutex<View>>,
     ends: watch::Sender<LogEnds>,
 }
 
@@ -58,10 +59,6 @@ struct View {
     durable: u64,
 }
 
-fn lock(view: &Mutex<View>) -> MutexGuard<'_, View> {
-    view.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl LogStore {
     /// Loads the log's metadata from `engine` and starts its writer on `disk`.
     pub fn open(engine: Arc<dyn LogEngine>, disk: Disk) -> Result<Self, OpenError> {
@@ -69,21 +66,18 @@ impl LogStore {
         let content = |e: riftmesh_base::DecodeError| OpenError::Content(format!("log: {e}"));
         let known = head.purged.as_ref();
         let known = known.filter(|_| !is_planted(Mutant::ForgetPurgePoint));
-        let purged: Option<LogId> = match known {
-            Some(point) => Some(decode(&point.mark).map_err(content)?),
-            None => None,
-        };
+        let purged = known.map(|point| decode::<LogId>(&point.mark)).transpose();
+        let purged = purged.map_err(content)?;
         let last = match head.entries {
             Some((_, last)) => Some(last_id(&*engine, last)?),
             None => purged,
         };
         let vote = head.vote.as_deref().map(decode).transpose();
         let committed = head.committed.as_deref().map(decode::<LogId>).transpose();
+        let (vote, committed) = (vote.map_err(content)?, committed.map_err(content)?);
         let view = View {
-            vote: vote.map_err(content)?,
-            committed: committed
-                .map_err(content)?
-                .filter(|id| Some(id) <= last.as_ref()),
+            vote,
+            committed: committed.filter(|id| Some(id) <= last.as_ref()),
             durable: last.map_or(0, |id| id.index),
             purged,
             last,
@@ -94,14 +88,14 @@ impl LogStore {
             disk,
             engine,
             room: Arc::new(Semaphore::new(WRITES_WAITING_MAX)),
-            view: Arc::new(Mutex::new(view)),
+            view: Arc::new(StoreMutex::new(view)),
             ends: watch::Sender::default(),
         })))
     }
 
     /// Returns true if the log has ever had an entry. Valid immediately after opening.
     pub fn has_entries(&self) -> bool {
-        self.view().last.is_some()
+        self.0.view.lock().last.is_some()
     }
 
     pub fn sync_times(&self) -> SyncTimes {
@@ -112,16 +106,12 @@ impl LogStore {
         self.0.ends.subscribe()
     }
 
-    fn view(&self) -> MutexGuard<'_, View> {
-        lock(&self.0.view)
-    }
-
     /// Queues changes; `done` is called from the disk thread.
     async fn submit(
         &self,
         ops: Vec<LogOp>,
-        done: impl FnOnce(Result<(), io::Error>) + Send + 'static,
-    ) -> Result<(), io::Error> {
+        done: impl FnOnce(io::Result<()>) + Send + 'static,
+    ) -> io::Result<()> {
         let room = Arc::clone(&self.0.room);
         let permit = room.acquire_owned().await.map_err(io::Error::other)?;
         let ack = move |result: Result<(), StorageError>| {
@@ -133,7 +123,7 @@ impl LogStore {
     }
 
     /// Returns when the change is durable, and with it all that were queued before.
-    async fn write(&self, op: LogOp) -> Result<(), io::Error> {
+    async fn write(&self, op: LogOp) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
         let tell = move |result| {
             // The core that waits may be shutting down.
@@ -145,19 +135,16 @@ impl LogStore {
 
     /// Entries of `from..to`, ending early once `bytes_max` is passed: the older ones from the engine, the newer ones
     /// from memory.
-    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, io::Error> {
+    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let (from, cached, first_cached) = {
-            let view = self.view();
+            let view = self.0.view.lock();
             let from = view.purged.map_or(from, |id| from.max(id.index + 1));
             let to = to.min(view.last.map_or(0, |id| id.index + 1));
             if from >= to {
                 return Ok(Vec::new());
             }
-            let first = view
-                .cache
-                .keys()
-                .next()
-                .map_or(to, |first| (*first).clamp(from, to));
+            let first = view.cache.keys().next().copied();
+            let first = first.map_or(to, |first| first.clamp(from, to));
             let newer = view.cache.range(first..to).map(|(_, entry)| entry);
             let cached = within(newer, bytes_max);
             (from, cached, first)
@@ -170,9 +157,7 @@ impl LogStore {
         let stored = self.0.disk.run(read).await?;
         let mut entries = Vec::new();
         for (index, bytes) in stored.map_err(io::Error::other)? {
-            let entry: Entry =
-                decode(&bytes).map_err(|e| io::Error::other(format!("log entry {index}: {e}")))?;
-            entries.push(entry);
+            entries.push(decode_entry(index, &bytes).map_err(io::Error::other)?);
         }
         // Add the cached entries only if the stored ones reach up to them. An empty result also qualifies, because the
         // engine returns at least one entry if it has any.
@@ -199,8 +184,7 @@ fn last_id(engine: &dyn LogEngine, last: u64) -> Result<LogId, OpenError> {
     let entries = engine.read(last, last + 1, 0)?;
     let missing = || OpenError::Content(format!("the last log entry, {last}, is missing"));
     let (_, bytes) = entries.first().ok_or_else(missing)?;
-    let entry: Entry =
-        decode(bytes).map_err(|e| OpenError::Content(format!("log entry {last}: {e}")))?;
+    let entry = decode_entry(last, bytes).map_err(OpenError::Content)?;
     Ok(entry.log_id)
 }
 
@@ -252,7 +236,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
-    ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
@@ -260,16 +244,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let chunks = stream::try_unfold((self.clone(), from), move |(log, from)| async move {
             let entries = log.read(from, to, READ_BYTES).await?;
             let next = from.max(entries.last().map_or(from, |entry| entry.log_id.index + 1));
-            Ok((!entries.is_empty()).then_some((entries, (log, next))))
+            let chunk = (!entries.is_empty()).then(|| stream::iter(entries).map(Ok));
+            io::Result::Ok(chunk.map(|chunk| (chunk, (log, next))))
         });
-        let entries = chunks.map(|chunk: Result<Vec<Entry>, io::Error>| match chunk {
-            Ok(entries) => stream::iter(entries.into_iter().map(Ok).collect::<Vec<_>>()),
-            Err(error) => stream::iter(vec![Err(error)]),
-        });
-        Box::pin(entries.flatten())
+        Box::pin(chunks.try_flatten())
     }
 
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
@@ -277,16 +258,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(from, to, usize::MAX).await
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        from: u64,
-        to: u64,
-    ) -> Result<Vec<Entry>, io::Error> {
+    async fn limited_get_log_entries(&mut self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
         self.read(from, to, READ_BYTES).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.view().vote)
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.0.view.lock().vote)
     }
 }
 
@@ -308,8 +285,8 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let view = self.view();
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let view = self.0.view.lock();
         Ok(LogState {
             last_purged_log_id: view.purged,
             last_log_id: view.last,
@@ -320,18 +297,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         if is_planted(Mutant::VoteNotDurable) {
             self.submit(vec![LogOp::Vote(encode(vote))], drop).await?;
         } else {
             self.write(LogOp::Vote(encode(vote))).await?;
         }
-        self.view().vote = Some(*vote);
+        self.0.view.lock().vote = Some(*vote);
         Ok(())
     }
 
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let mut view = self.view();
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        let mut view = self.0.view.lock();
         view.committed = committed;
         view.committed_unsaved = true;
         let committed = committed.map_or(0, |id| id.index);
@@ -339,29 +316,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.view().committed)
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        Ok(self.0.view.lock().committed)
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: IOFlushed<TypeConfig>,
-    ) -> Result<(), io::Error>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let mut ops: Vec<LogOp> = entries
-            .iter()
-            .map(|entry| LogOp::Append {
-                index: entry.log_id.index,
-                bytes: encode(entry),
-            })
-            .collect();
+        let append = |entry: &Entry| LogOp::Append {
+            index: entry.log_id.index,
+            bytes: encode(entry),
+        };
+        let mut ops: Vec<LogOp> = entries.iter().map(append).collect();
         {
-            let mut view = self.view();
+            let mut view = self.0.view.lock();
             entries.into_iter().for_each(|entry| view.push(entry));
             if std::mem::take(&mut view.committed_unsaved)
                 && let Some(committed) = view.committed
@@ -369,16 +340,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 ops.push(LogOp::Committed(encode(&committed)));
             }
         }
-        let last = self.view().last.map_or(0, |id| id.index);
+        let last = self.0.view.lock().last.map_or(0, |id| id.index);
         self.0.ends.send_modify(|ends| ends.last = last);
         if is_planted(Mutant::AckBeforeSync) {
             callback.io_completed(Ok(()));
             return self.submit(ops, drop).await;
         }
         let view = Arc::clone(&self.0.view);
-        let done = move |result: Result<(), io::Error>| {
+        let done = move |result: io::Result<()>| {
             if result.is_ok() {
-                let mut view = lock(&view);
+                let mut view = view.lock();
                 view.durable = view.durable.max(last);
                 view.evict();
             }
@@ -387,17 +358,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.submit(ops, done).await
     }
 
-    async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |id| id.index + 1);
-        self.view().drop_after(last);
+        self.0.view.lock().drop_after(last);
         self.write(LogOp::TruncateFrom(from)).await?;
-        let mut view = self.view();
+        let mut view = self.0.view.lock();
         view.durable = view.durable.min(from.saturating_sub(1));
         Ok(())
     }
 
-    async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        self.view().drop_until(upto);
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        self.0.view.lock().drop_until(upto);
         let point = PurgePoint {
             index: upto.index,
             mark: encode(&upto),

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use openraft::RaftState;
 use riftmesh_base::NodeId;
 use riftmesh_storage::StorageError;
+use riftmesh_storage::mutex::StoreMutex;
 use serde::{Deserialize, Serialize};
 
 use crate::durable_value::DurableValue;
@@ -38,19 +38,17 @@ impl Acknowledged {
 
 /// The highest ack that this node received from each follower while it was the leader.
 #[derive(Debug, Default)]
-pub(crate) struct Acknowledgements(Mutex<BTreeMap<u64, Acknowledged>>);
+pub(crate) struct Acknowledgements(StoreMutex<BTreeMap<u64, Acknowledged>>);
 
 impl Acknowledgements {
     pub fn of(&self, follower: u64, leader: Vote) -> Option<Acknowledged> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.get(&follower)
-            .filter(|known| known.leader == leader)
-            .copied()
+        let known = self.0.lock().get(&follower).copied();
+        known.filter(|known| known.leader == leader)
     }
 
     /// Records an ack from `follower`. Acks may arrive out of order.
     pub fn note(&self, follower: u64, news: Acknowledged) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let known = all.entry(follower).or_insert(news);
         if known.leader != news.leader || known.last < news.last {
             *known = news;
@@ -94,12 +92,12 @@ impl LostWriteRecord {
     /// Returns the loss recorded in `epoch`. Losses in other epochs do not count, because a forced recovery starts from
     /// whatever data is left.
     pub(crate) fn in_epoch(&self, epoch: u64) -> Option<Loss> {
-        let known = self.0.get();
-        known.filter(|(at, _)| *at == epoch).map(|(_, loss)| loss)
+        let (at, loss) = self.0.read(|known| *known)?;
+        (at == epoch).then_some(loss)
     }
 
     /// Records a loss durably.
     pub(crate) fn note(&self, epoch: u64, loss: Loss) -> Result<(), StorageError> {
-        self.0.change(|_| Some(Some((epoch, loss))))
+        self.0.change(|known| *known = Some((epoch, loss)))
     }
 }

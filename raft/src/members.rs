@@ -8,24 +8,27 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver as _;
+use openraft::RaftMetrics;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::raft::Precondition;
+use riftmesh_base::consensus::{MemberOrder, RaftRole, RaftStatus};
 use riftmesh_base::{LogIndex, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
-use crate::error::MemberError;
-use crate::membership_rules::{self, CatchUpTimers, Verdict};
-use crate::membership_write;
+use crate::error::{MemberError, ReadError, SHUTTING_DOWN};
+use crate::membership_rules::{self, CatchUpTimers, Change, Verdict};
 use crate::node::{Inner, RaftNode};
-use crate::reads::NoRound;
+use crate::types::TypeConfig;
 use crate::wire::ReadRefusal;
-use riftmesh_base::consensus::{MemberOrder, RaftRole, RaftStatus};
 
-const ORDERS_MAX: usize = 16;
+pub(crate) const ORDERS_MAX: usize = 16;
 /// The interval for checking the learners' progress and for unfinished joint changes.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-const HANDOVER_MAX: Duration = Duration::from_secs(2);
+pub(crate) const HANDOVER_MAX: Duration = Duration::from_secs(2);
+/// The commit timeout. After it the outcome is unknown, and a half-done joint change is finished later.
+const COMMIT_MAX: Duration = Duration::from_secs(5);
 /// The wait for a new leader's first commit, after which the caller repeats its order.
 const FIRST_COMMIT_MAX: Duration = Duration::from_secs(1);
 
@@ -56,18 +59,15 @@ impl RaftNode {
             reply,
         };
         let busy = || MemberError::Refused("other changes are waiting; try again".to_owned());
-        let stopped = || MemberError::Stopped("the node is shutting down".to_owned());
-        self.0.members.0.try_send(ask).map_err(|e| match e {
+        let stopped = || MemberError::Stopped(SHUTTING_DOWN.to_owned());
+        self.0.orders.try_send(ask).map_err(|e| match e {
             mpsc::error::TrySendError::Full(_) => busy(),
             mpsc::error::TrySendError::Closed(_) => stopped(),
         })?;
-        match timeout_at(until, outcome).await {
-            Ok(outcome) => outcome.unwrap_or_else(|_| Err(stopped())),
-            Err(_) => Err(MemberError::Unknown(format!(
-                "no outcome within {}",
-                Millis::from(deadline)
-            ))),
-        }
+        let late =
+            |_| MemberError::Unknown(format!("no outcome within {}", Millis::from(deadline)));
+        let outcome = timeout_at(until, outcome).await.map_err(late)?;
+        outcome.map_err(|_| stopped())?
     }
 
     /// Transfers leadership to `to`, or to the caught-up voter that responded last, and returns the new leader. It is
@@ -78,178 +78,148 @@ impl RaftNode {
         to: Option<NodeId>,
         deadline: Duration,
     ) -> Result<NodeId, MemberError> {
-        let status = self.status();
-        if status.role != RaftRole::Leader {
-            let hint = status.hint();
-            return Err(MemberError::NotLeader { hint });
-        }
+        let status = leader_status(self)?;
         let successor = membership_rules::transfer_target(&status, to)?;
         let trigger = self.0.core.trigger().transfer_leader(successor.0).await;
         trigger.map_err(|fatal| MemberError::Stopped(fatal.to_string()))?;
-        let own = self.0.node.0;
-        let others = move |leader: Option<u64>| leader.is_some_and(|leader| leader != own);
+        let has_moved = |now: &RaftMetrics<TypeConfig>| {
+            now.current_leader.is_some_and(|id| id != status.node.0)
+        };
         let wait = self.0.core.wait(Some(deadline));
-        let changed = wait
-            .metrics(
-                |metrics| others(metrics.current_leader),
-                "leadership is being transferred",
-            )
-            .await;
-        changed
-            .map(|metrics| metrics.current_leader.map_or(successor, NodeId))
-            .map_err(|_| {
-                MemberError::Unknown(format!(
-                    "{successor} did not take over within {}",
-                    Millis::from(deadline)
-                ))
-            })
+        let Ok(moved) = wait
+            .metrics(has_moved, "leadership is being transferred")
+            .await
+        else {
+            let reason = format!(
+                "{successor} did not take over within {}",
+                Millis::from(deadline)
+            );
+            return Err(MemberError::Unknown(reason));
+        };
+        Ok(moved.current_leader.map_or(successor, NodeId))
     }
 }
 
-/// The handle to the membership actor, which runs as long as the node.
-pub(crate) struct Members(mpsc::Sender<QueuedOrder>);
-
-struct QueuedOrder {
+pub(crate) struct QueuedOrder {
     order: MemberOrder,
     expected: Option<LogIndex>,
     until: Instant,
     reply: oneshot::Sender<Result<MemberProgress, MemberError>>,
 }
 
-impl Members {
-    /// Returns the handle and the actor. Spawn the actor once the node exists.
-    pub fn new() -> (Self, Actor) {
-        let (front, asks) = mpsc::channel(ORDERS_MAX);
-        let actor = Actor {
-            asks,
-            catch_up_timers: CatchUpTimers::default(),
+/// Executes orders sequentially, tracks learners and finishes joint changes left by a previous leader. Holds a strong
+/// reference only while working, so that it ends when the node is dropped.
+pub(crate) async fn run(node: Weak<Inner>, mut asks: mpsc::Receiver<QueuedOrder>) {
+    let mut timers = CatchUpTimers::default();
+    let mut turn = interval(CHECK_EVERY);
+    turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let ask = tokio::select! {
+            ask = asks.recv() => match ask {
+                Some(ask) => Some(ask),
+                None => return,
+            },
+            _ = turn.tick() => None,
         };
-        (Self(front), actor)
+        let Some(node) = node.upgrade().map(RaftNode) else {
+            return;
+        };
+        let status = node.status();
+        timers.note(&status, Instant::now());
+        finish_joint_change(&node, &status).await;
+        if let Some(ask) = ask.filter(|ask| ask.until > Instant::now()) {
+            let outcome = carry_out(&node, &timers, &ask).await;
+            // Fails when the caller has gone.
+            drop(ask.reply.send(outcome));
+        }
     }
 }
 
-/// Executes orders sequentially, tracks learners and finishes joint changes left by a previous leader.
-pub(crate) struct Actor {
-    asks: mpsc::Receiver<QueuedOrder>,
-    catch_up_timers: CatchUpTimers,
+async fn finish_joint_change(node: &RaftNode, status: &RaftStatus) {
+    let is_due = status.leads() && status.joint && status.members_index <= status.committed;
+    if !is_due || has_committed_in_term(node).await != Ok(true) {
+        return;
+    }
+    tracing::warn!(members = ?status.members_index, "finishing an incomplete joint membership change");
+    // An empty change takes the second step.
+    if let Err(error) = write(node, Change::AddVoterIds([].into())).await {
+        tracing::warn!(%error, "could not finish the joint membership change");
+    }
 }
 
-impl Actor {
-    /// Runs until the node is dropped. Holds a strong reference only while working, so that it does not keep the node
-    /// alive.
-    pub async fn run(mut self, node: Weak<Inner>) {
-        let mut turn = interval(CHECK_EVERY);
-        turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            let ask = tokio::select! {
-                ask = self.asks.recv() => match ask {
-                    Some(ask) => Some(ask),
-                    None => return,
-                },
-                _ = turn.tick() => None,
-            };
-            let Some(node) = node.upgrade().map(RaftNode) else {
-                return;
-            };
-            self.look(&node).await;
-            if let Some(ask) = ask.filter(|ask| ask.until > Instant::now()) {
-                let outcome = self.carry_out(&node, ask.order, ask.expected).await;
-                // Fails when the caller has gone.
-                drop(ask.reply.send(outcome));
-            }
-        }
+async fn carry_out(
+    node: &RaftNode,
+    timers: &CatchUpTimers,
+    ask: &QueuedOrder,
+) -> Result<MemberProgress, MemberError> {
+    if !has_committed_in_term(node).await? {
+        let message = "the new leader has not committed an entry yet".to_owned();
+        return Ok(MemberProgress::Waiting(message));
     }
+    let status = leader_status(node)?;
+    if status.members_index > status.committed {
+        let message = "a membership change is in progress".to_owned();
+        return Ok(MemberProgress::Waiting(message));
+    }
+    let steady = node.0.timings.learner_steady;
+    let verdict = membership_rules::judge(&ask.order, &status, timers, steady, Instant::now())?;
+    if !matches!(verdict, Verdict::Done(_)) {
+        same_members(&status, ask.expected)?;
+    }
+    match verdict {
+        Verdict::Done(message) => Ok(MemberProgress::Done(message)),
+        Verdict::Wait(message) => Ok(MemberProgress::Waiting(message)),
+        Verdict::HandOver => {
+            let successor = node.transfer_leader(None, HANDOVER_MAX).await?;
+            tracing::info!(%successor, "transferred leadership before being removed");
+            Err(MemberError::NotLeader { hint: node.hint() })
+        }
+        Verdict::Move(to) => {
+            let leader = node.transfer_leader(to, HANDOVER_MAX).await?;
+            Ok(MemberProgress::Done(format!("{leader} leads")))
+        }
+        Verdict::Change(change, progress) => write(node, change).await.map(|()| progress),
+    }
+}
 
-    async fn look(&mut self, node: &RaftNode) {
-        let status = node.status();
-        self.catch_up_timers.note(&status, Instant::now());
-        if !status.leads() || !status.joint {
-            return;
-        }
-        let is_committed = status.members_index <= status.committed;
-        if !is_committed || !matches!(has_committed_in_term(node).await, Ok(true)) {
-            return;
-        }
-        tracing::warn!(members = ?status.members_index, "finishing an incomplete joint membership change");
-        if let Err(error) = self.apply(node, membership_write::finish()).await {
-            tracing::warn!(%error, "could not finish the joint membership change");
-        }
-    }
+fn leader_status(node: &RaftNode) -> Result<RaftStatus, MemberError> {
+    let status = node.status();
+    let hint = status.hint();
+    (status.role == RaftRole::Leader).ok_or(MemberError::NotLeader { hint })?;
+    Ok(status)
+}
 
-    async fn carry_out(
-        &mut self,
-        node: &RaftNode,
-        order: MemberOrder,
-        expected: Option<LogIndex>,
-    ) -> Result<MemberProgress, MemberError> {
-        if !has_committed_in_term(node).await? {
-            let message = "the new leader has not committed an entry yet".to_owned();
-            return Ok(MemberProgress::Waiting(message));
+/// Writes `change` on condition that the membership is still the one that this node currently sees, and waits until it
+/// is committed.
+async fn write(node: &RaftNode, change: Change) -> Result<(), MemberError> {
+    let core = &node.0.core;
+    let unchanged = Precondition::LastMembershipLogId {
+        last_membership_log_id: *node.metrics().membership_config.log_id(),
+    };
+    // A demoted voter stays a learner, so that it receives the change.
+    let keeps_demoted = !matches!(change, Change::RemoveNodes(_));
+    let written = core.change_membership_if(change, keeps_demoted, [unchanged]);
+    let late =
+        |_| MemberError::Unknown(format!("not committed within {}", Millis::from(COMMIT_MAX)));
+    let refusal = match timeout(COMMIT_MAX, written).await.map_err(late)? {
+        Ok(_) => return Ok(()),
+        Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(refusal))) => refusal,
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
+            return Err(MemberError::NotLeader { hint: node.hint() });
         }
-        let status = node.status();
-        if status.role != RaftRole::Leader {
-            let hint = status.hint();
-            return Err(MemberError::NotLeader { hint });
+        Err(RaftError::APIError(other)) => return Err(MemberError::Unknown(other.to_string())),
+        Err(RaftError::Fatal(fatal)) => return Err(MemberError::Stopped(fatal.to_string())),
+    };
+    Err(MemberError::Refused(match refusal {
+        ChangeMembershipError::InProgress(_) => {
+            "another membership change is in progress; try again when it is done".to_owned()
         }
-        if status.members_index > status.committed {
-            let message = "a membership change is in progress".to_owned();
-            return Ok(MemberProgress::Waiting(message));
+        ChangeMembershipError::EmptyMembership(_) => "the last voter cannot be removed".to_owned(),
+        ChangeMembershipError::LearnerNotFound(missing) => {
+            format!("{} is not a member; add it first", NodeId(missing.node_id))
         }
-        let steady = Millis(node.0.timings.learner_steady.0);
-        let verdict = membership_rules::judge(
-            &order,
-            &status,
-            &self.catch_up_timers,
-            steady,
-            Instant::now(),
-        )?;
-        if let Verdict::Done(message) = verdict {
-            return Ok(MemberProgress::Done(message));
-        }
-        same_members(&status, expected)?;
-        match verdict {
-            Verdict::Done(message) => Ok(MemberProgress::Done(message)),
-            Verdict::Wait(message) => Ok(MemberProgress::Waiting(message)),
-            Verdict::HandOver => {
-                let successor = node.transfer_leader(None, HANDOVER_MAX).await?;
-                tracing::info!(%successor, "transferred leadership before being removed");
-                Err(MemberError::NotLeader { hint: node.hint() })
-            }
-            Verdict::Move(to) => {
-                let leader = node.transfer_leader(to, HANDOVER_MAX).await?;
-                Ok(MemberProgress::Done(format!("{leader} leads")))
-            }
-            Verdict::Change {
-                change,
-                then,
-                message,
-            } => {
-                self.apply(node, change).await?;
-                Ok(match then {
-                    membership_rules::Then::Done => MemberProgress::Done(message),
-                    membership_rules::Then::Wait => MemberProgress::Waiting(message),
-                })
-            }
-        }
-    }
-
-    /// Writes a change on condition that the membership is still the one that this node currently sees.
-    async fn apply(
-        &self,
-        node: &RaftNode,
-        change: membership_write::Change,
-    ) -> Result<(), MemberError> {
-        let seen = {
-            let metrics = node.0.core.metrics();
-            let metrics = metrics.borrow_watched();
-            *metrics.membership_config.log_id()
-        };
-        let outcome = membership_write::write(&node.0.core, change, seen).await;
-        outcome.map_err(|error| match error {
-            MemberError::NotLeader { .. } => MemberError::NotLeader { hint: node.hint() },
-            other => other,
-        })
-    }
+        other => other.to_string(),
+    }))
 }
 
 /// Confirms leadership with a quorum, and returns true once an entry of this leader's term is committed.
@@ -262,31 +232,29 @@ async fn has_committed_in_term(node: &RaftNode) -> Result<bool, MemberError> {
         Ok(Ok(index)) => {
             let mut applied = node.applied();
             let reached = applied.wait_for(|applied| applied.0 >= index);
-            Ok(timeout(FIRST_COMMIT_MAX, reached)
-                .await
-                .is_ok_and(|reached| reached.is_ok()))
+            Ok(matches!(
+                timeout(FIRST_COMMIT_MAX, reached).await,
+                Ok(Ok(_))
+            ))
         }
         Ok(Err(ReadRefusal::NotLeader | ReadRefusal::NoQuorum(_))) => {
             Err(MemberError::NotLeader { hint: node.hint() })
         }
-        Err(NoRound::Full) => Err(MemberError::Refused(
+        Err(ReadError::Overloaded { .. }) => Err(MemberError::Refused(
             "too many reads are waiting; try again".to_owned(),
         )),
-        Err(NoRound::Stopped) => Err(MemberError::Stopped("the node is shutting down".to_owned())),
+        Err(_) => Err(MemberError::Stopped(SHUTTING_DOWN.to_owned())),
     }
 }
 
 /// Fails if the membership has changed since entry `expected`.
 fn same_members(status: &RaftStatus, expected: Option<LogIndex>) -> Result<(), MemberError> {
-    match expected {
-        Some(expected) if status.members_index != Some(expected) => {
-            let now = status
-                .members_index
-                .map_or_else(|| "unknown".to_owned(), |index| index.to_string());
-            Err(MemberError::Refused(format!(
-                "the members have changed since you looked: they are those of entry {now}, not {expected}; check them and try again"
-            )))
-        }
-        _ => Ok(()),
-    }
+    let Some(expected) = expected.filter(|seen| status.members_index != Some(*seen)) else {
+        return Ok(());
+    };
+    let now = status.members_index.map(|index| index.to_string());
+    let now = now.as_deref().unwrap_or("unknown");
+    Err(MemberError::Refused(format!(
+        "the members have changed since you looked: they are those of entry {now}, not {expected}; check them and try again"
+    )))
 }

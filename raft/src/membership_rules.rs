@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use openraft::ChangeMembers;
+use riftmesh_base::consensus::{MemberOrder, MemberStatus, RaftRole, RaftStatus};
 use riftmesh_base::{Millis, NodeId, Term};
 use tokio::time::Instant;
 
 use crate::error::MemberError;
-use crate::membership_write::{self, Change};
-use riftmesh_base::consensus::{MemberOrder, MemberStatus, RaftRole, RaftStatus};
+use crate::members::MemberProgress;
+use crate::types::Address;
 
 /// A leadership transfer target must lag by fewer entries than this.
 const TRANSFER_LAG_MAX: u64 = 100;
@@ -22,6 +24,8 @@ const PRESENT_SILENCE_MAX: Millis = Millis(1_500);
 /// The silence after which a learner is removed without waiting for it to receive the latest membership.
 const LEARNER_REMOVAL_SILENCE_MAX: Millis = Millis(3_000);
 
+pub(crate) type Change = ChangeMembers<u64, Address>;
+
 /// The next step of an order.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -33,18 +37,8 @@ pub(crate) enum Verdict {
     HandOver,
     /// Transfer leadership to this voter, or to any suitable one.
     Move(Option<NodeId>),
-    Change {
-        change: Change,
-        then: Then,
-        message: String,
-    },
-}
-
-/// The state of an order after its membership change is committed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Then {
-    Done,
-    Wait,
+    /// Write this change, and report this progress once it is committed.
+    Change(Change, MemberProgress),
 }
 
 /// Tracks how long a condition has held for each member, as observed by this leader.
@@ -87,10 +81,6 @@ impl CatchUpTimers {
         let close = |member: &MemberStatus| !member.voter && caught_up(member);
         self.0.note(status, now, close);
     }
-
-    fn of(&self, node: NodeId, now: Instant) -> Option<Millis> {
-        self.0.of(node, now)
-    }
 }
 
 pub(crate) fn is_responsive(member: &MemberStatus) -> bool {
@@ -124,25 +114,25 @@ pub(crate) fn judge(
     now: Instant,
 ) -> Result<Verdict, MemberError> {
     let member = |node: &NodeId| status.members.iter().find(|known| known.node == *node);
+    let add_learner = |node: &NodeId, address: &String| {
+        Change::AddNodes([(node.0, Address(address.clone()))].into())
+    };
     Ok(match order {
         MemberOrder::AddLearner { node, address } => match member(node) {
             Some(_) => Verdict::Done(format!("{node} is a member already")),
-            None => Verdict::Change {
-                change: membership_write::add_learner(*node, address.clone()),
-                then: Then::Done,
-                message: format!("{node} follows as a learner"),
-            },
+            None => {
+                let done = MemberProgress::Done(format!("{node} follows as a learner"));
+                Verdict::Change(add_learner(node, address), done)
+            }
         },
         MemberOrder::AddVoter { node, address } => match member(node) {
             Some(member) if member.voter => Verdict::Done(format!("{node} votes")),
-            Some(learner) => promotion(learner, catch_up_timers.of(*node, now), steady),
-            None => Verdict::Change {
-                change: membership_write::add_learner(*node, address.clone()),
-                then: Then::Wait,
-                message: format!(
-                    "{node} follows as a learner; it gets its vote when it has caught up"
-                ),
-            },
+            Some(learner) => promotion(learner, catch_up_timers.0.of(*node, now), steady),
+            None => {
+                let next =
+                    format!("{node} follows as a learner; it gets its vote when it has caught up");
+                Verdict::Change(add_learner(node, address), MemberProgress::Waiting(next))
+            }
         },
         MemberOrder::Remove { node } => match member(node) {
             None => Verdict::Done(format!("{node} is not a member")),
@@ -156,31 +146,31 @@ pub(crate) fn judge(
         MemberOrder::Replace { gone, by } => {
             let votes = |node| member(node).is_some_and(|member| member.voter);
             match (votes(gone), member(by)) {
-                (_, None) => return Err(no_learner(*by)),
+                (_, None) => {
+                    return refuse(format!("{by} is not a member; add it as a learner first"));
+                }
                 (false, Some(by)) if by.voter => {
                     Verdict::Done(format!("{} votes in place of {gone}", by.node))
                 }
                 (true, Some(by)) if !by.voter => {
                     if *gone == status.node {
-                        return Err(MemberError::Refused(
-                            "the leader is not replaced; move leadership first".to_owned(),
-                        ));
+                        return refuse("the leader is not replaced; move leadership first");
                     }
-                    let promotion = promotion(by, catch_up_timers.of(by.node, now), steady);
+                    let promotion = promotion(by, catch_up_timers.0.of(by.node, now), steady);
                     replacement(status, *gone, by.node, promotion)?
                 }
                 (_, Some(_)) => {
-                    return Err(MemberError::Refused(format!(
+                    return refuse(format!(
                         "{by} takes the place of {gone} only if {gone} votes and {by} does not"
-                    )));
+                    ));
                 }
             }
         }
     })
 }
 
-fn no_learner(node: NodeId) -> MemberError {
-    MemberError::Refused(format!("{node} is not a member; add it as a learner first"))
+fn refuse<T>(reason: impl Into<String>) -> Result<T, MemberError> {
+    Err(MemberError::Refused(reason.into()))
 }
 
 /// Turns a due promotion of `by` into a joint change that also demotes `gone`.
@@ -190,24 +180,26 @@ fn replacement(
     by: NodeId,
     promotion: Verdict,
 ) -> Result<Verdict, MemberError> {
-    let Verdict::Change { then, .. } = promotion else {
+    let Verdict::Change(promote, _) = promotion else {
         return Ok(promotion);
     };
-    let others = |member: &&MemberStatus| member.voter && member.node != gone;
-    let others: Vec<&MemberStatus> = status.members.iter().filter(others).collect();
+    let others = voters_without(status, gone);
     let present = others.iter().filter(|member| is_present(member)).count();
     let needed = others.len().div_ceil(2) + 1;
     if present < needed {
-        return Err(MemberError::Refused(format!(
-            "only {present} of the {} voters that stay would answer, and {needed} must",
-            others.len()
-        )));
+        let staying = others.len();
+        return refuse(format!(
+            "only {present} of the {staying} voters that stay would answer, and {needed} must"
+        ));
     }
-    Ok(Verdict::Change {
-        change: membership_write::replace(gone, by),
-        then,
-        message: format!("{by} votes in place of {gone}"),
-    })
+    let change = Change::Batch(vec![promote, Change::RemoveVoters([gone.0].into())]);
+    let done = MemberProgress::Done(format!("{by} votes in place of {gone}"));
+    Ok(Verdict::Change(change, done))
+}
+
+fn voters_without(status: &RaftStatus, node: NodeId) -> Vec<&MemberStatus> {
+    let stays = |member: &&MemberStatus| member.voter && member.node != node;
+    status.members.iter().filter(stays).collect()
 }
 
 fn promotion(learner: &MemberStatus, been: Option<Millis>, steady: Millis) -> Verdict {
@@ -216,18 +208,16 @@ fn promotion(learner: &MemberStatus, been: Option<Millis>, steady: Millis) -> Ve
         return Verdict::Wait(format!("{node} does not answer the leader; is it running?"));
     }
     match been {
-        Some(been) if been >= steady => Verdict::Change {
-            change: membership_write::promote(node),
-            then: Then::Done,
-            message: format!("{node} votes"),
-        },
+        Some(been) if been >= steady => Verdict::Change(
+            Change::AddVoterIds([node.0].into()),
+            MemberProgress::Done(format!("{node} votes")),
+        ),
         Some(been) => Verdict::Wait(format!(
             "{node} has caught up and has been steady for {been} of {steady}"
         )),
         None => {
-            let lag = learner
-                .lag
-                .map_or_else(|| "an unknown number of".to_owned(), |lag| lag.to_string());
+            let lag = learner.lag.map(|lag| lag.to_string());
+            let lag = lag.as_deref().unwrap_or("an unknown number of");
             Verdict::Wait(format!("{node} is {lag} entries behind and is catching up"))
         }
     }
@@ -235,20 +225,12 @@ fn promotion(learner: &MemberStatus, been: Option<Millis>, steady: Millis) -> Ve
 
 /// Demotes a voter only if the remaining voters form a working quorum, which the change and all later entries need.
 fn voter_removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberError> {
-    let rest: Vec<&MemberStatus> = status
-        .members
-        .iter()
-        .filter(|member| member.voter && member.node != node)
-        .collect();
+    let rest = voters_without(status, node);
     if rest.is_empty() {
-        return Err(MemberError::Refused(
-            "the last voter cannot be removed; add another one first".to_owned(),
-        ));
+        return refuse("the last voter cannot be removed; add another one first");
     }
-    let (needed, present) = (
-        rest.len() / 2 + 1,
-        rest.iter().filter(|member| is_present(member)).count(),
-    );
+    let needed = rest.len() / 2 + 1;
+    let present = rest.iter().filter(|member| is_present(member)).count();
     if present < needed {
         let silent: Vec<&MemberStatus> = rest.iter().filter(|m| !is_present(m)).copied().collect();
         let names: Vec<String> = silent.iter().map(|m| m.node.to_string()).collect();
@@ -263,19 +245,16 @@ fn voter_removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberErr
         return if silent.iter().any(may_answer) {
             Ok(Verdict::Wait(message))
         } else {
-            Err(MemberError::Refused(message))
+            refuse(message)
         };
     }
     if node == status.node {
         return Ok(Verdict::HandOver);
     }
-    Ok(Verdict::Change {
-        change: membership_write::demote(node),
-        then: Then::Wait,
-        message: format!(
-            "{node} is no longer a voter and is removed once it has received that change"
-        ),
-    })
+    let next =
+        format!("{node} is no longer a voter and is removed once it has received that change");
+    let demote = Change::RemoveVoters([node.0].into());
+    Ok(Verdict::Change(demote, MemberProgress::Waiting(next)))
 }
 
 /// Removes a learner. A responsive, caught-up learner must first receive the latest membership, because a former voter
@@ -288,11 +267,8 @@ fn learner_removal(status: &RaftStatus, learner: &MemberStatus) -> Verdict {
     if listens && caught_up(learner) && learner.matched < status.members_index {
         return Verdict::Wait(format!("{node} has not received its demotion yet"));
     }
-    Verdict::Change {
-        change: membership_write::remove_learner(node),
-        then: Then::Done,
-        message: format!("{node} is no longer a member"),
-    }
+    let done = MemberProgress::Done(format!("{node} is no longer a member"));
+    Verdict::Change(Change::RemoveNodes([node.0].into()), done)
 }
 
 pub(crate) fn transfer_target(
@@ -306,23 +282,16 @@ pub(crate) fn transfer_target(
             && is_present(member)
             && member.lag.is_some_and(|lag| lag < TRANSFER_LAG_MAX)
     };
-    let nearest = status
-        .members
-        .iter()
-        .filter(able)
-        .min_by_key(|m| (m.contact_age, m.lag));
-    nearest.map(|member| member.node).ok_or_else(|| {
-        MemberError::Refused(match wanted {
-            Some(node) => {
-                format!(
-                    "{node} is not a responsive voting follower within {TRANSFER_LAG_MAX} entries of the leader"
-                )
-            }
-            None => format!(
-                "no other voter answers and is within {TRANSFER_LAG_MAX} entries of the leader"
-            ),
-        })
-    })
+    let candidates = status.members.iter().filter(able);
+    match (candidates.min_by_key(|m| (m.contact_age, m.lag)), wanted) {
+        (Some(nearest), _) => Ok(nearest.node),
+        (None, Some(node)) => refuse(format!(
+            "{node} is not a responsive voting follower within {TRANSFER_LAG_MAX} entries of the leader"
+        )),
+        (None, None) => refuse(format!(
+            "no other voter answers and is within {TRANSFER_LAG_MAX} entries of the leader"
+        )),
+    }
 }
 
 #[cfg(test)]
@@ -401,13 +370,7 @@ pub(crate) mod tests {
             judge(&add(4), status, catch_up_timers, STEADY, at(secs)).unwrap()
         };
         let stranger = judge(&status(trio(50)), &catch_up_timers, 0);
-        assert_matches!(
-            stranger,
-            Verdict::Change {
-                then: Then::Wait,
-                ..
-            }
-        );
+        assert_matches!(stranger, Verdict::Change(_, MemberProgress::Waiting(_)));
         catch_up_timers.note(&with(4_000, 50), at(1));
         let Verdict::Wait(message) = judge(&with(4_000, 50), &catch_up_timers, 1) else {
             panic!()
@@ -425,13 +388,7 @@ pub(crate) mod tests {
         catch_up_timers.note(&with(3, 50), at(12));
         assert_matches!(judge(&with(3, 50), &catch_up_timers, 21), Verdict::Wait(_));
         let ready = judge(&with(3, 50), &catch_up_timers, 22);
-        assert_matches!(
-            ready,
-            Verdict::Change {
-                then: Then::Done,
-                ..
-            }
-        );
+        assert_matches!(ready, Verdict::Change(_, MemberProgress::Done(_)));
         // An unresponsive learner is not promoted, however long it was caught up before.
         assert_matches!(
             judge(&with(3, 10_000), &catch_up_timers, 22),
@@ -461,10 +418,7 @@ pub(crate) mod tests {
         };
         assert_matches!(
             judge(&status(trio(50)), 2),
-            Ok(Verdict::Change {
-                then: Then::Wait,
-                ..
-            })
+            Ok(Verdict::Change(_, MemberProgress::Waiting(_)))
         );
         assert_eq!(judge(&status(trio(50)), 1), Ok(Verdict::HandOver));
         let error = judge(&status(trio(60_000)), 2).unwrap_err().to_string();
@@ -481,7 +435,7 @@ pub(crate) mod tests {
         let mut young = trio(50);
         (young[1].contact_age, young[2].contact_age) = (None, None);
         assert_matches!(judge(&status(young), 1), Ok(Verdict::Wait(_)));
-        assert_matches!(judge(&status(trio(60_000)), 3), Ok(Verdict::Change { .. }));
+        assert_matches!(judge(&status(trio(60_000)), 3), Ok(Verdict::Change(..)));
         let alone = status(vec![member(1, true, 0, 0)]);
         assert!(
             judge(&alone, 1)
@@ -504,15 +458,7 @@ pub(crate) mod tests {
             let now = Instant::now();
             judge(&order, &status, &CatchUpTimers::default(), STEADY, now).unwrap()
         };
-        let leaves = |verdict| {
-            matches!(
-                verdict,
-                Verdict::Change {
-                    then: Then::Done,
-                    ..
-                }
-            )
-        };
+        let leaves = |verdict| matches!(verdict, Verdict::Change(_, MemberProgress::Done(_)));
         assert_matches!(judge(11, 50), Verdict::Wait(_));
         assert!(leaves(judge(10, 50)));
         assert!(leaves(judge(11, 3_000)), "it is silent");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::future::{Future, ready};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
@@ -18,6 +18,7 @@ use openraft::raft::{
     VoteResponse,
 };
 use riftmesh_base::{BlobHash, NodeId};
+use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_transport::{CallError, Lane, SharedLink, Target};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -45,23 +46,24 @@ const APPENDS_OPEN_MAX: usize = 2;
 type RpcError = RPCError<TypeConfig>;
 /// A follower's response to an append, with its last matching log id on success.
 pub(crate) type Answer = Result<AppendResult<TypeConfig>, RpcError>;
+type Ballot = Result<VoteResponse<TypeConfig>, RpcError>;
 type Answers<'s> = BoxStream<'s, Answer>;
 
 /// Sends Raft requests to any node.
 #[derive(Clone)]
 pub(crate) struct Network {
-    link: SharedLink,
+    pub link: SharedLink,
     /// Runs the hashing of snapshots.
     disk: Disk,
     /// The members' addresses from gossip, used when the address in the log fails.
-    seen: Arc<Mutex<BTreeMap<u64, Seen>>>,
+    seen: Arc<StoreMutex<BTreeMap<u64, Seen>>>,
     acknowledged: Arc<Acknowledgements>,
-    epoch: Epoch,
+    pub epoch: Epoch,
     /// The nodes that reported this node's epoch as superseded, each with its newer epoch.
-    successors: Arc<Mutex<BTreeMap<u64, u64>>>,
+    successors: Arc<StoreMutex<BTreeMap<u64, u64>>>,
     /// An append is given at least this long, so that a slow disk is not mistaken for a dead peer.
     append_deadline: Duration,
-    runs: Arc<RunTracker>,
+    pub runs: Arc<RunTracker>,
     log: watch::Receiver<LogEnds>,
 }
 
@@ -95,14 +97,6 @@ impl Network {
         }
     }
 
-    pub fn runs(&self) -> &Arc<RunTracker> {
-        &self.runs
-    }
-
-    pub fn epoch(&self) -> u64 {
-        self.epoch.get()
-    }
-
     /// Records a fallback address for a member.
     pub fn note_address(&self, node: NodeId, address: SocketAddr) {
         self.runs.note_peer_address(node.0, address);
@@ -110,20 +104,7 @@ impl Network {
             address,
             counts: false,
         };
-        self.seen().entry(node.0).or_insert(unseen).address = address;
-    }
-
-    /// Switches to the member's other address after `tried` failed, unless a concurrent call has already switched.
-    fn switch_address(&self, node: u64, tried: SocketAddr) {
-        if let Some(seen) = self.seen().get_mut(&node)
-            && seen.counts == (seen.address == tried)
-        {
-            seen.counts = !seen.counts;
-        }
-    }
-
-    fn seen(&self) -> MutexGuard<'_, BTreeMap<u64, Seen>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock().entry(node.0).or_insert(unseen).address = address;
     }
 
     /// Connects to a member in advance, so that later requests need no handshake.
@@ -141,28 +122,24 @@ impl Network {
         })
     }
 
-    /// Switches to the member's other address if the call found it unreachable or untrusted.
+    /// Switches to the member's other address if the call found it unreachable or untrusted, unless a concurrent call
+    /// has already switched.
     pub fn note_outcome<T>(&self, target: Target, outcome: &Result<T, CallError>) {
         if let Err(CallError::Unreachable { .. } | CallError::Untrusted { .. }) = outcome
             && let Some(node) = target.node
+            && let Some(seen) = self.seen.lock().get_mut(&node.0)
+            && seen.counts == (seen.address == target.address)
         {
-            self.switch_address(node.0, target.address);
+            seen.counts = !seen.counts;
         }
     }
 
     /// Returns the nodes that reported this node's epoch as superseded by a forced recovery.
     pub fn superseded_by(&self) -> Vec<u64> {
         let own = epoch::count(self.epoch.get());
-        let successors = self.successors();
-        let later = successors
-            .iter()
-            .filter(|(_, epoch)| epoch::count(**epoch) > own);
-        later.map(|(node, _)| *node).collect()
-    }
-
-    fn successors(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
-        let successors = self.successors.lock();
-        successors.unwrap_or_else(PoisonError::into_inner)
+        let mut successors = self.successors.lock().clone();
+        successors.retain(|_, epoch| epoch::count(*epoch) > own);
+        successors.into_keys().collect()
     }
 
     pub fn note_superseded(&self, by: u64, successor: u64) -> WireError {
@@ -170,29 +147,22 @@ impl Network {
         let reason = format!(
             "this node belongs to epoch {here} of the cluster, which was abandoned for epoch {there}: start it on an empty directory and add it again"
         );
-        if self.successors().insert(by, successor) != Some(successor) {
+        if self.successors.lock().insert(by, successor) != Some(successor) {
             tracing::error!(by = %NodeId(by), "{reason}; until then it rejects all requests");
         }
         WireError::Refused(reason)
     }
 
-    pub fn link(&self) -> &SharedLink {
-        &self.link
-    }
-
     async fn resolve(&self, node: u64, address: &str) -> Result<SocketAddr, WireError> {
-        let seen = self.seen().get(&node).copied();
+        let seen = self.seen.lock().get(&node).copied();
         let seen = seen.filter(|seen| seen.counts).map(|seen| seen.address);
         if let Some(address) = seen.or_else(|| address.parse().ok()) {
             return Ok(address);
         }
         let unreachable = |reason: String| WireError::Unreachable(format!("{address}: {reason}"));
-        let mut found = tokio::net::lookup_host(address)
-            .await
-            .map_err(|e| unreachable(e.to_string()))?;
-        found
-            .next()
-            .ok_or_else(|| unreachable("the name has no address".to_owned()))
+        let found = tokio::net::lookup_host(address).await;
+        let first = found.map_err(|e| unreachable(e.to_string()))?.next();
+        first.ok_or_else(|| unreachable("the name has no address".to_owned()))
     }
 }
 
@@ -284,6 +254,13 @@ impl PeerClient {
     async fn call(&self, request: Request, deadline: Duration) -> Result<Response, RpcError> {
         let call = self.network.call(self.to, &self.address, request, deadline);
         call.await.map_err(Into::into)
+    }
+
+    async fn ask_for_vote(&self, request: Request, option: &RPCOption) -> Ballot {
+        match self.call(request, option.hard_ttl()).await? {
+            Response::Vote(response) => Ok(response),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Sends an append. `place` is its position in the pipelined stream.
@@ -384,10 +361,8 @@ impl PeerClient {
     /// heartbeats.
     async fn hash_of(&self, image: &Arc<Vec<u8>>, length: usize) -> Result<BlobHash, RpcError> {
         let image = Arc::clone(image);
-        let hashed = self
-            .network
-            .disk
-            .run(move || BlobHash::of(&image[..length]));
+        let hash = move || BlobHash::of(&image[..length]);
+        let hashed = self.network.disk.run(hash);
         let failed =
             |e: io::Error| WireError::Unreachable(format!("could not hash the snapshot: {e}"));
         Ok(hashed.await.map_err(failed)?)
@@ -418,11 +393,8 @@ impl PeerClient {
         };
         // Always send at least the last byte, because its response carries the result of the installation.
         let is_the_same = self.hash_of(image, held).await? == of_these;
-        Ok(if is_the_same {
-            held.min(image.len() - 1)
-        } else {
-            0
-        })
+        let resumed = held.min(image.len() - 1);
+        Ok(if is_the_same { resumed } else { 0 })
     }
 
     /// Retries a request on timeouts until `deadline`. Other errors are returned immediately, because openraft backs
@@ -473,32 +445,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         Box::pin(ready(Ok(answers)))
     }
 
-    async fn vote(
-        &mut self,
-        rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        match self
-            .call(Request::Vote(rpc.into()), option.hard_ttl())
-            .await?
-        {
-            Response::Vote(response) => Ok(response),
-            other => Err(unexpected(&other)),
-        }
+    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Ballot {
+        self.ask_for_vote(Request::Vote(rpc.into()), &option).await
     }
 
-    async fn pre_vote(
-        &mut self,
-        rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        match self
-            .call(Request::PreVote(rpc.into()), option.hard_ttl())
-            .await?
-        {
-            Response::Vote(response) => Ok(response),
-            other => Err(unexpected(&other)),
-        }
+    async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Ballot {
+        self.ask_for_vote(Request::PreVote(rpc.into()), &option)
+            .await
     }
 
     async fn full_snapshot(

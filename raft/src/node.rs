@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -13,36 +13,35 @@ use riftmesh_base::consensus::{LeaderHint, RaftRole};
 use riftmesh_base::histogram::DurationHistogram;
 use riftmesh_base::{Clock, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::{Command, Reply, State};
+use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_transport::SharedLink;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::applier::Applier;
 use crate::copy_detection::RunTracker;
 use crate::disk::Disk;
-use crate::epoch::Epoch;
-use crate::error::{MemberError, OpenError, ProposeError, ReadError};
+use crate::error::{MemberError, OpenError, ProposeError, ReadError, SHUTTING_DOWN};
 use crate::fast_failover;
 use crate::greeting;
 use crate::log_bound;
 use crate::log_store::LogStore;
 use crate::lost_writes::LostWriteRecord;
-use crate::members::Members;
+use crate::members::{self, HANDOVER_MAX, ORDERS_MAX, QueuedOrder};
 use crate::mutants::{Mutant, is_planted};
 use crate::network::Network;
 use crate::pipeline::AppendOrder;
 use crate::proposer::Proposer;
-use crate::reads::{NoRound, ReadRounds};
+use crate::reads::ReadRounds;
 use crate::settings::{RaftSettings, RaftTimings, effective};
 use crate::snapshot_file::{SnapshotFile, SnapshotOrigin};
 use crate::snapshot_inbox::SnapshotInbox;
-use crate::types::{Address, Core, LogId};
+use crate::types::{Address, Core, LogId, is_voter};
 use crate::warm_connections;
 use crate::watch::Watch;
 use crate::watchdog;
 use crate::wire::{ReadRefusal, Request, Response};
 
-const HANDOVER_MAX: Duration = Duration::from_secs(2);
 /// The interval at which a requested snapshot is triggered again until it exists.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 
@@ -61,12 +60,11 @@ pub(crate) struct Inner {
     pub applier: Applier,
     pub network: Network,
     pub disk: Disk,
-    pub epoch: Epoch,
     pub amnesia: LostWriteRecord,
     pub proposer: Proposer,
-    pub commits: Mutex<DurationHistogram>,
+    pub commits: StoreMutex<DurationHistogram>,
     pub reads: ReadRounds,
-    pub members: Members,
+    pub orders: mpsc::Sender<QueuedOrder>,
     pub inbox: SnapshotInbox,
     pub order: AppendOrder,
     pub clock: Arc<dyn Clock>,
@@ -95,58 +93,52 @@ impl RaftNode {
         link: SharedLink,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, OpenError> {
-        let config = effective(&settings.timings)?;
-        let store = &settings.store;
+        let RaftSettings {
+            node,
+            store,
+            timings,
+        } = settings;
+        let config = effective(&timings)?;
         if let Some(loss) = store.amnesia.in_epoch(store.epoch.get()) {
-            return Err(OpenError::Forgotten(loss.explain(settings.node)));
+            return Err(OpenError::Forgotten(loss.explain(node)));
         }
         if let Some(copied) = store.lives.copied_in(store.epoch.get()) {
-            return Err(OpenError::Copied(copied.explain(settings.node)));
+            return Err(OpenError::Copied(copied.explain(node)));
         }
         store.lives.begin()?;
-        let lives = Arc::new(RunTracker::new(settings.node, store.lives.clone()));
-        let disk = settings.store.disk;
-        let log = LogStore::open(settings.store.log, disk.clone())?;
+        let (runs, disk) = (Arc::new(RunTracker::new(node, store.lives)), store.disk);
+        let log = LogStore::open(store.log, disk.clone())?;
         if !log.has_entries() {
             // An empty node has no peers to greet.
-            lives.enter();
+            runs.enter();
         }
-        let applier = Applier::open(settings.store.snapshots, disk.clone())?;
-        let (epoch, amnesia) = (settings.store.epoch, settings.store.amnesia);
-        let network = Network::new(
-            link,
-            disk.clone(),
-            epoch.clone(),
-            settings.timings.election_min.duration(),
-            lives,
-            log.ends(),
-        );
+        let applier = Applier::open(store.snapshots, disk.clone())?;
+        let deadline = timings.election_min.duration();
+        let network = Network::new(link, disk.clone(), store.epoch, deadline, runs, log.ends());
         let core = Core::new(
-            settings.node.0,
+            node.0,
             config,
             network.clone(),
             log.clone(),
             applier.clone(),
-        )
-        .await
-        .map_err(|e| OpenError::Content(e.to_string()))?;
+        );
+        let core = core.await.map_err(|e| OpenError::Content(e.to_string()))?;
         let (dying, death) = watch::channel(None);
         watchdog::start(core.clone(), dying.clone());
-        let (members, membership_actor) = Members::new();
+        let (orders, queued_orders) = mpsc::channel(ORDERS_MAX);
         let inner = Arc::new(Inner {
-            node: settings.node,
-            timings: settings.timings,
+            node,
+            timings,
             proposer: Proposer::start(core.clone(), applier.clone(), Arc::clone(&clock)),
-            commits: Mutex::default(),
+            commits: StoreMutex::default(),
             reads: ReadRounds::start(core.clone()),
-            members,
+            orders,
             core,
             log,
             applier,
             network,
             disk,
-            epoch,
-            amnesia,
+            amnesia: store.amnesia,
             inbox: SnapshotInbox::default(),
             order: AppendOrder::default(),
             clock,
@@ -156,11 +148,12 @@ impl RaftNode {
             death,
             stopping: AtomicBool::new(false),
         });
-        tokio::spawn(membership_actor.run(Arc::downgrade(&inner)));
+        tokio::spawn(members::run(Arc::downgrade(&inner), queued_orders));
         greeting::start(&inner);
         log_bound::start(&inner);
-        fast_failover::start(&inner);
-        warm_connections::start(&inner);
+        let heartbeat = inner.timings.heartbeat.duration();
+        tokio::spawn(fast_failover::watch(Arc::downgrade(&inner), heartbeat));
+        tokio::spawn(warm_connections::keep(Arc::downgrade(&inner)));
         Ok(Self(inner))
     }
 
@@ -172,10 +165,8 @@ impl RaftNode {
     /// and on one node per cluster; see [`crate::bootstrap`]. It is refused if this node already has data or is not
     /// among the voters.
     pub async fn initialize(&self, voters: BTreeMap<NodeId, String>) -> Result<(), MemberError> {
-        let voters: BTreeMap<u64, Address> = voters
-            .into_iter()
-            .map(|(node, address)| (node.0, Address(address)))
-            .collect();
+        let voters = voters.into_iter().map(|(node, at)| (node.0, Address(at)));
+        let voters = BTreeMap::from_iter(voters);
         self.0.core.initialize(voters).await.map_err(|e| match e {
             RaftError::APIError(InitializeError::NotAllowed(_)) => MemberError::Refused(
                 "this node has data; a cluster is initialised once, on an empty node".to_owned(),
@@ -209,9 +200,7 @@ impl RaftNode {
         deadline: Duration,
     ) -> Result<(LogIndex, Vec<Reply>), ProposeError> {
         if self.0.stopping.load(Ordering::Relaxed) {
-            return Err(ProposeError::Stopped(
-                "the node is shutting down".to_owned(),
-            ));
+            return Err(ProposeError::Stopped(SHUTTING_DOWN.to_owned()));
         }
         if self.is_superseded() {
             return Err(ProposeError::NotLeader { hint: None });
@@ -219,9 +208,7 @@ impl RaftNode {
         let began = Instant::now();
         let outcome = self.0.proposer.propose(commands, deadline).await;
         if outcome.is_ok() {
-            let commits = self.0.commits.lock();
-            let mut commits = commits.unwrap_or_else(PoisonError::into_inner);
-            commits.record(began.elapsed());
+            self.0.commits.lock().record(began.elapsed());
         }
         if self.is_superseded() {
             let reason = "a forced recovery superseded this node's epoch during the proposal";
@@ -245,15 +232,11 @@ impl RaftNode {
         let index = confirm.await.map_err(|_| late())??;
         let mut applied = self.0.applier.index();
         let reached = timeout_at(until, applied.wait_for(|applied| *applied >= index)).await;
-        match reached {
-            Ok(Ok(_)) => {
-                let began = began.0.saturating_add(1);
-                self.0.confirmed.fetch_max(began, Ordering::Relaxed);
-                Ok(index)
-            }
-            Ok(Err(_)) => Err(ReadError::Stopped("the state machine has ended".to_owned())),
-            Err(_) => Err(late()),
-        }
+        let ended = |_| ReadError::Stopped("the state machine has ended".to_owned());
+        reached.map_err(|_| late())?.map_err(ended)?;
+        let began = began.0.saturating_add(1);
+        self.0.confirmed.fetch_max(began, Ordering::Relaxed);
+        Ok(index)
     }
 
     /// Returns an upper bound on the staleness of this node's state, or `None` if no bound is known.
@@ -282,12 +265,8 @@ impl RaftNode {
     /// copy of the cluster.
     pub(crate) fn is_superseded(&self) -> bool {
         let by = self.0.network.superseded_by();
-        if by.is_empty() {
-            return false;
-        }
-        let metrics = self.metrics();
-        let mut voters = metrics.membership_config.membership().voter_ids();
-        voters.any(|voter| by.contains(&voter))
+        by.into_iter()
+            .any(|node| is_voter(&self.metrics().membership_config, node))
     }
 
     /// Returns a read index if this node is the leader, or the reason why it cannot give one.
@@ -295,23 +274,14 @@ impl RaftNode {
         if self.is_superseded() {
             return Ok(Err(ReadRefusal::NotLeader));
         }
-        self.0.reads.index().await.map_err(|e| match e {
-            NoRound::Full => ReadError::Overloaded {
-                retry_after: Millis(100),
-            },
-            NoRound::Stopped => ReadError::Stopped("the node is shutting down".to_owned()),
-        })
+        self.0.reads.index().await
     }
 
     async fn ask_leader(&self, deadline: Duration) -> Result<Result<u64, ReadRefusal>, ReadError> {
         let hint = self.hint().filter(|hint| hint.node != self.0.node);
-        let Some(LeaderHint { node, address }) = hint else {
-            return Err(ReadError::NoLeader);
-        };
-        let call = self
-            .0
-            .network
-            .call(node.0, &address, Request::ReadIndex, deadline);
+        let LeaderHint { node, address } = hint.ok_or(ReadError::NoLeader)?;
+        let network = &self.0.network;
+        let call = network.call(node.0, &address, Request::ReadIndex, deadline);
         match call.await {
             Ok(Response::ReadIndex(answer)) => Ok(answer),
             Ok(other) => Err(ReadError::NoQuorum(format!("{node} answered {other:?}"))),
@@ -368,11 +338,9 @@ impl RaftNode {
 
     /// Returns true if `address` reaches this very process. It may differ from the listen and advertised addresses.
     pub async fn answers_at(&self, address: SocketAddr) -> bool {
-        let (network, own) = (&self.0.network, self.0.network.runs().own());
+        let (network, own) = (&self.0.network, self.0.network.runs.own());
         let found = network.run_at(self.0.node.0, address).await;
-        found
-            .zip(own)
-            .is_some_and(|(found, own)| found.is_same_run(own))
+        matches!((found, own), (Some(found), Some(own)) if found.is_same_run(own))
     }
 
     /// Records a fallback address for a member. Its address in the log is not changed.
@@ -392,16 +360,13 @@ impl RaftNode {
             trigger.map_err(|fatal| MemberError::Stopped(fatal.to_string()))?;
             let left = end.saturating_duration_since(Instant::now());
             let wait = self.0.core.wait(Some(left.min(SNAPSHOT_RETRY)));
-            let made = wait
-                .metrics(|metrics| covered(metrics.snapshot) >= goal, "a snapshot")
-                .await;
-            match made {
+            let made = wait.metrics(|now| covered(now.snapshot) >= goal, "a snapshot");
+            match made.await {
                 Ok(metrics) => return Ok(covered(metrics.snapshot)),
                 Err(_) if self.0.applier.is_too_large(goal) => {
-                    return Err(MemberError::Refused(
-                        "the state is too large for a snapshot: cancel jobs that wait in the queue"
-                            .to_owned(),
-                    ));
+                    let reason =
+                        "the state is too large for a snapshot: cancel jobs that wait in the queue";
+                    return Err(MemberError::Refused(reason.to_owned()));
                 }
                 Err(_) if left > SNAPSHOT_RETRY => {}
                 Err(_) => {
@@ -424,7 +389,7 @@ impl RaftNode {
         Ok(SnapshotFile {
             origin: SnapshotOrigin {
                 cluster: self.read(|_, state| state.cluster()),
-                epoch: self.0.epoch.get(),
+                epoch: self.0.network.epoch.get(),
                 node: self.0.node,
             },
             snapshot: loaded?.ok_or_else(none)?,

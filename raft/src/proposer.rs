@@ -21,8 +21,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use crate::applier::Applier;
-use crate::error::ProposeError;
-use crate::types::{Core, Payload, Replies, TypeConfig};
+use crate::error::{ProposeError, SHUTTING_DOWN};
+use crate::types::{Core, Payload};
 
 /// The maximum size of an encoded command, chosen so that its entry still fits in the log and in a message.
 pub(crate) const COMMAND_BYTES_MAX: usize = 5 << 20;
@@ -132,7 +132,7 @@ impl Proposer {
 }
 
 fn stopped() -> ProposeError {
-    ProposeError::Stopped("the node is shutting down".to_owned())
+    ProposeError::Stopped(SHUTTING_DOWN.to_owned())
 }
 
 /// Withdraws a queued command. Returns false if it is already part of an entry.
@@ -143,9 +143,8 @@ fn abandon(stage: &AtomicU8) -> bool {
 
 /// Claims a ticket for an entry; false when its caller gave up.
 fn claim(ticket: &Ticket) -> bool {
-    let swap = ticket
-        .stage
-        .compare_exchange(QUEUED, PACKED, Ordering::AcqRel, Ordering::Acquire);
+    let stage = &ticket.stage;
+    let swap = stage.compare_exchange(QUEUED, PACKED, Ordering::AcqRel, Ordering::Acquire);
     swap.is_ok()
 }
 
@@ -270,11 +269,8 @@ impl Packer {
         if tickets.is_empty() {
             return;
         }
-        let mut bytes = Batch::head(
-            self.cluster_time(),
-            Some(wall_clock()),
-            commands_in(&tickets),
-        );
+        let count = commands_in(&tickets);
+        let mut bytes = Batch::head(self.cluster_time(), Some(wall_clock()), count);
         for ticket in &tickets {
             bytes.extend_from_slice(&ticket.bytes);
         }
@@ -289,10 +285,15 @@ impl Packer {
             };
             drop(permit);
             finished.notify_one();
-            match outcome {
-                Ok(outcome) => deliver(tickets, outcome.map(|r| (r.log_id.index, r.data))),
-                Err(reason) => fail(tickets, &ProposeError::Unknown(reason)),
-            }
+            let outcome = match outcome {
+                Ok(Ok(applied)) => Ok((LogIndex(applied.log_id.index), applied.data.0)),
+                Ok(Err(ClientWriteError::ForwardToLeader(_))) => {
+                    Err(ProposeError::NotLeader { hint: None })
+                }
+                Ok(Err(other)) => Err(ProposeError::Unknown(other.to_string())),
+                Err(reason) => Err(ProposeError::Unknown(reason)),
+            };
+            deliver(tickets, outcome);
         });
     }
 }
@@ -301,35 +302,21 @@ fn commands_in(tickets: &[Ticket]) -> usize {
     tickets.iter().map(|ticket| ticket.commands).sum()
 }
 
-fn deliver(tickets: Vec<Ticket>, outcome: Result<(u64, Replies), ClientWriteError<TypeConfig>>) {
-    match outcome {
-        Ok((index, Replies(replies))) if replies.len() == commands_in(&tickets) => {
-            let mut replies = replies.into_iter();
-            for ticket in tickets {
-                let own = replies.by_ref().take(ticket.commands).collect();
-                answer(ticket, Ok((LogIndex(index), own)));
-            }
-        }
-        Ok((index, _)) => {
-            let error = ProposeError::Unknown(format!("entry {index} lacks replies"));
-            fail(tickets, &error);
-        }
-        Err(ClientWriteError::ForwardToLeader(_)) => {
-            fail(tickets, &ProposeError::NotLeader { hint: None });
-        }
-        Err(other) => fail(tickets, &ProposeError::Unknown(other.to_string())),
-    }
-}
-
-fn fail(tickets: Vec<Ticket>, error: &ProposeError) {
+/// Gives each caller its part of an entry's outcome.
+fn deliver(tickets: Vec<Ticket>, outcome: Outcome) {
+    let mut outcome = outcome.and_then(|(index, replies)| {
+        let lacking = || ProposeError::Unknown(format!("entry {} lacks replies", index.0));
+        (replies.len() == commands_in(&tickets)).ok_or_else(lacking)?;
+        Ok((index, replies.into_iter()))
+    });
     for ticket in tickets {
-        answer(ticket, Err(error.clone()));
+        let own = match &mut outcome {
+            Ok((index, replies)) => Ok((*index, replies.take(ticket.commands).collect())),
+            Err(error) => Err(error.clone()),
+        };
+        // Fails when the caller has gone.
+        drop(ticket.reply.send(own));
     }
-}
-
-fn answer(ticket: Ticket, outcome: Outcome) {
-    // Fails when the caller has gone.
-    drop(ticket.reply.send(outcome));
 }
 
 /// The leader's source of cluster time. It continues from the replicated value and follows the monotonic clock, by at
@@ -351,22 +338,15 @@ impl ClusterClock {
     /// Advances the clock and returns the cluster time to stamp. `leading` is the term in which this node is the
     /// leader, `monotonic` is its local clock and `replicated` is the cluster time of the applied state.
     fn turn(&mut self, leading: Option<Term>, monotonic: Millis, replicated: Millis) -> Millis {
-        let Some(term) = leading else {
-            self.leading = None;
-            return replicated;
-        };
         let now = match self.leading {
-            Some(leadership) if leadership.term == term => {
-                let step = monotonic.since(leadership.turned).min(CLOCK_STEP_MAX);
-                (leadership.now + step).max(replicated)
+            Some(before) if Some(before.term) == leading => {
+                let step = monotonic.since(before.turned).min(CLOCK_STEP_MAX);
+                (before.now + step).max(replicated)
             }
             _ => replicated,
         };
-        self.leading = Some(Leadership {
-            term,
-            now,
-            turned: monotonic,
-        });
+        let turned = monotonic;
+        self.leading = leading.map(|term| Leadership { term, now, turned });
         now
     }
 }

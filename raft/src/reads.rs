@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
+use riftmesh_base::Millis;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::error::{ReadError, SHUTTING_DOWN};
 use crate::types::Core;
 use crate::wire::ReadRefusal;
 
@@ -17,13 +19,6 @@ type Answer = Result<u64, ReadRefusal>;
 /// Asks for read indexes; clones share the rounds.
 #[derive(Clone)]
 pub(crate) struct ReadRounds(mpsc::Sender<oneshot::Sender<Answer>>);
-
-/// The queue of reads is full, or the node has stopped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NoRound {
-    Full,
-    Stopped,
-}
 
 impl ReadRounds {
     /// Spawns the task that runs the rounds. It ends when all handles are dropped.
@@ -47,27 +42,27 @@ impl ReadRounds {
     }
 
     /// Returns the index that the state must reach to serve a read that begins now. Only succeeds on the leader.
-    pub async fn index(&self) -> Result<Answer, NoRound> {
+    pub async fn index(&self) -> Result<Answer, ReadError> {
         let (read, answer) = oneshot::channel();
+        let stopped = || ReadError::Stopped(SHUTTING_DOWN.to_owned());
         self.0.try_send(read).map_err(|e| match e {
-            mpsc::error::TrySendError::Full(_) => NoRound::Full,
-            mpsc::error::TrySendError::Closed(_) => NoRound::Stopped,
+            mpsc::error::TrySendError::Full(_) => ReadError::Overloaded {
+                retry_after: Millis(100),
+            },
+            mpsc::error::TrySendError::Closed(_) => stopped(),
         })?;
-        answer.await.map_err(|_| NoRound::Stopped)
+        answer.await.map_err(|_| stopped())
     }
 }
 
 async fn round(core: &Core) -> Answer {
     let confirm = core.get_read_log_id(ReadPolicy::ReadIndex);
-    let Ok(confirmed) = tokio::time::timeout(ROUND_MAX, confirm).await else {
-        return Err(ReadRefusal::NoQuorum("the round took too long".to_owned()));
-    };
-    confirmed
-        .map(|(read, _)| read.index())
-        .map_err(|error| match error {
-            RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => {
-                ReadRefusal::NotLeader
-            }
-            other => ReadRefusal::NoQuorum(other.to_string()),
-        })
+    match tokio::time::timeout(ROUND_MAX, confirm).await {
+        Ok(Ok((read, _))) => Ok(read.index()),
+        Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
+            Err(ReadRefusal::NotLeader)
+        }
+        Ok(Err(other)) => Err(ReadRefusal::NoQuorum(other.to_string())),
+        Err(_) => Err(ReadRefusal::NoQuorum("the round took too long".to_owned())),
+    }
 }

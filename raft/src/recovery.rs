@@ -12,10 +12,10 @@ use riftmesh_storage::{LogOp, PurgePoint, SavedSnapshot};
 
 use crate::applier::Replica;
 use crate::epoch;
-use crate::error::RecoverError;
+use crate::error::{OpenError, RecoverError};
 use crate::inspect;
 use crate::settings::RaftStore;
-use crate::types::{Address, LogId, Membership, Vote};
+use crate::types::{Address, LogId, Membership, Vote, voters_except};
 
 /// The numbers that a new epoch skips, because the old cluster may have given them out in entries that the survivor or
 /// the backup lacks.
@@ -67,15 +67,15 @@ pub fn holdings(store: &RaftStore) -> Result<StoreSummary, RecoverError> {
     let last = replica.last.ok_or(RecoverError::Empty)?;
     let head = store.log.head()?;
     let committed = head.committed.as_deref().map(decode::<LogId>);
-    let committed = committed
-        .transpose()
-        .map_err(|e| content("commit mark", &e))?;
+    let wrong = |e| OpenError::Content(format!("commit mark: {e}"));
+    let committed = committed.transpose().map_err(wrong)?;
+    let voters = voters_except(&replica.membership, &[]).into_iter();
     Ok(StoreSummary {
         epoch: store.epoch.get(),
         last: LogIndex(last.index),
         term: Term(last.leader_id.term),
         committed: committed.map(|id| LogIndex(id.index)),
-        voters: voters(&replica.membership),
+        voters: voters.map(|(node, at)| (NodeId(node), at)).collect(),
     })
 }
 
@@ -153,10 +153,9 @@ fn begin_from(
     node: NodeId,
     address: String,
 ) -> Result<(), RecoverError> {
-    let members = alone(last, node, Address(address));
-    store
-        .snapshots
-        .save(&encode(&(Some(last), members)), image)?;
+    let alone = openraft::Membership::from(BTreeMap::from([(node.0, Address(address))]));
+    let meta = encode(&(Some(last), Membership::new(Some(last), alone)));
+    store.snapshots.save(&meta, image)?;
     // Purge only after the snapshot is durable.
     store.log.write(&[LogOp::Purge(PurgePoint {
         index: last.index,
@@ -165,30 +164,9 @@ fn begin_from(
     Ok(())
 }
 
-fn alone(last: LogId, node: NodeId, address: Address) -> Membership {
-    let voters = BTreeMap::from([(node.0, address)]);
-    Membership::new(Some(last), openraft::Membership::from(voters))
-}
-
-fn voters(membership: &Membership) -> BTreeMap<NodeId, String> {
-    let members = membership.membership();
-    let address = |node: u64| members.get_node(&node).cloned().unwrap_or_default().0;
-    members
-        .voter_ids()
-        .map(|node| (NodeId(node), address(node)))
-        .collect()
-}
-
 /// The state after everything that the store holds.
 fn replay(store: &RaftStore) -> Result<Replica, RecoverError> {
     let entries = store.log.head()?.entries;
-    inspect::replay(
-        store.snapshots.load()?.as_ref(),
-        entries,
-        |from, to, max| store.log.read(from, to, max),
-    )
-}
-
-fn content(what: &str, error: &riftmesh_base::DecodeError) -> RecoverError {
-    RecoverError::Open(crate::error::OpenError::Content(format!("{what}: {error}")))
+    let read = |from, to, max| store.log.read(from, to, max);
+    inspect::replay(store.snapshots.load()?.as_ref(), entries, read)
 }

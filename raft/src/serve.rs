@@ -18,7 +18,6 @@ use crate::epoch::{self, Admission, admit};
 use crate::lost_writes::Acknowledged;
 use crate::node::RaftNode;
 use crate::pipeline::{Append, Reached};
-use crate::snapshot_inbox::Taken;
 use crate::types::{Snapshot, SnapshotMeta, TypeConfig};
 use crate::wire::{
     Appended, Request, Response, SnapshotPart, check_commit, malformed_message, read_request,
@@ -28,12 +27,9 @@ impl RaftNode {
     /// Serves a request on the Raft lane from `peer`, whom the transport has authenticated.
     pub async fn handle(&self, peer: NodeId, request: Bytes) -> Result<Bytes, Refused> {
         let (to, header, request) = read_request(&request).map_err(Refused)?;
-        if to != self.0.node.0 {
-            return Err(Refused(format!(
-                "this is node {}, not {}",
-                self.0.node,
-                NodeId(to)
-            )));
+        let (own, to) = (self.0.node, NodeId(to));
+        if to != own {
+            return Err(Refused(format!("this is node {own}, not {to}")));
         }
         let malformed = |reason: &dyn Display| Refused(malformed_message(reason));
         let (epoch, request) = request.unwrap_epoch().map_err(|e| malformed(&e))?;
@@ -60,11 +56,10 @@ impl RaftNode {
         header: &RunHeader,
         request: Request,
     ) -> Result<Vec<u8>, Refused> {
-        let runs = self.0.network.runs();
+        let runs = &self.0.network.runs;
         if let Some(other) = self.check_run(peer, header).await? {
             return Ok(encode(&Response::OtherRun(other)));
         }
-        let unwritten = |e| Refused(format!("could not record the sender's run: {e}"));
         if matches!(request, Request::Greet) {
             let noted = runs.note_turn(peer.0, header.from).await;
             noted.map_err(unwritten)?;
@@ -82,10 +77,10 @@ impl RaftNode {
         peer: NodeId,
         header: &RunHeader,
     ) -> Result<Option<OtherRun>, Refused> {
-        let (network, runs) = (&self.0.network, self.0.network.runs());
+        let (network, runs) = (&self.0.network, &self.0.network.runs);
         if header.to.is_some_and(|meant| !runs.is_in_history(meant)) {
             // A single request must not stop this node, so it checks with the other voters itself.
-            runs.request_greeting();
+            runs.greeting_requests.notify_one();
             let reason = format!("{peer} accepts a different run of {}", self.0.node);
             return Err(Refused(reason));
         }
@@ -99,7 +94,7 @@ impl RaftNode {
                     runs.note_peer_address(peer.0, place);
                 }
                 let other = network.switch_run(peer.0, known, header.from).await;
-                other.map_err(|e| Refused(format!("could not record the sender's run: {e}")))
+                other.map_err(unwritten)
             }
         }
     }
@@ -107,8 +102,8 @@ impl RaftNode {
     /// Serves a request unless this process is a copy or is still sending its startup greetings.
     async fn answer_if_ready(&self, request: Request) -> Result<Response, Refused> {
         let is_greeting = matches!(request, Request::Greet | Request::WhichRun);
-        match self.0.network.runs().blocked_reason() {
-            Some(reason) if !is_greeting || self.0.network.runs().copied().is_some() => {
+        match self.0.network.runs.blocked_reason() {
+            Some(reason) if !is_greeting || self.0.network.runs.copied().is_some() => {
                 Err(Refused(reason))
             }
             _ => self.answer(request).await,
@@ -117,14 +112,14 @@ impl RaftNode {
 
     /// Checks the sender's epoch. Returns `None` to serve the request, or the response to send instead.
     fn check_epoch(&self, theirs: u64) -> Result<Option<Response>, Refused> {
-        let own = self.0.epoch.get();
+        let own = self.0.network.epoch.get();
         if own == theirs {
             return Ok(None);
         }
         match admit(own, theirs, self.status().initialised) {
             Admission::Answer => Ok(None),
             Admission::Adopt => {
-                let taken = self.0.epoch.raise(theirs);
+                let taken = self.0.network.epoch.raise(theirs);
                 taken.map_err(|e| Refused(format!("the epoch cannot be written: {e}")))?;
                 Ok(None)
             }
@@ -149,26 +144,25 @@ impl RaftNode {
             self.check_against_applied(rpc)?;
         }
         let core = &self.0.core;
-        let dead = |e: &dyn std::fmt::Display| Refused(format!("consensus has died here: {e}"));
         Ok(match request {
-            Request::Append(rpc) => self.append(rpc).await.map_err(|e| dead(&e))?,
+            Request::Append(rpc) => self.append(rpc).await.map_err(dead)?,
             Request::AppendNext(rpc) => {
                 self.0.order.turn(&rpc).await;
-                self.append(rpc).await.map_err(|e| dead(&e))?
+                self.append(rpc).await.map_err(dead)?
             }
             Request::Vote(candidacy) => {
                 // The metrics may lag behind the vote.
                 let own = core.with_raft_state(|state| *state.vote_ref()).await;
-                let rpc = candidacy.for_voter(own.map_err(|e| dead(&e))?);
-                Response::Vote(core.vote(rpc).await.map_err(|e| dead(&e))?)
+                let rpc = candidacy.for_voter(own.map_err(dead)?);
+                Response::Vote(core.vote(rpc).await.map_err(dead)?)
             }
             Request::PreVote(candidacy) => {
                 let rpc = VoteRequest::new(candidacy.vote, candidacy.last_log_id);
-                Response::Vote(core.pre_vote(rpc).await.map_err(|e| dead(&e))?)
+                Response::Vote(core.pre_vote(rpc).await.map_err(dead)?)
             }
             Request::Transfer(rpc) => {
                 let response = core.handle_transfer_leader(rpc).await;
-                Response::Transfer(response.map_err(|e| dead(&e))?)
+                Response::Transfer(response.map_err(dead)?)
             }
             Request::InEpoch { .. } | Request::Claimed(_) => {
                 let reason = "invalid nested request";
@@ -176,7 +170,7 @@ impl RaftNode {
             }
             Request::Greet => Response::Greeted,
             Request::WhichRun => {
-                let own = self.0.network.runs().own();
+                let own = self.0.network.runs.own();
                 let none = || Refused("this node has no recorded run".to_owned());
                 Response::FromRun(own.ok_or_else(none)?)
             }
@@ -203,11 +197,8 @@ impl RaftNode {
             return Ok(());
         };
         drop(metrics);
-        let mut ids = rpc
-            .entries
-            .iter()
-            .map(|entry| entry.log_id)
-            .chain(rpc.prev_log_id);
+        let ids = rpc.entries.iter().map(|entry| entry.log_id);
+        let mut ids = ids.chain(rpc.prev_log_id);
         let Some(conflict) = ids.find(|id| id.index <= applied.index && *id > applied) else {
             return Ok(());
         };
@@ -244,16 +235,12 @@ impl RaftNode {
 
     /// Stops Raft permanently if this log lacks an entry that it acknowledged to its leader.
     async fn check_for_lost_writes(&self, known: Acknowledged) -> Result<Response, Refused> {
-        let look = self
-            .0
-            .core
-            .with_raft_state(move |state| known.missing_from(state));
-        let loss = look
-            .await
-            .map_err(|e| Refused(format!("consensus has died here: {e}")))?
-            .ok_or_else(|| Refused("nothing is missing here".to_owned()))?;
+        let core = &self.0.core;
+        let loss = core.with_raft_state(move |state| known.missing_from(state));
+        let loss = loss.await.map_err(dead)?;
+        let loss = loss.ok_or_else(|| Refused("nothing is missing here".to_owned()))?;
         let reason = loss.explain(self.0.node);
-        if let Err(error) = self.0.amnesia.note(self.0.epoch.get(), loss) {
+        if let Err(error) = self.0.amnesia.note(self.0.network.epoch.get(), loss) {
             tracing::error!(%error, "could not record the lost writes; this voter may vote again after a restart");
         }
         self.0.dying.send_replace(Some(reason));
@@ -291,11 +278,8 @@ impl RaftNode {
         let taken = self.0.disk.run(taken).await;
         let taken = taken.map_err(|e| Refused(format!("could not store a snapshot part: {e}")))?;
         match taken.map_err(Refused)? {
-            Taken::Part => Ok(Response::PartTaken),
-            Taken::Installing(installed) => {
-                let outcome = installed.await;
-                outcome.map(Response::Installed).map_err(Refused)
-            }
+            None => Ok(Response::PartTaken),
+            Some(installed) => installed.await.map(Response::Installed).map_err(Refused),
         }
     }
 }
@@ -303,24 +287,21 @@ impl RaftNode {
 /// Checks that the sender named in a request is the authenticated `peer`.
 fn check_sender(peer: NodeId, request: &Request) -> Result<(), Refused> {
     let speaker = match request {
-        Request::Append(rpc) | Request::AppendNext(rpc) => rpc.vote.leader_id().node_id,
-        Request::Vote(rpc) | Request::PreVote(rpc) => rpc.vote.leader_id().node_id,
-        Request::Transfer(rpc) => rpc.from_leader().leader_id().node_id,
-        Request::Snapshot(part) => part.vote.leader_id().node_id,
-        Request::Remind(known) => known.leader.leader_id().node_id,
-        Request::SnapshotHeld { vote, .. } => vote.leader_id().node_id,
-        Request::Missed { by, .. } => *by,
-        Request::ReadIndex
-        | Request::InEpoch { .. }
-        | Request::Claimed(_)
-        | Request::Greet
-        | Request::WhichRun => return Ok(()),
+        Request::Missed { by, .. } => Some(*by),
+        other => other.vote().map(|vote| vote.leader_id.node_id),
     };
-    if speaker == peer.0 {
-        return Ok(());
+    match speaker.map(NodeId) {
+        Some(speaker) if speaker != peer => Err(Refused(format!(
+            "the request speaks for node {speaker} and came from {peer}"
+        ))),
+        _ => Ok(()),
     }
-    Err(Refused(format!(
-        "the request speaks for node {} and came from {peer}",
-        NodeId(speaker)
-    )))
+}
+
+fn dead(error: impl Display) -> Refused {
+    Refused(format!("consensus has died here: {error}"))
+}
+
+fn unwritten(error: impl Display) -> Refused {
+    Refused(format!("could not record the sender's run: {error}"))
 }

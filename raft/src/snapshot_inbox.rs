@@ -5,25 +5,26 @@
 //! same installation. Received parts survive a broken connection, so the next attempt resumes, even from another leader
 //! with the same snapshot.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::Shared;
 use openraft::raft::SnapshotResponse;
 use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 use riftmesh_base::{BlobHash, LogIndex};
+use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_transport::BoxFuture;
 
 use crate::types::{SnapshotBytes, TypeConfig, Vote};
 use crate::wire::SnapshotPart;
 
 /// The result of an installation, shared by all requests that wait for it.
-pub(crate) type Installed =
-    Shared<BoxFuture<'static, Result<SnapshotResponse<TypeConfig>, String>>>;
+pub(crate) type Installed = Shared<Installation>;
+type Installation = BoxFuture<'static, Result<SnapshotResponse<TypeConfig>, String>>;
 
 /// The snapshot transfer in progress. There is only one leader, so a new transfer replaces the old one.
 #[derive(Default)]
-pub(crate) struct SnapshotInbox(Mutex<Option<Transfer>>);
+pub(crate) struct SnapshotInbox(StoreMutex<Option<Transfer>>);
 
 struct Transfer {
     hash: BlobHash,
@@ -54,30 +55,24 @@ impl Arrived {
 
     /// Appends the next part and ignores duplicates. A part at offset 0 with new content restarts the transfer.
     fn join(&mut self, part: &SnapshotPart) -> Result<(), String> {
-        if part.total > SNAPSHOT_BYTES_MAX as u64 {
+        let (here, start, end, total) =
+            (self.bytes.len() as u64, part.offset, part.end(), part.total);
+        if total > SNAPSHOT_BYTES_MAX as u64 {
             return Err(format!(
-                "a snapshot of {} bytes exceeds the size limit",
-                part.total
+                "a snapshot of {total} bytes exceeds the size limit"
             ));
         }
-        let here = self.bytes.len() as u64;
-        let end = part.offset.saturating_add(part.bytes.0.len() as u64);
-        if end > part.total {
-            return Err(format!(
-                "{end} bytes received for a snapshot of {}",
-                part.total
-            ));
+        if end > total {
+            return Err(format!("{end} bytes received for a snapshot of {total}"));
         }
-        if end <= here
-            && here < part.total
-            && self.bytes[part.offset as usize..end as usize] == *part.bytes.0
+        if end <= here && here < total && self.bytes[start as usize..end as usize] == *part.bytes.0
         {
             return Ok(());
         }
-        if part.offset == 0 {
+        if start == 0 {
             *self = Self::default();
-        } else if part.offset != here {
-            return Err(format!("part at {} does not continue {here}", part.offset));
+        } else if start != here {
+            return Err(format!("part at {start} does not continue {here}"));
         }
         self.bytes.extend_from_slice(&part.bytes.0);
         self.hasher.update(&part.bytes.0);
@@ -85,40 +80,25 @@ impl Arrived {
     }
 }
 
-pub(crate) enum Taken {
-    /// More parts are needed.
-    Part,
-    /// The snapshot is complete and is being installed.
-    Installing(Installed),
-}
-
 impl SnapshotInbox {
-    fn transfer(&self) -> MutexGuard<'_, Option<Transfer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Receives a part. Calls `install` once the snapshot is complete. Fails if the part is out of sequence or exceeds
-    /// the size limit, or if the complete snapshot has the wrong hash. The sender must then start over.
+    /// Receives a part. Calls `install` once the snapshot is complete, and returns the installation for its last part.
+    /// Fails if the part is out of sequence or exceeds the size limit, or if the complete snapshot has the wrong hash.
+    /// The sender must then start over.
     pub fn take(
         &self,
         part: &SnapshotPart,
-        install: impl FnOnce(
-            SnapshotBytes,
-        )
-            -> BoxFuture<'static, Result<SnapshotResponse<TypeConfig>, String>>,
-    ) -> Result<Taken, String> {
-        let mut inbox = self.transfer();
+        install: impl FnOnce(SnapshotBytes) -> Installation,
+    ) -> Result<Option<Installed>, String> {
+        let mut inbox = self.0.lock();
         let transfer = inbox.take().filter(|known| known.hash == part.hash);
         let mut arrived = match transfer.map(|transfer| transfer.phase) {
-            Some(Phase::Installing(vote, installed)) if is_repeat(part, &vote, &installed) => {
-                let again = Taken::Installing(installed.clone());
+            // A duplicate of a part of a snapshot whose installation is running or has succeeded.
+            Some(Phase::Installing(vote, installed))
+                if part.vote == vote && part.end() <= part.total && !has_failed(&installed) =>
+            {
+                let again = (part.end() == part.total).then(|| installed.clone());
                 *inbox = Some(Transfer::of(part, Phase::Installing(vote, installed)));
                 return Ok(again);
-            }
-            // A delayed duplicate of an earlier part.
-            Some(Phase::Installing(vote, installed)) if is_earlier(part, &vote, &installed) => {
-                *inbox = Some(Transfer::of(part, Phase::Installing(vote, installed)));
-                return Ok(Taken::Part);
             }
             Some(Phase::Arriving(arrived)) => arrived,
             Some(Phase::Installing(..)) | None => Arrived::default(),
@@ -126,7 +106,7 @@ impl SnapshotInbox {
         arrived.join(part)?;
         if (arrived.bytes.len() as u64) < part.total {
             *inbox = Some(Transfer::of(part, Phase::Arriving(arrived)));
-            return Ok(Taken::Part);
+            return Ok(None);
         }
         if arrived.hash() != part.hash {
             return Err("snapshot hash mismatch".to_owned());
@@ -134,13 +114,13 @@ impl SnapshotInbox {
         let installed = install(SnapshotBytes(Arc::new(arrived.bytes))).shared();
         let phase = Phase::Installing(part.vote, installed.clone());
         *inbox = Some(Transfer::of(part, phase));
-        Ok(Taken::Installing(installed))
+        Ok(Some(installed))
     }
 
     /// Returns the length and hash of the received prefix of the snapshot with hash `image`. While it is being
     /// installed for the leader of `vote`, returns the full length, so that this leader only polls for the result.
     pub fn held(&self, vote: &Vote, image: &BlobHash) -> (u64, BlobHash) {
-        match &*self.transfer() {
+        match &*self.0.lock() {
             Some(known) if known.hash == *image => match &known.phase {
                 Phase::Arriving(arrived) => (arrived.bytes.len() as u64, arrived.hash()),
                 Phase::Installing(by, installed) if by == vote && !has_failed(installed) => {
@@ -155,7 +135,7 @@ impl SnapshotInbox {
     /// Drops a partial snapshot once the applied index has reached it through the log, because the rest will never
     /// arrive.
     pub fn drop_older(&self, applied: impl FnOnce() -> LogIndex) {
-        let mut inbox = self.transfer();
+        let mut inbox = self.0.lock();
         let is_partial = |known: &&Transfer| matches!(known.phase, Phase::Arriving(_));
         let last = inbox.as_ref().filter(is_partial).map(|known| known.last);
         if last.is_some_and(|last| last <= applied()) {
@@ -177,18 +157,6 @@ impl Transfer {
 
 fn has_failed(installed: &Installed) -> bool {
     matches!(installed.peek(), Some(Err(_)))
-}
-
-/// Returns true if `part` repeats the last part of a snapshot whose installation is running or has succeeded.
-fn is_repeat(part: &SnapshotPart, vote: &Vote, installed: &Installed) -> bool {
-    let end = part.offset.saturating_add(part.bytes.0.len() as u64);
-    part.vote == *vote && end == part.total && !has_failed(installed)
-}
-
-/// Returns true if `part` repeats an earlier part of a snapshot whose installation is running or has succeeded.
-fn is_earlier(part: &SnapshotPart, vote: &Vote, installed: &Installed) -> bool {
-    let end = part.offset.saturating_add(part.bytes.0.len() as u64);
-    part.vote == *vote && end < part.total && !has_failed(installed)
 }
 
 #[cfg(test)]
@@ -234,14 +202,7 @@ mod tests {
                 whole = Some(image.0.to_vec());
                 std::future::ready(outcome).boxed()
             })?;
-            let installing = match taken {
-                Taken::Part => false,
-                Taken::Installing(installed) => {
-                    drop(installed.now_or_never());
-                    true
-                }
-            };
-            Ok((whole, installing))
+            Ok((whole, taken.map(Shared::now_or_never).is_some()))
         }
     }
 

@@ -1,17 +1,16 @@
 //! Makes a [`RaftStatus`] from what openraft and this node know.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, RaftMetrics};
+use riftmesh_base::consensus::{LeaderHint, MemberStatus, RaftRole, RaftStatus};
 use riftmesh_base::histogram::DurationHistogram;
 use riftmesh_base::{LogIndex, Millis, NodeId, Term};
 
 use crate::node::RaftNode;
-use crate::types::TypeConfig;
-use riftmesh_base::consensus::{LeaderHint, MemberStatus, RaftRole, RaftStatus};
+use crate::types::{LogId, TypeConfig, is_voter};
 
 impl RaftNode {
     pub fn status(&self) -> RaftStatus {
@@ -31,11 +30,12 @@ impl RaftNode {
         let quorum_ack_age = self.quorum_ack_age(&metrics);
         let fresh = quorum_ack_age.is_some_and(|age| age < self.0.timings.election_max);
         let times = self.0.log.sync_times();
-        let index = |index: Option<u64>| index.map(LogIndex);
+        let index = |id: Option<LogId>| id.map(|id| LogIndex(id.index));
+        let members = &metrics.membership_config;
         RaftStatus {
             node: self.0.node,
             role,
-            epoch: self.0.epoch.get(),
+            epoch: self.0.network.epoch.get(),
             term: Term(term),
             leader: leader.map(NodeId),
             quorum_ack_age,
@@ -43,21 +43,13 @@ impl RaftNode {
             // Ask the log, because the metrics are still empty right after startup.
             initialised: self.0.log.has_entries(),
             members: member_statuses(&metrics),
-            members_index: metrics
-                .membership_config
-                .log_id()
-                .map(|id| LogIndex(id.index)),
-            joint: metrics
-                .membership_config
-                .membership()
-                .get_joint_config()
-                .len()
-                > 1,
-            last_log: index(metrics.last_log_index),
-            committed: index(metrics.local_committed.map(|id| id.index)),
-            applied: index(metrics.last_applied.map(|id| id.index)),
-            snapshot: index(metrics.snapshot.map(|id| id.index)),
-            purged: index(metrics.purged.map(|id| id.index)),
+            members_index: index(*members.log_id()),
+            joint: members.membership().get_joint_config().len() > 1,
+            last_log: metrics.last_log_index.map(LogIndex),
+            committed: index(metrics.local_committed),
+            applied: index(metrics.last_applied),
+            snapshot: index(metrics.snapshot),
+            purged: index(metrics.purged),
             sync_p50_micros: micros(times.p50),
             sync_p99_micros: micros(times.p99),
             dead,
@@ -88,14 +80,11 @@ impl RaftNode {
 
     /// Returns the times from proposal to reply of the commands that this node committed as leader.
     pub fn commit_latency(&self) -> DurationHistogram {
-        let commits = self.0.commits.lock();
-        *commits.unwrap_or_else(PoisonError::into_inner)
+        *self.0.commits.lock()
     }
 
     pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {
-        let metrics = self.0.core.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.clone()
+        self.0.core.metrics().borrow_watched().clone()
     }
 
     fn quorum_ack_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<Millis> {
@@ -117,33 +106,26 @@ impl RaftNode {
     }
 }
 
+/// Returns the members in the order of their ids.
 fn member_statuses(metrics: &RaftMetrics<TypeConfig>) -> Vec<MemberStatus> {
-    let members = metrics.membership_config.membership();
-    let voters: Vec<u64> = members.voter_ids().collect();
-    let last = metrics.last_log_index;
-    let mut statuses: Vec<MemberStatus> = members
-        .nodes()
-        .map(|(node, address)| {
-            let own = metrics.state.is_leader() && *node == metrics.id;
-            let progress = metrics.replication.as_ref().and_then(|all| all.get(node));
-            let matched = progress.copied().flatten().map(|id| id.index);
-            let matched = if own { last } else { matched };
-            let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(node));
-            let age = answered
-                .and_then(Option::as_ref)
-                .map(|at| at.elapsed().into());
-            MemberStatus {
-                node: NodeId(*node),
-                address: address.0.clone(),
-                voter: voters.contains(node),
-                matched: matched.map(LogIndex),
-                lag: matched.and_then(|matched| Some(last?.saturating_sub(matched))),
-                contact_age: if own { Some(Millis(0)) } else { age },
-            }
-        })
-        .collect();
-    statuses.sort_by_key(|member| member.node);
-    statuses
+    let (members, last) = (&metrics.membership_config, metrics.last_log_index);
+    let statuses = members.membership().nodes().map(|(node, address)| {
+        let own = metrics.state.is_leader() && *node == metrics.id;
+        let progress = metrics.replication.as_ref().and_then(|all| all.get(node));
+        let matched = progress.copied().flatten().map(|id| id.index);
+        let matched = if own { last } else { matched };
+        let answered = metrics.heartbeat.as_ref().and_then(|all| *all.get(node)?);
+        let age = answered.map(|at| at.elapsed().into());
+        MemberStatus {
+            node: NodeId(*node),
+            address: address.0.clone(),
+            voter: is_voter(members, *node),
+            matched: matched.map(LogIndex),
+            lag: matched.and_then(|matched| Some(last?.saturating_sub(matched))),
+            contact_age: if own { Some(Millis(0)) } else { age },
+        }
+    });
+    statuses.collect()
 }
 
 fn micros(duration: Duration) -> u64 {

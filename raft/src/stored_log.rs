@@ -31,16 +31,14 @@ pub struct StoredVote {
 
 pub fn decode_entry(bytes: &[u8]) -> Result<StoredEntry, DecodeError> {
     let entry: Entry = decode(bytes)?;
-    let voters = match &entry.payload {
+    let (voters, commands) = match entry.payload {
         EntryPayload::Membership(members) => {
             let set = |voters: &BTreeSet<u64>| voters.iter().copied().map(NodeId).collect();
-            Some(members.get_joint_config().iter().map(set).collect())
+            let sets = members.get_joint_config().iter().map(set);
+            (Some(sets.collect()), None)
         }
-        EntryPayload::Normal(_) | EntryPayload::Blank => None,
-    };
-    let commands = match &entry.payload {
-        EntryPayload::Normal(payload) => Some(Arc::clone(&payload.0)),
-        EntryPayload::Membership(_) | EntryPayload::Blank => None,
+        EntryPayload::Normal(payload) => (None, Some(payload.0)),
+        EntryPayload::Blank => (None, None),
     };
     Ok(StoredEntry {
         index: LogIndex(entry.log_id.index),

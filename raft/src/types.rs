@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
+use riftmesh_base::decode;
 use riftmesh_statemachine::Reply;
-use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 openraft::declare_raft_types!(
@@ -49,29 +49,7 @@ impl Serialize for Payload {
 
 impl<'de> Deserialize<'de> for Payload {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(PayloadVisitor).map(Payload)
-    }
-}
-
-struct PayloadVisitor;
-
-impl<'de> Visitor<'de> for PayloadVisitor {
-    type Value = Arc<[u8]>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("bytes")
-    }
-
-    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Self::Value, E> {
-        Ok(bytes.into())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut bytes: A) -> Result<Self::Value, A::Error> {
-        let mut all = Vec::new();
-        while let Some(byte) = bytes.next_element()? {
-            all.push(byte);
-        }
-        Ok(all.into())
+        <&[u8]>::deserialize(deserializer).map(|bytes| Self(bytes.into()))
     }
 }
 
@@ -86,3 +64,20 @@ pub(crate) struct Address(pub String);
 /// The encoded state in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SnapshotBytes(pub Arc<Vec<u8>>);
+
+/// Returns the ids and addresses of the voters that are not `left_out`.
+pub(crate) fn voters_except(members: &Membership, left_out: &[u64]) -> Vec<(u64, String)> {
+    let members = members.membership();
+    let with_address = |id| Some((id, members.get_node(&id)?.0.clone()));
+    let voters = members.voter_ids().filter(|id| !left_out.contains(id));
+    voters.filter_map(with_address).collect()
+}
+
+pub(crate) fn is_voter(members: &Membership, node: u64) -> bool {
+    members.membership().voter_ids().any(|voter| voter == node)
+}
+
+/// Decodes the stored entry at `index`. The error names it.
+pub(crate) fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, String> {
+    decode(bytes).map_err(|e| format!("log entry {index}: {e}"))
+}

@@ -4,35 +4,20 @@
 //! that have restarted, and on a busy machine a handshake takes much of the election timeout. Followers therefore
 //! connect in advance.
 
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::node::{Inner, RaftNode};
+use crate::types::{is_voter, voters_except};
 
 /// The interval between connection checks, and so the delay before a restarted voter is reconnected.
 const EVERY: Duration = Duration::from_secs(1);
 
-impl RaftNode {
-    /// Returns the other voters and their addresses if this node is a voter but not the leader.
-    fn peer_voters(&self) -> Vec<(u64, String)> {
-        let metrics = self.metrics();
-        let members = metrics.membership_config.membership();
-        let voters: Vec<u64> = members.voter_ids().collect();
-        if metrics.state.is_leader() || !voters.contains(&metrics.id) {
-            return Vec::new();
-        }
-        let others = voters.into_iter().filter(|voter| *voter != metrics.id);
-        others
-            .filter_map(|voter| Some((voter, members.get_node(&voter)?.0.clone())))
-            .collect()
-    }
-}
-
 /// Maintains the connections until the node is dropped.
-async fn keep(inner: Weak<Inner>) {
+pub(crate) async fn keep(inner: Weak<Inner>) {
     let mut turns = interval(EVERY);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -40,23 +25,23 @@ async fn keep(inner: Weak<Inner>) {
         let Some(node) = inner.upgrade().map(RaftNode) else {
             return;
         };
-        let (peer_voters, network) = (node.peer_voters(), node.0.network.clone());
+        let (metrics, network) = (node.metrics(), node.0.network.clone());
         drop(node);
-        let prepared = peer_voters
-            .iter()
-            .map(|(voter, address)| network.prepare(*voter, address, EVERY));
-        join_all(prepared).await;
+        if !metrics.state.is_leader() && is_voter(&metrics.membership_config, metrics.id) {
+            let others = voters_except(&metrics.membership_config, &[metrics.id]);
+            let prepared = others
+                .iter()
+                .map(|(id, at)| network.prepare(*id, at, EVERY));
+            join_all(prepared).await;
+        }
     }
-}
-
-pub(crate) fn start(inner: &Arc<Inner>) {
-    tokio::spawn(keep(Arc::downgrade(inner)));
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
     use std::net::Ipv4Addr;
+    use std::sync::Arc;
 
     use riftmesh_base::time::wall_clock;
     use riftmesh_base::{ClusterId, Millis, NodeId, Role, SystemClock};

@@ -2,10 +2,11 @@
 //! gap. A watch can be resumed on any voter after the last entry it delivered.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use riftmesh_base::{LogIndex, Millis};
 use riftmesh_statemachine::Effect;
+use riftmesh_storage::mutex::StoreMutex;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -67,13 +68,14 @@ impl Watch {
 #[derive(Debug)]
 pub(crate) struct Feed {
     live: broadcast::Sender<Change>,
-    buffer: Mutex<ReplayBuffer>,
+    buffer: StoreMutex<ReplayBuffer>,
 }
 
 /// The last changes, oldest first.
 #[derive(Debug)]
 struct ReplayBuffer {
-    changes: VecDeque<(LogIndex, Stamp, Arc<[Effect]>)>,
+    /// Each with its index and its number of effects.
+    changes: VecDeque<(LogIndex, usize, Change)>,
     effects: usize,
     /// The buffer holds every change after this index.
     since: LogIndex,
@@ -88,14 +90,13 @@ impl ReplayBuffer {
         }
     }
 
-    fn push(&mut self, index: LogIndex, stamp: Stamp, effects: Arc<[Effect]>) {
-        self.effects += effects.len();
-        self.changes.push_back((index, stamp, effects));
-        while self.changes.len() > CHANGES_KEPT || self.effects > EFFECTS_KEPT {
-            let Some((oldest, _, effects)) = self.changes.pop_front() else {
-                return;
-            };
-            self.effects -= effects.len();
+    fn push(&mut self, index: LogIndex, effects: usize, change: Change) {
+        self.effects += effects;
+        self.changes.push_back((index, effects, change));
+        while (self.changes.len() > CHANGES_KEPT || self.effects > EFFECTS_KEPT)
+            && let Some((oldest, effects, _)) = self.changes.pop_front()
+        {
+            self.effects -= effects;
             self.since = oldest;
         }
     }
@@ -106,7 +107,7 @@ impl Feed {
     pub fn new(index: LogIndex) -> Self {
         Self {
             live: broadcast::Sender::new(CHANGES_KEPT),
-            buffer: Mutex::new(ReplayBuffer::starting(index)),
+            buffer: StoreMutex::new(ReplayBuffer::starting(index)),
         }
     }
 
@@ -114,17 +115,12 @@ impl Feed {
     /// evicted.
     pub fn watch(&self, after: Option<LogIndex>) -> Watch {
         // Hold the lock while copying the buffer and subscribing, so that no change falls between the two.
-        let buffer = self.buffer();
+        let buffer = self.buffer.lock();
         let mut early = VecDeque::new();
         if let Some(after) = after {
             early.extend((after < buffer.since).then_some(Change::Gap));
             let missed = buffer.changes.iter().filter(|(index, ..)| *index > after);
-            early.extend(missed.map(|(index, stamp, effects)| Change::Applied {
-                index: *index,
-                at: stamp.at,
-                date: stamp.date,
-                effects: Arc::clone(effects),
-            }));
+            early.extend(missed.map(|(.., change)| change.clone()));
         }
         Watch {
             early,
@@ -137,31 +133,24 @@ impl Feed {
         if effects.is_empty() {
             return;
         }
-        let effects: Arc<[Effect]> = effects.into();
-        let mut buffer = self.buffer();
-        buffer.push(index, stamp, Arc::clone(&effects));
-        self.publish(Change::Applied {
+        let count = effects.len();
+        let change = Change::Applied {
             index,
             at: stamp.at,
             date: stamp.date,
-            effects,
-        });
-    }
-
-    /// Reports that a snapshot at `index` has replaced the state.
-    pub fn gap(&self, index: LogIndex) {
-        let mut buffer = self.buffer();
-        *buffer = ReplayBuffer::starting(index);
-        self.publish(Change::Gap);
-    }
-
-    fn publish(&self, change: Change) {
+            effects: effects.into(),
+        };
+        let mut buffer = self.buffer.lock();
+        buffer.push(index, count, change.clone());
         // Fails if there are no watchers.
         drop(self.live.send(change));
     }
 
-    fn buffer(&self) -> MutexGuard<'_, ReplayBuffer> {
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Reports that a snapshot at `index` has replaced the state.
+    pub fn gap(&self, index: LogIndex) {
+        let mut buffer = self.buffer.lock();
+        *buffer = ReplayBuffer::starting(index);
+        drop(self.live.send(Change::Gap));
     }
 }
 

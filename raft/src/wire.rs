@@ -15,13 +15,6 @@ use crate::lost_writes::Acknowledged;
 use crate::pipeline::Append;
 use crate::types::{LogId, Membership, Payload, TypeConfig, Vote};
 
-/// A request with its target node id, so that a node that took over an address does not respond for the previous owner.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Envelope {
-    pub to: u64,
-    pub request: Request,
-}
-
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     Append(AppendEntriesRequest<TypeConfig>),
@@ -52,7 +45,7 @@ pub(crate) enum Request {
         /// The vote with which the leader was elected.
         leader: Vote,
     },
-    /// Identifies the sender's run. The actual request follows the envelope.
+    /// Identifies the sender's run. The actual request follows.
     Claimed(RunHeader),
     /// Announces the sender's run, at startup and periodically.
     Greet,
@@ -138,7 +131,8 @@ pub(crate) fn malformed_message(reason: impl std::fmt::Display) -> String {
     format!("the raft request is malformed: {reason}")
 }
 
-/// Encodes a request for node `to`, preceded by `header` if there is one.
+/// Encodes a request for node `to`, preceded by `header` if there is one. It names its target, so that a node that
+/// took over an address does not respond for the previous owner.
 pub(crate) fn write_request(to: u64, header: Option<RunHeader>, request: &Request) -> Vec<u8> {
     match header {
         None => encode(&(to, request)),
@@ -149,13 +143,13 @@ pub(crate) fn write_request(to: u64, header: Option<RunHeader>, request: &Reques
 /// Decodes the output of [`write_request`] into the target node, the run header and the request. The error is the
 /// rejection message.
 pub(crate) fn read_request(bytes: &[u8]) -> Result<(u64, Option<RunHeader>, Request), String> {
-    let (envelope, rest) = decode_first::<Envelope>(bytes).map_err(malformed_message)?;
-    match envelope.request {
+    let ((to, request), rest) = decode_first(bytes).map_err(malformed_message)?;
+    match request {
         Request::Claimed(header) => {
             let request = decode(rest).map_err(malformed_message)?;
-            Ok((envelope.to, Some(header), request))
+            Ok((to, Some(header), request))
         }
-        request if rest.is_empty() => Ok((envelope.to, None, request)),
+        request if rest.is_empty() => Ok((to, None, request)),
         _ => Err(malformed_message(DecodeError::Trailing(rest.len()))),
     }
 }
@@ -164,11 +158,28 @@ pub(crate) fn read_request(bytes: &[u8]) -> Result<(u64, Option<RunHeader>, Requ
 const NUMBER_MAX: u64 = 1 << 56;
 
 impl Request {
+    /// Returns the vote that the request carries, if it has one.
+    pub fn vote(&self) -> Option<&Vote> {
+        match self {
+            Self::Append(rpc) | Self::AppendNext(rpc) => Some(&rpc.vote),
+            Self::Vote(rpc) | Self::PreVote(rpc) => Some(&rpc.vote),
+            Self::Transfer(rpc) => Some(rpc.from_leader()),
+            Self::Snapshot(part) => Some(&part.vote),
+            Self::Remind(known) => Some(&known.leader),
+            Self::SnapshotHeld { vote, .. } | Self::Missed { leader: vote, .. } => Some(vote),
+            Self::ReadIndex
+            | Self::InEpoch { .. }
+            | Self::Claimed(_)
+            | Self::Greet
+            | Self::WhichRun => None,
+        }
+    }
+
     /// Validates the request's terms and indexes, because openraft trusts them and panics on some impossible values.
     pub fn check_numbers(&self) -> Result<(), String> {
+        self.vote().map_or(Ok(()), check_vote)?;
         match self {
             Self::Append(rpc) | Self::AppendNext(rpc) => {
-                check_vote(&rpc.vote)?;
                 check_id(rpc.prev_log_id)?;
                 check_id(rpc.leader_commit)?;
                 let first = rpc.prev_log_id.map_or(0, |prev| prev.index + 1);
@@ -179,30 +190,13 @@ impl Request {
                     (found == index).ok_or(next)
                 })
             }
-            Self::Vote(rpc) | Self::PreVote(rpc) => {
-                check_vote(&rpc.vote)?;
-                check_id(rpc.last_log_id)
-            }
-            Self::Transfer(rpc) => {
-                check_vote(rpc.from_leader())?;
-                check_id(rpc.last_log_id().copied())
-            }
+            Self::Vote(rpc) | Self::PreVote(rpc) => check_id(rpc.last_log_id),
+            Self::Transfer(rpc) => check_id(rpc.last_log_id().copied()),
             Self::Snapshot(part) => {
-                check_vote(&part.vote)?;
-                check_id(part.last_log_id)?;
-                check_id(*part.membership.log_id())
+                check_id(part.last_log_id).and(check_id(*part.membership.log_id()))
             }
-            Self::Remind(known) => {
-                check_vote(&known.leader)?;
-                check_id(Some(known.last))
-            }
-            Self::SnapshotHeld { vote, .. } => check_vote(vote),
-            Self::Missed { leader, .. } => check_vote(leader),
-            Self::ReadIndex
-            | Self::InEpoch { .. }
-            | Self::Claimed(_)
-            | Self::Greet
-            | Self::WhichRun => Ok(()),
+            Self::Remind(known) => check_id(Some(known.last)),
+            _ => Ok(()),
         }
     }
 
@@ -303,4 +297,10 @@ pub(crate) struct SnapshotPart {
     /// The offset of `bytes` in the snapshot.
     pub offset: u64,
     pub bytes: Payload,
+}
+
+impl SnapshotPart {
+    pub fn end(&self) -> u64 {
+        self.offset.saturating_add(self.bytes.0.len() as u64)
+    }
 }

@@ -3,13 +3,13 @@
 use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use riftmesh_base::{BlobHash, Clock, LogIndex, Millis, NodeId, Seed, SystemClock};
+use riftmesh_base::consensus::RaftRole;
+use riftmesh_base::{Clock, LogIndex, Millis, NodeId, Seed, SystemClock};
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::{Body, Command, Effect, Origin, Reply};
 use riftmesh_storage::{LogEngine, LogHead, LogOp, MemoryLog, StorageError};
@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep};
 use crate::error::{OpenError, ProposeError, ReadError};
 use crate::node::RaftNode;
 use crate::settings::{RaftSettings, RaftStore, RaftTimings};
+use crate::types::Vote;
 use crate::watch::Change;
-use crate::wire::{Request, read_request};
-use riftmesh_base::consensus::RaftRole;
+use crate::wire::{Request, read_request, write_request};
 
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
@@ -58,9 +58,6 @@ impl Handler for Serve {
                 None => Err(Refused("gone".to_owned())),
             }
         })
-    }
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
     }
 }
 
@@ -568,16 +565,11 @@ async fn disk_error_stops_the_node_with_a_reason() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_requests_are_rejected() {
-    use crate::types::Vote;
-    use crate::wire::{Envelope, Request};
     let group = Group::of(1, RaftTimings::default()).await;
     let node = group.node(1);
     let vote = |to, speaker| {
         let rpc = openraft::raft::VoteRequest::new(Vote::new(9, speaker), None);
-        Bytes::from(riftmesh_base::encode(&Envelope {
-            to,
-            request: Request::Vote(rpc.into()),
-        }))
+        Bytes::from(write_request(to, None, &Request::Vote(rpc.into())))
     };
     for (request, reason) in [
         (Bytes::from_static(b"\xff\xff"), "malformed"),

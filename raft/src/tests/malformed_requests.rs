@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
-use riftmesh_base::{BlobHash, Millis, NodeId, Seed, SystemClock, encode};
+use riftmesh_base::{BlobHash, Millis, NodeId, Seed, SystemClock};
 use riftmesh_statemachine::Batch;
 use riftmesh_transport::Refused;
 use riftmesh_transport::memory::MemoryNetwork;
@@ -22,7 +22,7 @@ use crate::node::RaftNode;
 use crate::settings::{RaftSettings, RaftStore, RaftTimings};
 use crate::tests::cluster::{Group, address, submit};
 use crate::types::{Address, Entry, LogId, Membership, Payload, TypeConfig, Vote};
-use crate::wire::{Envelope, Request, SnapshotPart};
+use crate::wire::{Request, SnapshotPart, write_request};
 
 /// The number of corrupted messages per request kind.
 const MESSAGES: u64 = 10_000;
@@ -192,7 +192,7 @@ pub(crate) fn request(kind: &str) -> Request {
 }
 
 pub(crate) fn message(to: u64, request: Request) -> Vec<u8> {
-    encode(&Envelope { to, request })
+    write_request(to, None, &request)
 }
 
 /// Returns the node's response to a message. Fails the test if the node panics or does not respond.

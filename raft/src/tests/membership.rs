@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use openraft::Membership;
 use openraft::async_runtime::WatchReceiver as _;
+use riftmesh_base::consensus::{MemberOrder, RaftRole};
 use riftmesh_base::{FencingToken, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::lock::LockVerb;
@@ -21,8 +22,7 @@ use crate::recovery;
 use crate::settings::{RaftStore, RaftTimings};
 use crate::tests::cluster::{Group, SOON, address, submit, until, until_applied, voters};
 use crate::types::Address;
-use crate::wire::{Envelope, Request};
-use riftmesh_base::consensus::{MemberOrder, RaftRole};
+use crate::wire::{Request, write_request};
 
 /// Timings that promote learners after half a second, so that a test sees both the wait and the promotion.
 fn timings() -> RaftTimings {
@@ -288,7 +288,7 @@ async fn two_recoveries_of_one_cluster_do_not_mix() {
     assert_matches!(added, Ok(MemberProgress::Waiting(_)));
     for (from, to) in [(1, 2), (2, 1)] {
         let request = Request::ReadIndex.within(group.node(from).status().epoch);
-        let request = riftmesh_base::encode(&Envelope { to, request });
+        let request = write_request(to, None, &request);
         let refused = group.node(to).handle(NodeId(from), request.into()).await;
         assert!(refused.unwrap_err().0.contains("two recoveries"));
     }

@@ -1,7 +1,6 @@
 //! Tests pipelined appends.
 
 use std::assert_matches;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use openraft::errors::RPCError;
 use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
-use riftmesh_base::{BlobHash, NodeId, Seed, decode, encode};
+use riftmesh_base::{NodeId, Seed, decode, encode};
 use riftmesh_transport::memory::MemoryNetwork;
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
 use tokio::sync::{Barrier, watch};
@@ -23,7 +22,7 @@ use crate::pipeline::{LogEnds, delay_notices};
 use crate::tests::cluster::{SOON, address};
 use crate::tests::malformed_requests::{answer, append, id, member, message};
 use crate::types::Address;
-use crate::wire::{Appended, Envelope, Request, Response};
+use crate::wire::{Appended, Request, Response, read_request};
 
 fn is_success(reply: &Result<Bytes, Refused>) -> bool {
     let response = reply.as_ref().map(|bytes| decode(bytes).unwrap());
@@ -64,15 +63,12 @@ impl Handler for InPairs {
     fn call(&self, _: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         Box::pin(async move {
             self.both.wait().await;
-            let answer = match decode::<Envelope>(&request).unwrap().request {
+            let answer = match read_request(&request).unwrap().2 {
                 Request::AppendNext(_) => self.second,
                 _ => Appended::Success,
             };
             Ok(encode(&Response::Append(answer)).into())
         })
-    }
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
     }
 }
 

@@ -1,12 +1,11 @@
 //! Tests interrupted, late and oversized snapshots.
 
 use std::assert_matches;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 
 use bytes::Bytes;
-use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, SystemClock, Term, decode};
+use riftmesh_base::{LogIndex, Millis, NodeId, SystemClock, Term, decode};
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_storage::{MemorySnapshots, SavedSnapshot, SnapshotSlot, StorageError};
 use riftmesh_transport::memory::MemoryNetwork;
@@ -64,9 +63,6 @@ impl Handler for FlakyFollower {
             return Box::pin(std::future::pending());
         }
         Box::pin(self.node.handle(from.node, request))
-    }
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
     }
 }
 
