@@ -22,6 +22,12 @@ pub enum RequestFailure {
     Unknown(String),
 }
 
+impl RequestFailure {
+    pub fn refused(why: impl ToString) -> Self {
+        Self::Refused(why.to_string())
+    }
+}
+
 #[derive(Debug, Clone)]
 pub struct Api {
     agent: ureq::Agent,
@@ -51,9 +57,7 @@ impl Api {
         let address = format!("http://{}{path}", node.http);
         within(node, || read(self.agent.post(address).send_json(body)))
     }
-}
 
-impl Api {
     pub fn upload(
         &self,
         node: &NodePlan,
@@ -112,24 +116,18 @@ fn within<T: Send>(
     node: &NodePlan,
     act: impl FnOnce() -> Result<T, RequestFailure> + Send,
 ) -> Result<T, RequestFailure> {
-    node.within(act).unwrap_or_else(|error| {
-        Err(RequestFailure::Refused(format!(
-            "entering {}: {error}",
-            node.name
-        )))
-    })
+    let failed = |error| RequestFailure::Refused(format!("entering {}: {error}", node.name));
+    node.within(act).map_err(failed)?
 }
 
-fn read(
-    outcome: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-) -> Result<Value, RequestFailure> {
+type Outcome = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
+
+fn read(outcome: Outcome) -> Result<Value, RequestFailure> {
     serde_json::from_slice(&read_bytes(outcome)?)
         .map_err(|error| RequestFailure::Unknown(error.to_string()))
 }
 
-fn read_bytes(
-    outcome: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-) -> Result<Vec<u8>, RequestFailure> {
+fn read_bytes(outcome: Outcome) -> Result<Vec<u8>, RequestFailure> {
     let mut response = outcome.map_err(|error| trouble(&error))?;
     let status = response.status().as_u16();
     let body = response.body_mut().with_config().limit(BODY_BYTES_MAX);

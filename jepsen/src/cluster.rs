@@ -8,17 +8,19 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::disk::NodeDisk;
+use crate::edn::Edn;
 use crate::launch_mode::LaunchMode;
 use crate::net::namespace::Namespace;
 use crate::net::wire::Wire;
-use crate::reaper::{Reaper, kill_group};
+use crate::phase::lock;
+use crate::reaper::{Reaper, end_group, kill_group};
 
 /// The silence after which a worker treats a job as hung. Must be shorter than the `hang-job` fault.
 const JOB_SILENCE: &str = "10s";
@@ -39,6 +41,11 @@ pub struct NodePlan {
 }
 
 impl NodePlan {
+    /// Returns the argument of an operation that only names this node.
+    pub fn to_edn(&self) -> Edn {
+        Edn::map([("node", Edn::from(self.name.as_str()))])
+    }
+
     pub fn within<T: Send>(&self, act: impl FnOnce() -> T + Send) -> std::io::Result<T> {
         match &self.namespace {
             Some(namespace) => namespace.within(act),
@@ -89,10 +96,8 @@ impl Cluster {
         seed: u64,
     ) -> anyhow::Result<Self> {
         let binary = &binaries.tested;
-        for binary in [Some(binary), binaries.other.as_ref(), binaries.old.as_ref()]
-            .into_iter()
-            .flatten()
-        {
+        let others = binaries.other.iter().chain(&binaries.old);
+        for binary in std::iter::once(binary).chain(others) {
             ensure!(
                 binary.is_file(),
                 "{} does not exist; build it with `cargo build`, or name another with --binary",
@@ -377,10 +382,6 @@ fn exit_message_in(log: &Path) -> String {
     last.unwrap_or("nothing").trim().to_owned()
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 pub fn log_path(folder: &Path, plan: &NodePlan) -> PathBuf {
     folder.join(format!("{}.log", plan.name))
 }
@@ -388,16 +389,8 @@ pub fn log_path(folder: &Path, plan: &NodePlan) -> PathBuf {
 impl Drop for Cluster {
     /// Kills all nodes and their jobs.
     fn drop(&mut self) {
-        let children = self
-            .lock()
-            .iter_mut()
-            .filter_map(Option::take)
-            .collect::<Vec<_>>();
-        for mut child in children {
-            let ended = kill_group(child.id()).and_then(|()| child.wait());
-            if let Err(error) = ended {
-                tracing::warn!(process = child.id(), %error, "failed to kill the process");
-            }
+        for child in self.lock().drain(..).flatten() {
+            end_group(child);
         }
     }
 }

@@ -51,10 +51,7 @@ impl Edn {
             return None;
         };
         let is_name = |key: &Edn| matches!(key, Self::Keyword(k) if k == name);
-        entries
-            .iter()
-            .find(|(key, _)| is_name(key))
-            .map(|(_, value)| value)
+        Some(&entries.iter().find(|(key, _)| is_name(key))?.1)
     }
 
     pub fn int(&self) -> Option<i64> {
@@ -85,6 +82,10 @@ impl Edn {
 
     pub fn text_at(&self, name: &str) -> Option<&str> {
         self.get(name)?.text()
+    }
+
+    pub fn is_true(&self, name: &str) -> bool {
+        self.get(name) == Some(&Self::Bool(true))
     }
 
     /// Returns the items of the vector at `name`, or none if there is no such vector.
@@ -126,6 +127,12 @@ impl Edn {
 impl From<&str> for Edn {
     fn from(text: &str) -> Self {
         Self::Str(text.to_owned())
+    }
+}
+
+impl<T: Into<Edn>> FromIterator<T> for Edn {
+    fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
+        Self::Vector(items.into_iter().map(Into::into).collect())
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::io::Write;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Instant;
 
 use crate::edn::Edn;
+use crate::phase::lock;
 
 mod text_log;
 
@@ -155,6 +156,23 @@ impl History {
         Ok(Self { events })
     }
 
+    /// Returns the events that acknowledge an operation named `f`.
+    pub fn acknowledged(&self, f: &str) -> impl Iterator<Item = &Event> {
+        let events = self.events.iter();
+        events.filter(move |event| event.f == f && event.kind == Kind::Ok)
+    }
+
+    /// Returns the operations named `f`, in invocation order.
+    pub fn named(&self, f: &str) -> impl Iterator<Item = Operation<'_>> {
+        let operations = self.operations().into_iter();
+        operations.filter(move |operation| operation.invoke.f == f)
+    }
+
+    /// Returns the results of the acknowledged operations named `f`, in invocation order.
+    pub fn results(&self, f: &str) -> impl Iterator<Item = &Edn> {
+        self.named(f).filter_map(|operation| operation.ok_value())
+    }
+
     /// Pairs each invocation with its outcome, in invocation order.
     pub fn operations(&self) -> Vec<Operation<'_>> {
         let mut operations: Vec<Operation<'_>> = Vec::new();
@@ -228,7 +246,7 @@ impl Recorder {
         value: Edn,
         error: Option<String>,
     ) -> std::io::Result<()> {
-        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = lock(&self.log);
         // Read the clock under the lock, so that times increase with the index.
         let elapsed = self.started.elapsed().as_nanos();
         let event = Event {
@@ -248,11 +266,7 @@ impl Recorder {
     }
 
     pub fn history(&self) -> History {
-        self.log
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .history
-            .clone()
+        lock(&self.log).history.clone()
     }
 }
 

@@ -79,21 +79,15 @@ impl ObservedRaftStatus {
     /// Parses a response of `/v1/raft`.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let status = &answer["answer"]["status"];
-        let node = status["node"].as_str().context("`node` is missing")?;
-        let members = status["members"]
-            .as_array()
-            .context("`members` is not a list")?;
-        let truth = |name: &str| {
-            let value = status[name].as_bool();
-            value.with_context(|| format!("`{name}` is missing"))
-        };
-        let is_own = |member: &&Value| member["node"] == node && member["voter"] == true;
+        let node = text(status, "node")?;
+        let members = list(status, "members")?;
+        let is_own = |member: &Value| member["node"] == node && member["voter"] == true;
         Ok(Self {
-            node: node.to_owned(),
-            votes: members.iter().any(|member| is_own(&member)) && !truth("joint")?,
-            has_leader: truth("has_quorum")?,
+            node: node.clone(),
+            votes: members.iter().any(is_own) && !truth(status, "joint")?,
+            has_leader: truth(status, "has_quorum")?,
             leads: status["role"] == "leader",
-            term: status["term"].as_i64().context("`term` is missing")?,
+            term: number(status, "term")?,
             committed: status["committed"].as_i64().unwrap_or(0),
             applied: status["applied"].as_i64().unwrap_or(0),
         })
@@ -117,10 +111,8 @@ impl ObservedMembership {
     /// Parses a response of `/v1/raft`.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let status = &answer["answer"]["status"];
-        let members = status["members"]
-            .as_array()
-            .context("`members` is not a list")?;
-        let joint = status["joint"].as_bool().context("`joint` is missing")?;
+        let members = list(status, "members")?;
+        let joint = truth(status, "joint")?;
         let of = |voter: bool| {
             let is = move |member: &&Value| member["voter"] == voter;
             let ids = members
@@ -149,15 +141,11 @@ impl ObservedQueue {
 
     /// Parses a response of `/v1/jobs`.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
-        let jobs = answer["answer"]
-            .as_array()
-            .context("`answer` is not a list")?;
+        let jobs = list(answer, "answer")?;
+        let jobs = jobs.iter().map(ObservedJob::from_json);
         Ok(Self {
             linearizable: is_linearizable(answer)?,
-            jobs: jobs
-                .iter()
-                .map(ObservedJob::from_json)
-                .collect::<anyhow::Result<_>>()?,
+            jobs: jobs.collect::<anyhow::Result<_>>()?,
         })
     }
 
@@ -165,29 +153,21 @@ impl ObservedQueue {
         Edn::map([
             ("node", Edn::from(node)),
             ("linearizable", Edn::Bool(self.linearizable)),
-            (
-                "jobs",
-                Edn::Vector(self.jobs.iter().map(ObservedJob::to_edn).collect()),
-            ),
+            ("jobs", self.jobs.iter().map(ObservedJob::to_edn).collect()),
         ])
     }
 
     pub fn from_edn(value: &Edn) -> Option<Self> {
+        let jobs = value.get("jobs")?.items()?.iter();
         Some(Self {
             linearizable: *value.get("linearizable")? == Edn::Bool(true),
-            jobs: value
-                .get("jobs")?
-                .items()?
-                .iter()
-                .map(ObservedJob::from_edn)
-                .collect::<Option<_>>()?,
+            jobs: jobs.map(ObservedJob::from_edn).collect::<Option<_>>()?,
         })
     }
 }
 
 pub fn is_linearizable(answer: &Value) -> anyhow::Result<bool> {
-    let mode = answer["mode"].as_str().context("`mode` is missing")?;
-    Ok(mode == "linearizable")
+    Ok(text(answer, "mode")? == "linearizable")
 }
 
 impl ObservedLeader {
@@ -196,10 +176,8 @@ impl ObservedLeader {
         let leader = &answer["answer"];
         Ok(Self {
             name: leader["name"].as_str().map(str::to_owned),
-            confirmed: leader["confirmed"]
-                .as_bool()
-                .context("`confirmed` is missing")?,
-            term: leader["term"].as_i64().context("`term` is missing")?,
+            confirmed: truth(leader, "confirmed")?,
+            term: number(leader, "term")?,
         })
     }
 
@@ -233,35 +211,24 @@ impl ObservedJob {
     }
 
     fn from_json(job: &Value) -> anyhow::Result<Self> {
-        let outputs = job["outputs"]
-            .as_array()
-            .context("`outputs` is not a list")?;
+        let outputs = list(job, "outputs")?;
         let token = match &job["last_token"] {
             Value::Null => None,
             token => Some(parse_id(token, 't').context("`last_token`")?),
         };
-        let number = |name: &str, of: &Value| {
-            let value = of[name].as_i64();
-            value.with_context(|| format!("`{name}` is missing"))
-        };
+        let spec = &job["spec"];
         Ok(Self {
             id: parse_id(&job["id"], 'j').context("`id`")?,
-            key: job["spec"]["unique_key"].as_str().map(str::to_owned),
-            kind: job["spec"]["kind"]
-                .as_str()
-                .context("`kind` is missing")?
-                .to_owned(),
-            configuration: job["spec"]["configuration"]
-                .as_str()
-                .context("`configuration` is missing")?
-                .to_owned(),
+            key: spec["unique_key"].as_str().map(str::to_owned),
+            kind: text(spec, "kind")?,
+            configuration: text(spec, "configuration")?,
             state: state_name(&job["state"])?,
             token,
             since: job["state"]["leased"]["since"].as_i64(),
-            not_before: number("not_before", &job["spec"])?,
-            failures: number("failures", job)?,
-            losses: number("losses", job)?,
-            changed: number("changed", job)?,
+            not_before: number(spec, "not_before")?,
+            failures: number(job, "failures")?,
+            losses: number(job, "losses")?,
+            changed: number(job, "changed")?,
             output_count: i64::try_from(outputs.len())?,
             games: outputs.iter().map(games_of).sum(),
             made: Value::from(outputs.clone()).to_string(),
@@ -305,6 +272,26 @@ impl ObservedJob {
             made: value.text_at("made")?.to_owned(),
         })
     }
+}
+
+fn text(of: &Value, name: &str) -> anyhow::Result<String> {
+    let text = of[name].as_str().map(str::to_owned);
+    text.with_context(|| format!("`{name}` is missing"))
+}
+
+fn number(of: &Value, name: &str) -> anyhow::Result<i64> {
+    let number = of[name].as_i64();
+    number.with_context(|| format!("`{name}` is missing"))
+}
+
+fn truth(of: &Value, name: &str) -> anyhow::Result<bool> {
+    let truth = of[name].as_bool();
+    truth.with_context(|| format!("`{name}` is missing"))
+}
+
+fn list<'a>(of: &'a Value, name: &str) -> anyhow::Result<&'a Vec<Value>> {
+    let list = of[name].as_array();
+    list.with_context(|| format!("`{name}` is not a list"))
 }
 
 /// Returns the name of a state, given as `"done"` or as the only key of `{"leased": {...}}`.

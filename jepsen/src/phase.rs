@@ -1,6 +1,6 @@
 //! Sleeping and polling that another thread can cancel.
 
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// A phase of a run. Its threads sleep on it between steps and wake when it ends.
@@ -12,13 +12,13 @@ pub struct RunPhase {
 
 impl RunPhase {
     pub fn end(&self) {
-        *self.ended.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *lock(&self.ended) = true;
         self.changed.notify_all();
     }
 
     /// Sleeps for `time`. Returns false if the phase ended first.
     pub fn wait(&self, time: Duration) -> bool {
-        let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let ended = lock(&self.ended);
         let outcome = self
             .changed
             .wait_timeout_while(ended, time, |ended| !*ended);
@@ -46,4 +46,9 @@ pub(crate) fn join(
     thread
         .join()
         .unwrap_or_else(|_| anyhow::bail!("a thread of the harness panicked"))
+}
+
+/// Ignores poisoning, so that the other threads can still clean up after a panic.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

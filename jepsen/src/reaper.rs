@@ -8,10 +8,12 @@ use std::io::{BufRead, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::phase::lock;
 
 pub const COMMAND: &str = "reap";
 
@@ -48,7 +50,7 @@ impl Reaper {
     }
 
     fn order(&self, sign: char, leader: u32) -> std::io::Result<()> {
-        let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut orders = lock(&self.orders);
         match orders.as_mut() {
             Some(orders) => writeln!(orders, "{sign}{leader}"),
             None => Err(std::io::ErrorKind::BrokenPipe.into()),
@@ -58,12 +60,7 @@ impl Reaper {
 
 impl Drop for Reaper {
     fn drop(&mut self) {
-        drop(
-            self.orders
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take(),
-        );
+        drop(lock(&self.orders).take());
         if let Err(error) = self.process.wait() {
             tracing::warn!(%error, "failed to wait for the reaper");
         }
@@ -78,6 +75,13 @@ pub fn kill_group(leader: u32) -> std::io::Result<()> {
     match kill_process_group(pid, Signal::KILL) {
         Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Kills the process group of `child` and waits for it. For destructors, which can only log a failure.
+pub fn end_group(mut child: Child) {
+    if let Err(error) = kill_group(child.id()).and_then(|()| child.wait()) {
+        tracing::warn!(process = child.id(), %error, "failed to kill the process");
     }
 }
 

@@ -43,27 +43,31 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub fn valid(property: &'static str, detail: impl Into<String>) -> Self {
+    fn new(validity: Validity, property: &'static str, detail: String) -> Self {
         Self {
             property,
-            validity: Validity::Valid,
-            detail: detail.into(),
+            validity,
+            detail,
         }
+    }
+
+    pub fn valid(property: &'static str, detail: impl Into<String>) -> Self {
+        Self::new(Validity::Valid, property, detail.into())
     }
 
     pub fn unknown(property: &'static str, detail: impl Into<String>) -> Self {
-        Self {
-            property,
-            validity: Validity::Unknown,
-            detail: detail.into(),
-        }
+        Self::new(Validity::Unknown, property, detail.into())
     }
 
     pub fn invalid(property: &'static str, detail: impl Into<String>) -> Self {
-        Self {
-            property,
-            validity: Validity::Invalid,
-            detail: detail.into(),
+        Self::new(Validity::Invalid, property, detail.into())
+    }
+
+    /// Reports a property that held. The verdict is unknown unless the run exercised it at least once.
+    pub fn held(property: &'static str, exercised: usize, detail: String) -> Self {
+        match exercised {
+            0 => Self::unknown(property, detail),
+            _ => Self::valid(property, detail),
         }
     }
 }

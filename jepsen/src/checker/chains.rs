@@ -12,19 +12,11 @@ use crate::verdict::Finding;
 pub fn parents_come_first(history: &History) -> Finding {
     const PROPERTY: &str = "parents before children";
     let operations = history.operations();
-    let chains = operations
-        .iter()
-        .filter(|operation| operation.invoke.f == "chain");
-    let pair = |value: &Edn| {
-        let jobs = value.get("jobs")?.items()?;
-        match jobs {
-            [Edn::Int(parent), Edn::Int(child)] => Some((*child, *parent)),
-            _ => None,
-        }
+    let pair = |value: &Edn| match value.items_at("jobs") {
+        [Edn::Int(parent), Edn::Int(child)] => Some((*child, *parent)),
+        _ => None,
     };
-    let parents: BTreeMap<i64, i64> = chains
-        .filter_map(|operation| pair(operation.ok_value()?))
-        .collect();
+    let parents: BTreeMap<i64, i64> = history.results("chain").filter_map(pair).collect();
     let all = all_reads(&operations);
     let mut seen = 0;
     for (operation, queue) in &all {
@@ -36,13 +28,11 @@ pub fn parents_come_first(history: &History) -> Finding {
             };
             let waits = ["waiting", "cancelled", "dead"].contains(&child.state.as_str());
             if !waits && parent.state != "done" {
-                return Finding::invalid(
-                    PROPERTY,
-                    format!(
-                        "event {} shows j{} {} while j{}, which it waits for, is {}",
-                        operation.invoke.index, child.id, child.state, parent.id, parent.state
-                    ),
+                let detail = format!(
+                    "event {} shows j{} {} while j{}, which it waits for, is {}",
+                    operation.invoke.index, child.id, child.state, parent.id, parent.state
                 );
+                return Finding::invalid(PROPERTY, detail);
             }
             seen += usize::from(!waits);
         }

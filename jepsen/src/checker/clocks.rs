@@ -16,10 +16,7 @@ impl FastClocks {
             HEAL => event.value.text_at("fault").map(str::to_owned),
             own => Some(own.to_owned()),
         };
-        let is_rate = |name: &str| {
-            let fault = Fault::parse_list(name);
-            fault.is_ok_and(|fault| matches!(fault[..], [one] if one.kind() == Fault::ClockRate))
-        };
+        let is_rate = |name: &str| Fault::named(name).map(Fault::kind) == Some(Fault::ClockRate);
         let (mut began, mut all) = (None, Vec::new());
         for event in &history.events {
             if event.actor != Actor::Nemesis || !name(event).is_some_and(|name| is_rate(&name)) {

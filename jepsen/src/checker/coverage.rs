@@ -98,10 +98,8 @@ pub fn work_was_done(history: &History, workloads: &[WorkloadKind]) -> Finding {
         [] => Finding::valid(PROPERTY, parts),
         idle => {
             let idle = idle.join(", ");
-            Finding::unknown(
-                PROPERTY,
-                format!("never succeeded under faults: {idle}; {parts}"),
-            )
+            let detail = format!("never succeeded under faults: {idle}; {parts}");
+            Finding::unknown(PROPERTY, detail)
         }
     }
 }

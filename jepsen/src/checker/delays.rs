@@ -13,24 +13,19 @@ use crate::verdict::Finding;
 pub fn nothing_begins_early(history: &History) -> Finding {
     const PROPERTY: &str = "nothing begins early";
     let operations = history.operations();
-    let delays = operations.iter().filter(|one| one.invoke.f == "delay");
     let delay = |value: &Edn| {
         let job = value.get("jobs")?.items()?.last()?.int()?;
         Some((job, value.int_at("not-before")?))
     };
-    let times: BTreeMap<i64, i64> = delays.filter_map(|one| delay(one.ok_value()?)).collect();
+    let times: BTreeMap<i64, i64> = history.results("delay").filter_map(delay).collect();
     // Cluster time is monotonic, so the first read after an event gives an upper bound for the event's time.
-    let looks = operations.iter().filter(|one| one.invoke.f == "look");
-    let looks: BTreeMap<usize, i64> = looks
-        .filter_map(|one| {
-            Some((
-                one.invoke.index,
-                ObservedPosition::from_edn(one.ok_value()?)?,
-            ))
-        })
-        .filter(|(_, position)| position.linearizable)
-        .map(|(at, position)| (at, position.now))
-        .collect();
+    let looks = history.named("look").filter_map(|look| {
+        let position = ObservedPosition::from_edn(look.ok_value()?)?;
+        position
+            .linearizable
+            .then_some((look.invoke.index, position.now))
+    });
+    let looks: BTreeMap<usize, i64> = looks.collect();
     let all = all_reads(&operations);
     let (mut waited, mut begun) = (BTreeSet::new(), BTreeSet::new());
     for (operation, queue) in &all {

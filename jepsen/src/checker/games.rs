@@ -1,7 +1,6 @@
 //! Checks that every game is counted once.
 
 use super::reads;
-use crate::edn::Edn;
 use crate::history::History;
 use crate::observed::ObservedQueue;
 use crate::verdict::Finding;
@@ -10,18 +9,13 @@ use crate::verdict::Finding;
 pub fn counted_once(history: &History) -> Finding {
     const PROPERTY: &str = "games counted once";
     let operations = history.operations();
-    let queues: Vec<_> = reads(&operations, "final-jobs")
-        .into_iter()
-        .filter(|(_, queue)| queue.linearizable && queue.is_whole())
-        .collect();
+    let mut queues = reads(&operations, "final-jobs");
+    queues.retain(|(_, queue)| queue.linearizable && queue.is_whole());
     let mut checked = Vec::new();
-    for count in operations
-        .iter()
-        .filter(|operation| operation.invoke.f == "games")
-    {
+    for count in history.named("games") {
         let Some(value) = count
             .ok_value()
-            .filter(|value| value.get("linearizable") == Some(&Edn::Bool(true)))
+            .filter(|value| value.is_true("linearizable"))
         else {
             continue;
         };
@@ -30,32 +24,26 @@ pub fn counted_once(history: &History) -> Finding {
         };
         let configuration = value.text_at("configuration");
         let made = |queue: &ObservedQueue| made(queue, configuration.unwrap_or_default());
-        let ended = |read: &&(crate::history::Operation<'_>, ObservedQueue)| {
-            read.0
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        for (read, queue) in &queues {
+            if read
                 .outcome
-                .is_some_and(|event| event.index < count.invoke.index)
-        };
-        let before = queues
-            .iter()
-            .filter(ended)
-            .map(|(_, queue)| made(queue))
-            .max();
-        let after = queues
-            .iter()
-            .filter(|(read, _)| read.invoke.index > outcome.index)
-            .map(|(_, queue)| made(queue))
-            .min();
-        let (Some(before), Some(after)) = (before, after) else {
+                .is_some_and(|end| end.index < count.invoke.index)
+            {
+                before.push(made(queue));
+            } else if read.invoke.index > outcome.index {
+                after.push(made(queue));
+            }
+        }
+        let (Some(&before), Some(&after)) = (before.iter().max(), after.iter().min()) else {
             continue;
         };
         if games < before || games > after {
-            return Finding::invalid(
-                PROPERTY,
-                format!(
-                    "{games} games counted at {}; jobs done made {before} before and {after} after",
-                    count.invoke.index
-                ),
+            let detail = format!(
+                "{games} games counted at {}; jobs done made {before} before and {after} after",
+                count.invoke.index
             );
+            return Finding::invalid(PROPERTY, detail);
         }
         checked.push(games);
     }

@@ -1,8 +1,7 @@
 //! Checks leader availability and term growth.
 
 use super::outages;
-use crate::edn::Edn;
-use crate::history::{Actor, Event, History, Kind};
+use crate::history::{Actor, Event, History};
 use crate::nemesis::Fault;
 use crate::verdict::Finding;
 
@@ -13,17 +12,10 @@ const RESOLUTION: &str = "0.1 to 3 s resolution";
 /// Only write outages have a limit; see [`super::outages`].
 pub fn leaderless_gaps(history: &History) -> Finding {
     const PROPERTY: &str = "leader availability";
-    let operations = history.operations();
-    let confirmed = operations.iter().filter_map(|operation| {
-        let value = operation
-            .ok_value()
-            .filter(|_| operation.invoke.f == "leader")?;
-        let leads =
-            value.get("confirmed") == Some(&Edn::Bool(true)) && value.text_at("leader").is_some();
-        operation
-            .outcome
-            .filter(|_| leads)
-            .map(|event| event.time_ns)
+    let confirmed = history.named("leader").filter_map(|operation| {
+        let value = operation.ok_value()?;
+        let leads = value.is_true("confirmed") && value.text_at("leader").is_some();
+        leads.then_some(operation.outcome?.time_ns)
     });
     let mut times: Vec<i64> = confirmed.collect();
     times.sort_unstable();
@@ -52,15 +44,10 @@ const TERMS_MAX: i64 = 10;
 /// Checks pre-vote: a partitioned voter must not keep raising its term and then depose the leader when it returns.
 pub fn terms_are_not_wasted(history: &History) -> Finding {
     const PROPERTY: &str = "terms are not wasted";
-    let term = |event: &Event| {
-        let confirmed = event.value.get("confirmed") == Some(&Edn::Bool(true));
-        event.value.int_at("term").filter(|_| confirmed)
-    };
-    let observed = history.events.iter();
-    let observed = observed.filter(|event| event.f == "leader" && event.kind == Kind::Ok);
-    let terms: Vec<_> = observed
-        .filter_map(|event| Some((event.time_ns, term(event)?)))
-        .collect();
+    let term = |event: &Event| Some((event.time_ns, event.value.int_at("term")?));
+    let answers = history.acknowledged("leader");
+    let confirmed = answers.filter(|event| event.value.is_true("confirmed"));
+    let terms: Vec<_> = confirmed.filter_map(term).collect();
     let (all, name) = (outages(history), Fault::Halves.to_string());
     let mut worst = None;
     for (at, halves) in all.iter().enumerate().filter(|(_, one)| one.fault == name) {

@@ -33,10 +33,8 @@ pub fn are_exclusive(history: &History) -> Finding {
         for pair in holdings.windows(2) {
             let (old, new) = (&pair[0], &pair[1]);
             if old.token == new.token {
-                return Finding::invalid(
-                    PROPERTY,
-                    format!("{lock}: t{} was given twice", old.token),
-                );
+                let detail = format!("{lock}: t{} was given twice", old.token);
+                return Finding::invalid(PROPERTY, detail);
             }
             if new.granted < old.requested {
                 let detail = format!(
@@ -64,25 +62,21 @@ pub fn are_exclusive(history: &History) -> Finding {
     if all < 2 {
         return Finding::unknown(PROPERTY, "no lock changed hands");
     }
-    Finding::valid(
-        PROPERTY,
-        format!("{all} acquisitions, {expired} after expiry"),
-    )
+    let detail = format!("{all} acquisitions, {expired} after expiry");
+    Finding::valid(PROPERTY, detail)
 }
 
 fn holdings(history: &History) -> BTreeMap<String, Vec<Holding>> {
-    let operations = history.operations();
     let mut releases: BTreeMap<i64, i64> = BTreeMap::new();
-    for operation in operations
-        .iter()
-        .filter(|operation| operation.invoke.f == "release" && operation.kind() != Kind::Fail)
-    {
-        if let Some(token) = operation.invoke.value.int_at("token") {
+    for operation in history.named("release") {
+        if operation.kind() != Kind::Fail
+            && let Some(token) = operation.invoke.value.int_at("token")
+        {
             releases.entry(token).or_insert(operation.invoke.time_ns);
         }
     }
     let mut locks: BTreeMap<String, Vec<Holding>> = BTreeMap::new();
-    let holding = |operation: &Operation<'_>| {
+    let holding = |operation: Operation<'_>| {
         let value = operation.ok_value()?;
         let token = value.int_at("token")?;
         let holding = Holding {
@@ -94,13 +88,8 @@ fn holdings(history: &History) -> BTreeMap<String, Vec<Holding>> {
         };
         Some((value.text_at("lock")?.to_owned(), holding))
     };
-    for operation in operations
-        .iter()
-        .filter(|operation| operation.invoke.f == "acquire")
-    {
-        if let Some((lock, holding)) = holding(operation) {
-            locks.entry(lock).or_default().push(holding);
-        }
+    for (lock, holding) in history.named("acquire").filter_map(holding) {
+        locks.entry(lock).or_default().push(holding);
     }
     locks
 }
@@ -112,11 +101,7 @@ pub fn fenced_counts_hold(history: &History) -> Finding {
     let mut fenced: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
     let mut bare: BTreeMap<&str, (i64, i64)> = BTreeMap::new();
     let mut refused = 0;
-    let counts = history
-        .events
-        .iter()
-        .filter(|event| event.f == "count" && event.kind == Kind::Ok);
-    for event in counts {
+    for event in history.acknowledged("count") {
         let lock = event.value.text_at("lock").unwrap_or_default();
         match event.value.int_at("fenced") {
             Some(count) => fenced.entry(lock).or_default().push(count),
@@ -154,11 +139,7 @@ pub fn guarded_settings_follow_tokens(history: &History) -> Finding {
     let mut last: BTreeMap<String, (i64, i64)> = BTreeMap::new();
     let mut writes = 0;
     for (revision, (key, value)) in changes(history) {
-        let Some(token) = key
-            .starts_with("guarded-")
-            .then(|| value.parse::<i64>().ok())
-            .flatten()
-        else {
+        let (true, Ok(token)) = (key.starts_with("guarded-"), value.parse::<i64>()) else {
             continue;
         };
         writes += 1;
@@ -172,12 +153,8 @@ pub fn guarded_settings_follow_tokens(history: &History) -> Finding {
         }
     }
     let stale = history.events.iter().filter(|event| {
-        event.f == "guarded"
-            && event.kind == Kind::Fail
-            && event
-                .error
-                .as_deref()
-                .is_some_and(|error| error.contains("fenced"))
+        let error = event.error.as_deref().unwrap_or_default();
+        event.f == "guarded" && event.kind == Kind::Fail && error.contains("fenced")
     });
     match (writes, stale.count()) {
         (0, _) => Finding::unknown(PROPERTY, "no guarded setting was seen to change"),

@@ -63,10 +63,8 @@ struct Shown<'a> {
 }
 
 impl<'a> Shown<'a> {
-    fn of(operation: &Operation<'a>) -> Option<Self> {
-        let value = operation
-            .ok_value()
-            .filter(|_| operation.invoke.f == "members")?;
+    fn of(operation: Operation<'a>) -> Option<Self> {
+        let value = operation.ok_value()?;
         let voters = value.get("voters")?.items()?;
         let ended = operation.outcome?.index;
         Some(Self {
@@ -87,7 +85,7 @@ pub fn follow_orders(history: &History) -> Finding {
     const PROPERTY: &str = "members follow orders";
     let operations = history.operations();
     let changes: Vec<_> = operations.iter().copied().filter_map(Change::of).collect();
-    let shown: Vec<_> = operations.iter().filter_map(Shown::of).collect();
+    let shown: Vec<_> = history.named("members").filter_map(Shown::of).collect();
     let found = disagreement(&shown)
         .or_else(|| forgotten(&changes, &shown))
         .or_else(|| outdated(&changes));

@@ -80,9 +80,7 @@ pub fn champions_follow_each_other(history: &History) -> Finding {
         Ok(all) => all,
         Err(why) => return Finding::invalid(PROPERTY, why),
     };
-    let operations = history.operations();
-    let judged = operations.iter().filter(|one| one.invoke.f == "judge");
-    for value in judged.filter_map(Operation::ok_value) {
+    for value in history.results("judge") {
         let text = |field: &str| value.text_at(field);
         let observed = text("model").filter(|_| text("verdict") == Some("promoted"));
         let Some(previous) = observed.and_then(|model| all.promoted.get(model)) else {
@@ -99,10 +97,7 @@ pub fn champions_follow_each_other(history: &History) -> Finding {
         all.rejected.len(),
         all.rollbacks
     );
-    match all.promoted.len() {
-        0 => Finding::unknown(PROPERTY, detail),
-        _ => Finding::valid(PROPERTY, detail),
-    }
+    Finding::held(PROPERTY, all.promoted.len(), detail)
 }
 
 /// Candidate, opponent (`None` if untrained), and simulations per decision.
@@ -115,10 +110,9 @@ pub fn promotions_have_evidence(history: &History) -> Finding {
         return Finding::unknown(PROPERTY, "the champion history is inconsistent");
     };
     let operations = history.operations();
-    let lists = operations.iter().filter(|one| one.invoke.f == "models");
-    let lists = lists.filter_map(|one| one.ok_value()?.get("models")?.items());
-    let shown: BTreeMap<String, ObservedModel> = lists
-        .flatten()
+    let shown: BTreeMap<String, ObservedModel> = history
+        .results("models")
+        .flat_map(|list| list.items_at("models"))
         .filter_map(ObservedModel::from_edn)
         .filter(|model| model.state != "candidate")
         .map(|model| (model.model.clone(), model))

@@ -31,17 +31,16 @@ pub fn never_go_back(history: &History) -> Finding {
     let mut recovered: Option<BTreeSet<String>> = None;
     for event in &history.events {
         if event.actor == Actor::Nemesis {
-            let fault = Fault::parse_list(&event.f).unwrap_or_default();
-            let restarts = |fault: &Fault| fault.cuts_power() || FULL_DISKS.contains(fault);
-            forgetful = event.f != HEAL && fault.iter().any(restarts);
-            let fills_disk = fault.iter().any(|fault| FULL_DISKS.contains(fault));
+            let fault = Fault::named(&event.f);
+            let fills_disk = fault.is_some_and(|fault| FULL_DISKS.contains(&fault));
+            forgetful = fills_disk || fault.is_some_and(Fault::cuts_power);
             if is_disk_full || fills_disk {
                 recovered = Some(BTreeSet::new());
             }
             // The nodes restart while the fault is being healed.
             let is_healed = event.f == HEAL && event.kind == Kind::Info;
             is_disk_full = !is_healed && (is_disk_full || fills_disk);
-            let rolls = fault.contains(&Fault::Rollout) || fault.contains(&Fault::Upgrade);
+            let rolls = matches!(fault, Some(Fault::Rollout | Fault::Upgrade));
             is_rolling = !is_healed && (is_rolling || rolls);
             let known = begun.values_mut().chain([&mut shown]);
             known.for_each(|known: &mut Shown| known.by.clear());
@@ -89,10 +88,7 @@ pub fn never_go_back(history: &History) -> Finding {
         }
     }
     let detail = format!("{confirmed} confirmed answers, {own} others");
-    match confirmed {
-        0 => Finding::unknown(PROPERTY, detail),
-        _ => Finding::valid(PROPERTY, detail),
-    }
+    Finding::held(PROPERTY, confirmed, detail)
 }
 
 #[cfg(test)]

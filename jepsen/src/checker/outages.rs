@@ -1,6 +1,6 @@
 //! Measures the write outage caused by each fault.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::{Fault, HEAL};
@@ -31,16 +31,7 @@ pub struct Outage {
 /// Returns one outage per fault, in chronological order.
 pub fn outages(history: &History) -> Vec<Outage> {
     let writes = writes(history);
-    let voters: Vec<&str> =
-        writes
-            .iter()
-            .map(|(_, node)| *node)
-            .fold(Vec::new(), |mut all, node| {
-                if !all.contains(&node) {
-                    all.push(node);
-                }
-                all
-            });
+    let voters: BTreeSet<&str> = writes.iter().map(|(_, node)| *node).collect();
     let windows = windows(history);
     let votes_move = history.events.iter().any(|event| event.f == "remove-voter");
     let end = history.events.last().map_or(0, |event| event.time_ns);
@@ -144,11 +135,8 @@ fn longest_refusal(history: &History) -> Option<(&str, i64)> {
 
 /// Returns the time and voter of each acknowledged probe write.
 fn writes(history: &History) -> Vec<(i64, &str)> {
-    let acknowledged = history
-        .events
-        .iter()
-        .filter(|event| event.f == "probe" && event.kind == Kind::Ok);
-    acknowledged
+    history
+        .acknowledged("probe")
         .filter_map(|event| Some((event.time_ns, event.value.text_at("node")?)))
         .collect()
 }
@@ -165,10 +153,8 @@ fn windows(history: &History) -> Vec<(Fault, i64, i64)> {
             continue;
         }
         let name = event.value.text_at("fault").unwrap_or_default();
-        if let (Some(began), Ok(fault)) = (began.take(), Fault::parse_list(name))
-            && let [fault] = fault.as_slice()
-        {
-            windows.push((*fault, began, event.time_ns));
+        if let (Some(began), Some(fault)) = (began.take(), Fault::named(name)) {
+            windows.push((fault, began, event.time_ns));
         }
     }
     windows
@@ -176,10 +162,8 @@ fn windows(history: &History) -> Vec<(Fault, i64, i64)> {
 
 /// Returns the longest gap between writes that began during the fault. The gap may outlast the fault, up to `until`.
 fn longest_gap(writes: &[(i64, &str)], began: i64, healed: i64, until: i64) -> i64 {
-    let within = writes
-        .iter()
-        .map(|(time, _)| *time)
-        .filter(|time| (began..=until).contains(time));
+    let times = writes.iter().map(|(time, _)| *time);
+    let within = times.filter(|time| (began..=until).contains(time));
     let mut longest = 0;
     let mut from = began;
     for time in within.chain([until]) {

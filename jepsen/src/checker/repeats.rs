@@ -3,17 +3,13 @@
 use std::collections::BTreeMap;
 
 use crate::edn::Edn;
-use crate::history::{History, Kind};
+use crate::history::History;
 use crate::verdict::Finding;
 
 pub fn get_the_same_reply(history: &History) -> Finding {
     const PROPERTY: &str = "same reply to a repeat";
     let mut repeated = 0;
-    for event in history
-        .events
-        .iter()
-        .filter(|event| event.f == "repeat" && event.kind == Kind::Ok)
-    {
+    for event in history.acknowledged("repeat") {
         let replies = event.value.items_at("replies");
         if let [first, rest @ ..] = replies
             && let Some(other) = rest.iter().find(|reply| *reply != first)
@@ -51,11 +47,7 @@ pub fn take_effect_once(history: &History) -> Finding {
 /// Returns every setting change that any client saw, by revision.
 pub fn changes(history: &History) -> BTreeMap<i64, (String, String)> {
     let mut all = BTreeMap::new();
-    let reads = history
-        .events
-        .iter()
-        .filter(|event| event.f == "changes" && event.kind == Kind::Ok);
-    for event in reads {
+    for event in history.acknowledged("changes") {
         for change in event.value.items_at("changes") {
             if let Some([Edn::Int(revision), Edn::Str(key), Edn::Str(value)]) = change.items() {
                 all.insert(*revision, (key.clone(), value.clone()));

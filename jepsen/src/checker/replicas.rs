@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::all_reads;
-use crate::edn::Edn;
-use crate::history::{History, Kind, Operation};
+use crate::history::History;
 use crate::observed::ObservedJob;
 use crate::verdict::Finding;
 
@@ -21,10 +20,8 @@ pub fn agree_on_finished_jobs(history: &History) -> Finding {
                 .entry(job.id)
                 .or_insert_with(|| (job.clone(), BTreeSet::new()));
             if *first != job {
-                return Finding::invalid(
-                    PROPERTY,
-                    format!("{node} shows {job:?}, {nodes:?} showed {first:?}"),
-                );
+                let detail = format!("{node} shows {job:?}, {nodes:?} showed {first:?}");
+                return Finding::invalid(PROPERTY, detail);
             }
             nodes.insert(node.to_owned());
         }
@@ -33,21 +30,15 @@ pub fn agree_on_finished_jobs(history: &History) -> Finding {
     if shared == 0 {
         return Finding::unknown(PROPERTY, "no finished job was seen on two voters");
     }
-    Finding::valid(
-        PROPERTY,
-        format!("{shared} finished jobs are alike on two voters or more"),
-    )
+    let detail = format!("{shared} finished jobs are alike on two voters or more");
+    Finding::valid(PROPERTY, detail)
 }
 
 /// Checks that linearizable reads on all voters return the same settings after writes have stopped.
 pub fn agree_on_settings(history: &History) -> Finding {
     const PROPERTY: &str = "replicas agree on settings";
     let mut shown: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    let reads = history
-        .events
-        .iter()
-        .filter(|event| event.f == "final-settings" && event.kind == Kind::Ok);
-    for event in reads {
+    for event in history.acknowledged("final-settings") {
         let of = |field: &str| event.value.text_at(field);
         if let (Some(node), Some(settings)) = (of("node"), of("settings")) {
             shown.entry(settings).or_default().push(node);
@@ -67,18 +58,13 @@ pub fn agree_on_settings(history: &History) -> Finding {
 /// Checks that voters stopped at the same entry have the same state hash, and that no state violates an invariant.
 pub fn have_the_same_state(history: &History) -> Finding {
     const PROPERTY: &str = "replicas are equal";
-    let operations = history.operations();
-    let examined = operations
-        .iter()
-        .filter(|one| one.invoke.f == "final-state");
     let mut states: BTreeMap<i64, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
-    for state in examined.filter_map(Operation::ok_value) {
+    for state in history.results("final-state") {
         let of = |field: &str| state.text_at(field);
         let (Some(node), Some(hash)) = (of("node"), of("hash")) else {
             continue;
         };
-        let violations = state.get("violations").and_then(Edn::items);
-        if let Some([first, ..]) = violations {
+        if let [first, ..] = state.items_at("violations") {
             return Finding::invalid(PROPERTY, format!("the state of {node}: {first}"));
         }
         let index = state.int_at("index").unwrap_or(0);
@@ -87,10 +73,8 @@ pub fn have_the_same_state(history: &History) -> Finding {
     }
     if let Some((index, hashes)) = states.iter().find(|(_, hashes)| hashes.len() > 1) {
         let groups: Vec<_> = hashes.values().collect();
-        return Finding::invalid(
-            PROPERTY,
-            format!("{} states after entry {index}: {groups:?}", hashes.len()),
-        );
+        let detail = format!("{} states after entry {index}: {groups:?}", hashes.len());
+        return Finding::invalid(PROPERTY, detail);
     }
     let alike = states.values().flat_map(BTreeMap::values).map(Vec::len);
     match alike.max().unwrap_or(0) {
@@ -103,6 +87,7 @@ pub fn have_the_same_state(history: &History) -> Finding {
 mod tests {
     use super::*;
     use crate::checker::builder::HistoryBuilder;
+    use crate::edn::Edn;
 
     use crate::verdict::Validity::{Invalid, Unknown, Valid};
 

@@ -18,11 +18,8 @@ pub fn acknowledged_jobs_exist(history: &History) -> Finding {
         Ok(acknowledged) => acknowledged,
         Err(problem) => return Finding::invalid(PROPERTY, problem),
     };
-    let finals: Vec<_> = reads(&operations, "final-jobs")
-        .into_iter()
-        .filter(|(_, queue)| queue.linearizable)
-        .collect();
-    let Some((_, last)) = finals.last() else {
+    let finals = reads(&operations, "final-jobs");
+    let Some((_, last)) = finals.iter().rfind(|(_, queue)| queue.linearizable) else {
         return Finding::unknown(
             PROPERTY,
             "no linearizable read of the queue after the faults",
@@ -38,19 +35,15 @@ pub fn acknowledged_jobs_exist(history: &History) -> Finding {
     for (job, key) in &acknowledged {
         match jobs.get(job) {
             None if *job >= oldest => {
-                return Finding::invalid(
-                    PROPERTY,
-                    format!("j{job}, acknowledged for `{key}`, is not in the queue"),
-                );
+                let detail = format!("j{job}, acknowledged for `{key}`, is not in the queue");
+                return Finding::invalid(PROPERTY, detail);
             }
             Some(found) if found.is_over() && found.state != "done" => {
-                return Finding::invalid(
-                    PROPERTY,
-                    format!(
-                        "j{job}, acknowledged for `{key}`, is {} in the end",
-                        found.state
-                    ),
+                let detail = format!(
+                    "j{job}, acknowledged for `{key}`, is {} in the end",
+                    found.state
                 );
+                return Finding::invalid(PROPERTY, detail);
             }
             _ => {}
         }
@@ -127,11 +120,9 @@ pub fn no_job_is_invented(history: &History) -> Finding {
             return Finding::invalid(PROPERTY, detail);
         }
     }
-    let again = operations.iter().filter(|one| one.invoke.f == "again");
     let mut repeated = 0;
-    for value in again.filter_map(Operation::ok_value) {
-        let job = value.get("jobs").and_then(Edn::items);
-        let job = job.and_then(|jobs| jobs.last()?.int());
+    for value in history.results("again") {
+        let job = value.items_at("jobs").last().and_then(Edn::int);
         let first = key(value).and_then(|key| made.get(&key).copied());
         if let (Some(job), Some(first)) = (job, first)
             && job != first
@@ -142,10 +133,7 @@ pub fn no_job_is_invented(history: &History) -> Finding {
         repeated += 1;
     }
     let detail = format!("{} jobs, {repeated} orders repeated", made.len());
-    match made.len() {
-        0 => Finding::unknown(PROPERTY, detail),
-        _ => Finding::valid(PROPERTY, detail),
-    }
+    Finding::held(PROPERTY, made.len(), detail)
 }
 
 /// Extracts the harness's key from a job key. The API adds a prefix and a suffix to the keys of matches.
@@ -160,47 +148,37 @@ pub fn jobs_finish_once(history: &History) -> Finding {
     let operations = history.operations();
     let mut done: BTreeMap<i64, ObservedJob> = BTreeMap::new();
     let mut states = BTreeSet::new();
-    for f in ["jobs", "final-jobs"] {
-        for (operation, queue) in reads(&operations, f) {
-            for job in queue.jobs {
-                states.insert(job.state.clone());
-                if job.state != "done" {
-                    // A stale answer may lag behind a newer one.
-                    if queue.linearizable && done.contains_key(&job.id) {
-                        return Finding::invalid(
-                            PROPERTY,
-                            format!(
-                                "j{} was done and is {} at {}",
-                                job.id, job.state, operation.invoke.index
-                            ),
-                        );
-                    }
-                    continue;
-                }
-                if job.output_count != 1 {
-                    return Finding::invalid(
-                        PROPERTY,
-                        format!("j{} is done with {} outputs", job.id, job.output_count),
+    for (operation, queue) in all_reads(&operations) {
+        for job in queue.jobs {
+            states.insert(job.state.clone());
+            if job.state != "done" {
+                // A stale answer may lag behind a newer one.
+                if queue.linearizable && done.contains_key(&job.id) {
+                    let detail = format!(
+                        "j{} was done and is {} at {}",
+                        job.id, job.state, operation.invoke.index
                     );
+                    return Finding::invalid(PROPERTY, detail);
                 }
-                let first = done.entry(job.id).or_insert_with(|| job.clone());
-                if *first != job {
-                    return Finding::invalid(
-                        PROPERTY,
-                        format!(
-                            "j{} was done as {first:?} and is {job:?} at {}",
-                            job.id, operation.invoke.index
-                        ),
-                    );
-                }
+                continue;
+            }
+            if job.output_count != 1 {
+                let detail = format!("j{} is done with {} outputs", job.id, job.output_count);
+                return Finding::invalid(PROPERTY, detail);
+            }
+            let first = done.entry(job.id).or_insert_with(|| job.clone());
+            if *first != job {
+                let detail = format!(
+                    "j{} was done as {first:?} and is {job:?} at {}",
+                    job.id, operation.invoke.index
+                );
+                return Finding::invalid(PROPERTY, detail);
             }
         }
     }
     if done.is_empty() {
-        return Finding::unknown(
-            PROPERTY,
-            format!("no job was seen done; states seen: {states:?}"),
-        );
+        let detail = format!("no job was seen done; states seen: {states:?}");
+        return Finding::unknown(PROPERTY, detail);
     }
     Finding::valid(PROPERTY, format!("{} jobs were seen done", done.len()))
 }

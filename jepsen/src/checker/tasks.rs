@@ -140,9 +140,7 @@ pub fn backup_has_everything(history: &History) -> Finding {
 }
 
 fn disks_lost(history: &History) -> usize {
-    let loses = |name| {
-        Fault::parse_list(name).is_ok_and(|faults| faults.iter().any(|fault| fault.replaces()))
-    };
+    let loses = |name| Fault::named(name).is_some_and(Fault::replaces);
     let faults = history
         .events
         .iter()
@@ -173,10 +171,7 @@ pub fn accepted_tasks_finish(history: &History) -> Finding {
         new += usize::from(index > restore);
     }
     let detail = format!("{resumed} that the backup had unfinished, and {new} new ones");
-    match resumed.min(new) {
-        0 => Finding::unknown(PROPERTY, detail),
-        _ => Finding::valid(PROPERTY, detail),
-    }
+    Finding::held(PROPERTY, resumed.min(new), detail)
 }
 
 /// Checks that no two submissions get one id, not even if the restore has forgotten the first.

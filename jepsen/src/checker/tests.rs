@@ -93,6 +93,11 @@ fn validity_of(builder: HistoryBuilder, property: &str) -> Validity {
         .validity
 }
 
+/// Returns the verdict on `property` if the correct run ends with one more list of `jobs`.
+fn ending_with(jobs: &[ObservedJob], property: &str) -> Validity {
+    validity_of(valid_history().read("final-jobs", "v1", jobs), property)
+}
+
 #[test]
 fn correct_history_is_valid() {
     let findings = judge(
@@ -209,38 +214,21 @@ fn a_second_completion_is_found() {
         output_count: 2,
         ..job(1, "done", 200)
     };
-    assert_eq!(
-        validity_of(
-            valid_history().read("final-jobs", "v1", &[twice]),
-            "jobs complete once"
-        ),
-        Invalid
-    );
-    let back = valid_history().read("final-jobs", "v1", &[job(1, "ready", 200)]);
-    assert_eq!(validity_of(back, "jobs complete once"), Invalid);
+    assert_eq!(ending_with(&[twice], "jobs complete once"), Invalid);
+    let back = job(1, "ready", 200);
+    assert_eq!(ending_with(&[back], "jobs complete once"), Invalid);
     let other = ObservedJob {
         made: "something else".to_owned(),
         ..job(1, "done", 200)
     };
-    assert_eq!(
-        validity_of(
-            valid_history().read("final-jobs", "v1", &[other]),
-            "jobs complete once"
-        ),
-        Invalid
-    );
+    assert_eq!(ending_with(&[other], "jobs complete once"), Invalid);
 }
 
 #[test]
 fn a_falling_or_shared_token_is_found() {
-    let falls = valid_history().read("final-jobs", "v1", &[job(1, "done", 150)]);
-    assert_eq!(validity_of(falls, "tokens rise"), Invalid);
-    let shared = valid_history().read(
-        "final-jobs",
-        "v1",
-        &[job(1, "done", 200), job(2, "leased", 200)],
-    );
-    assert_eq!(validity_of(shared, "tokens rise"), Invalid);
+    assert_eq!(ending_with(&[job(1, "done", 150)], "tokens rise"), Invalid);
+    let shared = [job(1, "done", 200), job(2, "leased", 200)];
+    assert_eq!(ending_with(&shared, "tokens rise"), Invalid);
 }
 
 #[test]
@@ -353,31 +341,17 @@ fn locked(token: i64, requested: usize, acked: usize, released: Option<usize>) -
 /// A two-second lock requested at 1 s is held until 3 s unless it is released.
 #[test]
 fn a_lock_held_by_two_is_found() {
-    let judged = |first: [Event; 3], second: [Event; 3]| {
-        let mut events = [first, second].concat();
+    let judged = |released, [first, second]: [(i64, usize, usize); 2]| {
+        let first = locked(first.0, first.1, first.2, released);
+        let mut events = [first, locked(second.0, second.1, second.2, None)].concat();
         events.sort_by_key(|event| event.time_ns);
         validity_of(HistoryBuilder(History { events }), "locks are held by one")
     };
-    assert_eq!(
-        judged(locked(10, 1, 1, None), locked(20, 2, 4, None)),
-        Valid
-    );
-    assert_eq!(
-        judged(locked(10, 1, 1, None), locked(20, 2, 2, None)),
-        Invalid
-    );
-    assert_eq!(
-        judged(locked(10, 1, 1, Some(2)), locked(20, 2, 2, None)),
-        Valid
-    );
-    assert_eq!(
-        judged(locked(20, 1, 1, None), locked(10, 4, 4, None)),
-        Invalid
-    );
-    assert_eq!(
-        judged(locked(10, 1, 1, None), locked(10, 4, 4, None)),
-        Invalid
-    );
+    assert_eq!(judged(None, [(10, 1, 1), (20, 2, 4)]), Valid);
+    assert_eq!(judged(None, [(10, 1, 1), (20, 2, 2)]), Invalid);
+    assert_eq!(judged(Some(2), [(10, 1, 1), (20, 2, 2)]), Valid);
+    assert_eq!(judged(None, [(20, 1, 1), (10, 4, 4)]), Invalid);
+    assert_eq!(judged(None, [(10, 1, 1), (10, 4, 4)]), Invalid);
 }
 
 #[test]

@@ -29,23 +29,19 @@ pub fn tokens_rise(history: &History) -> Finding {
             let Some(token) = job.token else { continue };
             let owner = *owners.entry(token).or_insert(job.id);
             if owner != job.id {
-                return Finding::invalid(
-                    PROPERTY,
-                    format!("t{token} was given for j{owner} and for j{}", job.id),
-                );
+                let detail = format!("t{token} was given for j{owner} and for j{}", job.id);
+                return Finding::invalid(PROPERTY, detail);
             }
             let (seen, before, losses) = latest
                 .get(&job.id)
                 .copied()
                 .unwrap_or((0, token, job.losses));
             if seen < began && (token < before || job.losses < losses) {
-                return Finding::invalid(
-                    PROPERTY,
-                    format!(
-                        "j{} went from t{before} ({losses} losses) to t{token} ({}) at {began}",
-                        job.id, job.losses
-                    ),
+                let detail = format!(
+                    "j{} went from t{before} ({losses} losses) to t{token} ({}) at {began}",
+                    job.id, job.losses
                 );
+                return Finding::invalid(PROPERTY, detail);
             }
             rises += usize::from(token > before);
             latest.insert(job.id, (ended, token.max(before), job.losses.max(losses)));
@@ -54,11 +50,9 @@ pub fn tokens_rise(history: &History) -> Finding {
     if owners.is_empty() {
         return Finding::unknown(PROPERTY, "no token was seen");
     }
-    Finding::valid(
-        PROPERTY,
-        format!(
-            "{} tokens, {rises} of them given for a job again",
-            owners.len()
-        ),
-    )
+    let detail = format!(
+        "{} tokens, {rises} of them given for a job again",
+        owners.len()
+    );
+    Finding::valid(PROPERTY, detail)
 }

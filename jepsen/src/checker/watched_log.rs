@@ -15,9 +15,7 @@ pub struct WatchedLog {
 impl WatchedLog {
     pub fn of(history: &History) -> Self {
         let (mut steps, mut covered) = (BTreeMap::new(), Vec::new());
-        let operations = history.operations();
-        let observed = operations.iter().filter(|one| one.invoke.f == "watch");
-        for value in observed.filter_map(|one| one.ok_value()) {
+        for value in history.results("watch") {
             let mut from = value.int_at("after");
             let mut last = from;
             let lines = value.items_at("lines");

@@ -14,11 +14,10 @@ pub fn deliver_each_event_once(history: &History) -> Finding {
     const PROPERTY: &str = "watches tell everything";
     let mut digests: BTreeMap<i64, (String, usize)> = BTreeMap::new();
     let (mut lines, mut gaps, mut resumed) = (0, 0, 0);
-    for operation in history.operations() {
-        let observed = operation
-            .ok_value()
-            .filter(|_| operation.invoke.f == "watch");
-        let Some(value) = observed else { continue };
+    for operation in history.named("watch") {
+        let Some(value) = operation.ok_value() else {
+            continue;
+        };
         let at = operation.outcome.map_or(0, |event| event.index);
         let number = |field: &str| value.int_at(field);
         let (mut last, mut revision) = (number("after"), number("revision"));
@@ -63,10 +62,7 @@ pub fn deliver_each_event_once(history: &History) -> Finding {
         "{lines} lines about {} entries, {gaps} gaps; resumed on another voter {resumed} times",
         digests.len()
     );
-    match resumed {
-        0 => Finding::unknown(PROPERTY, detail),
-        _ => Finding::valid(PROPERTY, detail),
-    }
+    Finding::held(PROPERTY, resumed, detail)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 
 use super::{Cluster, exit_message_in};
 use crate::net::namespace::Namespace;
-use crate::reaper::kill_group;
+use crate::reaper::end_group;
 
 /// The copy's QUIC and HTTP port, distinct from the ports of the voter whose namespace it shares.
 const PORT: u16 = 7_799;
@@ -86,11 +86,8 @@ impl CopiedNode {
 
 impl Drop for CopiedNode {
     fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let ended = kill_group(child.id()).and_then(|()| child.wait());
-            if let Err(error) = ended {
-                tracing::warn!(process = child.id(), %error, "failed to kill the process");
-            }
+        if let Some(child) = self.child.take() {
+            end_group(child);
         }
     }
 }

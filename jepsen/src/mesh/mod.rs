@@ -6,7 +6,7 @@ mod machine;
 
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -18,7 +18,7 @@ use crate::net::namespace::{self, Namespace};
 use crate::net::rule::Rule;
 use crate::net::sniffer::Sniffer;
 use crate::net::wire::Wire;
-use crate::phase::RunPhase;
+use crate::phase::{RunPhase, lock};
 
 /// The machines' names, voters first; the last is behind NAT. The names are long because short names would appear in
 /// ciphertext by chance.
@@ -95,10 +95,7 @@ impl<'a> Scenario<'a> {
         let words = NAMES.map(|name| (format!("the name {name}"), name.as_bytes().to_vec()));
         let sniffer = Arc::new(Mutex::new(Sniffer::new(PORT, words)));
         let watched = Arc::clone(&sniffer);
-        wire.watch(move |frame| {
-            let mut sniffer = watched.lock().unwrap_or_else(PoisonError::into_inner);
-            sniffer.look(frame);
-        });
+        wire.watch(move |frame| lock(&watched).look(frame));
         Ok(Self {
             machines,
             wire,
@@ -130,7 +127,7 @@ impl<'a> Scenario<'a> {
             token.is_some()
         })?;
         let token = token.context("no token")?.trim().to_owned();
-        self.sniffer().seek("the join token", token.as_bytes());
+        lock(&self.sniffer).seek("the join token", token.as_bytes());
         for number in VOTERS..NAMES.len() {
             let mut options = vec!["--join", &token];
             options.extend((number == BEHIND_NAT).then_some("--dial-out"));
@@ -262,10 +259,8 @@ impl<'a> Scenario<'a> {
         let living = |scenario: &Self, number: usize| {
             let machines = scenario.machines.iter().enumerate();
             let asked = machines.filter(|(other, _)| *other != number);
-            let answers: Vec<_> = asked
-                .map(|(_, machine)| machine.cli_json(&["members"]).unwrap_or_default())
-                .collect();
-            answers
+            let members = |(_, machine): (_, &Machine)| machine.cli_json(&["members"]);
+            Vec::from_iter(asked.map(members).map(Result::unwrap_or_default))
         };
         self.wait_for(
             "the node behind NAT has another relay, and all remaining nodes see it as up",
@@ -303,7 +298,7 @@ impl<'a> Scenario<'a> {
     }
 
     fn nothing_was_readable(&mut self) -> anyhow::Result<()> {
-        let sniffer = self.sniffer();
+        let sniffer = lock(&self.sniffer);
         ensure!(
             sniffer.found().is_empty(),
             "FAILED  seen on the wire:\n{}",
@@ -334,10 +329,6 @@ impl<'a> Scenario<'a> {
 
     fn all_are_up(&self) -> bool {
         self.everybody(|members| NAMES.iter().all(|name| state(members, name) == Some("up")))
-    }
-
-    fn sniffer(&self) -> std::sync::MutexGuard<'_, Sniffer> {
-        self.sniffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn wait_for(&mut self, what: &str, mut done: impl FnMut(&Self) -> bool) -> anyhow::Result<()> {

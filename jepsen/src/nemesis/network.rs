@@ -42,18 +42,6 @@ impl Links {
             what,
         }
     }
-
-    fn cutting(
-        nodes: usize,
-        hit: Vec<usize>,
-        what: impl Into<String>,
-        cut: impl Fn(usize, usize) -> bool,
-    ) -> Self {
-        Self::new(nodes, hit, what.into(), |from, to| Rule {
-            cut: cut(from, to),
-            ..Rule::default()
-        })
-    }
 }
 
 /// Returns the link rules for `fault` among `nodes` nodes, of which the first `voters` are voters, or the reason why
@@ -69,12 +57,12 @@ pub fn links(
     order.shuffle(rng);
     let place = |node: usize| order.iter().position(|of| *of == node);
     let needs_leader = || leader.ok_or_else(|| "no leader is known".to_owned());
-    let needs_voters = |least: usize| {
-        if voters >= least {
-            Ok(())
-        } else {
-            Err(format!("needs {least} voters"))
-        }
+    let needs_voters = |least| (voters >= least).ok_or_else(|| format!("needs {least} voters"));
+    let cutting = |hit, what: &str, cut: &dyn Fn(usize, usize) -> bool| {
+        Ok(Links::new(nodes, hit, what.to_owned(), |from, to| Rule {
+            cut: cut(from, to),
+            ..Rule::default()
+        }))
     };
     // Workers are assigned to a side by the parity of their number.
     let side =
@@ -84,18 +72,12 @@ pub fn links(
             needs_voters(2)?;
             let smaller = voters / 2;
             let hit = order[..smaller].to_vec();
-            Ok(Links::cutting(
-                nodes,
-                hit,
-                "cut off from the other half",
-                |a, b| side(a, smaller) != side(b, smaller),
-            ))
+            let cut = |a, b| side(a, smaller) != side(b, smaller);
+            cutting(hit, "cut off from the other half", &cut)
         }
         Fault::IsolateLeader => {
             let leader = needs_leader()?;
-            Ok(Links::cutting(nodes, vec![leader], "cut off", |a, b| {
-                a == leader || b == leader
-            }))
+            cutting(vec![leader], "cut off", &|a, b| a == leader || b == leader)
         }
         Fault::Bridge => {
             needs_voters(3)?;
@@ -111,12 +93,9 @@ pub fn links(
                     .map_or(node.is_multiple_of(2), |at| at < bridge)
             };
             let on_bridge = order[bridge];
-            Ok(Links::cutting(
-                nodes,
-                vec![on_bridge],
-                "the only voter connected to both halves",
-                |a, b| a != on_bridge && b != on_bridge && half(a) != half(b),
-            ))
+            let cut = |a, b| a != on_bridge && b != on_bridge && half(a) != half(b);
+            let what = "the only voter connected to both halves";
+            cutting(vec![on_bridge], what, &cut)
         }
         Fault::SingleLink => {
             needs_voters(5)?;
@@ -124,58 +103,38 @@ pub fn links(
             let mut others = order.iter().copied().filter(|voter| *voter != leader);
             let (friend, away) = (others.next(), others.next());
             let single = |a: usize, b: usize| a == leader && Some(b) != friend;
-            Ok(Links::cutting(
-                nodes,
-                vec![leader],
-                "reaches only one voter, which also reaches the others",
-                |a, b| single(a, b) || single(b, a) || [Some(a), Some(b)].contains(&away),
-            ))
+            let cut = |a, b| single(a, b) || single(b, a) || [Some(a), Some(b)].contains(&away);
+            let what = "reaches only one voter, which also reaches the others";
+            cutting(vec![leader], what, &cut)
         }
         Fault::OneWay => {
             let leader = needs_leader()?;
-            let (what, deaf) = if rng.random_bool(0.5) {
-                ("incoming frames dropped", true)
+            let (to_it, from_it) = (|_, to| to == leader, |from, _| from == leader);
+            if rng.random_bool(0.5) {
+                cutting(vec![leader], "incoming frames dropped", &to_it)
             } else {
-                ("outgoing frames dropped", false)
-            };
-            Ok(Links::cutting(nodes, vec![leader], what, |from, to| {
-                if deaf { to == leader } else { from == leader }
-            }))
+                cutting(vec![leader], "outgoing frames dropped", &from_it)
+            }
         }
         Fault::Ring => {
             needs_voters(5)?;
             // Each voter reaches just enough neighbours on both sides to form a majority with them.
             let reach = (voters / 2).div_ceil(2);
-            Ok(Links::cutting(
-                nodes,
-                order.clone(),
-                "each reaches a different majority",
-                |a, b| match (place(a), place(b)) {
-                    (Some(a), Some(b)) => {
-                        let apart = a.abs_diff(b);
-                        apart.min(voters - apart) > reach
-                    }
-                    _ => false,
-                },
-            ))
+            let cut = |a, b| {
+                let apart = place(a).zip(place(b)).map(|(a, b)| a.abs_diff(b));
+                apart.is_some_and(|apart| apart.min(voters - apart) > reach)
+            };
+            cutting(order.clone(), "each reaches a different majority", &cut)
         }
         Fault::Flapping => {
             let hit = order[0];
-            Ok(Links::cutting(
-                nodes,
-                vec![hit],
-                "its link goes down and up",
-                |a, b| a == hit || b == hit,
-            ))
+            let cut = |a, b| a == hit || b == hit;
+            cutting(vec![hit], "its link goes down and up", &cut)
         }
         _ => {
             let rule = frames(fault, rng)?;
-            Ok(Links::new(
-                nodes,
-                (0..nodes).collect(),
-                format!("{rule:?}"),
-                |_, _| rule,
-            ))
+            let (all, what) = ((0..nodes).collect(), format!("{rule:?}"));
+            Ok(Links::new(nodes, all, what, |_, _| rule))
         }
     }
 }
@@ -227,14 +186,8 @@ mod tests {
     use rand::SeedableRng as _;
 
     fn of(fault: Fault, voters: usize, nodes: usize, leader: Option<usize>, seed: u64) -> Links {
-        links(
-            fault,
-            voters,
-            nodes,
-            leader,
-            &mut StdRng::seed_from_u64(seed),
-        )
-        .unwrap()
+        let rng = &mut StdRng::seed_from_u64(seed);
+        links(fault, voters, nodes, leader, rng).unwrap()
     }
 
     /// Returns the number of voters that each voter reaches in both directions, including itself.
@@ -293,7 +246,7 @@ mod tests {
     fn frame_faults_touch_every_link() {
         for fault in Fault::parse_list("frames").unwrap() {
             let links = of(fault, 3, 4, None, 1);
-            assert!(links.rules.iter().all(Rule::is_broken), "{fault}");
+            assert!(!links.rules.contains(&Rule::default()), "{fault}");
         }
     }
 }

@@ -45,10 +45,14 @@ pub fn hardware_address(number: u8) -> [u8; 6] {
     [0x02, b'r', b'i', b'f', b't', number.wrapping_add(1)]
 }
 
+fn hardware_text(number: u8) -> String {
+    let bytes = hardware_address(number).map(|byte| format!("{byte:02x}"));
+    bytes.join(":")
+}
+
 /// Adds a static ARP entry to namespace `name` that maps `address` to node `number`.
 pub fn add_arp_entry(name: &str, address: Ipv4Addr, number: u8) -> anyhow::Result<()> {
-    let hardware = hardware_address(number).map(|byte| format!("{byte:02x}"));
-    let (at, lladdr) = (address.to_string(), hardware.join(":"));
+    let (at, lladdr) = (address.to_string(), hardware_text(number));
     ip([
         "-n", name, "neigh", "replace", &at, "lladdr", &lladdr, "dev", DEVICE,
     ])
@@ -71,21 +75,9 @@ impl Namespace {
         let end = namespace.within(|| tap::open(DEVICE))?.context(
             "cannot create a TAP device; /dev/net/tun has to be there, and this to run as root",
         )?;
-        let hardware = |number| {
-            hardware_address(number)
-                .map(|byte| format!("{byte:02x}"))
-                .join(":")
-        };
+        let hardware = hardware_text(number);
         let own = format!("{}/24", address(number));
-        ip([
-            "-n",
-            name,
-            "link",
-            "set",
-            DEVICE,
-            "address",
-            &hardware(number),
-        ])?;
+        ip(["-n", name, "link", "set", DEVICE, "address", &hardware])?;
         ip(["-n", name, "addr", "add", &own, "dev", DEVICE])?;
         ip(["-n", name, "link", "set", DEVICE, "up"])?;
         ip(["-n", name, "link", "set", "lo", "up"])?;

@@ -88,10 +88,6 @@ impl Rule {
             flip: corrupt.then(|| rng.random_range(0..usize::MAX)),
         }
     }
-
-    pub fn is_broken(&self) -> bool {
-        *self != Self::default()
-    }
 }
 
 #[cfg(test)]
@@ -121,7 +117,6 @@ mod tests {
                 .iter()
                 .all(|fate| *fate == whole)
         );
-        assert!(!Rule::default().is_broken());
     }
 
     /// A packet of exactly the MTU passes.
@@ -140,61 +135,23 @@ mod tests {
     /// Frames are affected at the configured rates, and the same seed gives the same decisions.
     #[test]
     fn fault_rates_match_the_rule() {
-        let count = |rule: Rule, of: fn(&Fate) -> bool| {
+        let count = |set: fn(&mut Rule), of: fn(&Fate) -> bool| {
+            let mut rule = Rule::default();
+            set(&mut rule);
             assert_eq!(fates(rule, 10_000), fates(rule, 10_000));
             fates(rule, 10_000).iter().filter(|fate| of(fate)).count()
         };
-        let whole = Rule::default();
-        assert_eq!(
-            count(Rule { cut: true, ..whole }, |f| *f == Fate::Cut),
-            10_000
-        );
-        let near = |found: usize, expected: usize| found.abs_diff(expected) < 200;
-        assert!(near(
-            count(Rule { loss: 300, ..whole }, |f| *f == Fate::Lost),
-            3_000
-        ));
-        let twice = |f: &Fate| matches!(f, Fate::Passes { again: Some(_), .. });
-        assert!(near(
-            count(
-                Rule {
-                    duplicate: 200,
-                    ..whole
-                },
-                twice
-            ),
-            2_000
-        ));
-        let late = |f: &Fate| {
-            matches!(
-                f,
-                Fate::Passes {
-                    held_back: true,
-                    ..
-                }
-            )
+        assert_eq!(count(|rule| rule.cut = true, |f| *f == Fate::Cut), 10_000);
+        let near = |set: fn(&mut Rule), of: fn(&Fate) -> bool, expected| {
+            assert!(count(set, of).abs_diff(expected) < 200);
         };
-        assert!(near(
-            count(
-                Rule {
-                    reorder: 100,
-                    ..whole
-                },
-                late
-            ),
-            1_000
-        ));
+        near(|rule| rule.loss = 300, |f| *f == Fate::Lost, 3_000);
+        let twice = |f: &Fate| matches!(f, Fate::Passes { again: Some(_), .. });
+        near(|rule| rule.duplicate = 200, twice, 2_000);
+        let late = |f: &Fate| matches!(f, Fate::Passes { held_back, .. } if *held_back);
+        near(|rule| rule.reorder = 100, late, 1_000);
         let bad = |f: &Fate| matches!(f, Fate::Passes { flip: Some(_), .. });
-        assert!(near(
-            count(
-                Rule {
-                    corrupt: 50,
-                    ..whole
-                },
-                bad
-            ),
-            500
-        ));
+        near(|rule| rule.corrupt = 50, bad, 500);
     }
 
     /// At 10,000 bytes per second, each 1,000-byte frame takes 100 ms, and the queue holds one second.

@@ -16,6 +16,7 @@ use super::end::WireEnd;
 use super::frame::{self, Destination};
 use super::masquerade::Masquerade;
 use super::rule::{Fate, Rule};
+use crate::phase::lock;
 
 /// The largest frame that the TAP devices produce.
 const FRAME_BYTES_MAX: usize = 2_048;
@@ -184,10 +185,6 @@ impl Drop for Wire {
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Shared {

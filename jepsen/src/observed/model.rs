@@ -1,9 +1,8 @@
 //! Registry models as returned by the API.
 
-use anyhow::Context;
 use serde_json::Value;
 
-use super::state_name;
+use super::{number, state_name, text, truth};
 use crate::edn::Edn;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,26 +28,16 @@ impl ObservedModel {
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let entry = &answer["entry"];
         let evidence = &entry["evidence"];
-        let text = |of: &Value, name: &str| {
-            let text = of[name].as_str().map(str::to_owned);
-            text.with_context(|| format!("`{name}` is missing"))
-        };
-        let number = |name: &str| {
-            let number = evidence[name].as_i64();
-            number.with_context(|| format!("`{name}` is missing"))
-        };
         let counts = evidence["openings"].as_array().into_iter().flatten();
         Ok(Self {
             configuration: text(answer, "configuration")?,
             model: text(&entry["record"], "hash")?,
             state: state_name(&entry["state"])?,
-            leads: answer["champion"]
-                .as_bool()
-                .context("`champion` is missing")?,
+            leads: truth(answer, "champion")?,
             opponent: evidence["opponent"].as_str().map(str::to_owned),
-            simulations: number("simulations")?,
-            wins: number("wins")?,
-            losses: number("losses")?,
+            simulations: number(evidence, "simulations")?,
+            wins: number(evidence, "wins")?,
+            losses: number(evidence, "losses")?,
             openings: counts.filter_map(Value::as_i64).collect(),
         })
     }
@@ -63,21 +52,14 @@ impl ObservedModel {
             ("simulations", Edn::Int(self.simulations)),
             ("wins", Edn::Int(self.wins)),
             ("losses", Edn::Int(self.losses)),
-            (
-                "openings",
-                Edn::Vector(self.openings.iter().copied().map(Edn::Int).collect()),
-            ),
+            ("openings", self.openings.iter().copied().collect()),
         ])
     }
 
     pub fn from_edn(value: &Edn) -> Option<Self> {
         let text = |name: &str| Some(value.text_at(name)?.to_owned());
         let number = |name: &str| value.int_at(name);
-        let counts = value
-            .get("openings")
-            .and_then(Edn::items)
-            .into_iter()
-            .flatten();
+        let counts = value.items_at("openings").iter();
         Some(Self {
             configuration: text("configuration")?,
             model: text("model")?,

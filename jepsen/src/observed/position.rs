@@ -1,9 +1,8 @@
 //! The log position of the state behind a response.
 
-use anyhow::Context;
 use serde_json::Value;
 
-use super::is_linearizable;
+use super::{is_linearizable, number, text};
 use crate::edn::Edn;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,17 +20,11 @@ pub struct ObservedPosition {
 impl ObservedPosition {
     /// Parses a response of `/v1/queue`.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
-        let applied = answer["applied_index"].as_i64();
         Ok(Self {
-            by: answer["node"]
-                .as_str()
-                .context("`node` is missing")?
-                .to_owned(),
+            by: text(answer, "node")?,
             linearizable: is_linearizable(answer)?,
-            applied: applied.context("`applied_index` is missing")?,
-            now: answer["answer"]["now"]
-                .as_i64()
-                .context("`now` is missing")?,
+            applied: number(answer, "applied_index")?,
+            now: number(&answer["answer"], "now")?,
         })
     }
 

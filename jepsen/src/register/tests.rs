@@ -1,9 +1,15 @@
-use super::*;
-use crate::linear::{Budget, Linearizability, Timed, check};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+
+use super::*;
+use crate::linear::Linearizability::{Exhausted, Linearizable, Violated};
+use crate::linear::{Budget, Linearizability, Timed, check};
+
+fn decide(history: &[Timed<RegisterOp>], budget: Budget) -> Linearizability {
+    check(&Register, history, budget)
+}
 
 const BUDGET: Budget = Budget {
     configurations: 1_000_000,
@@ -27,18 +33,12 @@ fn a_stale_read_is_found() {
         timed(RegisterOp::Read(Some(2)), 3, 4),
         timed(RegisterOp::Read(Some(1)), 5, 6),
     ];
-    assert_eq!(
-        check(&Register, &history, BUDGET),
-        Linearizability::Violated(3)
-    );
+    assert_eq!(decide(&history, BUDGET), Violated(3));
     // Reads concurrent with the write may see the old value and then the new value.
     history.swap(2, 3);
     (history[2].called, history[2].returned) = (3, Some(4));
     (history[3].called, history[3].returned) = (5, Some(6));
-    assert_eq!(
-        check(&Register, &history, BUDGET),
-        Linearizability::Linearizable
-    );
+    assert_eq!(decide(&history, BUDGET), Linearizable);
 }
 
 /// A write of unknown outcome may take effect long after, or never, but not before it was called.
@@ -47,20 +47,11 @@ fn unknown_outcomes_stay_possible() {
     let maybe = timed(RegisterOp::Write(7), 2, None);
     let read = |value, at| timed(RegisterOp::Read(value), at, at + 1);
     let history = vec![maybe.clone(), read(None, 10), read(Some(7), 20)];
-    assert_eq!(
-        check(&Register, &history, BUDGET),
-        Linearizability::Linearizable
-    );
+    assert_eq!(decide(&history, BUDGET), Linearizable);
     let history = vec![maybe.clone(), read(None, 10), read(None, 20)];
-    assert_eq!(
-        check(&Register, &history, BUDGET),
-        Linearizability::Linearizable
-    );
+    assert_eq!(decide(&history, BUDGET), Linearizable);
     let history = vec![maybe, read(Some(7), 0)];
-    assert_eq!(
-        check(&Register, &history, BUDGET),
-        Linearizability::Violated(1)
-    );
+    assert_eq!(decide(&history, BUDGET), Violated(1));
 }
 
 #[test]
@@ -72,10 +63,7 @@ fn exhausted_budget_is_reported() {
         configurations: 10,
         ..BUDGET
     };
-    assert_eq!(
-        check(&Register, &history, small),
-        Linearizability::Exhausted
-    );
+    assert_eq!(decide(&history, small), Exhausted);
 }
 
 /// The search must not try every ordering of forty concurrent reads, even if the history is invalid.
@@ -89,13 +77,10 @@ fn readers_are_cheap() {
         configurations: 100,
         ..BUDGET
     };
-    let found = check(&Register, &history, small);
-    assert_eq!(found, Linearizability::Linearizable);
+    let found = decide(&history, small);
+    assert_eq!(found, Linearizable);
     history[7].op = RegisterOp::Read(Some(9));
-    assert_eq!(
-        check(&Register, &history, small),
-        Linearizability::Violated(7)
-    );
+    assert_eq!(decide(&history, small), Violated(7));
 }
 
 /// A correct history of 1,000 operations by eight clients is decided within the budget.
@@ -103,10 +88,7 @@ fn readers_are_cheap() {
 fn a_long_history_is_decided() {
     let mut rng = StdRng::seed_from_u64(5);
     let history = linearizable_history(&mut rng, 1_000, 8);
-    assert_eq!(
-        check(&Register, &history, BUDGET),
-        Linearizability::Linearizable
-    );
+    assert_eq!(decide(&history, BUDGET), Linearizable);
 }
 
 /// Compares the search with the definition on 100,000 small random histories, both valid and invalid.
@@ -126,13 +108,9 @@ fn the_search_agrees_with_brute_force() {
             };
         }
         let expected = brute_force(&history, &mut Vec::new(), &None);
-        let found = check(&Register, &history, BUDGET);
-        assert_eq!(
-            found == Linearizability::Linearizable,
-            expected,
-            "seed {seed}: {history:?}"
-        );
-        assert_ne!(found, Linearizability::Exhausted);
+        let found = decide(&history, BUDGET);
+        assert_eq!(found == Linearizable, expected, "seed {seed}: {history:?}");
+        assert_ne!(found, Exhausted);
         if expected {
             linearizable += 1
         } else {

@@ -9,7 +9,6 @@ use super::jobs::{JobOrder, short_match};
 use super::queue::KEY_PREFIX;
 use crate::client::RequestFailure;
 use crate::cluster::NodePlan;
-use crate::edn::Edn;
 use crate::observed::ObservedPosition;
 use crate::phase::RunPhase;
 
@@ -60,11 +59,9 @@ impl Process<'_> {
 
     /// Reads a voter's applied index and cluster time. Returns `None` if the query fails.
     fn look(&mut self, voter: &NodePlan, path: &str) -> anyhow::Result<Option<ObservedPosition>> {
-        let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
-        let seen = self.operation("look", node, |api| {
+        let seen = self.operation("look", voter.to_edn(), |api| {
             let answer = api.get(voter, path)?;
-            let position = ObservedPosition::from_json(&answer)
-                .map_err(|error| RequestFailure::Refused(error.to_string()))?;
+            let position = ObservedPosition::from_json(&answer).map_err(RequestFailure::refused)?;
             Ok(position.to_edn(&voter.name))
         })?;
         Ok(seen.as_ref().and_then(ObservedPosition::from_edn))

@@ -90,7 +90,7 @@ impl Process<'_> {
             let jobs = submitted(&reply).ok_or_else(|| unreadable(&reply))?;
             entered = jobs.first().copied();
             let all = job.after.iter().chain(&jobs).copied();
-            Ok(recorded(Edn::Vector(all.map(Edn::Int).collect())))
+            Ok(recorded(all.collect()))
         })?;
         Ok(entered.map(|number| Submission {
             job: number,
@@ -108,9 +108,7 @@ impl Process<'_> {
         self.operation("again", recorded(Edn::Nil), |api| {
             let reply = Self::order(api, &voter, given.client, &given.order)?;
             let jobs = submitted(&reply).ok_or_else(|| unreadable(&reply))?;
-            Ok(recorded(Edn::Vector(
-                jobs.into_iter().map(Edn::Int).collect(),
-            )))
+            Ok(recorded(Edn::from_iter(jobs)))
         })?;
         Ok(())
     }

@@ -1,16 +1,16 @@
 //! The lock workload. Each lock guards a cluster setting and two external counters, one of which checks fencing tokens.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use rand::RngExt as _;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Process, unreadable};
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
-use crate::phase::RunPhase;
+use crate::phase::{self, RunPhase};
 
 const LOCKS: u32 = 3;
 
@@ -32,7 +32,7 @@ pub struct Counters(Mutex<BTreeMap<String, Guarded>>);
 impl Counters {
     /// Returns both counters. The fenced counter is `None` if `token` is stale.
     fn read(&self, lock: &str, token: i64) -> (i64, Option<i64>) {
-        let mut counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counters = phase::lock(&self.0);
         let guarded = counters.entry(lock.to_owned()).or_default();
         guarded.seen = guarded.seen.max(token);
         (
@@ -43,7 +43,7 @@ impl Counters {
 
     /// Writes back the values read, plus one. Returns true if the fenced counter accepted the write.
     fn write(&self, lock: &str, token: i64, bare: i64, fenced: Option<i64>) -> bool {
-        let mut counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counters = phase::lock(&self.0);
         let guarded = counters.entry(lock.to_owned()).or_default();
         guarded.bare = bare + 1;
         match fenced.filter(|_| guarded.seen == token) {
@@ -122,26 +122,17 @@ impl Process<'_> {
 
     /// Writes the token into a setting that only the lock's holder may write.
     fn write_guarded(&mut self, lock: &str, token: i64) -> anyhow::Result<()> {
-        let (node, client) = (self.any_voter(), self.rng.random());
+        let node = self.any_voter();
         let guard = json!({"name": lock, "token": format!("t{token}")});
         let key = format!("guarded-{lock}");
         let order = Self::write_setting(&key, &token.to_string(), &json!("any"), &guard);
-        self.operation("guarded", held(lock, token), |api| {
-            Self::order(api, &node, client, &order)?;
-            Ok(held(lock, token))
-        })?;
-        Ok(())
+        self.give("guarded", held(lock, token), &node, &order)
     }
 
     fn release(&mut self, lock: &str, token: i64) -> anyhow::Result<()> {
-        let (node, client) = (self.any_voter(), self.rng.random());
-        let order: Value =
-            json!({"lock": {"release": {"name": lock, "token": format!("t{token}")}}});
-        self.operation("release", held(lock, token), |api| {
-            Self::order(api, &node, client, &order)?;
-            Ok(held(lock, token))
-        })?;
-        Ok(())
+        let node = self.any_voter();
+        let order = json!({"lock": {"release": {"name": lock, "token": format!("t{token}")}}});
+        self.give("release", held(lock, token), &node, &order)
     }
 }
 

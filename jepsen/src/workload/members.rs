@@ -67,10 +67,7 @@ impl VoterOrder {
             Edn::Vector(vec![Edn::from(node.as_str()), Edn::Bool(*votes)])
         };
         Edn::map([
-            (
-                "wishes",
-                Edn::Vector(self.targets.iter().map(target).collect()),
-            ),
+            ("wishes", self.targets.iter().map(target).collect()),
             ("index", index.into()),
         ])
     }
@@ -97,11 +94,10 @@ impl Process<'_> {
     /// Reads the voter set from each voter in turn until the phase ends.
     pub fn read_members_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for voter in self.voters().iter().cycle() {
-            let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
-            self.operation("members", node, |api| {
+            self.operation("members", voter.to_edn(), |api| {
                 let answer = api.get(voter, "/v1/raft")?;
-                let group = ObservedMembership::from_json(&answer)
-                    .map_err(|error| RequestFailure::Refused(error.to_string()))?;
+                let group =
+                    ObservedMembership::from_json(&answer).map_err(RequestFailure::refused)?;
                 if !group.settled {
                     return Err(RequestFailure::Refused("a change is under way".to_owned()));
                 }

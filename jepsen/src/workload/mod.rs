@@ -61,17 +61,7 @@ pub enum WorkloadKind {
 
 impl std::fmt::Display for WorkloadKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Queue => "queue",
-            Self::Register => "register",
-            Self::Lock => "lock",
-            Self::Repeat => "repeat",
-            Self::Members => "members",
-            Self::Watch => "watch",
-            Self::Model => "model",
-            Self::Files => "files",
-            Self::Tasks => "tasks",
-        })
+        f.pad(self.to_possible_value().ok_or(std::fmt::Error)?.get_name())
     }
 }
 
@@ -103,12 +93,7 @@ impl WorkloadKind {
             Self::Members => 150,
             // The first champion needs self-play, training and a few hundred games.
             Self::Model | Self::Files => 90,
-            Self::Queue
-            | Self::Register
-            | Self::Lock
-            | Self::Repeat
-            | Self::Watch
-            | Self::Tasks => 0,
+            _ => 0,
         })
     }
 }
@@ -247,11 +232,8 @@ impl Process<'_> {
         client: u64,
         order: &Value,
     ) -> Result<Value, RequestFailure> {
-        let answer = api.post(
-            node,
-            "/v1/orders",
-            &json!({"client": client, "order": order}),
-        )?;
+        let request = json!({"client": client, "order": order});
+        let answer = api.post(node, "/v1/orders", &request)?;
         match answer["answer"]["reply"].clone() {
             Value::Null => Err(unreadable(&answer)),
             reply => Ok(reply),
@@ -290,6 +272,13 @@ impl Process<'_> {
         Ok(None)
     }
 
+    /// Sends an order whose reply does not matter, recorded as operation `f` with `value`.
+    fn give(&mut self, f: &str, value: Edn, node: &NodePlan, order: &Value) -> anyhow::Result<()> {
+        let client = self.rng.random();
+        let act = |api: &Api| Self::order(api, node, client, order).map(|_| value.clone());
+        self.operation(f, value.clone(), act).map(drop)
+    }
+
     fn voters(&self) -> Vec<NodePlan> {
         let nodes = self.clients.cluster.nodes().iter();
         nodes.filter(|plan| plan.voter).cloned().collect()
@@ -319,8 +308,7 @@ fn unreadable_line(line: &str, error: &anyhow::Error) -> RequestFailure {
 
 /// Returns the list in a response, or an error if the read was not linearizable.
 fn fresh_list(answer: &Value) -> Result<&Vec<Value>, RequestFailure> {
-    let linearizable = crate::observed::is_linearizable(answer)
-        .map_err(|error| RequestFailure::Refused(error.to_string()))?;
+    let linearizable = crate::observed::is_linearizable(answer).map_err(RequestFailure::refused)?;
     if !linearizable {
         return Err(RequestFailure::Refused("stale".to_owned()));
     }

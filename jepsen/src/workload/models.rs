@@ -167,13 +167,12 @@ impl Process<'_> {
     fn models(&mut self) -> anyhow::Result<Option<Vec<ObservedModel>>> {
         let voter = self.any_voter();
         let mut models = None;
-        let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
-        self.operation("models", node, |api| {
+        self.operation("models", voter.to_edn(), |api| {
             let answer = api.get(&voter, "/v1/models")?;
             let list = fresh_list(&answer)?.iter().map(ObservedModel::from_json);
             let list: Vec<_> = list
                 .collect::<anyhow::Result<_>>()
-                .map_err(|error| RequestFailure::Refused(error.to_string()))?;
+                .map_err(RequestFailure::refused)?;
             let recorded = list.iter().map(ObservedModel::to_edn).collect();
             models = Some(list);
             Ok(Edn::map([
@@ -246,16 +245,12 @@ impl Process<'_> {
 
     /// Sends a manual rejection or rollback.
     fn decide(&mut self, f: &str, order: &str, model: &str) -> anyhow::Result<()> {
-        let (voter, client) = (self.any_voter(), self.rng.random());
+        let voter = self.any_voter();
         let order = json!({order: {
             "configuration": self.model_configuration(), "model": model, "reason": "jepsen",
         }});
         let recorded = Edn::map([("model", Edn::from(model))]);
-        self.operation(f, recorded.clone(), |api| {
-            Self::order(api, &voter, client, &order)?;
-            Ok(recorded)
-        })?;
-        Ok(())
+        self.give(f, recorded, &voter, &order)
     }
 }
 

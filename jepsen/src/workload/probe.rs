@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::Process;
 use crate::client::RequestFailure;
 use crate::cluster::NodePlan;
-use crate::edn::Edn;
 use crate::observed::{ObservedLeader, ObservedRaftStatus};
 use crate::phase::RunPhase;
 
@@ -22,13 +20,8 @@ impl Process<'_> {
         };
         let key = format!("probe-{}", voter.name);
         for count in 0_u64.. {
-            let client = self.rng.random();
             let order = Self::write_setting(&key, &count.to_string(), &json!("any"), &Value::Null);
-            let value = Edn::map([("node", Edn::from(voter.name.as_str()))]);
-            self.operation("probe", value.clone(), |api| {
-                Self::order(api, &voter, client, &order)?;
-                Ok(value)
-            })?;
+            self.give("probe", voter.to_edn(), &voter, &order)?;
             if !phase.wait(WRITE_EVERY) {
                 break;
             }
@@ -58,14 +51,9 @@ impl Process<'_> {
             let statuses: Option<Vec<_>> =
                 voters.iter().map(|voter| self.raft_status(voter)).collect();
             statuses.is_some_and(|statuses| {
-                let known = statuses
-                    .iter()
-                    .map(|raft_status| raft_status.committed)
-                    .max();
+                let known = statuses.iter().map(|status| status.committed).max();
                 let least = *least.get_or_insert(known.unwrap_or(0));
-                statuses
-                    .iter()
-                    .all(|raft_status| raft_status.is_caught_up(least))
+                statuses.iter().all(|status| status.is_caught_up(least))
             })
         })
     }
@@ -73,10 +61,7 @@ impl Process<'_> {
     pub fn committed(&self) -> i64 {
         let statuses = self.voters();
         let statuses = statuses.iter().filter_map(|voter| self.raft_status(voter));
-        statuses
-            .map(|raft_status| raft_status.committed)
-            .max()
-            .unwrap_or(0)
+        statuses.map(|status| status.committed).max().unwrap_or(0)
     }
 
     pub fn raft_status(&self, voter: &NodePlan) -> Option<ObservedRaftStatus> {
@@ -141,16 +126,11 @@ impl Process<'_> {
     }
 
     fn ask_leader(&mut self, voter: &NodePlan) -> anyhow::Result<()> {
-        self.operation(
-            "leader",
-            Edn::map([("node", Edn::from(voter.name.as_str()))]),
-            |api| {
-                let answer = api.get(voter, "/v1/leader")?;
-                let leader = ObservedLeader::from_json(&answer)
-                    .map_err(|error| RequestFailure::Refused(error.to_string()))?;
-                Ok(leader.to_edn(&voter.name))
-            },
-        )?;
+        self.operation("leader", voter.to_edn(), |api| {
+            let answer = api.get(voter, "/v1/leader")?;
+            let leader = ObservedLeader::from_json(&answer).map_err(RequestFailure::refused)?;
+            Ok(leader.to_edn(&voter.name))
+        })?;
         Ok(())
     }
 }

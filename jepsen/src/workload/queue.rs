@@ -89,65 +89,53 @@ impl Process<'_> {
             let jobs = job_numbers(&answer).ok_or_else(|| unreadable(&answer))?;
             Ok(Edn::map([
                 ("key", Edn::from(key)),
-                (
-                    "jobs",
-                    Edn::Vector(jobs.into_iter().map(Edn::Int).collect()),
-                ),
+                ("jobs", Edn::from_iter(jobs)),
             ]))
         })?;
         Ok(())
     }
 
     fn read_jobs(&mut self, f: &str, voter: &NodePlan, pages: usize) -> anyhow::Result<()> {
-        self.operation(
-            f,
-            Edn::map([("node", Edn::from(voter.name.as_str()))]),
-            |api| {
-                let read = |rest: &str| {
-                    let answer = api.get(voter, &format!("/v1/jobs?limit={JOBS_LISTED}{rest}"))?;
-                    ObservedQueue::from_json(&answer)
-                        .map_err(|error| RequestFailure::Refused(format!("{error:#}")))
+        self.operation(f, voter.to_edn(), |api| {
+            let read = |rest: &str| {
+                let answer = api.get(voter, &format!("/v1/jobs?limit={JOBS_LISTED}{rest}"))?;
+                ObservedQueue::from_json(&answer)
+                    .map_err(|error| RequestFailure::Refused(format!("{error:#}")))
+            };
+            let mut queue = read("")?;
+            for page in 1..pages {
+                let Some(last) = queue.jobs.get(page * JOBS_LISTED - 1) else {
+                    break;
                 };
-                let mut queue = read("")?;
-                for page in 1..pages {
-                    let Some(last) = queue.jobs.get(page * JOBS_LISTED - 1) else {
-                        break;
-                    };
-                    let older = read(&format!("&before=j{}", last.id))?;
-                    queue.linearizable &= older.linearizable;
-                    queue.jobs.extend(older.jobs);
-                }
-                Ok(queue.to_edn(&voter.name))
-            },
-        )?;
+                let older = read(&format!("&before=j{}", last.id))?;
+                queue.linearizable &= older.linearizable;
+                queue.jobs.extend(older.jobs);
+            }
+            Ok(queue.to_edn(&voter.name))
+        })?;
         Ok(())
     }
 
     fn count_games(&mut self, voter: &NodePlan) -> anyhow::Result<()> {
         let configuration = self.clients.configuration.clone();
-        self.operation(
-            "games",
-            Edn::map([("node", Edn::from(voter.name.as_str()))]),
-            |api| {
-                let answer = api.get(voter, "/v1/progress")?;
-                let linearizable = is_linearizable(&answer)
-                    .map_err(|error| RequestFailure::Refused(error.to_string()))?;
-                let loops = answer["answer"]
-                    .as_array()
-                    .ok_or_else(|| unreadable(&answer))?;
-                let ours = loops
-                    .iter()
-                    .find(|of| of["configuration"] == configuration.as_str());
-                let games = ours.map_or(Some(0), |of| of["games"].as_i64());
-                let games = games.ok_or_else(|| unreadable(&answer))?;
-                Ok(Edn::map([
-                    ("node", Edn::from(voter.name.as_str())),
-                    ("linearizable", Edn::Bool(linearizable)),
-                    ("configuration", Edn::from(configuration.as_str())),
-                    ("games", Edn::Int(games)),
-                ]))
-            },
-        )?;
+        self.operation("games", voter.to_edn(), |api| {
+            let answer = api.get(voter, "/v1/progress")?;
+            let linearizable = is_linearizable(&answer).map_err(RequestFailure::refused)?;
+            let loops = answer["answer"]
+                .as_array()
+                .ok_or_else(|| unreadable(&answer))?;
+            let ours = loops
+                .iter()
+                .find(|of| of["configuration"] == configuration.as_str());
+            let games = ours.map_or(Some(0), |of| of["games"].as_i64());
+            let games = games.ok_or_else(|| unreadable(&answer))?;
+            Ok(Edn::map([
+                ("node", Edn::from(voter.name.as_str())),
+                ("linearizable", Edn::Bool(linearizable)),
+                ("configuration", Edn::from(configuration.as_str())),
+                ("games", Edn::Int(games)),
+            ]))
+        })?;
         Ok(())
     }
 }

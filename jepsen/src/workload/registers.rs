@@ -52,15 +52,10 @@ impl Process<'_> {
     }
 
     fn write_register(&mut self, node: &NodePlan, key: i64, value: i64) -> anyhow::Result<()> {
-        let client = self.rng.random();
         let written = pair(key, Edn::Int(value));
         let order =
             Self::write_setting(&name(key), &value.to_string(), &json!("any"), &Value::Null);
-        self.operation("write", written.clone(), |api| {
-            Self::order(api, node, client, &order)?;
-            Ok(written)
-        })?;
-        Ok(())
+        self.give("write", written, node, &order)
     }
 
     /// Performs a compare-and-set by revision. This is equivalent to comparing values, because values are unique.

@@ -65,8 +65,7 @@ impl Process<'_> {
 
     /// Records the setting changes of the repeat and lock workloads as `[revision key value]`.
     pub(super) fn read_changes(&mut self, voter: &NodePlan) -> anyhow::Result<()> {
-        let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
-        self.operation("changes", node, |api| {
+        self.operation("changes", voter.to_edn(), |api| {
             let answer = api.get(voter, "/v1/settings/changes")?;
             let mut changes = Vec::new();
             for change in fresh_list(&answer)? {
@@ -93,8 +92,7 @@ impl Process<'_> {
 
     /// Records all settings as text, for comparison between voters after writes have stopped.
     pub(super) fn read_settings(&mut self, voter: &NodePlan) -> anyhow::Result<()> {
-        let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
-        self.operation("final-settings", node, |api| {
+        self.operation("final-settings", voter.to_edn(), |api| {
             let answer = api.get(voter, "/v1/settings")?;
             fresh_list(&answer)?;
             Ok(Edn::map([

@@ -134,7 +134,7 @@ impl Process<'_> {
     ) -> anyhow::Result<bool> {
         let printed = self.operation(f, node.name.as_str().into(), |_| {
             let output = node.within(|| command.output()).flatten();
-            let output = output.map_err(|error| RequestFailure::Refused(error.to_string()))?;
+            let output = output.map_err(RequestFailure::refused)?;
             let printed = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
             if output.status.success() {
                 Ok(Edn::Str(printed))

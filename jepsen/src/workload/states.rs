@@ -36,8 +36,7 @@ impl Process<'_> {
             cluster.end(*number)?;
         }
         for (number, plan) in voters {
-            let node = Edn::map([("node", Edn::from(plan.name.as_str()))]);
-            self.operation("final-state", node, |_| {
+            self.operation("final-state", plan.to_edn(), |_| {
                 let state = cluster.inspect_state(number);
                 let state = state.map_err(|error| RequestFailure::Refused(format!("{error:#}")))?;
                 Ok(Edn::map([

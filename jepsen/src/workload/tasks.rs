@@ -13,7 +13,7 @@ use super::{Process, WorkloadKind, unreadable};
 use crate::client::{Api, RequestFailure};
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
-use crate::history::{History, Kind};
+use crate::history::History;
 use crate::phase::RunPhase;
 
 /// The task's program. Its output is both input files in capitals, and its result is one of them.
@@ -42,9 +42,7 @@ pub struct TaskSubmission {
 impl TaskSubmission {
     /// Returns the submissions that were acknowledged, each with its event's index and its job id.
     pub fn accepted(history: &History) -> Vec<(usize, Self, i64)> {
-        let events = history.events.iter();
-        let acknowledged = events.filter(|event| event.f == "task" && event.kind == Kind::Ok);
-        let parsed = acknowledged.filter_map(|event| {
+        let parsed = history.acknowledged("task").filter_map(|event| {
             let int = |field| event.value.int_at(field);
             let (number, members) = (int("number")?, int("members")?);
             Some((event.index, Self { number, members }, int("id")?))
