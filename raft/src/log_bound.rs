@@ -7,8 +7,8 @@ use std::time::Duration;
 use riftmesh_base::LogIndex;
 use tokio::sync::watch;
 
-use crate::config::entry_limits;
 use crate::node::Inner;
+use crate::settings::entry_limits;
 use crate::types::Core;
 
 /// The time that openraft has to take note of a saved snapshot.
@@ -78,12 +78,8 @@ pub(crate) fn start(inner: &Arc<Inner>) {
                 core.trigger().snapshot().await.ok();
             } else {
                 let snapshot = snapshots.borrow_and_update().0;
-                purge(
-                    &core,
-                    snapshot,
-                    obsolete.0.max(snapshot.saturating_sub(kept)),
-                )
-                .await;
+                let last = obsolete.0.max(snapshot.saturating_sub(kept));
+                purge(&core, snapshot, last).await;
             }
         }
     });

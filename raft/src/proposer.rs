@@ -11,7 +11,9 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
-use riftmesh_base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, ENTRIES_IN_FLIGHT_MAX};
+use riftmesh_base::limits::{
+    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, CLOCK_STEP_MAX, ENTRIES_IN_FLIGHT_MAX,
+};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Clock, LogIndex, Millis, Term};
 use riftmesh_statemachine::{Batch, Command, Reply, form};
@@ -19,9 +21,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use crate::applier::Applier;
-use crate::clock::ClusterClock;
-use crate::error::ProposeError;
-use crate::types::{Core, Payload, Replies, TypeConfig};
+use crate::error::{ProposeError, SHUTTING_DOWN};
+use crate::types::{Core, Payload};
 
 /// The maximum size of an encoded command, chosen so that its entry still fits in the log and in a message.
 pub(crate) const COMMAND_BYTES_MAX: usize = 5 << 20;
@@ -131,7 +132,7 @@ impl Proposer {
 }
 
 fn stopped() -> ProposeError {
-    ProposeError::Stopped("the node is shutting down".to_owned())
+    ProposeError::Stopped(SHUTTING_DOWN.to_owned())
 }
 
 /// Withdraws a queued command. Returns false if it is already part of an entry.
@@ -142,9 +143,8 @@ fn abandon(stage: &AtomicU8) -> bool {
 
 /// Claims a ticket for an entry; false when its caller gave up.
 fn claim(ticket: &Ticket) -> bool {
-    let swap = ticket
-        .stage
-        .compare_exchange(QUEUED, PACKED, Ordering::AcqRel, Ordering::Acquire);
+    let stage = &ticket.stage;
+    let swap = stage.compare_exchange(QUEUED, PACKED, Ordering::AcqRel, Ordering::Acquire);
     swap.is_ok()
 }
 
@@ -269,11 +269,8 @@ impl Packer {
         if tickets.is_empty() {
             return;
         }
-        let mut bytes = Batch::head(
-            self.cluster_time(),
-            Some(wall_clock()),
-            commands_in(&tickets),
-        );
+        let count = commands_in(&tickets);
+        let mut bytes = Batch::head(self.cluster_time(), Some(wall_clock()), count);
         for ticket in &tickets {
             bytes.extend_from_slice(&ticket.bytes);
         }
@@ -288,10 +285,15 @@ impl Packer {
             };
             drop(permit);
             finished.notify_one();
-            match outcome {
-                Ok(outcome) => deliver(tickets, outcome.map(|r| (r.log_id.index, r.data))),
-                Err(reason) => fail(tickets, &ProposeError::Unknown(reason)),
-            }
+            let outcome = match outcome {
+                Ok(Ok(applied)) => Ok((LogIndex(applied.log_id.index), applied.data.0)),
+                Ok(Err(ClientWriteError::ForwardToLeader(_))) => {
+                    Err(ProposeError::NotLeader { hint: None })
+                }
+                Ok(Err(other)) => Err(ProposeError::Unknown(other.to_string())),
+                Err(reason) => Err(ProposeError::Unknown(reason)),
+            };
+            deliver(tickets, outcome);
         });
     }
 }
@@ -300,33 +302,95 @@ fn commands_in(tickets: &[Ticket]) -> usize {
     tickets.iter().map(|ticket| ticket.commands).sum()
 }
 
-fn deliver(tickets: Vec<Ticket>, outcome: Result<(u64, Replies), ClientWriteError<TypeConfig>>) {
-    match outcome {
-        Ok((index, Replies(replies))) if replies.len() == commands_in(&tickets) => {
-            let mut replies = replies.into_iter();
-            for ticket in tickets {
-                let own = replies.by_ref().take(ticket.commands).collect();
-                answer(ticket, Ok((LogIndex(index), own)));
-            }
-        }
-        Ok((index, _)) => {
-            let error = ProposeError::Unknown(format!("entry {index} lacks replies"));
-            fail(tickets, &error);
-        }
-        Err(ClientWriteError::ForwardToLeader(_)) => {
-            fail(tickets, &ProposeError::NotLeader { hint: None });
-        }
-        Err(other) => fail(tickets, &ProposeError::Unknown(other.to_string())),
-    }
-}
-
-fn fail(tickets: Vec<Ticket>, error: &ProposeError) {
+/// Gives each caller its part of an entry's outcome.
+fn deliver(tickets: Vec<Ticket>, outcome: Outcome) {
+    let mut outcome = outcome.and_then(|(index, replies)| {
+        let lacking = || ProposeError::Unknown(format!("entry {} lacks replies", index.0));
+        (replies.len() == commands_in(&tickets)).ok_or_else(lacking)?;
+        Ok((index, replies.into_iter()))
+    });
     for ticket in tickets {
-        answer(ticket, Err(error.clone()));
+        let own = match &mut outcome {
+            Ok((index, replies)) => Ok((*index, replies.take(ticket.commands).collect())),
+            Err(error) => Err(error.clone()),
+        };
+        // Fails when the caller has gone.
+        drop(ticket.reply.send(own));
     }
 }
 
-fn answer(ticket: Ticket, outcome: Outcome) {
-    // Fails when the caller has gone.
-    drop(ticket.reply.send(outcome));
+/// The leader's source of cluster time. It continues from the replicated value and follows the monotonic clock, by at
+/// most `CLOCK_STEP_MAX` per tick of the proposer. Time without a leader or with a paused leader does not count, so
+/// leases may last longer than requested but never shorter.
+#[derive(Debug, Default)]
+struct ClusterClock {
+    leading: Option<Leadership>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Leadership {
+    term: Term,
+    now: Millis,
+    turned: Millis,
+}
+
+impl ClusterClock {
+    /// Advances the clock and returns the cluster time to stamp. `leading` is the term in which this node is the
+    /// leader, `monotonic` is its local clock and `replicated` is the cluster time of the applied state.
+    fn turn(&mut self, leading: Option<Term>, monotonic: Millis, replicated: Millis) -> Millis {
+        let now = match self.leading {
+            Some(before) if Some(before.term) == leading => {
+                let step = monotonic.since(before.turned).min(CLOCK_STEP_MAX);
+                (before.now + step).max(replicated)
+            }
+            _ => replicated,
+        };
+        let turned = monotonic;
+        self.leading = leading.map(|term| Leadership { term, now, turned });
+        now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const T1: Option<Term> = Some(Term(1));
+
+    #[test]
+    fn time_flows_under_one_leader() {
+        let mut clock = ClusterClock::default();
+        let stamps = [0, 300, 900, 1_000].map(|at| clock.turn(T1, Millis(50 + at), Millis(7_000)));
+        assert_eq!(stamps, [7_000, 7_300, 7_900, 8_000].map(Millis));
+    }
+
+    /// An hour's pause advances cluster time by one step only, so leases do not all expire when the leader resumes.
+    #[test]
+    fn a_pause_counts_one_step() {
+        let mut clock = ClusterClock::default();
+        clock.turn(T1, Millis(0), Millis(100));
+        assert_eq!(
+            clock.turn(T1, Millis(3_600_000), Millis(100)),
+            Millis(1_100)
+        );
+    }
+
+    #[test]
+    fn time_between_terms_does_not_count() {
+        let mut clock = ClusterClock::default();
+        clock.turn(T1, Millis(0), Millis(100));
+        assert_eq!(clock.turn(None, Millis(500), Millis(150)), Millis(150));
+        assert_eq!(
+            clock.turn(Some(Term(3)), Millis(900), Millis(170)),
+            Millis(170)
+        );
+        assert_eq!(
+            clock.turn(Some(Term(3)), Millis(950), Millis(170)),
+            Millis(220)
+        );
+        assert_eq!(
+            clock.turn(Some(Term(4)), Millis(990), Millis(400)),
+            Millis(400)
+        );
+    }
 }
