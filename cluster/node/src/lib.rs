@@ -81,21 +81,15 @@ pub fn run(
     if let Ok(name) = std::env::var("RIFTMESH_MUTANT") {
         riftmesh_raft::mutants::plant_named(&name).map_err(anyhow::Error::msg)?;
     }
-    let consensus = runtime("consensus", 2)?;
-    let network = runtime("network", 2)?;
-    let work = runtime("work", 2)?;
+    let (consensus, network, work) = (runtime("consensus")?, runtime("network")?, runtime("work")?);
     let mut end_within = RUNTIME_END;
     // Install signal handlers before slow work, because PID 1 in a container ignores unhandled signals.
     let mut ending = pin!(network.block_on(async { asked_to_end(lifeline) })?.fuse());
     let mut outcome = network.block_on(async {
-        let runtimes = compose::Runtimes {
-            consensus: consensus.handle().clone(),
-            work: work.handle().clone(),
-        };
         let (dir, is_trial) = (config.dir.clone(), config.is_trial);
         let starting = async {
             disk::ballast::wait_for_room(&dir).await;
-            compose::start(config, workload, runtimes).await
+            compose::start(config, workload, consensus.handle(), work.handle()).await
         };
         let node = tokio::select! {
             node = starting => match node {
@@ -163,13 +157,10 @@ async fn pause_for_disk(ending: impl Future, next: Handover) -> NodeEnd {
     }
 }
 
-fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
-    let runtime = Builder::new_multi_thread()
-        .worker_threads(threads)
-        .thread_name(name)
-        .enable_all()
-        .build();
-    runtime.with_context(|| format!("cannot start the {name} threads"))
+fn runtime(name: &str) -> anyhow::Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(2).thread_name(name).enable_all();
+    (builder.build()).with_context(|| format!("cannot start the {name} threads"))
 }
 
 /// Aborts on uncaught panics. A clean crash and restart is safer than running without one of the tasks
@@ -190,41 +181,29 @@ fn asked_to_end(lifeline: bool) -> anyhow::Result<impl Future<Output = &'static 
     use tokio::signal::unix::{SignalKind, signal};
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let cut = async move {
-        if lifeline {
-            stdin_closed().await
-        } else {
-            std::future::pending().await
-        }
-    };
     Ok(async move {
         tokio::select! {
             _ = interrupt.recv() => "interrupted",
             _ = terminate.recv() => "asked to terminate",
-            () = cut => "the parent process closed stdin",
+            () = stdin_closed(), if lifeline => "the parent process closed stdin",
         }
     })
 }
 
 /// Waits until stdin closes. Uses its own thread, because tokio's stdin would block runtime shutdown.
 async fn stdin_closed() {
-    let (closed, on_close) = tokio::sync::oneshot::channel();
-    let reader = std::thread::Builder::new()
-        .name("lifeline".to_owned())
-        .spawn(move || {
-            // An error, like the end of the input, means that the parent is gone.
-            std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).ok();
-            if closed.send(()).is_err() {
-                tracing::debug!("the node is stopping already");
-            }
-        });
-    match reader {
-        Ok(_) => drop(on_close.await),
-        Err(error) => {
-            tracing::error!(%error, "cannot watch stdin");
-            std::future::pending().await
-        }
+    let (open, closed) = tokio::sync::oneshot::channel::<()>();
+    let read = move || {
+        // An error, like the end of the input, means that the parent is gone.
+        std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).ok();
+        drop(open);
+    };
+    let reader = std::thread::Builder::new().name("lifeline".to_owned());
+    if let Err(error) = reader.spawn(read) {
+        tracing::error!(%error, "cannot watch stdin");
+        return std::future::pending().await;
     }
+    closed.await.ok();
 }
 
 /// Writes the credential of a new cluster to `path`, which must not exist.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use riftmesh_api::problem::ProblemKind as Code;
-use riftmesh_base::{ConfigurationName, JobId};
+use riftmesh_base::ConfigurationName;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::bounds::GAME_FILES_MAX;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
@@ -18,16 +18,6 @@ use riftmesh_node::monitoring::health::tracker::RuleFinding;
 /// Learning stands still after this many rejections in a row.
 const REJECTIONS_MAX: usize = 20;
 
-struct LoopProgress {
-    name: ConfigurationName,
-    games: u64,
-    is_ledger_full: bool,
-    last_done: Option<JobId>,
-    last_model: Option<u32>,
-    /// The number of candidates in a row that lost their matches since the last promotion.
-    rejections: usize,
-}
-
 /// Returns the findings about one configuration that should learn now.
 pub fn findings(
     state: &State,
@@ -39,38 +29,13 @@ pub fn findings(
     if !facts.nodes.iter().any(NodeFacts::takes_jobs) {
         return Vec::new();
     }
-    let progress = progress(state, name);
-    let are_all_too_old = !state
-        .sessions()
-        .any(|session| runs_planned_jobs(state, session));
-    let found = [
-        nothing_done(facts, &progress, are_all_too_old),
-        nothing_learned(facts, &progress, is_training_due),
-    ];
-    found.into_iter().flatten().collect()
+    let done = nothing_done(state, facts, name);
+    let learned = nothing_learned(state, facts, name, is_training_due);
+    done.into_iter().chain(learned).collect()
 }
 
-fn progress(state: &State, name: &ConfigurationName) -> LoopProgress {
-    let done = JobFilter {
-        phase: Some(JobPhase::Done),
-        configuration: Some(name.clone()),
-        limit: 1,
-        ..JobFilter::default()
-    };
-    let champion = state
-        .champion(name)
-        .and_then(|hash| state.model(name, hash));
-    let later = state
-        .models(name)
-        .filter(|model| champion.is_none_or(|champion| model.number > champion.number));
-    LoopProgress {
-        name: name.clone(),
-        games: state.ledger(name).games,
-        is_ledger_full: state.is_ledger_full(name),
-        last_done: state.jobs(&done).first().map(|job| job.id),
-        last_model: state.models(name).map(|model| model.number).max(),
-        rejections: losses_in_a_row(later),
-    }
+fn last_model(state: &State, name: &ConfigurationName) -> Option<u32> {
+    state.models(name).map(|model| model.number).max()
 }
 
 fn unfinished(facts: &HealthFacts, matches: impl Fn(&JobCount) -> bool) -> Option<String> {
@@ -80,103 +45,87 @@ fn unfinished(facts: &HealthFacts, matches: impl Fn(&JobCount) -> bool) -> Optio
 }
 
 fn nothing_done(
+    state: &State,
     facts: &HealthFacts,
-    progress: &LoopProgress,
-    are_all_too_old: bool,
+    name: &ConfigurationName,
 ) -> Option<RuleFinding> {
-    let (name, (used, slots)) = (progress.name.to_string(), facts.slots());
+    let (used, slots) = facts.slots();
     let working = facts.nodes.iter().filter(|node| node.gets_jobs());
-    let has_player = working
-        .flat_map(|node| &node.session)
-        .any(|session| session.record.takes(JobKind::Selfplay));
-    let is_own = |job: &Arc<StoredJob>| job.spec.configuration() == Some(&progress.name);
+    let mut sessions = working.flat_map(|node| &node.session);
+    let is_own = |job: &Arc<StoredJob>| job.spec.configuration() == Some(name);
     let is_learning = |job: &Arc<StoredJob>| job.purpose.is_some();
     if used >= slots && !facts.running.iter().any(is_own) && facts.running.iter().any(is_learning) {
         // It is the turn of other configurations, which lasts for hours if this one's share is small.
         return None;
     }
-    let (code, verb, why, advice) = match unfinished(facts, |count| {
-        count.configuration == progress.name
-    }) {
-        _ if are_all_too_old => (
-            Code::NothingPlanned,
-            "been given",
+    let (mut code, mut verb) = (Code::NothingPlanned, "been given");
+    let (why, advice) = match unfinished(facts, |count| count.configuration == *name) {
+        _ if !state.sessions().any(|it| runs_planned_jobs(state, it)) => (
             "every worker is too old for its jobs".to_owned(),
             "upgrade the workers; `riftmesh members` shows their versions",
         ),
-        Some(jobs) => (
-            Code::NothingFinished,
-            "completed",
-            jobs,
-            "`riftmesh job list` shows them",
-        ),
-        None if progress.is_ledger_full => (
-            Code::NothingPlanned,
-            "been given",
+        Some(jobs) => {
+            (code, verb) = (Code::NothingFinished, "completed");
+            (jobs, "`riftmesh job list` shows them")
+        }
+        None if state.is_ledger_full(name) => (
             format!("it has {GAME_FILES_MAX} files of games, the most that it may"),
             "lower `learning.keep-games` below the size that `riftmesh data list` shows",
         ),
         None if facts.observed.files.is_full() => (
-            Code::NothingPlanned,
-            "been given",
             "the stores have no room for more games".to_owned(),
             "lower `learning.keep-games`, or start a node with a larger `--store`",
         ),
-        None if !has_player => (
-            Code::NothingPlanned,
-            "been given",
+        None if !sessions.any(|session| session.record.takes(JobKind::Selfplay)) => (
             "no worker takes self-play".to_owned(),
             "start one with `riftmesh node run --kinds selfplay`",
         ),
-        None if used < slots => (
-            Code::NothingPlanned,
-            "been given",
-            format!(
-                "the leader submits none although {} slot(s) are free",
-                slots - used
-            ),
+        None if let free @ 1.. = slots.saturating_sub(used) => (
+            format!("the leader submits none although {free} slot(s) are free"),
             "check its devices with `riftmesh learn show`, and limits with `riftmesh queue status`",
         ),
         None => return None,
     };
+    let done = JobFilter {
+        phase: Some(JobPhase::Done),
+        configuration: Some(name.clone()),
+        limit: 1,
+        ..JobFilter::default()
+    };
+    let last_done = state.jobs(&done).first().map(|job| job.id);
+    let progress = (state.ledger(name).games, last_done, last_model(state, name));
     let after = time_to_find(code, &facts.settings);
-    let finding = RuleFinding::new(
-        code,
-        &name,
-        format!("{name} has {verb} no job for over {after}: {why}"),
-        advice,
-    );
-    Some(finding.unless_moving(
-        (progress.games, progress.last_done, progress.last_model),
-        after,
-    ))
+    let summary = format!("{name} has {verb} no job for over {after}: {why}");
+    Some(RuleFinding::new(code, name.as_str(), summary, advice).unless_moving(progress, after))
 }
 
 fn nothing_learned(
+    state: &State,
     facts: &HealthFacts,
-    progress: &LoopProgress,
+    name: &ConfigurationName,
     is_training_due: bool,
 ) -> Option<RuleFinding> {
-    let (code, name) = (Code::NothingLearned, progress.name.to_string());
-    if progress.rejections >= REJECTIONS_MAX {
-        let summary = format!(
-            "{name} gets no stronger: {} candidates in a row were rejected",
-            progress.rejections
-        );
+    let code = Code::NothingLearned;
+    let champion = state.champion(name).and_then(|it| state.model(name, it));
+    let later =
+        (state.models(name)).filter(|model| champion.is_none_or(|it| model.number > it.number));
+    if let rejections @ REJECTIONS_MAX.. = losses_in_a_row(later) {
+        let summary =
+            format!("{name} gets no stronger: {rejections} candidates in a row were rejected");
         let advice = format!("raise its budget or shape, or `riftmesh learn pause {name}`");
-        return Some(RuleFinding::new(code, &name, summary, advice));
+        return Some(RuleFinding::new(code, name.as_str(), summary, advice));
     }
-    let why = match unfinished(facts, |count| {
-        count.configuration == progress.name && count.kind == JobKind::Train
-    }) {
+    let is_training = |it: &JobCount| it.configuration == *name && it.kind == JobKind::Train;
+    let why = match unfinished(facts, is_training) {
         Some(jobs) => format!("its training does not finish ({jobs})"),
         None if is_training_due => "a training is due, but none is queued".to_owned(),
         None => return None,
     };
     let after = time_to_find(code, &facts.settings);
     let summary = format!("{name} has had no new model for over {after}: {why}");
-    let finding = RuleFinding::new(code, &name, summary, "`riftmesh job list --kind train`");
-    Some(finding.unless_moving(progress.last_model, after))
+    let advice = "`riftmesh job list --kind train`";
+    let finding = RuleFinding::new(code, name.as_str(), summary, advice);
+    Some(finding.unless_moving(last_model(state, name), after))
 }
 
 #[cfg(test)]

@@ -70,17 +70,9 @@ impl Workload for Selfplay {
             client: node.clients.make(),
         };
         node.background.spawn(merger.run());
-        if let Some(voter) = &node.voter {
-            let VoterServices {
-                raft, mesh, blobs, ..
-            } = voter.clone();
-            let recorder = CurveRecorder {
-                raft,
-                mesh,
-                blobs,
-                client: node.clients.make(),
-            };
-            node.background.spawn(recorder.run());
+        if let Some(voter) = node.voter.clone() {
+            let client = node.clients.make();
+            node.background.spawn(CurveRecorder { voter, client }.run());
         }
         super::routes::all(node, &self.start)
     }

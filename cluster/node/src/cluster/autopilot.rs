@@ -1,10 +1,9 @@
 //! Drives autopilot, which replaces failed voters: gathers its inputs and executes one membership change at a time
 //! while this node leads.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use riftmesh_base::{Millis, NodeId};
+use riftmesh_base::Millis;
 use riftmesh_raft::{
     AutopilotPolicy, AutopilotReport, AutopilotStep, MemberOrder, MemberProgress, Presence,
     RaftNode, RaftRole, RaftStatus, SilenceTimers, VoterFact, next_step,
@@ -12,9 +11,10 @@ use riftmesh_raft::{
 use riftmesh_statemachine::roster::Role;
 use riftmesh_statemachine::{Body, State};
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
-use crate::peers::gossip::{MeshMember, MeshState, SharedMesh};
+use crate::peers::gossip::{MeshState, SharedMesh};
+use crate::runtime::background::ticks;
 use crate::runtime::settings::{Setting, SettingValue, declare, first_value};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -60,15 +60,13 @@ impl SettingValue for VoterCount {
 pub struct Autopilot {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
-    pub report: Arc<watch::Sender<AutopilotReport>>,
+    pub report: watch::Sender<AutopilotReport>,
 }
 
 impl Autopilot {
     /// Checks the voters for ever. A follower only reports.
     pub async fn run(self) {
-        let mut checks = interval(INTERVAL);
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut silences = SilenceTimers::default();
+        let (mut checks, mut silences) = (ticks(INTERVAL), SilenceTimers::default());
         loop {
             checks.tick().await;
             let status = self.raft.status();
@@ -84,19 +82,42 @@ impl Autopilot {
             Ok(None) => return self.update_report(false, None, leads),
             Err(reason) => return self.update_report(true, Some(reason), leads),
         };
-        let roster = self.raft.read(|_, state| roster_voters(state));
-        let mut facts = facts(status, &roster, &self.mesh.members());
-        let mut bodies = self.mesh.bodies();
-        for fact in &mut facts {
-            fact.zone = bodies
-                .remove(&fact.node)
-                .and_then(|bodies| bodies.body.zone);
-        }
+        let facts = self.facts(status);
         match next_step(&policy, status, &facts, silences, Instant::now()) {
             AutopilotStep::Idle => self.update_report(true, None, leads),
             AutopilotStep::Wait(reason) => self.update_report(true, Some(reason), leads),
             AutopilotStep::Order(order, reason) => self.carry_out(order, reason, status).await,
         }
+    }
+
+    /// Describes the nodes of the roster that have the voter role, and then the other members of Raft.
+    fn facts(&self, status: &RaftStatus) -> Vec<VoterFact> {
+        let mut nodes = self.raft.read(|_, state| {
+            let voters = state.nodes().filter(|node| node.record.role == Role::Voter);
+            Vec::from_iter(voters.map(|node| (node.record.id, !node.draining)))
+        });
+        for member in &status.members {
+            if nodes.iter().all(|(node, _)| *node != member.node) {
+                nodes.push((member.node, false));
+            }
+        }
+        let (members, mut bodies) = (self.mesh.members(), self.mesh.bodies());
+        Vec::from_iter(nodes.into_iter().map(|(node, is_fit)| {
+            let seen = members.iter().find(|member| member.node == node);
+            // A voter has to be dialled by the others.
+            let direct = seen.filter(|member| member.relay.is_none());
+            VoterFact {
+                node,
+                address: direct.map_or_default(|member| member.address.to_string()),
+                zone: bodies.remove(&node).and_then(|known| known.body.zone),
+                presence: match seen.map(|member| member.state) {
+                    Some(MeshState::Up) => Presence::Here,
+                    Some(MeshState::Suspect) => Presence::Suspect,
+                    Some(MeshState::Down | MeshState::Left) | None => Presence::Gone,
+                },
+                willing: is_fit && direct.is_some(),
+            }
+        }))
     }
 
     async fn carry_out(&self, order: MemberOrder, reason: String, status: &RaftStatus) {
@@ -106,11 +127,8 @@ impl Autopilot {
             Ok(MemberProgress::Done(done)) => {
                 tracing::info!(reason, done, "autopilot");
                 let last = Some(format!("{reason}: {done}"));
-                return drop(self.report.send_replace(AutopilotReport {
-                    enabled: true,
-                    problem: None,
-                    last,
-                }));
+                self.report.send_modify(|report| report.last = last);
+                return self.update_report(true, None, true);
             }
             Ok(MemberProgress::Waiting(waiting)) => format!("{reason}: {waiting}"),
             Err(error) => {
@@ -123,61 +141,10 @@ impl Autopilot {
 
     /// Updates the report. The last action is kept only while this node leads.
     fn update_report(&self, enabled: bool, problem: Option<String>, leads: bool) {
-        self.report.send_if_modified(|report| {
-            let last = report.last.clone().filter(|_| leads);
-            let news = AutopilotReport {
-                enabled,
-                problem: problem.filter(|_| leads),
-                last,
-            };
-            let is_new = *report != news;
-            *report = news;
-            is_new
+        self.report.send_modify(|report| {
+            (report.enabled, report.problem) = (enabled, problem.filter(|_| leads));
+            report.last.take_if(|_| !leads);
         });
-    }
-}
-
-struct RosterVoter {
-    node: NodeId,
-    draining: bool,
-}
-
-fn roster_voters(state: &State) -> Vec<RosterVoter> {
-    let voters = state.nodes().filter(|node| node.record.role == Role::Voter);
-    let voters = voters.map(|node| RosterVoter {
-        node: node.record.id,
-        draining: node.draining,
-    });
-    voters.collect()
-}
-
-/// Describes all roster nodes with the voter role and all Raft members. The caller fills in the zones.
-fn facts(status: &RaftStatus, roster: &[RosterVoter], mesh: &[MeshMember]) -> Vec<VoterFact> {
-    let known = roster.iter().map(|voter| voter.node);
-    let members = status.members.iter().map(|member| member.node);
-    let strangers = members.filter(|node| roster.iter().all(|voter| voter.node != *node));
-    known
-        .chain(strangers)
-        .map(|node| fact(node, roster, mesh))
-        .collect()
-}
-
-fn fact(node: NodeId, roster: &[RosterVoter], mesh: &[MeshMember]) -> VoterFact {
-    let seen = mesh.iter().find(|member| member.node == node);
-    let mut roster = roster.iter().filter(|voter| voter.node == node);
-    let is_fit = roster.next().is_some_and(|voter| !voter.draining);
-    // A voter has to be dialled by the others.
-    let direct = seen.filter(|member| member.relay.is_none());
-    VoterFact {
-        node,
-        address: direct.map_or_else(String::new, |member| member.address.to_string()),
-        zone: None,
-        presence: match seen.map(|member| member.state) {
-            Some(MeshState::Up) => Presence::Here,
-            Some(MeshState::Suspect) => Presence::Suspect,
-            Some(MeshState::Down | MeshState::Left) | None => Presence::Gone,
-        },
-        willing: is_fit && direct.is_some(),
     }
 }
 

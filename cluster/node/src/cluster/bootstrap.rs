@@ -58,21 +58,16 @@ impl Introductions {
 
     pub fn own(&self, raft: &RaftNode) -> SeedFact {
         let status = raft.status();
-        let heard = self
-            .fresh()
-            .into_iter()
-            .map(|fact| fact.node)
-            .chain([self.node])
-            .collect();
+        let heard = self.fresh().into_iter().map(|fact| fact.node);
         SeedFact {
             node: self.node,
             address: self.address.clone(),
             expect: self.expect,
             seeds: self.seeds.clone(),
             cluster: Some(self.cluster),
-            voters: super::voters(&status).into_iter().collect(),
+            voters: crate::peers::voters(&status).into_iter().collect(),
             has_data: status.initialised,
-            heard,
+            heard: heard.chain([self.node]).collect(),
         }
     }
 

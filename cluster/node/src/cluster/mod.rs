@@ -6,11 +6,3 @@ pub mod founding;
 pub mod restart;
 pub(crate) mod roster;
 pub mod scheduler;
-
-use riftmesh_base::NodeId;
-use riftmesh_raft::RaftStatus;
-
-pub(crate) fn voters(status: &RaftStatus) -> Vec<NodeId> {
-    let voters = status.members.iter().filter(|member| member.voter);
-    voters.map(|member| member.node).collect()
-}

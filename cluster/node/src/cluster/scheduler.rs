@@ -69,11 +69,8 @@ impl Proposer {
             return false;
         }
         let words = body.to_string();
-        match self
-            .raft
-            .propose(Command { origin: None, body }, PROPOSE_TIMEOUT)
-            .await
-        {
+        let command = Command { origin: None, body };
+        match self.raft.propose(command, PROPOSE_TIMEOUT).await {
             Ok((_, Reply::Refused(refusal))) => {
                 tracing::warn!(%refusal, command = words, "a scheduler command was refused");
                 if let (Some(jobs), Refusal::Full { retry_after, .. }) = (jobs, refusal) {
@@ -167,7 +164,7 @@ impl Scheduler {
 
     /// Raises the level by one if it can. Returns true if the voters know no higher one.
     async fn raise_level(&self, proposer: &Proposer) -> bool {
-        let voters = super::voters(&self.raft.status());
+        let voters = crate::peers::voters(&self.raft.status());
         let (level, is_listed) = self.raft.read(|_, state| {
             let listed = |voter: &NodeId| state.node(*voter).is_some();
             (state.level(), voters.iter().all(listed))

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 
 use super::Parts;
 use crate::peers::client::factory::ClientFactory;
-use crate::runtime::config::{ApiConfig, NodeConfig};
+use crate::runtime::config::NodeConfig;
 use crate::trust::KeySource;
 use crate::trust::key_routes::{self, KeyHandler};
 use riftmesh_httpd::connections;
@@ -25,19 +25,15 @@ pub(super) struct BoundApi {
 
 /// Binds the listener, if the node has one. It is called early, so that a mistake does not use up a join token.
 pub(super) async fn bind(config: NodeConfig) -> anyhow::Result<Option<BoundApi>> {
-    let Some(ApiConfig {
-        address,
-        files,
-        mut names,
-    }) = config.api
-    else {
+    let Some(api) = config.api else {
         return Ok(None);
     };
+    let (address, mut names) = (api.address, api.names);
     ensure!(
         config.role == Role::Voter || config.credential.is_some() || names.is_empty(),
         "--api-name needs --credential: a worker is certified only for the address from which it reaches the voters; for other names give --api-cert"
     );
-    let own = files.map(|(certificate, key)| ServerTls::from_files(&certificate, &key));
+    let own = (api.files).map(|(chain, key)| ServerTls::from_files(&chain, &key));
     let own_certificate = own.transpose().context("--api-cert")?;
     let listener = TcpListener::bind(address).await.with_context(|| {
         format!("cannot serve HTTPS at {address}; stop what uses it or give another --api")
@@ -62,9 +58,8 @@ impl Parts {
             let source = source.clone();
             guard = guard.with_worker_rights(move || {
                 let source = source.clone();
-                Box::pin(
-                    async move { source.current().await.is_ok_and(|(_, needs_key)| needs_key) },
-                )
+                let needs_key = async move { matches!(source.current().await, Ok((_, true))) };
+                Box::pin(needs_key)
             });
         }
         let handler = Arc::new(KeyHandler {
@@ -86,11 +81,7 @@ impl Parts {
             self.inspector.metrics.http.watch_certificate(own);
         }
         let tls = api.own_certificate.unwrap_or_else(issued);
-        self.work.spawn(connections::serve_tls(
-            api.listener,
-            router,
-            connections::limit(),
-            tls,
-        ));
+        let serving = connections::serve_tls(api.listener, router, connections::limit(), tls);
+        self.work.spawn(serving);
     }
 }

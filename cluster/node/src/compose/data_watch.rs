@@ -1,6 +1,5 @@
 //! Notices a data directory that is deleted under its node.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use riftmesh_storage::DataDir;
@@ -15,27 +14,20 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) fn deleted(data: &DataDir) -> impl Future<Output = String> + use<> {
     let lost =
         "put the data directory back, or start a new node on an empty one and retire this one";
-    let parts = [
+    let harmless = "start the node again, and it goes on without those files";
+    let mut parts = vec![
         (data.path().join(GENERATION_FILE), lost),
         (data.raft(), lost),
-        (
-            data.blobs(),
-            "start the node again, and it goes on without those files",
-        ),
+        (data.blobs(), harmless),
     ];
-    let parts: Vec<(PathBuf, _)> = parts
-        .into_iter()
-        .filter(|(part, _)| part.exists())
-        .collect();
+    parts.retain(|(part, _)| part.exists());
     async move {
         loop {
             sleep(CHECK_INTERVAL).await;
             for (part, advice) in &parts {
                 if matches!(tokio::fs::try_exists(part).await, Ok(false)) {
-                    return format!(
-                        "{} was deleted or moved while the node ran; {advice}",
-                        part.display()
-                    );
+                    let part = part.display();
+                    return format!("{part} was deleted or moved while the node ran; {advice}");
                 }
             }
         }

@@ -103,12 +103,10 @@ async fn send_goodbyes(
             if let Some(node) = node {
                 link.set_addresses(node, addresses);
             }
-            let member = Target { node, address };
-            let response = link.call(member, Lane::Mesh, goodbye(generation), TIMEOUT);
-            let response = response.await;
-            response.inspect_err(
-                |error| tracing::debug!(%error, "a member did not ack the exit announcement"),
-            )
+            let (member, goodbye) = (Target { node, address }, goodbye(generation));
+            let response = link.call(member, Lane::Mesh, goodbye, TIMEOUT).await;
+            let log = |error| tracing::debug!(%error, "a member did not ack the exit announcement");
+            response.map_err(log)
         }
     });
     let mut calls = stream::iter(calls).buffer_unordered(CONCURRENCY);

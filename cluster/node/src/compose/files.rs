@@ -17,7 +17,6 @@ use crate::files::table_client::TableClient;
 use crate::peers::client::factory::ClientFactory;
 use crate::peers::protocol::files::FilePolicy;
 use crate::runtime::disk::{DiskSpace, ballast};
-use crate::trust::RightsSource;
 use crate::worker::WorkerDevices;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,7 +34,7 @@ impl Parts {
             dir: dir.clone(),
             zone: self.config.zone.clone(),
             store: self.config.files.store,
-            raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
+            raft: clients.raft(),
         };
         // It outlives the stop signal, so that nodes which stop together still fetch each other's files.
         self.work
@@ -62,8 +61,7 @@ impl Parts {
             responder: self.responder.clone(),
             blobs: Arc::clone(&self.blobs),
             table: table(),
-            rights: (self.config.role == Role::Worker)
-                .then(|| RightsSource::new(clients.make(), None)),
+            rights: (self.config.role == Role::Worker).then(|| self.rights(None)),
             scrubber,
         })
     }
@@ -76,15 +74,9 @@ async fn pause_while_short(
     devices: Arc<WorkerDevices>,
 ) {
     loop {
-        let (dir, reserve) = (
-            dir.clone(),
-            policy.borrow().and_then(|policy| policy.reserve_mib),
-        );
-        let space = spawn_blocking(move || DiskSpace::of(&dir))
-            .await
-            .ok()
-            .flatten();
-        devices.set_disk_short(space.is_some_and(|space| space.is_short(reserve)));
+        let (dir, reserve) = (dir.clone(), policy.borrow().and_then(|it| it.reserve_mib));
+        let space = spawn_blocking(move || DiskSpace::of(&dir)).await;
+        devices.set_disk_short(matches!(space, Ok(Some(space)) if space.is_short(reserve)));
         sleep(CHECK_INTERVAL).await;
     }
 }

@@ -85,28 +85,13 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const READY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Node {
-    link: SharedLink,
-    membership: Membership,
     raft: Option<RaftNode>,
-    background: Background,
     departure: CancellationToken,
-    leaving: CancellationToken,
     pub(crate) restarts: Arc<Restarts>,
     queries: Arc<QueryService>,
     files: Arc<FileHandler>,
-    devices: Arc<WorkerDevices>,
-    stop_grace: Millis,
-    leave_when_idle: Option<Millis>,
-    /// Holds the directory's lock.
-    _data: DataDir,
-}
-
-#[derive(Clone)]
-pub struct Runtimes {
-    /// Runs only Raft, because a leader whose threads are busy with other work loses leadership.
-    pub consensus: Handle,
-    /// Runs request handlers and the worker agent.
-    pub work: Handle,
+    /// Comes last, because it holds the directory's lock.
+    parts: Parts,
 }
 
 pub(super) struct Parts {
@@ -131,7 +116,9 @@ pub(super) struct Parts {
     /// The cluster's settings for files, once the keeper has fetched them.
     pub file_policy: watch::Sender<Option<FilePolicy>>,
     pub progress: LiveProgress,
+    /// Runs only Raft, because a leader whose threads are busy with other work loses leadership.
     pub consensus: Handle,
+    /// Runs request handlers and the worker agent.
     pub work: Handle,
     pub background: Background,
     pub workload: Arc<dyn Workload>,
@@ -143,9 +130,9 @@ pub(super) struct Parts {
 pub async fn start(
     mut config: NodeConfig,
     workload: Arc<dyn Workload>,
-    runtimes: Runtimes,
+    consensus: &Handle,
+    work: &Handle,
 ) -> anyhow::Result<Node> {
-    let Runtimes { consensus, work } = runtimes;
     let reach = NodeAddresses::find(&config).await?;
     let mut data = DataDir::open(&config.dir, || NodeId(rand::rng().random()))?;
     if !config.is_trial {
@@ -181,12 +168,12 @@ pub async fn start(
     let membership = start_membership(&config, &reach, &data, &link)?;
     // Sessions need this node's generation, which appears in the view after the mesh's first step.
     let mut views = membership.subscribe();
-    views
-        .wait_for(|view| view.get(node).is_some())
-        .await
-        .map(drop)
-        .context("the mesh did not start")?;
-    let mesh: SharedMesh = Arc::new(Gossip::new(membership.clone(), Arc::clone(&quic)));
+    let started = views.wait_for(|view| view.get(node).is_some()).await;
+    started.map(drop).context("the mesh did not start")?;
+    let mesh: SharedMesh = Arc::new(Gossip {
+        membership: membership.clone(),
+        link: Arc::clone(&quic),
+    });
     let blobs =
         Arc::new(BlobAccess::new(store, Arc::clone(&link), node).with_mesh(Arc::clone(&mesh)));
     let mesh_log = MeshLog::default();
@@ -240,7 +227,7 @@ pub async fn start(
         reach,
         node,
         cluster,
-        link: Arc::clone(&link),
+        link,
         quic,
         remote_clients: clients,
         authority,
@@ -252,7 +239,7 @@ pub async fn start(
         devices,
         file_policy: watch::Sender::new(None),
         progress: LiveProgress::default(),
-        consensus,
+        consensus: consensus.clone(),
         work: work.clone(),
         background: background.clone(),
         settings: SettingRegistry::new(workload.settings()),
@@ -263,18 +250,14 @@ pub async fn start(
         Role::Voter => parts.voter(listener.address).await?,
         Role::Worker => parts.worker(listener.address),
     };
-    let raft = services.voter.as_ref().map(|voter| voter.raft.clone());
+    let raft = services.clients.raft();
     let files = parts.start_files(&services.clients);
     let routes = parts.routes(&services, &files).await?;
 
     let devices = Arc::clone(&parts.devices);
     let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
-    let publishing = hardware::publish_metadata(
-        membership.clone(),
-        parts.body(),
-        gpus.pci_addresses,
-        cooldown_reason,
-    );
+    let (body, gpus) = (parts.body(), gpus.pci_addresses);
+    let publishing = hardware::publish_metadata(membership.clone(), body, gpus, cooldown_reason);
     background.spawn(async move {
         if let Err(error) = publishing.await {
             tracing::error!("stopped publishing this node's load: {error:#}");
@@ -288,31 +271,16 @@ pub async fn start(
         address_watch::exit_message(addresses[0])
     });
     let dir = parts.data.path().to_owned();
-    background.fail_on(duplicates::wait_for_duplicate(
-        membership.clone(),
-        raft.clone(),
-        dir,
-    ));
+    let duplicate = duplicates::wait_for_duplicate(membership, raft.clone(), dir);
+    background.fail_on(duplicate);
     background.fail_on(data_watch::deleted(&parts.data));
     Ok(Node {
         departure: parts.serve_http(routes, listener, api),
-        link,
-        membership,
         raft,
-        background,
-        leaving: parts.mesh_handler.leaving.clone(),
         restarts,
         queries: services.handlers.queries,
         files,
-        devices: parts.devices,
-        // A trial has no jobs to save and no new files.
-        stop_grace: if parts.config.is_trial {
-            Millis(0)
-        } else {
-            parts.config.stop_grace
-        },
-        leave_when_idle: parts.config.leave_when_idle,
-        _data: parts.data,
+        parts,
     })
 }
 
@@ -362,26 +330,24 @@ fn start_membership(
 
 impl Parts {
     fn worker(&self, http: SocketAddr) -> NodeServices {
-        self.serve(
-            None,
-            self.with_vitals(Arc::new(NonVoterService), None),
-            None,
-        );
-        let clients = self.remote_clients.clone();
-        self.background
-            .spawn(poll_revocations(clients.make(), Arc::clone(&self.quic)));
-        self.background
-            .spawn(poll_authorities(Arc::clone(&self.keeper), clients.make()));
+        let service = self.with_vitals(Arc::new(NonVoterService), None);
+        self.serve(None, service, None);
+        let (background, clients) = (&self.background, self.remote_clients.clone());
+        background.spawn(poll_revocations(clients.make(), Arc::clone(&self.quic)));
+        background.spawn(poll_authorities(Arc::clone(&self.keeper), clients.make()));
         let offers = NodeRights {
             tasks: self.config.tasks.tasks().keys().cloned().collect(),
             store: self.config.files.store.is_some(),
         };
         if offers != NodeRights::default() {
-            let rights = RightsSource::new(clients.make(), None);
-            self.background
-                .spawn(rights.report_withheld(self.node, offers));
+            background.spawn(self.rights(None).report_withheld(self.node, offers));
         }
         self.services(http, None, clients)
+    }
+
+    fn rights(&self, raft: Option<RaftNode>) -> RightsSource {
+        let client = self.remote_clients.make();
+        RightsSource { client, raft }
     }
 
     fn with_vitals(
@@ -406,7 +372,7 @@ impl Parts {
         issuer: Option<Arc<Issuer>>,
     ) {
         let handler = NodeHandler {
-            rights: RightsSource::new(self.remote_clients.make(), raft.clone()),
+            rights: self.rights(raft.clone()),
             workload: Arc::clone(&self.workload),
             raft,
             service,
@@ -430,7 +396,7 @@ impl Parts {
             responder: self.responder.clone(),
             client: Arc::new(clients.make()),
             settings: self.settings.clone(),
-            raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
+            raft: clients.raft(),
             jobs: self.workload.jobs(),
         };
         let queries = QueryService {
@@ -489,9 +455,8 @@ impl Parts {
             return Ok(());
         }
         let view = self.membership.view();
-        let own = view
-            .get(self.node)
-            .context("the mesh does not know its own node")?;
+        let own = view.get(self.node);
+        let own = own.context("the mesh does not know its own node")?;
         let config = AgentConfig {
             record: self.record(),
             generation: own.generation,
@@ -526,7 +491,7 @@ impl Parts {
 
 impl Node {
     pub async fn failure(&self) -> String {
-        self.background.failure().await
+        self.parts.background.failure().await
     }
 
     /// Waits until the node reaches a quorum. A member of Raft has then applied the whole log.
@@ -537,38 +502,29 @@ impl Node {
     }
 
     async fn reaches_quorum(&self) -> bool {
-        let is_member = |raft: &&RaftNode| {
-            raft.status()
-                .members
-                .iter()
-                .any(|member| member.node == raft.node())
-        };
-        match self.raft.as_ref().filter(is_member) {
+        if let Some(raft) = &self.raft
+            && (raft.status().members.iter()).any(|member| member.node == raft.node())
+        {
             // Another voter would answer a query in its place.
-            Some(raft) => raft.linearizable(READ_TIMEOUT).await.is_ok(),
-            None => self
-                .queries
-                .answer(Query::OrderMark, ReadConsistency::Linearizable)
-                .await
-                .is_ok(),
+            return raft.linearizable(READ_TIMEOUT).await.is_ok();
         }
+        let (query, consistency) = (Query::OrderMark, ReadConsistency::Linearizable);
+        self.queries.answer(query, consistency).await.is_ok()
     }
 
     pub async fn leave_requested(&self) {
-        self.leaving.cancelled().await;
+        self.parts.mesh_handler.leaving.cancelled().await;
     }
 
     /// Waits until the node has had no job for the time after which it should leave, and returns that time. It also
     /// waits for copies of its files, because the machine will be given back.
     pub async fn idle(&self) -> Millis {
-        let (start, Some(limit)) = (Instant::now().into_std(), self.leave_when_idle) else {
+        let Some(limit) = self.parts.config.leave_when_idle else {
             return std::future::pending().await;
         };
-        let is_idle = || {
-            self.devices
-                .idle_since(start)
-                .is_some_and(|since| since.elapsed() >= limit.duration())
-        };
+        let (start, devices) = (Instant::now().into_std(), &self.parts.devices);
+        let is_idle =
+            || (devices.idle_since(start)).is_some_and(|it| it.elapsed() >= limit.duration());
         let mut has_warned = false;
         loop {
             sleep(IDLE_CHECK_INTERVAL).await;
@@ -591,14 +547,13 @@ impl Node {
 
     async fn has_files(&self) -> bool {
         let blobs = Arc::clone(&self.files.blobs);
-        spawn_blocking(move || !blobs.is_empty())
-            .await
-            .unwrap_or(true)
+        let is_empty = spawn_blocking(move || blobs.is_empty()).await;
+        !is_empty.unwrap_or(false)
     }
 
     /// Ends the background work and Raft after a failure. The node still gossips and reports its disk.
     pub async fn halt(&self) {
-        self.background.stop().await;
+        self.parts.background.stop().await;
         if let Some(raft) = &self.raft {
             raft.halt().await;
         }
@@ -606,13 +561,12 @@ impl Node {
 
     /// Lets the jobs save their work and the stores fetch its files. Then transfers leadership and leaves the mesh.
     pub async fn stop(self) {
-        let end = Instant::now() + self.stop_grace.duration();
-        self.background.stop().await;
-        let is_served = !self.background.has_failed()
-            && self
-                .raft
-                .as_ref()
-                .is_none_or(|raft| raft.status().has_quorum);
+        let (config, background) = (&self.parts.config, &self.parts.background);
+        let end = Instant::now() + config.stop_grace.duration();
+        background.stop().await;
+        let has_quorum = self.raft.as_ref().is_none_or(|it| it.status().has_quorum);
+        // A trial has no jobs to save and no new files.
+        let is_served = has_quorum && !background.has_failed() && !config.is_trial;
         if is_served && Instant::now() < end && self.has_files().await {
             // A voter that gets no answer is probably stopping together with the others.
             let may_answer =
@@ -623,7 +577,7 @@ impl Node {
             raft.shutdown().await;
         }
         self.departure.cancel();
-        self.membership.leave().await;
-        self.link.close().await;
+        self.parts.membership.leave().await;
+        self.parts.link.close().await;
     }
 }

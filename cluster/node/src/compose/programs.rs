@@ -1,6 +1,6 @@
 //! Assembles the parts that run users' programs and answer about them.
 
-use std::path::{PathBuf, absolute};
+use std::path::absolute;
 use std::sync::Arc;
 
 use riftmesh_api::owner_key::key_folders;
@@ -23,39 +23,26 @@ impl Parts {
         if config.tasks.is_empty() {
             return Ok(None);
         }
-        let api_key = config
-            .api
-            .iter()
-            .flat_map(|api| &api.files)
-            .map(|(_, key)| key);
-        let owner_keys = key_folders();
-        let secrets = config
-            .credential
-            .iter()
-            .chain(api_key)
-            .chain(&config.join_file)
-            .chain(&owner_keys);
-        let secrets = secrets.map(PathBuf::as_path);
+        let mut secrets = Vec::from_iter(config.credential.clone());
+        secrets.extend((config.api.iter().flat_map(|api| &api.files)).map(|(_, key)| key.clone()));
+        secrets.extend(config.join_file.clone());
+        secrets.extend(key_folders());
         let config = ProgramConfig {
             offers: config.tasks.clone(),
             dir: absolute(self.data.path())?,
-            secrets: secrets.map(absolute).collect::<Result<_, _>>()?,
+            secrets: secrets.iter().map(absolute).collect::<Result<_, _>>()?,
             policy: self.file_policy.subscribe(),
         };
         let (blobs, logs) = (Arc::clone(&self.blobs), self.inspector.task_logs.clone());
-        Ok(Some(Arc::new(Programs::new(
-            config,
-            blobs,
-            logs,
-            clients.make(),
-        ))))
+        let programs = Programs::new(config, blobs, logs, clients.make());
+        Ok(Some(Arc::new(programs)))
     }
 
     pub(super) fn task_routes(&self, services: &NodeServices) -> Vec<Route> {
         let handler = TaskHandler {
             responder: self.responder.clone(),
             progress: self.progress.clone(),
-            raft: services.voter.as_ref().map(|voter| voter.raft.clone()),
+            raft: services.clients.raft(),
             client: services.clients.make(),
             blobs: Arc::clone(&self.blobs),
             commands: Arc::clone(&services.handlers.commands),

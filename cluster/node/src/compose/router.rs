@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use riftmesh_base::{BlobHash, Role, Term};
 use riftmesh_membership::Membership;
 use riftmesh_raft::RaftNode;
@@ -27,11 +28,8 @@ pub struct NonVoterService;
 
 impl LocalService for NonVoterService {
     fn handle(&self, _caller: Caller, _request: Request) -> BoxFuture<'_, Response> {
-        let response = Response::NotLeader {
-            hint: None,
-            term: Term(0),
-        };
-        Box::pin(std::future::ready(response))
+        let (hint, term) = (None, Term(0));
+        Box::pin(std::future::ready(Response::NotLeader { hint, term }))
     }
 }
 
@@ -68,35 +66,22 @@ impl NodeHandler {
     }
 
     async fn answer(&self, from: Peer, request: Bytes) -> Result<Bytes, Refused> {
+        let (service, inspector) = (Arc::clone(&self.service), Arc::clone(&self.inspector));
+        let respond = async move {
+            let answer = call::answer(&request, |request| match request {
+                Request::Inspect(what) => inspector.answer(from.role, what).boxed(),
+                request => service.handle(Caller::Peer(from), request),
+            });
+            answer.await
+        };
         // The `JoinSet` aborts the task if the call is dropped.
         let mut answering = JoinSet::new();
-        answering.spawn_on(
-            respond(
-                Arc::clone(&self.service),
-                Arc::clone(&self.inspector),
-                from,
-                request,
-            ),
-            &self.work,
-        );
+        answering.spawn_on(respond, &self.work);
         match answering.join_next().await {
             Some(Ok(answer)) => answer,
             Some(Err(_)) | None => Err(Refused("this node is stopping".to_owned())),
         }
     }
-}
-
-async fn respond(
-    service: Arc<dyn LocalService>,
-    inspector: Arc<Inspector>,
-    from: Peer,
-    request: Bytes,
-) -> Result<Bytes, Refused> {
-    call::answer(&request, |request| match request {
-        Request::Inspect(what) => Box::pin(inspector.answer(from.role, what)) as BoxFuture<'_, _>,
-        request => service.handle(Caller::Peer(from), request),
-    })
-    .await
 }
 
 impl Handler for NodeHandler {
@@ -123,16 +108,11 @@ impl Handler for NodeHandler {
 
     fn permit_blob(&self, from: Peer, hash: BlobHash) -> BoxFuture<'_, Result<(), Refused>> {
         Box::pin(async move {
-            match self.may_fetch(from, hash).await {
-                Ok(true) => Ok(()),
-                Ok(false) => Err(Refused(format!(
-                    "no blob {hash} here that {} may have",
-                    from.node
-                ))),
-                Err(error) => Err(Refused(format!(
-                    "cannot check the right to a blob: {error:#}"
-                ))),
-            }
+            Err(Refused(match self.may_fetch(from, hash).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => format!("no blob {hash} here that {} may have", from.node),
+                Err(error) => format!("cannot check the right to a blob: {error:#}"),
+            }))
         })
     }
 
@@ -141,8 +121,6 @@ impl Handler for NodeHandler {
     }
 
     fn join_handler(&self) -> Option<&dyn JoinHandler> {
-        self.issuer
-            .as_deref()
-            .map(|issuer| issuer as &dyn JoinHandler)
+        Some(self.issuer.as_deref()?)
     }
 }

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::Parts;
 use super::api::BoundApi;
 use crate::files::routes::FileHandler;
-use crate::http::{self, HttpHandlers};
+use crate::http::{self};
 use crate::monitoring::health::webhook_routes;
 use crate::workload::NodeServices;
 use crate::{files, monitoring};
@@ -17,10 +17,8 @@ use riftmesh_httpd::listener::OwnedListener;
 use riftmesh_httpd::route::Route;
 use riftmesh_httpd::{openapi, route};
 
-pub(super) struct GuardedRoutes {
-    routes: Vec<Route>,
-    guard: Guard,
-}
+/// A node's routes, and the guard that its listeners share.
+type GuardedRoutes = (Vec<Route>, Guard);
 
 impl Parts {
     pub(super) async fn routes(
@@ -28,9 +26,7 @@ impl Parts {
         services: &NodeServices,
         files: &Arc<FileHandler>,
     ) -> anyhow::Result<GuardedRoutes> {
-        let NodeServices {
-            handlers, clients, ..
-        } = services;
+        let handlers = &services.handlers;
         let mut routes = http::routes::routes(handlers);
         routes.extend(self.workload.start(services));
         routes.extend(webhook_routes::routes(
@@ -42,25 +38,30 @@ impl Parts {
         routes.extend(self.task_routes(services));
         routes.extend(monitoring::routes::routes(&self.inspector));
         routes.extend(http::restart::routes(&self.inspector));
-        routes.extend(self.probes(handlers).await?);
-        let (guard, key_routes) = self.guard(clients);
+        let probed = http::probes::ProbedParts {
+            queries: Arc::clone(&handlers.queries),
+            membership: self.membership.clone(),
+            consensus: self.consensus.clone(),
+            background: self.background.clone(),
+        };
+        routes.extend(http::probes::start(probed, self.config.health, &self.work).await?);
+        let (guard, key_routes) = self.guard(&services.clients);
         routes.extend(key_routes);
         // Last, so that it describes all routes.
         let routes = openapi::described("riftmesh", self.workload.configurations(), routes);
-        Ok(GuardedRoutes { routes, guard })
+        Ok((routes, guard))
     }
 
     /// Serves the routes on the `--http` listener, and on the `--api` listener if there is one.
     /// Cancelling the returned token ends the unanswered requests.
     pub(super) fn serve_http(
         &self,
-        routes: GuardedRoutes,
+        (routes, guard): GuardedRoutes,
         listener: OwnedListener,
         api: Option<BoundApi>,
     ) -> CancellationToken {
         let departure = CancellationToken::new();
         let cut_off = from_fn_with_state(departure.clone(), http::departure::cut_off);
-        let GuardedRoutes { routes, guard } = routes;
         let http_metrics = &self.inspector.metrics.http;
         let mount = |guard: &Guard| {
             route::router(routes.clone(), |spec, handler| {
@@ -74,15 +75,5 @@ impl Parts {
         // The listener outlives the stop signal, so that `/readyz` can say that the node is stopping.
         self.work.spawn(listener.serve(router));
         departure
-    }
-
-    async fn probes(&self, handlers: &HttpHandlers) -> anyhow::Result<Vec<Route>> {
-        let parts = http::probes::ProbedParts {
-            queries: Arc::clone(&handlers.queries),
-            membership: self.membership.clone(),
-            consensus: self.consensus.clone(),
-            background: self.background.clone(),
-        };
-        http::probes::start(parts, self.config.health, &self.work).await
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use riftmesh_base::{AwakeClock, SystemClock};
 use riftmesh_membership::Membership;
-use riftmesh_raft::{AutopilotReport, RaftNode, RaftSettings, RaftStore, RaftTimings, ReadError};
+use riftmesh_raft::{RaftNode, RaftSettings, RaftStore, RaftTimings, ReadError};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::roster::NodeRecord;
 use tokio::sync::watch;
@@ -17,13 +17,12 @@ use crate::cluster::bootstrap::{self, Introductions};
 use crate::cluster::scheduler::Scheduler;
 use crate::files::surveyor::Surveyor;
 use crate::jobs::archive::ArchiveKeeper;
-use crate::jobs::pager::ResultPager;
-use crate::jobs::sessions::SessionKeeper;
+use crate::jobs::pager;
 use crate::monitoring::event_history::store::EventStore;
 use crate::monitoring::health::{HealthDriver, HealthMonitor, Notifier};
 use crate::monitoring::workload_view::VoterServices;
+use crate::peers::client::NodeClient;
 use crate::peers::client::factory::ClientFactory;
-use crate::peers::client::{NodeClient, deadlines};
 use crate::queries::QueryHandler;
 use crate::runtime::config::name::NAME_SETTING;
 use crate::runtime::settings::first_value;
@@ -47,8 +46,8 @@ impl Parts {
         let clock = Arc::new(SystemClock::start());
         let opening = RaftNode::open(settings, Arc::clone(&self.link), clock);
         let raft = self.consensus.spawn(opening).await??;
-        let known = self.introductions();
-        let report = Arc::new(watch::Sender::new(AutopilotReport::default()));
+        let known = Introductions::new(self.node, &self.config, &self.reach, self.cluster);
+        let (known, report) = (Arc::new(known), watch::Sender::default());
         let voter = VoterServices {
             raft: raft.clone(),
             mesh: Arc::clone(&self.mesh),
@@ -64,16 +63,10 @@ impl Parts {
             self.keeper.expires(),
             report.subscribe(),
         ));
-        answers.health().follow_bootstrap(Arc::clone(&known));
-        let introduction = {
-            let (known, raft) = (Arc::clone(&known), raft.clone());
-            Box::new(move || known.own(&raft))
-        };
+        answers.health.follow_bootstrap(Arc::clone(&known));
         let service = {
             let _on_work = self.work.enter();
             Arc::new(VoterService::new(
-                raft.clone(),
-                Arc::clone(&self.mesh),
                 // Exclude suspended time, so that a laptop does not expire all sessions when it wakes.
                 Arc::new(AwakeClock::start()),
                 Arc::clone(&answers),
@@ -82,7 +75,7 @@ impl Parts {
                     configurations: self.workload.configurations(),
                 },
                 EventStore::new(self.data.path()),
-                introduction,
+                Arc::clone(&known),
             ))
         };
         let local = self.with_vitals(service.clone(), Some(raft.clone()));
@@ -90,37 +83,24 @@ impl Parts {
         clients.own = Some((Arc::clone(&local), raft.clone()));
         self.keeper.set_rotation_client(clients.make());
         answers.client.get_or_init(|| Arc::new(clients.make()));
-        let issuer = self.issuer(&raft, &clients);
-        if let Some(issuer) = &issuer {
-            service.set_issuer(Arc::clone(issuer));
+        if let Some(ring) = self.authority.clone() {
+            let issuer = Issuer {
+                ring,
+                raft: raft.clone(),
+                client: Arc::new(clients.make()),
+                refusals: self.keeper.refusals(),
+            };
+            service.issuer.get_or_init(|| Arc::new(issuer));
         }
-        self.serve(Some(raft.clone()), local, issuer);
+        self.serve(Some(raft.clone()), local, service.issuer.get().cloned());
         self.watch_consensus(&raft, &known);
         self.start_voter_tasks(&voter, &service, &clients);
-        self.watch_health(answers.health(), &clients);
-        let autopilot = Autopilot {
-            raft: raft.clone(),
-            mesh: Arc::clone(&self.mesh),
-            report,
-        };
+        self.watch_health(Arc::clone(&answers.health), &clients);
+        let mesh = Arc::clone(&self.mesh);
+        let autopilot = Autopilot { raft, mesh, report };
         self.background.spawn(autopilot.run());
-        self.start_monitoring(&raft, Arc::clone(&answers), service.key_uses());
+        self.start_monitoring(&answers, service.key_uses.clone());
         Ok(self.services(http, Some((voter, answers)), clients))
-    }
-
-    fn issuer(&self, raft: &RaftNode, clients: &ClientFactory) -> Option<Arc<Issuer>> {
-        let ring = self.authority.clone()?;
-        Some(Arc::new(Issuer {
-            ring,
-            raft: raft.clone(),
-            client: Arc::new(clients.make()),
-            refusals: self.keeper.refusals(),
-        }))
-    }
-
-    fn introductions(&self) -> Arc<Introductions> {
-        let known = Introductions::new(self.node, &self.config, &self.reach, self.cluster);
-        Arc::new(known)
     }
 
     fn start_voter_tasks(
@@ -131,19 +111,12 @@ impl Parts {
     ) {
         let (background, raft) = (&self.background, &voter.raft);
         background.spawn(watch_revocations(raft.clone(), Arc::clone(&self.quic)));
-        background.spawn(watch_authorities(
-            Arc::clone(&self.keeper),
-            raft.clone(),
-            clients.make(),
-        ));
-        let sessions = SessionKeeper {
-            raft: raft.clone(),
-            mesh: Arc::clone(&self.mesh),
-            keep_alives: service.keep_alives(),
-            watchdog: background.watchdog.clone(),
-        };
+        let keeper = Arc::clone(&self.keeper);
+        background.spawn(watch_authorities(keeper, raft.clone(), clients.make()));
+        let (mesh, watchdog) = (Arc::clone(&self.mesh), background.watchdog.clone());
+        let sessions = Arc::clone(&service.keep_alives).expire_sessions(mesh, watchdog.clone());
         background.spawn(Arc::clone(service).raise_old_level());
-        background.spawn(after_raise(raft.clone(), sessions.run()));
+        background.spawn(after_raise(raft.clone(), sessions));
         let (workload, planned) = (Arc::clone(&self.workload), voter.clone());
         let mut settings = Vec::new();
         if let Some(name) = &self.config.found {
@@ -155,48 +128,26 @@ impl Parts {
             client: clients.make(),
             first_settings: settings,
         };
-        let scheduling = scheduler.run(background.watchdog.clone(), move || {
-            workload.planner(&planned)
-        });
+        let scheduling = scheduler.run(watchdog, move || workload.planner(&planned));
         background.spawn(after_raise(raft.clone(), scheduling));
-        let VoterServices {
-            raft,
-            mesh,
-            blobs,
-            progress,
-            ..
-        } = voter.clone();
-        background.spawn(progress.follow(raft.clone(), clients.make()));
-        let pager = ResultPager {
-            raft: raft.clone(),
-            blobs: Arc::clone(&blobs),
-            client: clients.make(),
-        };
-        background.spawn(pager.run());
+        background.spawn(self.progress.clone().follow(raft.clone(), clients.make()));
+        let blobs = Arc::clone(&self.blobs);
+        background.spawn(pager::run(raft.clone(), Arc::clone(&blobs), clients.make()));
         let archive = ArchiveKeeper {
             raft: raft.clone(),
-            mesh,
+            mesh: Arc::clone(&self.mesh),
             blobs,
             client: clients.make(),
         };
-        background.spawn(after_raise(raft, archive.run()));
+        background.spawn(after_raise(raft.clone(), archive.run()));
         background.spawn(admit(clients.make(), self.record()));
     }
 
     fn watch_health(&self, monitor: Arc<HealthMonitor>, clients: &ClientFactory) {
         let (name, ring) = (self.config.name.clone(), self.authority.clone());
-        let notifier = Notifier::new(
-            name,
-            Arc::clone(&monitor),
-            clients.make(),
-            ring,
-            self.data.path(),
-        );
-        let driver = HealthDriver {
-            monitor,
-            client: clients.make(),
-        };
-        driver.start(notifier, &self.background);
+        let (client, dir) = (clients.make(), self.data.path());
+        let notifier = Notifier::new(name, Arc::clone(&monitor), clients.make(), ring, dir);
+        HealthDriver { monitor, client }.start(notifier, &self.background);
     }
 
     /// Spawns the loops that bootstrap the cluster, keep Raft up to date and report a fatal Raft error.
@@ -243,10 +194,7 @@ async fn stay_confirmed(raft: RaftNode) {
 
 /// Registers a voter in the roster. Workers register when they open a session.
 async fn admit(client: NodeClient, record: NodeRecord) {
-    while let Err(error) = client
-        .propose(Body::AdmitNode(record.clone()), deadlines::COMMAND)
-        .await
-    {
+    while let Err(error) = client.commit(Body::AdmitNode(record.clone())).await {
         tracing::debug!(%error, "not in the roster yet");
         tokio::time::sleep(ADMIT_PAUSE).await;
     }

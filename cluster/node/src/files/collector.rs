@@ -11,8 +11,8 @@ use riftmesh_raft::mutants::ApplyMutant;
 use riftmesh_storage::StorageError;
 use tokio::time::Instant;
 
-use super::BlobAccess;
 use super::inventory::Inventory;
+use super::{BlobAccess, file_age};
 use crate::peers::protocol::files::{CopyWorth, FilePolicy, FileStanding};
 
 /// A node makes room once its files take `FILL_HIGH` percent of its budget, until they take `FILL_LOW` percent.
@@ -47,10 +47,8 @@ pub fn bytes_in_use(
         None => blobs.is_pinned(*blob) || is_fresh(blob),
     });
     let in_use = in_use.filter_map(|(blob, _)| inventory.blobs.get(blob));
-    in_use
-        .filter(|blob| blob.batch.is_none())
-        .map(|blob| blob.bytes)
-        .sum()
+    let in_use = in_use.filter(|blob| blob.batch.is_none());
+    in_use.map(|blob| blob.bytes).sum()
 }
 
 /// Returns the bytes to free if the files take `used` of `budget`.
@@ -73,7 +71,6 @@ pub struct Sweep {
     pub policy: FilePolicy,
     pub standings: Vec<(BlobHash, Option<FileStanding>)>,
     pub excess: u64,
-    pub now: Millis,
     /// A moment before the standings were asked for.
     pub asked: Instant,
 }
@@ -87,34 +84,31 @@ impl Collector {
         inventory: &mut Inventory,
         mut sweep: Sweep,
     ) -> Result<BTreeMap<BlobHash, CopyWorth>, StorageError> {
+        let now = wall_clock();
         // Another task may delete a file at any time. The next look at the disk notices that.
-        let age = |blob: &BlobHash| Some(sweep.now.since(blobs.store.last_use(blob).ok()?));
+        let age = |blob: &BlobHash| Some(now.since(blobs.store.last_use(blob).ok()?));
         let (mut named, mut unnamed) = (Vec::new(), Vec::new());
         for (blob, standing) in std::mem::take(&mut sweep.standings) {
             let Some(age) = age(&blob) else { continue };
             let batch = inventory.blobs.get(&blob).and_then(|local| local.batch);
             match (standing, batch) {
                 (_, Some(number)) if number > sweep.policy.archive_trimmed => {}
-                (Some(standing), _) => {
+                (Some(mut standing), _) => {
                     blobs.remembered().settle(blob);
                     if age.duration() >= sweep_interval(&sweep.policy) / 2 {
                         drop(blobs.store.touch(&blob));
                     }
-                    let worth = if ApplyMutant::DropUnasked.is_planted() {
-                        CopyWorth::Cache
-                    } else {
-                        standing.worth
-                    };
-                    named.push((FileStanding { worth, ..standing }, blob));
+                    if ApplyMutant::DropUnasked.is_planted() {
+                        standing.worth = CopyWorth::Cache;
+                    }
+                    named.push((standing, blob));
                 }
                 (None, Some(_)) => unnamed.push((Millis(u64::MAX), blob)),
                 (None, None) => unnamed.push((age, blob)),
             }
         }
-        let before = std::mem::replace(
-            &mut self.unnamed,
-            unnamed.iter().map(|(_, blob)| *blob).collect(),
-        );
+        let found = unnamed.iter().map(|(_, blob)| *blob).collect();
+        let before = std::mem::replace(&mut self.unnamed, found);
         unnamed.sort_unstable();
         let is_due = |age: Millis, excess: u64| {
             sweep.policy.keep_unnamed.is_some_and(|keep| age >= keep)
@@ -122,16 +116,11 @@ impl Collector {
         };
         let (mut excess, mut removed) = (sweep.excess, 0);
         for leftover in std::mem::take(&mut inventory.leftovers) {
-            let modified = leftover.path.metadata().and_then(|file| file.modified());
-            let age = modified
-                .ok()
-                .and_then(|at| at.elapsed().ok())
-                .unwrap_or_default();
+            let age = file_age(&leftover.path).unwrap_or_default();
             let is_replaced = inventory.blobs.contains_key(&leftover.hash);
+            let delete = || std::fs::remove_file(&leftover.path).is_ok();
             if (is_replaced || is_due(age.into(), excess))
-                && blobs.unless_pinned(leftover.hash, || {
-                    std::fs::remove_file(&leftover.path).is_ok()
-                }) == Some(true)
+                && blobs.unless_pinned(leftover.hash, delete) == Some(true)
             {
                 excess = excess.saturating_sub(leftover.bytes);
             }
@@ -148,15 +137,9 @@ impl Collector {
             }
         }
         // The next sweep can delete the files that this one has only just found unnamed.
-        let next = self
-            .unnamed
-            .difference(&before)
-            .filter(|blob| age(blob).is_some_and(|age| age >= OUTPUT_AGE_MAX));
-        excess = excess.saturating_sub(
-            next.filter_map(|blob| inventory.blobs.get(blob))
-                .map(|blob| blob.bytes)
-                .sum(),
-        );
+        let next = self.unnamed.difference(&before);
+        let next = next.filter(|blob| age(blob).is_some_and(|age| age >= OUTPUT_AGE_MAX));
+        excess = excess.saturating_sub(next.map(|blob| inventory.size(blob)).sum());
         named.retain(|(standing, blob)| {
             standing.worth < CopyWorth::Needed && !blobs.is_pinned(*blob)
         });
@@ -166,8 +149,7 @@ impl Collector {
             if excess == 0 {
                 break;
             } else if standing.worth.is_listed() {
-                excess = excess
-                    .saturating_sub(inventory.blobs.get(&blob).map_or(0, |local| local.bytes));
+                excess = excess.saturating_sub(inventory.size(&blob));
                 listed.insert(blob, standing.worth);
             } else if remove(blobs, blob)? {
                 excess = excess.saturating_sub(inventory.forget(blob));
@@ -185,21 +167,4 @@ impl Collector {
 pub fn remove(blobs: &BlobAccess, blob: BlobHash) -> Result<bool, StorageError> {
     let removed = blobs.unless_pinned(blob, || blobs.store.remove(&blob));
     removed.transpose().map(|removed| removed.is_some())
-}
-
-impl Sweep {
-    pub fn new(
-        policy: FilePolicy,
-        standings: Vec<(BlobHash, Option<FileStanding>)>,
-        excess: u64,
-        asked: Instant,
-    ) -> Self {
-        Self {
-            policy,
-            standings,
-            excess,
-            now: wall_clock(),
-            asked,
-        }
-    }
 }

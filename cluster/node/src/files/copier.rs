@@ -11,7 +11,6 @@ use riftmesh_statemachine::files::FileClass;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::download::Source;
 use super::inventory::LocalBlob;
 use super::{BlobAccess, collector};
 use crate::peers::protocol::files::CopyOrder;
@@ -61,12 +60,8 @@ impl Copier {
     pub fn plan(&mut self, orders: Vec<CopyOrder>) {
         let ordered: BTreeSet<_> = orders.iter().map(|order| order.file).collect();
         self.tried.retain(|file, _| ordered.contains(file));
-        for (_, download) in self
-            .running
-            .extract_if(.., |file, _| !ordered.contains(file))
-        {
-            download.task.abort();
-        }
+        let unordered = (self.running).extract_if(.., |file, _| !ordered.contains(file));
+        unordered.for_each(|(_, download)| download.task.abort());
         self.waiting = orders;
     }
 
@@ -78,11 +73,10 @@ impl Copier {
     pub fn begin(&mut self, mut room: u64) {
         for order in std::mem::take(&mut self.waiting) {
             let (file, mut bytes) = (order.file, order.bytes);
-            let rests = self
-                .tried
-                .get(&file)
-                .is_some_and(|(_, until)| *until > Instant::now());
-            if rests || self.running.contains_key(&file) {
+            let pause = self.tried.get(&file);
+            if pause.is_some_and(|(_, end)| *end > Instant::now())
+                || self.running.contains_key(&file)
+            {
                 continue;
             }
             if bytes > room {
@@ -93,10 +87,7 @@ impl Copier {
                 continue;
             }
             let holder = order.holders.first().map(|holder| holder.node);
-            let others = self
-                .running
-                .values()
-                .filter(|download| download.holder == holder);
+            let others = self.running.values().filter(|it| it.holder == holder);
             // Networks are the most urgent, and must not wait behind games.
             let places = HOLDER_DOWNLOADS_MAX + 2 * usize::from(order.class == FileClass::Network);
             if self.running.len() >= DOWNLOADS_MAX || others.count() >= places {
@@ -105,17 +96,14 @@ impl Copier {
             }
             room -= bytes;
             let blobs = Arc::clone(&self.blobs);
-            let task = self
-                .tasks
-                .spawn(async move { (file, copy(&blobs, &order).await) });
-            self.running.insert(
-                file,
-                Download {
-                    bytes,
-                    holder,
-                    task,
-                },
-            );
+            let copying = async move { (file, copy(&blobs, &order).await) };
+            let task = self.tasks.spawn(copying);
+            let download = Download {
+                bytes,
+                holder,
+                task,
+            };
+            self.running.insert(file, download);
         }
     }
 
@@ -144,11 +132,13 @@ async fn copy(blobs: &BlobAccess, order: &CopyOrder) -> anyhow::Result<()> {
     let file = order.file;
     // A cached file becomes a copy that others rely on.
     let is_cached = blobs.local(&file).is_some() && blobs.set_damaged_aside(vec![file]).await == 0;
-    let source = Source {
-        holders: &order.holders,
-        bytes_max: order.bytes.max(MANIFEST_BYTES_MAX as u64),
-    };
-    blobs.fetch_from(file, source, &mut BTreeSet::new()).await?;
+    let (bytes_max, silent) = (
+        order.bytes.max(MANIFEST_BYTES_MAX as u64),
+        &mut BTreeSet::new(),
+    );
+    blobs
+        .fetch_from(file, &order.holders, bytes_max, silent)
+        .await?;
     let is_fit = LocalBlob::read(&blobs.store, file)?.is_fit(order.bytes);
     if !is_fit && !is_cached {
         collector::remove(blobs, file)?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use riftmesh_base::limits::{BLOB_BYTES_MAX, MANIFEST_BYTES_MAX};
+use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_transport::link::Target;
 use riftmesh_transport::{BlobFetch, CallError};
@@ -27,7 +27,7 @@ const BORROW_WAIT: Duration = Duration::from_secs(10);
 pub struct BorrowedBlob {
     path: PathBuf,
     _pin: BlobPin,
-    _download: Option<(TempPath, OwnedSemaphorePermit)>,
+    download: Option<(TempPath, OwnedSemaphorePermit)>,
 }
 
 impl BorrowedBlob {
@@ -36,35 +36,12 @@ impl BorrowedBlob {
     }
 }
 
-#[derive(Clone, Copy)]
-pub(super) struct Source<'a> {
-    pub holders: &'a [Holder],
-    /// An untrusted worker may have registered the blob with another size than it has.
-    pub bytes_max: u64,
-}
-
-impl<'a> Source<'a> {
-    pub fn any_size(holders: &'a [Holder]) -> Self {
-        Self {
-            holders,
-            bytes_max: BLOB_BYTES_MAX,
-        }
-    }
-
-    pub fn manifest(holders: &'a [Holder]) -> Self {
-        Self {
-            holders,
-            bytes_max: MANIFEST_BYTES_MAX as u64,
-        }
-    }
-}
-
 impl BlobAccess {
     /// Returns the path of a blob, first downloading it from one of `holders` if necessary. The error is `MissingBlob`
     /// unless the local disk has failed.
     pub async fn fetch(&self, hash: BlobHash, holders: &[Holder]) -> anyhow::Result<PathBuf> {
-        self.fetch_from(hash, Source::any_size(holders), &mut BTreeSet::new())
-            .await
+        let silent = &mut BTreeSet::new();
+        self.fetch_from(hash, holders, BLOB_BYTES_MAX, silent).await
     }
 
     /// Like [`Self::fetch`], but does not store the download, so that readers cannot fill this node's disk. It also
@@ -74,44 +51,41 @@ impl BlobAccess {
         hash: BlobHash,
         holders: &[Holder],
     ) -> anyhow::Result<BorrowedBlob> {
-        let pin = self.pin(hash);
-        if let Some(path) = self.local(&hash) {
-            return Ok(BorrowedBlob {
-                path,
-                _pin: pin,
-                _download: None,
-            });
+        let mut blob = BorrowedBlob {
+            path: self.store.path(&hash),
+            _pin: self.pin(hash),
+            download: None,
+        };
+        if self.store.contains(&hash) {
+            return Ok(blob);
         }
         let permit = timeout(BORROW_WAIT, Arc::clone(&self.borrowed).acquire_owned()).await;
         let permit = permit.context("this node is busy passing on other files; try again")??;
         // The store removes files with such names when it is opened, so a crash leaves nothing behind.
-        let path = self
-            .store
-            .path(&hash)
-            .with_extension(format!("{:x}.borrowed", rand::random::<u64>()));
-        let download = TempPath::try_from_path(&path)?;
-        let _partial = TempPath::try_from_path(BlobFetch::partial_path(&path))?;
-        self.download(hash, Source::any_size(holders), &mut BTreeSet::new(), &path)
-            .await?;
-        Ok(BorrowedBlob {
-            path,
-            _pin: pin,
-            _download: Some((download, permit)),
-        })
+        (blob.path).set_extension(format!("{:x}.borrowed", rand::random::<u64>()));
+        blob.download = Some((TempPath::try_from_path(&blob.path)?, permit));
+        let _partial = TempPath::try_from_path(BlobFetch::partial_path(&blob.path))?;
+        let fetch = BlobFetch::new(hash, &blob.path, SILENCE_MAX);
+        self.download(fetch, holders, &mut BTreeSet::new()).await?;
+        Ok(blob)
     }
 
     /// Like [`Self::fetch`], but skips the nodes in `silent` and adds unresponsive nodes to it. A dead node then costs
-    /// one timeout instead of one per blob.
+    /// one timeout instead of one per blob. `bytes_max` is there because an untrusted worker may have registered the
+    /// blob with another size than it has.
     pub(super) async fn fetch_from(
         &self,
         hash: BlobHash,
-        source: Source<'_>,
+        holders: &[Holder],
+        bytes_max: u64,
         silent: &mut BTreeSet<NodeId>,
     ) -> anyhow::Result<PathBuf> {
         let (path, pin) = (self.store.path(&hash), self.pin(hash));
         let _only_download = pin.0.lock().await;
         if !self.store.contains(&hash) {
-            self.download(hash, source, silent, &path).await?;
+            let mut fetch = BlobFetch::new(hash, &path, SILENCE_MAX);
+            fetch.bytes_max = bytes_max;
+            self.download(fetch, holders, silent).await?;
             self.remembered().settle(hash);
         }
         Ok(path)
@@ -119,32 +93,24 @@ impl BlobAccess {
 
     async fn download(
         &self,
-        hash: BlobHash,
-        source: Source<'_>,
+        fetch: BlobFetch<'_>,
+        holders: &[Holder],
         silent: &mut BTreeSet<NodeId>,
-        path: &Path,
     ) -> anyhow::Result<()> {
+        let hash = fetch.hash;
         let mut missing = MissingBlob {
             hash,
             is_held: false,
             reason: "no node is known to have it".to_owned(),
         };
-        for holder in source
-            .holders
-            .iter()
-            .filter(|holder| holder.node != self.node)
-        {
+        for holder in holders.iter().filter(|holder| holder.node != self.node) {
             missing.is_held = true;
             if silent.contains(&holder.node) {
                 missing.reason = format!("{} does not answer", holder.node);
                 continue;
             }
             let target = Target::from(*holder);
-            let fetch = BlobFetch {
-                bytes_max: source.bytes_max,
-                ..BlobFetch::new(hash, path, SILENCE_MAX)
-            };
-            let is_resumed = BlobFetch::partial_path(path).exists();
+            let is_resumed = BlobFetch::partial_path(fetch.into).exists();
             let mut fetched = self.link.fetch(target, fetch).await;
             // The wrong bytes may have come from another holder.
             if is_resumed && matches!(fetched, Err(CallError::Corrupt { .. })) {

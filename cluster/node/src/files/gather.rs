@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use riftmesh_base::limits::{BLOB_BYTES_MAX, MANIFEST_BYTES_MAX};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use tokio::time::{Instant, sleep};
 
-use super::download::Source;
 use super::{BlobAccess, BlobPin};
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::{LOCATE_BLOBS_MAX, Located};
@@ -85,13 +85,11 @@ impl BlobAccess {
         let mut open: Vec<_> = needed.iter().chain(optional).copied().collect();
         let (mut silent, mut rounds) = (BTreeSet::new(), 0);
         loop {
-            let tried = match locate(client, configuration, &open, &mut places).await {
-                Ok(()) => {
-                    self.try_each(&open, &places, &mut silent, &mut obtained)
-                        .await
-                }
-                Err(error) => Err(error),
+            let tried = async {
+                locate(client, configuration, &open, &mut places).await?;
+                (self.try_each(&open, &places, &mut silent, &mut obtained)).await
             };
+            let tried = tried.await;
             let partial = open.iter().map(|blob| self.partial_bytes(blob));
             let progress = Some((obtained.files.len(), partial.sum::<u64>()));
             if progress > best {
@@ -105,11 +103,9 @@ impl BlobAccess {
                     let lacking = needed.iter().find_map(|hash| refused.remove(hash));
                     let has_most = lacking.is_none() && 2 * open.len() <= optional.len();
                     // A holder that has answered may only have been busy.
-                    let may_come = open
-                        .iter()
-                        .filter_map(|hash| places.get(hash))
-                        .flat_map(|place| &place.holders)
-                        .any(|holder| !silent.contains(&holder.node));
+                    let known = open.iter().filter_map(|hash| places.get(hash));
+                    let mut holders = known.flat_map(|place| &place.holders);
+                    let may_come = holders.any(|holder| !silent.contains(&holder.node));
                     if !has_most {
                         silent.clear();
                     }
@@ -163,11 +159,8 @@ impl BlobAccess {
             {
                 let mut skipped = silent.clone();
                 running.push(async move {
-                    (
-                        hash,
-                        self.get(hash, places.get(&hash), &mut skipped).await,
-                        skipped,
-                    )
+                    let got = self.get(hash, places.get(&hash), &mut skipped).await;
+                    (hash, got, skipped)
                 });
             }
             let Some((hash, got, skipped)) = running.next().await else {
@@ -195,21 +188,15 @@ impl BlobAccess {
         silent: &mut BTreeSet<NodeId>,
     ) -> anyhow::Result<Obtained> {
         let holders = place.map_or(&[][..], |place| place.holders.as_slice());
-        let mut obtained = Obtained {
-            pins: vec![self.pin(hash)],
-            ..Obtained::default()
-        };
-        let file = self
-            .fetch_from(hash, Source::any_size(holders), silent)
-            .await?;
+        let mut obtained = Obtained::default();
+        obtained.pins.push(self.pin(hash));
+        let file = self.fetch_from(hash, holders, BLOB_BYTES_MAX, silent);
+        obtained.files.insert(hash, file.await?);
         if let Some(manifest) = place.and_then(|place| place.manifest) {
             obtained.pins.push(self.pin(manifest));
-            let manifest = self
-                .fetch_from(manifest, Source::manifest(holders), silent)
-                .await?;
-            obtained.manifests.insert(hash, manifest);
+            let file = self.fetch_from(manifest, holders, MANIFEST_BYTES_MAX as u64, silent);
+            obtained.manifests.insert(hash, file.await?);
         }
-        obtained.files.insert(hash, file);
         Ok(obtained)
     }
 }
@@ -223,10 +210,8 @@ async fn locate(
     places: &mut BTreeMap<BlobHash, Located>,
 ) -> anyhow::Result<()> {
     for chunk in wanted.chunks(LOCATE_BLOBS_MAX) {
-        for place in client
-            .locate(configuration, chunk.to_vec(), deadlines::COMMAND)
-            .await?
-        {
+        let located = client.locate(configuration, chunk.to_vec(), deadlines::COMMAND);
+        for place in located.await? {
             let known = places.entry(place.blob).or_insert_with(|| place.clone());
             known.manifest = place.manifest.or(known.manifest);
             if !place.holders.is_empty() {

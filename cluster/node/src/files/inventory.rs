@@ -55,27 +55,16 @@ impl Inventory {
     /// Looks at the disk, and returns the blobs that have appeared or vanished.
     pub fn refresh(&mut self, store: &BlobStore) -> Result<Vec<BlobHash>, StorageError> {
         let listing = store.list()?;
-        let known = self.blobs.keys().copied();
-        let mut changed: Vec<_> = known
-            .filter(|blob| listing.blobs.binary_search(blob).is_err())
-            .collect();
-        for vanished in &changed {
-            self.blobs.remove(vanished);
-        }
-        for blob in listing.blobs {
-            if self.add(store, blob) {
-                changed.push(blob);
-            }
-        }
+        let is_gone = |blob: &BlobHash, _: &mut _| listing.blobs.binary_search(blob).is_err();
+        let mut changed = Vec::from_iter(self.blobs.extract_if(.., is_gone).map(|(blob, _)| blob));
+        changed.extend((listing.blobs.into_iter()).filter(|blob| self.add(store, *blob)));
         let leftovers = listing.leftovers.into_iter().filter_map(|(hash, path)| {
             let bytes = path.metadata().ok()?.len();
             Some(Leftover { hash, path, bytes })
         });
         self.leftovers = leftovers.collect();
         let sizes = self.blobs.values().map(|blob| blob.bytes);
-        self.bytes = sizes
-            .chain(self.leftovers.iter().map(|leftover| leftover.bytes))
-            .sum();
+        self.bytes = sizes.chain(self.leftovers.iter().map(|it| it.bytes)).sum();
         Ok(changed)
     }
 
@@ -99,6 +88,10 @@ impl Inventory {
         self.blobs.insert(blob, local);
         self.bytes += local.bytes;
         true
+    }
+
+    pub fn size(&self, blob: &BlobHash) -> u64 {
+        self.blobs.get(blob).map_or(0, |blob| blob.bytes)
     }
 
     /// Notes that this node has deleted a blob, and returns its size.

@@ -25,7 +25,6 @@ use super::copier::Copier;
 
 use super::inventory::Inventory;
 use super::table_client::TableClient;
-use crate::peers::client::deadlines;
 use crate::runtime::disk::DiskSpace;
 
 use crate::peers::protocol::files::{CopyWorth, FilePlan, FilePolicy, FileStanding};
@@ -105,9 +104,8 @@ impl FileKeeper {
         let mut has_failed = false;
         loop {
             let raft = self.config.raft.clone();
-            let seen = raft
-                .as_ref()
-                .map(|raft| raft.read(|_, state| state.uploads_revision()));
+            let revision = |raft: &RaftNode| raft.read(|_, state| state.uploads_revision());
+            let seen = raft.as_ref().map(revision);
             let outcome = self.round().await;
             if let Err(error) = &outcome
                 && !has_failed
@@ -115,12 +113,12 @@ impl FileKeeper {
                 tracing::info!("cannot keep this node's files just now: {error:#}");
             }
             has_failed = outcome.is_err();
-            let next = Instant::now()
-                + if self.is_store() {
-                    STORE_INTERVAL
-                } else {
-                    IDLE_INTERVAL
-                };
+            let interval = if self.is_store() {
+                STORE_INTERVAL
+            } else {
+                IDLE_INTERVAL
+            };
+            let next = Instant::now() + interval;
             let mut uploaded = std::pin::pin!(async {
                 let is_new = |state: &State| Some(state.uploads_revision()) != seen;
                 Some(raft?.wait_until(IDLE_INTERVAL, is_new).await)
@@ -166,23 +164,18 @@ impl FileKeeper {
             // A worker with slots registers when it opens a session, and a voter when it starts.
             if self.config.store.is_some() && self.config.record.role == Role::Worker {
                 let body = Body::AdmitNode(self.config.record.clone());
-                self.table.client.propose(body, deadlines::COMMAND).await?;
+                self.table.client.commit(body).await?;
             }
             return Ok(());
         }
         self.offer(&plan).await?;
-        self.is_awaited = plan
-            .copies
-            .iter()
-            .any(|order| order.class == FileClass::Task);
+        self.is_awaited = plan.copies.iter().any(|it| it.class == FileClass::Task);
         self.copier.plan(plan.copies);
         if self.is_sweep_due(&policy) {
             self.sweep(policy).await?;
         } else if !self.changed.is_empty() {
-            let standings = self
-                .table
-                .standings(&Vec::from_iter(self.changed.iter().copied()))
-                .await?;
+            let changed = Vec::from_iter(self.changed.iter().copied());
+            let standings = self.table.standings(&changed).await?;
             self.reconcile(&standings).await?;
         }
         Ok(())
@@ -202,38 +195,30 @@ impl FileKeeper {
     }
 
     fn excess(&self) -> u64 {
-        collector::excess(
-            self.for_table(self.inventory.bytes),
-            self.for_table(self.budget),
-        )
+        let [used, budget] = [self.inventory.bytes, self.budget].map(|it| self.for_table(it));
+        collector::excess(used, budget)
     }
 
     /// Lists the disk, and sets the budget to what it has room for.
     async fn look(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
         let begin = Instant::now();
         let dir = self.config.dir.clone();
-        let (changed, space) = self
-            .on_disk(move |blobs, inventory, _| {
-                (inventory.refresh(&blobs.store), DiskSpace::of(&dir))
-            })
-            .await?;
+        let looked = self.on_disk(move |blobs, inventory, _| {
+            (inventory.refresh(&blobs.store), DiskSpace::of(&dir))
+        });
+        let (changed, space) = looked.await?;
         let could_list = !replace(&mut self.blobs.remembered().cannot_list, changed.is_err());
         if let (true, Err(error)) = (could_list, &changed) {
             tracing::error!(%error, "cannot list this node's files");
         }
         self.changed.extend(changed?);
         self.find_archive();
-        let usual = space.map_or(DEFAULT_BUDGET_MAX, |space| {
-            (space.total / 5).min(DEFAULT_BUDGET_MAX)
-        });
-        let chosen = self
-            .config
-            .store
-            .unwrap_or(if self.is_store() { usual } else { u64::MAX });
+        let usual = DEFAULT_BUDGET_MAX.min(space.map_or(u64::MAX, |space| space.total / 5));
+        let chosen = self.config.store.or(self.is_store().then_some(usual));
         let room = space.map(|space| {
             (self.inventory.bytes + space.free).saturating_sub(space.reserve(policy.reserve_mib))
         });
-        self.budget = chosen.min(room.unwrap_or(u64::MAX));
+        self.budget = chosen.into_iter().chain(room).min().unwrap_or(u64::MAX);
         self.next_look = Instant::now() + (begin.elapsed() * REST_FACTOR).max(LOOK_INTERVAL);
         Ok(())
     }
@@ -273,12 +258,10 @@ impl FileKeeper {
 
     fn is_sweep_due(&self, policy: &FilePolicy) -> bool {
         self.swept.is_none_or(|(at, took)| {
-            let rest = match self.excess() {
-                0 if self.bytes_in_use <= self.budget / 10 => collector::sweep_interval(policy),
-                _ => (took * REST_FACTOR)
-                    .max(LOOK_INTERVAL)
-                    .min(collector::sweep_interval(policy)),
-            };
+            let mut rest = collector::sweep_interval(policy);
+            if self.excess() > 0 || self.bytes_in_use > self.budget / 10 {
+                rest = rest.min((took * REST_FACTOR).max(LOOK_INTERVAL));
+            }
             // Uploads can fill a small store between two looks.
             let has_grown = self.blobs.remembered().new_bytes > self.budget / 10;
             (has_grown && at.elapsed() >= took) || at.elapsed() >= rest
@@ -290,22 +273,20 @@ impl FileKeeper {
         &mut self,
         standings: &[(BlobHash, Option<FileStanding>)],
     ) -> anyhow::Result<()> {
-        let (mut found, mut lost, mut postponed, mut verified) =
-            (Vec::new(), Vec::new(), BTreeSet::new(), 0);
+        let (mut found, mut lost, mut verified) = (Vec::new(), Vec::new(), 0);
+        let mut postponed = BTreeSet::new();
         for &(file, standing) in standings {
-            match (
-                standing.map(|standing| standing.worth),
-                self.inventory.blobs.get(&file),
-            ) {
-                (Some(worth), None) if worth.is_listed() && self.blobs.local(&file).is_none() => {
+            let Some(FileStanding { worth, bytes, .. }) = standing else {
+                continue;
+            };
+            match (worth, self.inventory.blobs.get(&file)) {
+                (_, None) if worth.is_listed() && self.blobs.local(&file).is_none() => {
                     lost.push(file)
                 }
-                (Some(CopyWorth::Wanted), Some(_)) if verified >= VERIFIED_BYTES_MAX => {
+                (CopyWorth::Wanted, Some(_)) if verified >= VERIFIED_BYTES_MAX => {
                     postponed.extend([file])
                 }
-                (Some(CopyWorth::Wanted), Some(local))
-                    if standing.is_some_and(|standing| local.is_fit(standing.bytes)) =>
-                {
+                (CopyWorth::Wanted, Some(local)) if local.is_fit(bytes) => {
                     verified += local.bytes;
                     self.blobs.set_damaged_aside(vec![file]).await;
                     found.extend(self.blobs.local(&file).map(|_| file));
@@ -334,19 +315,20 @@ impl FileKeeper {
         // A voter that has just started may have caught up only now.
         self.find_archive();
         self.reconcile(&standings).await?;
-        let (bytes_in_use, standings) = self
-            .on_disk(|blobs, inventory, _| {
-                (
-                    collector::bytes_in_use(blobs, inventory, &standings),
-                    standings,
-                )
-            })
-            .await?;
+        let measured = self.on_disk(|blobs, inventory, _| {
+            let bytes = collector::bytes_in_use(blobs, inventory, &standings);
+            (bytes, standings)
+        });
+        let (bytes_in_use, standings) = measured.await?;
         self.bytes_in_use = bytes_in_use;
-        let sweep = Sweep::new(policy, standings, self.excess(), begin);
-        let listed = self
-            .on_disk(|blobs, inventory, collector| collector.sweep(blobs, inventory, sweep))
-            .await?;
+        let sweep = Sweep {
+            policy,
+            standings,
+            excess: self.excess(),
+            asked: begin,
+        };
+        let listed = self.on_disk(|blobs, inventory, it| it.sweep(blobs, inventory, sweep));
+        let listed = listed.await?;
         self.swept = Some((Instant::now(), begin.elapsed()));
         self.give_up(listed?).await
     }
@@ -354,9 +336,8 @@ impl FileKeeper {
     /// Asks the log to drop these copies, and deletes those for which it has agreed.
     async fn give_up(&mut self, copies: BTreeMap<BlobHash, CopyWorth>) -> anyhow::Result<()> {
         let spare = Vec::from_iter(copies.keys().copied());
-        self.table
-            .change_lists((&spare, &[]), |spare, old| FileVerb::Drop { spare, old })
-            .await?;
+        let verb = |spare, old| FileVerb::Drop { spare, old };
+        self.table.change_lists((&spare, &[]), verb).await?;
         let mut removed = 0;
         for (file, standing) in self.table.standings(&spare).await? {
             match standing.map(|standing| standing.worth) {
@@ -364,14 +345,12 @@ impl FileKeeper {
                 Some(CopyWorth::Wanted) if copies[&file] == CopyWorth::Spare => {
                     self.changed.extend([file])
                 }
-                Some(worth)
-                    if !worth.is_listed()
-                        && self
-                            .on_disk(move |blobs, _, _| collector::remove(blobs, file))
-                            .await?? =>
-                {
-                    self.inventory.forget(file);
-                    removed += 1;
+                Some(worth) if !worth.is_listed() => {
+                    let removal = self.on_disk(move |blobs, _, _| collector::remove(blobs, file));
+                    if removal.await?? {
+                        self.inventory.forget(file);
+                        removed += 1;
+                    }
                 }
                 _ => {}
             }

@@ -23,8 +23,9 @@ mod tests;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use riftmesh_base::{BlobHash, NodeId, Role};
 use riftmesh_storage::{BlobStore, StorageError};
@@ -50,6 +51,11 @@ pub struct BlobPin(Arc<tokio::sync::Mutex<()>>);
 
 type Pins = BTreeMap<BlobHash, Weak<tokio::sync::Mutex<()>>>;
 
+/// Returns the time since a file was written, unless it is missing or its time is in the future. It blocks.
+fn file_age(path: &Path) -> Option<Duration> {
+    path.metadata().ok()?.modified().ok()?.elapsed().ok()
+}
+
 /// The local blob store, plus downloads from other nodes.
 pub struct BlobAccess {
     store: Arc<BlobStore>,
@@ -64,7 +70,6 @@ pub struct BlobAccess {
 
 impl BlobAccess {
     pub fn new(store: Arc<BlobStore>, link: SharedLink, node: NodeId) -> Self {
-        let borrowed = Arc::new(Semaphore::new(BORROWED_MAX));
         Self {
             store,
             link,
@@ -72,17 +77,15 @@ impl BlobAccess {
             mesh: None,
             pins: Mutex::default(),
             remembered: Mutex::default(),
-            borrowed,
+            borrowed: Arc::new(Semaphore::new(BORROWED_MAX)),
         }
     }
 
     /// Lets it tell which nodes run.
     #[must_use]
     pub fn with_mesh(self, mesh: SharedMesh) -> Self {
-        Self {
-            mesh: Some(mesh),
-            ..self
-        }
+        let mesh = Some(mesh);
+        Self { mesh, ..self }
     }
 
     pub(crate) fn pin(&self, hash: BlobHash) -> BlobPin {
@@ -105,9 +108,8 @@ impl BlobAccess {
     /// Runs `work` if the blob is not pinned, and lets nobody pin it meanwhile.
     fn unless_pinned<T>(&self, hash: BlobHash, work: impl FnOnce() -> T) -> Option<T> {
         let pins = self.pins.lock();
-        pins.get(&hash)
-            .is_none_or(|pin| pin.strong_count() == 0)
-            .then(work)
+        let is_free = pins.get(&hash).is_none_or(|pin| pin.strong_count() == 0);
+        is_free.then(work)
     }
 
     /// True if a directory could not be synced. The store then rejects writes until the process restarts.
@@ -117,9 +119,7 @@ impl BlobAccess {
 
     /// True if this node has no blob at all. It lists the store.
     pub fn is_empty(&self) -> bool {
-        self.store
-            .list()
-            .is_ok_and(|listing| listing.blobs.is_empty())
+        self.store.list().is_ok_and(|it| it.blobs.is_empty())
     }
 
     pub fn local(&self, hash: &BlobHash) -> Option<PathBuf> {
@@ -132,10 +132,8 @@ impl BlobAccess {
         if file.len() > bytes_max {
             return None;
         }
-        self.store
-            .read(hash)
-            .map_err(|error| tracing::warn!(%error, "a blob cannot be read"))
-            .ok()
+        let warn = |error| tracing::warn!(%error, "a blob cannot be read");
+        self.store.read(hash).map_err(warn).ok()
     }
 
     pub async fn keep(&self, file: PathBuf) -> anyhow::Result<(BlobHash, u64)> {
@@ -163,8 +161,7 @@ impl BlobAccess {
 
     /// Returns the nodes that gossip has not lost, and this one.
     pub fn running_nodes(&self) -> BTreeSet<NodeId> {
-        let members = self.mesh.iter().flat_map(|mesh| mesh.members());
-        let running = members.filter(|it| !it.state.is_gone());
+        let running = self.mesh.iter().flat_map(|mesh| mesh.running());
         running.map(|it| it.node).chain([self.node]).collect()
     }
 
@@ -177,13 +174,9 @@ impl BlobAccess {
     }
 
     pub fn running_voters(&self) -> Vec<Holder> {
-        let members = self.mesh.iter().flat_map(|mesh| mesh.members());
-        let voters = members.filter(|it| it.role == Some(Role::Voter) && !it.state.is_gone());
-        let holders = voters.map(|it| Holder {
-            node: it.node,
-            address: it.address,
-        });
-        holders.collect()
+        let running = self.mesh.iter().flat_map(|mesh| mesh.running());
+        let voters = running.filter(|it| it.role == Some(Role::Voter));
+        voters.map(|it| it.holder()).collect()
     }
 
     /// Returns the bytes of a blob that broken downloads have left.
@@ -197,17 +190,17 @@ impl BlobAccess {
     pub async fn set_damaged_aside(&self, blobs: Vec<BlobHash>) -> usize {
         let store = Arc::clone(&self.store);
         let looked = tokio::task::spawn_blocking(move || {
-            let damaged = blobs.iter().filter(|blob| match store.verify(blob) {
-                Ok(()) => false,
-                Err(error) => {
-                    let is_bad = matches!(error, StorageError::Damaged { .. })
-                        || (store.contains(blob) && store.verify(blob).is_err());
-                    let is_moved = is_bad && store.set_aside(blob).is_ok();
-                    if is_moved {
-                        tracing::error!(%error, "a file on this disk is damaged and was set aside");
-                    }
-                    is_moved
+            let damaged = blobs.iter().filter(|blob| {
+                let Err(error) = store.verify(blob) else {
+                    return false;
+                };
+                let is_bad = matches!(error, StorageError::Damaged { .. })
+                    || (store.contains(blob) && store.verify(blob).is_err());
+                let is_moved = is_bad && store.set_aside(blob).is_ok();
+                if is_moved {
+                    tracing::error!(%error, "a file on this disk is damaged and was set aside");
                 }
+                is_moved
             });
             damaged.count()
         });

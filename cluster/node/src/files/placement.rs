@@ -8,6 +8,7 @@ use riftmesh_statemachine::bounds::{COPIES, HOLDERS_MAX};
 use riftmesh_statemachine::files::{FileClass, FileOwner, FileRecord};
 
 use crate::peers::protocol::Holder;
+use crate::peers::protocol::files::CopyOrder;
 use crate::peers::protocol::files::CopyWorth;
 
 /// The holders that one order names.
@@ -97,10 +98,7 @@ impl StoreFleet {
     }
 
     pub fn wanted(&self, record: &FileRecord) -> usize {
-        let stores = self
-            .stores
-            .iter()
-            .filter(|store| self.may_hold(store, record));
+        let stores = self.stores.iter().filter(|it| self.may_hold(it, record));
         stores.take(COPIES).count()
     }
 
@@ -132,10 +130,7 @@ impl StoreFleet {
 
     /// Counts the stores that hold a file, and are neither given up nor draining.
     pub fn copies(&self, record: &FileRecord) -> usize {
-        let stores = record
-            .holders
-            .iter()
-            .filter_map(|holder| self.store(*holder));
+        let stores = record.holders.iter().filter_map(|it| self.store(*it));
         let lasting = stores.filter(|store| !store.is_given_up && !store.is_draining);
         lasting.count()
     }
@@ -190,18 +185,25 @@ impl StoreFleet {
 
     /// Returns the running holders, stores first. Their order differs from file to file, which spreads the load.
     pub fn sources(&self, file: BlobHash, holders: &[NodeId]) -> Vec<Holder> {
-        let running = holders.iter().filter_map(|&node| {
-            Some(Holder {
-                node,
-                address: *self.running.get(&node)?,
-            })
-        });
-        let mut running: Vec<_> = running.collect();
+        let mut running = Vec::from_iter(holders.iter().filter_map(|&node| {
+            let address = *self.running.get(&node)?;
+            Some(Holder { node, address })
+        }));
         let turn = usize::from(file.0[31]) % running.len().max(1);
         running.rotate_left(turn);
         running.sort_by_key(|holder| self.store(holder.node).is_none());
         running.truncate(SOURCES_MAX);
         running
+    }
+
+    /// Returns the order to copy a file from its running holders.
+    pub fn order(&self, file: BlobHash, record: &FileRecord) -> CopyOrder {
+        CopyOrder {
+            file,
+            bytes: record.bytes,
+            class: record.class(),
+            holders: self.sources(file, &record.holders),
+        }
     }
 
     pub fn worth(
@@ -213,10 +215,7 @@ impl StoreFleet {
     ) -> CopyWorth {
         let holds = |holder: NodeId| record.holders.contains(&holder);
         if !holds(node) {
-            let running = record
-                .holders
-                .iter()
-                .filter(|holder| self.is_running(**holder));
+            let running = record.holders.iter().filter(|it| self.is_running(**it));
             let is_safe = self.copies(record) >= self.lasting(record).max(1);
             return match running.count() {
                 COPIES.. => CopyWorth::Cache,

@@ -13,6 +13,7 @@ use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::files::{RiskAnswer, ScrubAnswer};
 use riftmesh_base::BlobHash;
 use riftmesh_base::Scope::{Admin, Read};
+use riftmesh_httpd::answer::Answer;
 use riftmesh_httpd::answer::{AnswerError, FILE, Responder};
 use riftmesh_httpd::route::{Route, RouteMaker};
 use schemars::JsonSchema;
@@ -67,18 +68,10 @@ pub(crate) fn routes(handler: &Arc<FileHandler>) -> Vec<Route> {
     ]
 }
 
-async fn risk(
-    State(node): Handler,
-    UrlQuery(query): UrlQuery<Without>,
-) -> Result<Json<Envelope<RiskAnswer>>, AnswerError> {
-    let ids = query
-        .without
-        .iter()
-        .flat_map(|list| list.split(','))
-        .filter(|id| !id.is_empty());
-    let without = ids
-        .map(|id| id.parse().map_err(invalid))
-        .collect::<Result<_, _>>()?;
+async fn risk(State(node): Handler, UrlQuery(query): UrlQuery<Without>) -> Answer<RiskAnswer> {
+    let ids = query.without.iter().flat_map(|list| list.split(','));
+    let ids = ids.filter(|id| !id.is_empty()).map(str::parse);
+    let without = ids.collect::<Result<_, _>>().map_err(invalid)?;
     let answer = node.table.losses(without).await.map_err(unavailable)?;
     Ok(node.responder.linearizable(answer))
 }

@@ -73,17 +73,11 @@ impl Scrubber {
 
     async fn wait_until_due(&self, policy: &mut watch::Receiver<Option<FilePolicy>>) {
         loop {
-            let every = policy
-                .borrow_and_update()
-                .map(|policy| policy.scrub_every.duration());
-            let last = tokio::fs::metadata(&self.mark)
-                .await
-                .and_then(|mark| mark.modified());
+            let every = (policy.borrow_and_update()).map(|it| it.scrub_every.duration());
+            let mark = self.mark.clone();
+            let age = spawn_blocking(move || super::file_age(&mark)).await;
             // A mark that is missing or in the future makes the scrub due.
-            let age = last
-                .ok()
-                .and_then(|at| at.elapsed().ok())
-                .unwrap_or(Duration::MAX);
+            let age = age.ok().flatten().unwrap_or(Duration::MAX);
             let left = every.map_or(CHECK_INTERVAL, |every| every.saturating_sub(age));
             if left.is_zero() {
                 return;

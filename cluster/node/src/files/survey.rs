@@ -10,6 +10,7 @@ use riftmesh_statemachine::bounds::COPIES;
 use riftmesh_statemachine::files::{FileClass, FileLoss, FileOwner, FileRecord, FileTable};
 
 use super::collector::FILL_HIGH;
+use super::placement::Store;
 use super::placement::{StoreFleet, StoreUse};
 use crate::peers::protocol::files::CopyOrder;
 
@@ -56,30 +57,16 @@ impl FileSurvey {
         for (file, record) in table.iter() {
             survey.count(&fleet, file, record);
         }
-        survey.used = survey
-            .held
-            .iter()
-            .map(|(store, (_, bytes))| (*store, *bytes))
-            .collect();
-        let mut open = Vec::new();
-        for (file, record) in table
-            .iter()
-            .filter(|(_, record)| fleet.has_running_holder(record))
-        {
-            let targets = fleet.targets(file, record, &survey.used);
-            let is_done = targets
-                .iter()
-                .all(|store| record.holders.contains(&store.node));
-            if !is_done || fleet.is_at_risk(record) {
-                open.push((file, record));
-            }
-        }
-        open.sort_by_cached_key(|(_, record)| {
-            (
-                Reverse(record.class()),
-                fleet.copies(record),
-                Reverse(record.made),
-            )
+        let used = survey.held.iter().map(|(store, held)| (*store, held.1));
+        survey.used = used.collect();
+        let mut open = Vec::from_iter(table.iter().filter(|(file, record)| {
+            let lacks = |store: &&Store| !record.holders.contains(&store.node);
+            fleet.has_running_holder(record)
+                && (fleet.targets(*file, record, &survey.used).iter().any(lacks)
+                    || fleet.is_at_risk(record))
+        }));
+        open.sort_by_cached_key(|(_, it)| {
+            (Reverse(it.class()), fleet.copies(it), Reverse(it.made))
         });
         for (file, record) in open {
             survey.order(&fleet, file, record);
@@ -92,12 +79,8 @@ impl FileSurvey {
     }
 
     fn count(&mut self, fleet: &StoreFleet, file: BlobHash, record: &FileRecord) {
-        for store in record
-            .holders
-            .iter()
-            .filter(|holder| fleet.store(**holder).is_some())
-        {
-            let (files, bytes) = self.held.entry(*store).or_default();
+        for store in record.holders.iter().filter_map(|it| fleet.store(*it)) {
+            let (files, bytes) = self.held.entry(store.node).or_default();
             (*files, *bytes) = (*files + 1, bytes.saturating_add(record.bytes));
         }
         let totals = self.classes.entry(record.class()).or_default();
@@ -113,28 +96,19 @@ impl FileSurvey {
 
     /// Gives a file to the stores that lack it, and counts it against their budgets.
     fn order(&mut self, fleet: &StoreFleet, file: BlobHash, record: &FileRecord) {
-        let targets = fleet.targets(file, record, &self.used);
+        let mut targets = fleet.targets(file, record, &self.used);
         let lasting = targets.iter().filter(|store| !store.is_draining);
         self.lacks_room |= lasting.count() < fleet.needed(record);
-        for store in targets
-            .into_iter()
-            .filter(|store| !record.holders.contains(&store.node))
-        {
+        targets.retain(|store| !record.holders.contains(&store.node));
+        for store in targets {
             let used = self.used.entry(store.node).or_default();
             *used = used.saturating_add(record.bytes);
             let orders = self.orders.entry(store.node).or_default();
             if orders.len() < ORDERS_MAX {
-                let holders = fleet.sources(file, &record.holders);
-                let alike = orders
-                    .iter()
-                    .filter(|order| order.holders.first() == holders.first());
-                if alike.count() < HOLDER_ORDERS_MAX {
-                    orders.push(CopyOrder {
-                        file,
-                        bytes: record.bytes,
-                        class: record.class(),
-                        holders,
-                    });
+                let order = fleet.order(file, record);
+                let is_alike = |other: &&CopyOrder| other.holders.first() == order.holders.first();
+                if orders.iter().filter(is_alike).count() < HOLDER_ORDERS_MAX {
+                    orders.push(order);
                 }
             }
         }

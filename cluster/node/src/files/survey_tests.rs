@@ -514,7 +514,12 @@ fn room_is_made_from_the_least_valuable_files() {
             .sweep(
                 &blobs,
                 &mut inventory,
-                Sweep::new(policy, standings, excess, Instant::now()),
+                Sweep {
+                    policy,
+                    standings,
+                    excess,
+                    asked: Instant::now(),
+                },
             )
             .unwrap();
         let deleted: BTreeSet<_> = before

@@ -44,8 +44,8 @@ const PENDING_MAX: usize = 256;
 
 /// A voter's view of all copies. Its methods block.
 pub struct Surveyor {
-    pub(crate) raft: RaftNode,
-    pub(crate) mesh: SharedMesh,
+    raft: RaftNode,
+    mesh: SharedMesh,
     started: Instant,
     /// The latest survey and the end of its life.
     latest: Mutex<(Arc<FileSurvey>, Instant)>,
@@ -81,30 +81,27 @@ impl Surveyor {
 
     fn fleet(&self, state: &State, table: &FileTable) -> StoreFleet {
         let (members, repair_after) = (self.mesh.members(), REPAIR_AFTER.read_or_default(state));
-        let absence = |node| match members.iter().find(|member| member.node == node) {
-            Some(member) => member.state.is_gone().then_some(member.since),
-            None => Some(self.started.elapsed().into()),
-        };
         let stores = table.stores().filter_map(|(node, offer)| {
             let entry = state.node(node)?;
+            let member = members.iter().find(|member| member.node == node);
+            let absence = match member {
+                Some(member) => member.state.is_gone().then_some(member.since),
+                None => Some(self.started.elapsed().into()),
+            };
             Some(Store {
                 node,
                 zone: offer.zone.clone(),
                 budget: offer.budget,
                 is_voter: entry.record.role == Role::Voter,
                 is_draining: entry.draining,
-                is_suspect: members
-                    .iter()
-                    .any(|member| member.node == node && member.state == MeshState::Suspect),
-                is_given_up: absence(node).is_some_and(|absence| absence >= repair_after),
+                is_suspect: member.is_some_and(|it| it.state == MeshState::Suspect),
+                is_given_up: absence.is_some_and(|absence| absence >= repair_after),
             })
         });
         let running = members.iter().filter(|member| !member.state.is_gone());
         StoreFleet {
             stores: stores.collect(),
-            running: running
-                .map(|member| (member.node, member.address))
-                .collect(),
+            running: running.map(|it| (it.node, it.address)).collect(),
             distrusted: (table.stores().map(|(node, _)| node))
                 .filter(|node| !state.may_store_for_tenants(*node))
                 .collect(),
@@ -132,9 +129,7 @@ impl Surveyor {
             }
             FileRequest::Holdings { after } => {
                 let table = state.file_table();
-                let held = table
-                    .after(after)
-                    .filter(|(_, record)| record.holders.contains(&node));
+                let held = (table.after(after)).filter(|(_, it)| it.holders.contains(&node));
                 FileResponse::Holdings(held.map(|(file, _)| file).take(HOLDINGS_MAX).collect())
             }
             FileRequest::EarlierCheckpoint { job } => {
@@ -175,32 +170,19 @@ fn orders(state: &State, survey: &FileSurvey, node: NodeId) -> Vec<CopyOrder> {
         .pending_uploads()
         .take(PENDING_MAX)
         .filter_map(|file| {
-            let record = table
-                .get(file)
-                .filter(|record| !record.holders.contains(&node))?;
+            let record = table.get(file).filter(|it| !it.holders.contains(&node))?;
             let targets = fleet.targets(file, record, &survey.used);
-            targets
-                .iter()
-                .any(|store| store.node == node)
-                .then(|| CopyOrder {
-                    file,
-                    bytes: record.bytes,
-                    class: record.class(),
-                    holders: fleet.sources(file, &record.holders),
-                })
+            let is_target = targets.iter().any(|store| store.node == node);
+            is_target.then(|| fleet.order(file, record))
         });
-    fresh
-        .filter(|order| !order.holders.is_empty())
-        .chain(surveyed)
-        .collect()
+    let fresh = fresh.filter(|order| !order.holders.is_empty());
+    fresh.chain(surveyed).collect()
 }
 
 /// Returns the files of `writer` that have no second copy yet.
 pub fn uncopied(state: &State, writer: NodeId, blobs: &[BlobHash]) -> Vec<BlobHash> {
-    let blobs = blobs.iter().copied();
-    blobs
-        .filter(|blob| !state.has_second_copy(*blob, writer))
-        .collect()
+    let is_single = |blob: &BlobHash| !state.has_second_copy(*blob, writer);
+    blobs.iter().copied().filter(is_single).collect()
 }
 
 /// Reads the state and not the survey's older table, because the node deletes what this calls unnamed.
@@ -226,10 +208,7 @@ fn with_stores(mut answer: RiskAnswer, state: &State, survey: &FileSurvey) -> Ri
     for store in &survey.fleet.stores {
         let mut row = StoreAnswer::default();
         row.node = store.node;
-        row.name = state
-            .node(store.node)
-            .map(|entry| entry.record.name.clone())
-            .unwrap_or_default();
+        row.name = (state.node(store.node)).map_or_default(|it| it.record.name.clone());
         row.zone.clone_from(&store.zone);
         row.is_up = survey.fleet.is_running(store.node);
         (row.files, row.bytes) = survey.held.get(&store.node).copied().unwrap_or_default();

@@ -28,13 +28,9 @@ impl TableClient {
     async fn ask(
         &self,
         request: FileRequest,
-        deadline: Duration,
+        within: Duration,
     ) -> Result<FileResponse, CallFailure> {
-        match self
-            .client
-            .ask_any(Request::Files(request), deadline)
-            .await?
-        {
+        match self.client.ask_any(Request::Files(request), within).await? {
             Response::Files(response) => Ok(response),
             other => Err(misread(&other)),
         }
@@ -53,13 +49,10 @@ impl TableClient {
     ) -> anyhow::Result<Vec<(BlobHash, Option<FileStanding>)>> {
         let mut all = Vec::with_capacity(blobs.len());
         for chunk in blobs.chunks(LOCATE_BLOBS_MAX) {
-            let request = FileRequest::Standings {
-                blobs: chunk.to_vec(),
-            };
+            let blobs = chunk.to_vec();
+            let request = FileRequest::Standings { blobs };
             match self.ask(request, deadlines::COMMAND).await? {
-                FileResponse::Standings(standings) => {
-                    all.extend(chunk.iter().copied().zip(standings))
-                }
+                FileResponse::Standings(found) => all.extend(chunk.iter().copied().zip(found)),
                 other => bail!("unexpected answer {other:?}"),
             }
         }
@@ -70,10 +63,8 @@ impl TableClient {
         let mut all = Vec::new();
         loop {
             let after = all.last().copied();
-            match self
-                .ask(FileRequest::Holdings { after }, deadlines::COMMAND)
-                .await?
-            {
+            let request = FileRequest::Holdings { after };
+            match self.ask(request, deadlines::COMMAND).await? {
                 FileResponse::Holdings(page) if page.is_empty() => return Ok(all),
                 FileResponse::Holdings(page) => all.extend(page),
                 other => bail!("unexpected answer {other:?}"),
@@ -95,9 +86,9 @@ impl TableClient {
     async fn risk(
         &self,
         request: FileRequest,
-        deadline: Duration,
+        within: Duration,
     ) -> Result<RiskAnswer, CallFailure> {
-        match self.ask(request, deadline).await? {
+        match self.ask(request, within).await? {
             FileResponse::Risk(answer) => Ok(answer),
             other => Err(misread(&other)),
         }
@@ -105,9 +96,7 @@ impl TableClient {
 
     pub(super) async fn change(&self, verb: FileVerb) -> anyhow::Result<()> {
         let node = self.node;
-        let body = Body::Files { node, verb };
-        self.client.propose(body, deadlines::COMMAND).await?;
-        Ok(())
+        Ok(self.client.commit(Body::Files { node, verb }).await?)
     }
 
     /// Proposes `verb` for two lists of any length.
@@ -116,26 +105,19 @@ impl TableClient {
         (first, second): (&[BlobHash], &[BlobHash]),
         verb: impl Fn(Vec<BlobHash>, Vec<BlobHash>) -> FileVerb,
     ) -> anyhow::Result<()> {
-        for start in (0..first.len().max(second.len())).step_by(FILES_NAMED_MAX) {
-            let part = |list: &[BlobHash]| {
-                list.iter()
-                    .skip(start)
-                    .take(FILES_NAMED_MAX)
-                    .copied()
-                    .collect()
-            };
-            self.change(verb(part(first), part(second))).await?;
+        let [mut first, mut second] = [first, second].map(|list| list.chunks(FILES_NAMED_MAX));
+        while first.len() + second.len() > 0 {
+            let parts = [first.next(), second.next()];
+            let [first, second] = parts.map(|part| part.unwrap_or_default().to_vec());
+            self.change(verb(first, second)).await?;
         }
         Ok(())
     }
 
     /// Reports files that this node has, and listed ones that it lacks.
     pub(super) async fn report(&self, found: &[BlobHash], lost: &[BlobHash]) -> anyhow::Result<()> {
-        self.change_lists((found, lost), |found, lost| FileVerb::Report {
-            found,
-            lost,
-        })
-        .await
+        let verb = |found, lost| FileVerb::Report { found, lost };
+        self.change_lists((found, lost), verb).await
     }
 
     /// Waits until stores have fetched the files that only this node has, but not beyond `end`. A question that gets no
@@ -149,10 +131,8 @@ impl TableClient {
                 Ok(risk) if risk.copying > 0 && may_wait() => was_copying = true,
                 Ok(risk) if risk.sole_copies == 0 => return,
                 Ok(risk) => {
-                    return tracing::warn!(
-                        files = risk.sole_copies,
-                        "no other running node has some files"
-                    );
+                    let files = risk.sole_copies;
+                    return tracing::warn!(files, "no other running node has some files");
                 }
                 Err(_) if (was_copying || may_answer()) && may_wait() => was_copying = false,
                 Err(error) => {

@@ -116,11 +116,8 @@ async fn downloads_are_bounded_shared_and_not_kept_for_readers() {
     let ours = Arc::clone(&blobs.store);
     let large = theirs.put(&[7; 1_000]).unwrap();
     let fetch = async |bytes_max| {
-        let source = download::Source {
-            holders: &holders,
-            bytes_max,
-        };
-        blobs.fetch_from(large, source, &mut BTreeSet::new()).await
+        let silent = &mut BTreeSet::new();
+        blobs.fetch_from(large, &holders, bytes_max, silent).await
     };
     let refused = fetch(999).await.unwrap_err();
     assert!(

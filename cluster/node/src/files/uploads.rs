@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::BlobHash;
-use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::task::{NewUpload, TaskVerb, Uploader};
 use riftmesh_tasks::folder::FolderManifest;
@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::{BlobAccess, BlobPin};
-use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::client::NodeClient;
 use crate::peers::protocol::files::{FileRequest, FileResponse};
 use crate::peers::protocol::{Request, Response};
 
@@ -71,20 +71,20 @@ impl NewFiles {
     ) -> Result<(), CallFailure> {
         let sizes = BTreeMap::from_iter(self.files.iter().map(|file| (file.hash, file.bytes)));
         let bytes = sizes.values().sum();
+        let quota = if is_exempt_from_quota {
+            u64::MAX
+        } else {
+            bytes
+        };
         for files in self.files.chunks(FILES_AT_ONCE) {
             let upload = TaskVerb::Upload {
                 by: by.clone(),
                 files: files.to_vec(),
                 holder: self.blobs.node,
-                quota: if is_exempt_from_quota {
-                    u64::MAX
-                } else {
-                    bytes
-                },
+                quota,
             };
             // A repetition does no harm, so the command needs no origin.
-            let (origin, body) = (None, Body::Task(upload));
-            let request = Request::Propose(Command { origin, body });
+            let request = Request::repeatable(Body::Task(upload));
             let refusal = match client.ask_leader(request, patience).await {
                 Ok(Response::Applied {
                     reply: Reply::Refused(refusal),
@@ -114,11 +114,11 @@ async fn wait_for_copies(
 ) -> Result<(), CallFailure> {
     let mut end = Instant::now() + patience;
     while !blobs.is_empty() {
-        let request = Request::Files(FileRequest::Uncopied {
+        let request = FileRequest::Uncopied {
             blobs: blobs.clone(),
-        });
-        if let Ok(Response::Files(FileResponse::Uncopied(left))) =
-            client.ask_any(request, deadlines::COMMAND).await
+        };
+        let answer = client.ask_patiently(Request::Files(request)).await;
+        if let Ok(Response::Files(FileResponse::Uncopied(left))) = answer
             && left.len() < blobs.len()
         {
             (blobs, end) = (left, Instant::now() + patience);

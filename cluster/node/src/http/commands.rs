@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use riftmesh_base::LogIndex;
 use riftmesh_base::Millis;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 
+use crate::peers::answer::{invalid, refused};
 use crate::peers::client::NodeClient;
 use crate::peers::protocol::{Request, Response};
 use crate::runtime::settings::SettingRegistry;
@@ -41,25 +43,19 @@ impl CommandHandler {
             Levels::default()
         };
         let command = Request::Propose(request.command(mark, &levels));
-        match self.client.ask_leader(command, DEADLINE).await? {
+        match applied(self.client.ask_leader(command, DEADLINE).await?)?.1 {
             // The outcome is unknown, because the caller may have sent this order before, through any node.
-            Response::Applied {
-                reply: Reply::Refused(refusal @ Refusal::Forgotten { .. }),
-                ..
-            } => Err(AnswerError::Forgotten(refusal.to_string())),
-            Response::Applied {
-                reply: Reply::Refused(refusal),
-                ..
-            } => Err(AnswerError::Refused(refusal.to_string())),
-            Response::Forbidden { reason } => Err(AnswerError::Forbidden(reason)),
-            Response::Applied { reply, .. } => {
+            Reply::Refused(refusal @ Refusal::Forgotten { .. }) => {
+                Err(AnswerError::Forgotten(refusal.to_string()))
+            }
+            Reply::Refused(refusal) => Err(refused(refusal)),
+            reply => {
                 let mut said = reply.to_string();
                 if is_upgrade && levels.at + 1 < LEVEL {
                     said += &format!("; repeat the upgrade to reach level {LEVEL}");
                 }
                 Ok(self.responder.linearizable(OrderAnswer { said, reply }).0)
             }
-            other => Err(unexpected(&other)),
         }
     }
 
@@ -76,15 +72,23 @@ impl CommandHandler {
     }
 
     pub(super) fn own_raft(&self) -> Result<&RaftNode, AnswerError> {
-        self.raft.as_ref().ok_or_else(|| {
-            AnswerError::Invalid(
-                "this node keeps no copy of the state; ask a voter with --addr".to_owned(),
-            )
-        })
+        let why = "this node keeps no copy of the state; ask a voter with --addr";
+        self.raft.as_ref().ok_or_else(|| invalid(why))
     }
 }
 
-/// Returns the error for a response of the wrong type. The request may have taken effect.
-pub(super) fn unexpected(answer: &dyn std::fmt::Debug) -> AnswerError {
-    AnswerError::Unknown(format!("unexpected answer {answer:?}"))
+/// Reads the leader's response to a command.
+pub(super) fn applied(response: Response) -> Result<(LogIndex, Reply), AnswerError> {
+    match response {
+        Response::Applied { index, reply } => Ok((index, reply)),
+        other => Err(failure(other)),
+    }
+}
+
+/// Returns the error for a denial, or for a response of the wrong type, after which the request may have taken effect.
+pub(super) fn failure(response: Response) -> AnswerError {
+    match response {
+        Response::Forbidden { reason } => AnswerError::Forbidden(reason),
+        other => AnswerError::Unknown(format!("unexpected answer {other:?}")),
+    }
 }

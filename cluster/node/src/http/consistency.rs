@@ -5,6 +5,8 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, Query as UrlQuery};
 use axum::http::Uri;
 use axum::http::request::Parts;
+use axum::response::Response;
+use riftmesh_httpd::answer::json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -25,9 +27,12 @@ pub struct Reader {
 
 impl Reader {
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
-        self.queries
-            .answer_to(self.viewer.clone(), query, self.consistency)
-            .await
+        let (viewer, consistency) = (self.viewer.clone(), self.consistency);
+        self.queries.answer_to(viewer, query, consistency).await
+    }
+
+    pub async fn respond(&self, query: Query) -> Result<Response, AnswerError> {
+        self.answer(query).await.map(json)
     }
 }
 
@@ -38,16 +43,10 @@ impl FromRequestParts<HttpHandlers> for Reader {
         parts: &mut Parts,
         node: &HttpHandlers,
     ) -> Result<Self, AnswerError> {
-        let prefers_tasks = parts
-            .headers
-            .get_all("prefer")
-            .iter()
-            .any(|it| it == "tasks");
-        let viewer = if prefers_tasks {
-            Viewer::from_request_parts(parts, node).await.ok()
-        } else {
-            None
-        };
+        let mut viewer = None;
+        if (parts.headers.get_all("prefer").iter()).any(|it| it == "tasks") {
+            viewer = Viewer::from_request_parts(parts, node).await.ok();
+        }
         Ok(Self {
             viewer,
             queries: Arc::clone(&node.queries),

@@ -10,7 +10,7 @@ use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use futures::stream::{self, StreamExt};
-use riftmesh_api::answers::{Envelope, EventLine, Query, ReadConsistency};
+use riftmesh_api::answers::{EventLine, Query, ReadConsistency};
 use riftmesh_api::events::{EventId, EventPage, EventPageQuery, JobStatus, StreamEvent};
 use riftmesh_api::filter::ListFilter;
 use riftmesh_base::{ConfigurationName, JobId, Millis, Scope};
@@ -103,9 +103,8 @@ async fn cluster_events(
         return Ok(live_stream(LINES, Body::from_stream(lines)));
     }
     if let Some(state @ (JobPhase::Waiting | JobPhase::Delayed)) = state {
-        let reason =
-            format!("no event announces that a job is {state}; ask /v1/jobs?state={state}");
-        return Err(AnswerError::Invalid(reason));
+        let why = format!("no event announces that a job is {state}; ask /v1/jobs?state={state}");
+        return Err(invalid(why));
     }
     let oldest = since.map(|_| riftmesh_base::LogIndex(0).into());
     let after = last_event_id(&headers)?.or(after).or(oldest);
@@ -134,12 +133,9 @@ async fn job_events(
 }
 
 fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, AnswerError> {
-    let value = headers
-        .get("last-event-id")
-        .filter(|value| !value.is_empty());
+    let value = headers.get("last-event-id").filter(|it| !it.is_empty());
     let id = value.map(|value| String::from_utf8_lossy(value.as_bytes()).parse());
-    id.transpose()
-        .map_err(|error| AnswerError::Invalid(format!("Last-Event-ID: {error}")))
+    (id.transpose()).map_err(|error| invalid(format!("Last-Event-ID: {error}")))
 }
 
 /// Starts a stream. A missing quorum is an event and not an error, because browsers give up after an error status.
@@ -188,10 +184,8 @@ impl Poller {
             }
             if began.elapsed() >= KEEP_ALIVE_EVERY {
                 // The id lets a filtered stream resume from here instead of from its last match.
-                return Some(format!(
-                    ": keep-alive\n{}\n",
-                    id_line(self.position.query.after)
-                ));
+                let id = id_line(self.position.query.after);
+                return Some(format!(": keep-alive\n{id}\n"));
             }
         }
         None
@@ -205,20 +199,16 @@ impl Poller {
         };
         let query = Query::Events(self.position.query.clone());
         let events = match self.queries.answer(query, consistency).await {
-            Ok(json) => {
-                let page: Envelope<EventPage> = from_json(&json)?;
-                self.position.advance(page.answer)?
+            Ok(json) => self.position.advance(from_json(&json)?.answer)?,
+            Err(error) if error == unconfirmed() => {
+                let reason = "no quorum of voters answers";
+                self.position.interrupt(reason.to_owned())
             }
-            Err(error) if error == unconfirmed() => self
-                .position
-                .interrupt("no quorum of voters answers".to_owned()),
             Err(AnswerError::Unavailable(reason)) => self.position.interrupt(reason),
             Err(error) => return Err(error),
         };
-        events
-            .iter()
-            .map(|(id, event)| encode(*id, event).map_err(unavailable))
-            .collect()
+        let texts = events.iter().map(|(id, event)| encode(*id, event));
+        texts.collect::<Result<_, _>>().map_err(unavailable)
     }
 }
 
@@ -230,11 +220,8 @@ fn id_line(id: Option<EventId>) -> String {
 fn encode(id: Option<EventId>, event: &StreamEvent) -> serde_json::Result<String> {
     let fields = serde_json::to_value(event)?;
     let name = fields["event"].as_str().unwrap_or_default();
-    Ok(format!(
-        "{}event: {name}\ndata: {}\n\n",
-        id_line(id),
-        fields["data"]
-    ))
+    let (id, data) = (id_line(id), &fields["data"]);
+    Ok(format!("{id}event: {name}\ndata: {data}\n\n"))
 }
 
 /// Events, each with the position from which a client resumes after it.
@@ -274,9 +261,9 @@ impl Position {
             events.push((self.query.after.or(next), StreamEvent::Live {}));
         }
         events.extend(page.gap.then_some((next, StreamEvent::Gap {})));
-        let changes = page.changes.into_iter();
-        events
-            .extend(changes.map(|change| (Some(change.id), StreamEvent::Change(Box::new(change)))));
+        for change in page.changes {
+            events.push((Some(change.id), StreamEvent::Change(Box::new(change))));
+        }
         (self.query.after, self.has_more) = (Some(page.next), page.more);
         let Some(jobs) = page.jobs else {
             return Ok(events);

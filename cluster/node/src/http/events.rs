@@ -14,6 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use riftmesh_httpd::answer::AnswerError;
 
+use crate::peers::answer::unavailable;
+
 const WATCHERS_MAX: usize = 64;
 
 /// A stream of newline-terminated JSON values.
@@ -31,11 +33,8 @@ impl Default for Watchers {
 impl Watchers {
     /// Counts a stream as open until the permit is dropped.
     pub(super) fn admit(&self) -> Result<OwnedSemaphorePermit, AnswerError> {
-        Arc::clone(&self.0).try_acquire_owned().map_err(|_| {
-            AnswerError::Unavailable(format!(
-                "{WATCHERS_MAX} clients are already watching this node"
-            ))
-        })
+        let full = format!("{WATCHERS_MAX} clients are already watching this node");
+        (Arc::clone(&self.0).try_acquire_owned()).map_err(|_| unavailable(full))
     }
 
     /// Streams state changes from now, or from after the entry `after`, until the node stops.
@@ -72,13 +71,9 @@ fn lines(
 }
 
 pub fn as_line<T: Serialize>(value: &T) -> Option<Result<Bytes, !>> {
-    match serde_json::to_string(value) {
-        Ok(line) => Some(Ok(Bytes::from(line + "\n"))),
-        Err(error) => {
-            tracing::error!(%error, "an event cannot be written as JSON");
-            None
-        }
-    }
+    let log = |error| tracing::error!(%error, "an event cannot be written as JSON");
+    let line = serde_json::to_string(value).map_err(log).ok()?;
+    Some(Ok(Bytes::from(line + "\n")))
 }
 
 #[cfg(test)]

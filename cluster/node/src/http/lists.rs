@@ -15,7 +15,7 @@ use serde::Deserialize;
 use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
 use crate::jobs::lookup::JOBS_LISTED_MAX;
-use riftmesh_httpd::answer::{AnswerError, json};
+use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::route::{Route, RouteMaker};
 
 /// The length of a job list without `limit`.
@@ -95,7 +95,7 @@ async fn jobs(
         before,
         limit,
     };
-    reader.answer(Query::JobList(query)).await.map(json)
+    reader.respond(Query::JobList(query)).await
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -139,8 +139,5 @@ async fn history(
         since: given.since.map(|since| since.0),
         ..ListFilter::default()
     });
-    reader
-        .answer(Query::FilteredHistory(query, filter))
-        .await
-        .map(json)
+    reader.respond(Query::FilteredHistory(query, filter)).await
 }

@@ -81,16 +81,18 @@ async fn ping(State(node): Handler, Json(request): Json<PingRequest>) -> Answer<
         let reason = format!("{} is the node that was asked", node.responder.name);
         return Err(AnswerError::Invalid(reason));
     }
-    let members = node.mesh.members();
-    let member = members.iter().find(|member| member.node == request.node);
-    let member = member.ok_or_else(|| {
+    let member = node.mesh.member(request.node).ok_or_else(|| {
         AnswerError::NotFound(format!("the mesh does not know node {}", request.node))
     })?;
     let wait = Duration::from_millis(request.timeout_ms).min(PING_MAX);
     let sent = Instant::now();
     let answered = node.link.identify(member.target(), wait).await;
     let took = sent.elapsed();
-    let lost = answered.err().map(|error| in_short(&error));
+    // The answer names the peer already.
+    let lost = answered.err().map(|error| match error {
+        CallError::Unreachable { reason, .. } | CallError::Untrusted { reason, .. } => reason,
+        other => other.to_string(),
+    });
     let rtt_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
     let answer = PingAnswer {
         node: request.node,
@@ -152,16 +154,6 @@ fn timing(settings: &MembershipSettings) -> TimingAnswer {
         silent_down_ms: silent_down.0,
         silent_jobs_ms: silent_jobs.0,
         unheard_jobs_ms: (SESSION_TTL + SESSION_GRACE).0,
-    }
-}
-
-/// Formats the error without the peer, which the answer already names.
-fn in_short(error: &CallError) -> String {
-    match error {
-        CallError::Unreachable { reason, .. } | CallError::Untrusted { reason, .. } => {
-            reason.clone()
-        }
-        other => other.to_string(),
     }
 }
 

@@ -45,18 +45,14 @@ impl ProbedParts {
             return Err("a component has failed; see the node's log".to_owned());
         }
         self.background.watchdog.check()?;
-        responds("the consensus runtime", async {
-            self.consensus.spawn(async {}).await.is_ok()
-        })
-        .await?;
+        let spawned = async { self.consensus.spawn(async {}).await.is_ok() };
+        responds("the consensus runtime", spawned).await?;
         responds("the gossip loop", self.membership.is_running()).await
     }
 
     async fn check_quorum(&self) -> Finding {
-        let answer = self
-            .queries
-            .answer(Query::OrderMark, ReadConsistency::Bounded(CONTACT_AGE_MAX))
-            .await;
+        let recent = ReadConsistency::Bounded(CONTACT_AGE_MAX);
+        let answer = self.queries.answer(Query::OrderMark, recent).await;
         let reason =
             "this node reaches no quorum of voters; `riftmesh quorum` shows which are missing";
         answer.map(drop).map_err(|_| reason.to_owned())
@@ -128,11 +124,8 @@ pub(crate) async fn start(
 /// Returns the router of a `--health` listener. Every path but `/readyz` is the health check, because platforms differ
 /// in the path that they ask for.
 pub fn health_router(healthz: MethodRouter, readyz: MethodRouter) -> Router {
-    with_json_errors(
-        Router::new()
-            .route("/readyz", readyz)
-            .fallback_service(healthz),
-    )
+    let router = Router::new().route("/readyz", readyz);
+    with_json_errors(router.fallback_service(healthz))
 }
 
 fn failure(code: &'static str, reason: impl Into<String>) -> ApiError {
@@ -141,9 +134,8 @@ fn failure(code: &'static str, reason: impl Into<String>) -> ApiError {
 
 async fn healthz(State(probes): State<Arc<Probes>>) -> Result<&'static str, ApiError> {
     let finding = probes.loops.or_check(probes.parts.check_loops()).await;
-    finding
-        .map(|()| "ok\n")
-        .map_err(|reason| failure("unhealthy", reason))
+    finding.map_err(|reason| failure("unhealthy", reason))?;
+    Ok("ok\n")
 }
 
 async fn readyz(State(probes): State<Arc<Probes>>) -> Result<&'static str, ApiError> {
@@ -152,9 +144,8 @@ async fn readyz(State(probes): State<Arc<Probes>>) -> Result<&'static str, ApiEr
     }
     healthz(State(Arc::clone(&probes))).await?;
     let finding = probes.quorum.or_check(probes.parts.check_quorum()).await;
-    finding
-        .map(|()| "ready\n")
-        .map_err(|reason| failure("not-ready", reason))
+    finding.map_err(|reason| failure("not-ready", reason))?;
+    Ok("ready\n")
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_raft::MemberProgress;
 
 use super::HttpHandlers;
-use super::commands::{DEADLINE, unexpected};
+use super::commands::{DEADLINE, failure};
 use super::consistency::{ReadParameter, Reader};
 use crate::peers::answer::unavailable;
 use crate::peers::protocol::{self, Request};
@@ -50,7 +50,6 @@ async fn change_members(
 ) -> Answer<MemberChangeAnswer> {
     let request = Request::Members { order, expected };
     match node.commands.client.ask_leader(request, DEADLINE).await? {
-        protocol::Response::Forbidden { reason } => Err(AnswerError::Forbidden(reason)),
         protocol::Response::Members {
             progress,
             members_index,
@@ -64,22 +63,15 @@ async fn change_members(
             };
             Ok(node.commands.responder.linearizable(answer))
         }
-        other => Err(unexpected(&other)),
+        other => Err(failure(other)),
     }
 }
 
 /// It requires a JSON body, which a web page cannot send to another origin without asking first.
 async fn snapshot(State(node): Node, Json(()): Json<()>) -> Answer<SnapshotAnswer> {
-    let index = node
-        .commands
-        .own_raft()?
-        .snapshot(DEADLINE)
-        .await
-        .map_err(unavailable)?;
-    Ok(node
-        .commands
-        .responder
-        .linearizable(SnapshotAnswer { index }))
+    let (raft, responder) = (node.commands.own_raft()?, &node.commands.responder);
+    let index = raft.snapshot(DEADLINE).await.map_err(unavailable)?;
+    Ok(responder.linearizable(SnapshotAnswer { index }))
 }
 
 /// The snapshot has everything that was acknowledged before, unless the caller accepts a stale one.

@@ -17,6 +17,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::monitoring::inspector::Inspector;
 use crate::monitoring::routes::{Answer, Node};
+use crate::peers::answer::refused;
 use crate::peers::protocol::Inspection;
 
 pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
@@ -46,9 +47,8 @@ async fn begin(
     Path(name): Path<String>,
     Json(order): Json<RestartOrder>,
 ) -> Answer {
-    Ok(json(
-        node.member(&name, Inspection::Restart(Some(order))).await?,
-    ))
+    let restart = Inspection::Restart(Some(order));
+    Ok(json(node.member(&name, restart).await?))
 }
 
 fn not_stored(error: impl std::fmt::Display) -> AnswerError {
@@ -58,13 +58,9 @@ fn not_stored(error: impl std::fmt::Display) -> AnswerError {
 async fn upload(State(node): Node, Query(build): Query<SignedBuild>, body: Body) -> Answer {
     node.require_voter("pass a binary on")?;
     let restarts = &node.restarts;
-    restarts
-        .verify(&build)
-        .await
-        .map_err(AnswerError::Refused)?;
-    let (file, path) = NamedTempFile::new_in(&restarts.dir)
-        .map_err(not_stored)?
-        .into_parts();
+    restarts.verify(&build).await.map_err(refused)?;
+    let temporary = NamedTempFile::new_in(&restarts.dir).map_err(not_stored)?;
+    let (file, path) = temporary.into_parts();
     let (mut file, mut hasher) = (tokio::fs::File::from_std(file), blake3::Hasher::new());
     let mut chunks = body.into_data_stream();
     while hasher.count() <= BUILD_BYTES_MAX as u64
@@ -74,16 +70,11 @@ async fn upload(State(node): Node, Query(build): Query<SignedBuild>, body: Body)
         file.write_all(&chunk).await.map_err(not_stored)?;
     }
     if hasher.finalize() != build.hash.0 {
-        return Err(AnswerError::Refused(
-            "the body is not the binary that was signed".to_owned(),
-        ));
+        return Err(refused("the body is not the binary that was signed"));
     }
     file.flush().await.map_err(not_stored)?;
     restarts.offer(build.hash);
-    restarts
-        .blobs
-        .keep(path.to_path_buf())
-        .await
-        .map_err(not_stored)?;
+    let kept = restarts.blobs.keep(path.to_path_buf()).await;
+    kept.map_err(not_stored)?;
     Ok(json(node.wrap(build.hash)?))
 }

@@ -19,6 +19,7 @@ use serde::Deserialize;
 
 use super::consistency::{ReadParameter, Reader};
 use super::{HttpHandlers, submit};
+use crate::peers::answer::unavailable;
 
 /// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
 const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
@@ -28,7 +29,6 @@ type Node = State<HttpHandlers>;
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let groups = [
         cluster_routes,
-        job_routes,
         super::raft::routes,
         super::mesh::routes,
         trust_routes,
@@ -59,12 +59,6 @@ fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {
             .query::<ReadParameter>()
             .query::<ChangesOf>()
             .answers::<Envelope<Vec<SettingChangeAnswer>>>(),
-    ]
-}
-
-fn job_routes(node: &HttpHandlers) -> Vec<Route> {
-    let api = RouteMaker(node.clone());
-    vec![
         node.route::<QueueView>("/v1/queue", Read, Query::Queue)
             .summary("Summarizes the queue."),
         node.route::<OrderMark>("/v1/orders", Read, Query::OrderMark)
@@ -103,7 +97,7 @@ fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
 
 impl HttpHandlers {
     pub fn route<A: JsonSchema>(&self, path: &'static str, scope: Scope, query: Query) -> Route {
-        let handler = move |reader: Reader| async move { reader.answer(query).await.map(json) };
+        let handler = move |reader: Reader| async move { reader.respond(query).await };
         RouteMaker(self.clone())
             .get(path, scope, handler)
             .query::<ReadParameter>()
@@ -123,8 +117,7 @@ async fn setting_changes(
     reader: Reader,
     UrlQuery(of): UrlQuery<ChangesOf>,
 ) -> Result<Response, AnswerError> {
-    let query = Query::SettingChanges(of.key);
-    Ok(json(reader.answer(query).await?))
+    reader.respond(Query::SettingChanges(of.key)).await
 }
 
 async fn order(
@@ -141,10 +134,7 @@ async fn own_certificate(State(node): Node) -> Result<Response, AnswerError> {
 
 /// Requires a JSON body as CSRF protection.
 async fn renew_certificate(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
-    node.certificates
-        .renew()
-        .await
-        .map_err(AnswerError::Unavailable)?;
+    node.certificates.renew().await.map_err(unavailable)?;
     own_certificate(State(node)).await
 }
 

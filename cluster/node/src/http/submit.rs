@@ -16,6 +16,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use super::HttpHandlers;
+use crate::peers::answer::refused;
 use riftmesh_httpd::answer::{AnswerError, LINES};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{JSON, Route, RouteMaker};
@@ -85,7 +86,7 @@ async fn submit(
     let answer = node.commands.order(request, mark).await?;
     let Reply::Submitted { jobs } = answer.answer.reply.clone() else {
         let reason = "this `client` number belongs to another order; choose another one";
-        return Err(AnswerError::Refused(reason.to_owned()).into());
+        return Err(refused(reason).into());
     };
     Ok(Json(answer.with(jobs)))
 }
@@ -100,12 +101,11 @@ fn require_json(headers: &HeaderMap) -> Result<(), ApiError> {
     let sent = headers.get(header::CONTENT_TYPE);
     let sent = sent.and_then(|value| value.to_str().ok()?.split(';').next());
     let is_sent = |kind: &str| sent.is_some_and(|sent| sent.trim().eq_ignore_ascii_case(kind));
-    if is_sent(JSON) || is_sent(LINES) {
-        return Ok(());
-    }
-    Err(ApiError::new(
-        StatusCode::UNSUPPORTED_MEDIA_TYPE,
-        "wrong-content-type",
-        format!("send the jobs with `Content-Type: {JSON}`"),
-    ))
+    (is_sent(JSON) || is_sent(LINES)).ok_or_else(|| wrong_content_type("jobs", JSON))
+}
+
+pub(super) fn wrong_content_type(what: &str, wanted: &str) -> ApiError {
+    let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+    let message = format!("send the {what} with `Content-Type: {wanted}`");
+    ApiError::new(status, "wrong-content-type", message)
 }

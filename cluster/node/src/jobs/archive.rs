@@ -9,16 +9,16 @@ use futures::future::join_all;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_raft::{Change, RaftNode, Watch};
 use riftmesh_statemachine::archive::{ArchiveBatch, ArchiveLink};
-use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::roster::Role;
 use riftmesh_statemachine::{Effect, State};
 use tokio::task::spawn_blocking;
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::files::BlobAccess;
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::gossip::SharedMesh;
 use crate::peers::protocol::{Holder, Request};
+use crate::runtime::background::ticks;
 use crate::runtime::settings::{Mebibytes, Setting, declare, raised_limit};
 
 declare! {
@@ -66,23 +66,17 @@ impl ChainCheck {
         self.intact = self.intact.split_off(&(trimmed + 1));
         let some = self.intact.range(self.next_look..).take(LOOKS_PER_CHECK);
         let some: Vec<_> = some.map(|(number, (hash, _))| (*number, *hash)).collect();
-        self.next_look = some
-            .get(LOOKS_PER_CHECK - 1)
-            .map_or(0, |(number, _)| number + 1);
-        for (number, hash) in some
-            .into_iter()
-            .filter(|(_, hash)| blobs.local(hash).is_none())
-        {
-            self.intact.remove(&number);
-            self.wanted.insert(number, hash);
+        let last = some.get(LOOKS_PER_CHECK - 1);
+        self.next_look = last.map_or(0, |(number, _)| number + 1);
+        for (number, hash) in some {
+            if blobs.local(&hash).is_none() {
+                self.intact.remove(&number);
+                self.wanted.insert(number, hash);
+            }
         }
         let mut broken = Vec::new();
         for _ in 0..BATCHES_PER_CHECK {
-            let Some((number, hash)) = self
-                .wanted
-                .pop_last()
-                .filter(|(number, _)| *number > trimmed)
-            else {
+            let Some((number, hash)) = self.wanted.pop_last().filter(|it| it.0 > trimmed) else {
                 break;
             };
             let link = ArchiveLink { number, hash };
@@ -117,10 +111,8 @@ impl ChainCheck {
 
 impl ArchiveKeeper {
     pub async fn run(self) {
-        let mut checks = interval(INTERVAL);
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut known = ChainCheck::default();
-        let mut broken_before = Vec::new();
+        let mut checks = ticks(INTERVAL);
+        let (mut known, mut broken_before) = (ChainCheck::default(), Vec::new());
         let mut changes = self.raft.subscribe(None);
         loop {
             tokio::select! {
@@ -130,17 +122,15 @@ impl ArchiveKeeper {
                     continue;
                 }
             }
-            let (head, trimmed) = self
-                .raft
-                .read(|_, state| (state.archive_head(), state.archive_trimmed()));
+            let ends = |_, state: &State| (state.archive_head(), state.archive_trimmed());
+            let (head, trimmed) = self.raft.read(ends);
             let Some(head) = head else { continue };
             // The head is read first, because a batch that closes meanwhile would count as missing.
             self.store_pending().await;
             known.want(head);
             let blobs = Arc::clone(&self.blobs);
-            let Ok((broken, checked)) =
-                spawn_blocking(move || (known.check(&blobs, trimmed), known)).await
-            else {
+            let checking = spawn_blocking(move || (known.check(&blobs, trimmed), known));
+            let Ok((broken, checked)) = checking.await else {
                 return;
             };
             known = checked;
@@ -160,12 +150,10 @@ impl ArchiveKeeper {
         let limit = self.raft.read(|_, state| LIMIT.read(state).ok());
         let beyond = limit.and_then(|limit| known.first_beyond(limit.0.saturating_mul(1 << 20)));
         let older = beyond.map(|through| through.min(head.number - 1));
-        if let Some(through) =
-            older.filter(|through| known.intact.contains_key(through) && self.raft.leads())
-            && let Err(error) = self
-                .client
-                .propose(Body::TrimArchive { through }, deadlines::COMMAND)
-                .await
+        if let Some(through) = older
+            && known.intact.contains_key(&through)
+            && self.raft.leads()
+            && let Err(error) = self.client.commit(Body::TrimArchive { through }).await
         {
             tracing::warn!(%error, "cannot trim the archive; retrying");
         }
@@ -188,23 +176,21 @@ impl ArchiveKeeper {
         self.blobs.put_bytes(bytes).await?;
         let (blob, node) = (link.hash, self.raft.node());
         // A repetition does no harm, so the command needs no origin and does not wait for the others.
-        let (origin, body) = (None, Body::AddHolder { blob, node });
-        let request = Request::Propose(Command { origin, body });
+        let request = Request::repeatable(Body::AddHolder { blob, node });
         self.client.ask_leader(request, deadlines::COMMAND).await?;
         Ok(())
     }
 
     async fn fetch(&self, link: ArchiveLink) {
         self.blobs.set_damaged_aside(vec![link.hash]).await;
-        let voters = self.raft.read(|_, state| voters(state));
-        let members = self.mesh.members();
-        let holders = voters.into_iter().filter_map(|(node, roster)| {
-            let gossip = members.iter().find(|member| member.node == node);
-            let gossip = gossip.map(|member| member.address);
-            let address = gossip.or_else(|| roster.parse().ok())?;
-            Some(Holder { node, address })
+        let holders = self.raft.read(|_, state| {
+            let voters = state.nodes().filter(|it| it.record.role == Role::Voter);
+            Vec::from_iter(voters.filter_map(|voter| {
+                let (node, listed) = (voter.record.id, voter.record.address.parse().ok());
+                let address = self.mesh.address_of(node).or(listed)?;
+                Some(Holder { node, address })
+            }))
         });
-        let holders: Vec<_> = holders.collect();
         if let Err(error) = self.blobs.fetch(link.hash, &holders).await {
             tracing::warn!(%error, %link, "cannot fetch an archive batch; retrying");
         }
@@ -229,14 +215,5 @@ fn pending_batches(state: &State, own: NodeId) -> Vec<(ArchiveLink, Vec<u8>)> {
     }
     let outbox = state.archive_outbox();
     let lacking = outbox.filter(|(_, _, holders)| !holders.contains(&own));
-    lacking
-        .map(|(link, bytes, _)| (link, bytes.to_vec()))
-        .collect()
-}
-
-fn voters(state: &State) -> Vec<(NodeId, String)> {
-    let rows = state.nodes().map(|node| &node.record);
-    rows.filter(|record| record.role == Role::Voter)
-        .map(|record| (record.id, record.address.clone()))
-        .collect()
+    Vec::from_iter(lacking.map(|(link, bytes, _)| (link, bytes.to_vec())))
 }

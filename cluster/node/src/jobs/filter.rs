@@ -35,11 +35,8 @@ impl Viewer {
             return Ok(record);
         }
         let reason = match (state.member_of(job), state.removed_task(job)) {
-            (Some((array, index)), _) if is_visible(array) => {
-                format!(
-                    "{job} is a member of an array; ask for {}.{index}",
-                    array.id
-                )
+            (Some((array @ StoredJob { id, .. }, index)), _) if is_visible(array) => {
+                format!("{job} is a member of an array; ask for {id}.{index}")
             }
             (_, Some(label)) if self.sees(&label.tenant) => label.fate(),
             _ => format!("there is no task {job}, or it is no longer kept"),
@@ -63,12 +60,9 @@ impl Viewer {
             }
             members.into_iter().rev().chain([job])
         };
-        let visible = state
-            .kept_tasks(before)
-            .filter(|job| self.sees(&job.terms.tenant));
-        visible
-            .flat_map(with_members)
-            .filter(|job| filter.admits(state, job))
+        let visible = (state.kept_tasks(before)).filter(|job| self.sees(&job.terms.tenant));
+        let jobs = visible.flat_map(with_members);
+        jobs.filter(|job| filter.admits(state, job))
     }
 }
 
@@ -86,9 +80,7 @@ impl ResolvedFilter {
         let nodes = given.node.as_deref().map(|node| nodes_called(state, node));
         Ok(Self {
             nodes: nodes.transpose()?,
-            since: given
-                .since
-                .map_or(Millis(0), |date| cluster_time(state, date)),
+            since: given.since.map_or_default(|date| cluster_time(state, date)),
             given,
         })
     }
@@ -96,10 +88,7 @@ impl ResolvedFilter {
     pub fn admits(&self, state: &State, job: &StoredJob) -> bool {
         self.admits_spec(job)
             && job.changed >= self.since
-            && self
-                .given
-                .state
-                .is_none_or(|wanted| wanted == shown_phase(state, job))
+            && meets(self.given.state, Some(shown_phase(state, job)))
             && (self.nodes.is_none() || self.admits_node(last_node(state, job)))
     }
 

@@ -111,11 +111,8 @@ impl Scan<'_> {
         }
         // If that job has moved to the archive, so have all that finished before it, and only tasks remain here.
         self.skip_through = passed;
-        let mut ended = Vec::from_iter(
-            state
-                .ended()
-                .filter(|job| is_built_in(job) && !self.skips(job)),
-        );
+        let built_in = state.ended().filter(|job| is_built_in(job));
+        let mut ended = Vec::from_iter(built_in.filter(|job| !self.skips(job)));
         let tasks = Vec::from_iter(viewer.into_iter().flat_map(|viewer| {
             let tasks = state.kept_tasks(JobId(u64::MAX));
             tasks.filter(move |job| job.state.phase().is_final() && viewer.sees(&job.terms.tenant))
@@ -169,24 +166,16 @@ impl Scan<'_> {
                 self.page.broken = Some(format!("{link}: {problem}"));
                 return Ok(());
             }
-            let jobs = || {
-                walked
-                    .batches
-                    .iter()
-                    .flat_map(|batch| batch.jobs.iter().rev())
-            };
-            if let Some(last) =
-                jobs().find(|job| is_built_in(job) && !self.skips(job) && self.fills_page(job))
-            {
+            let jobs = || walked.batches.iter().flat_map(|it| it.jobs.iter().rev());
+            let mut built_in = jobs().filter(|job| is_built_in(job));
+            if let Some(last) = built_in.find(|job| !self.skips(job) && self.fills_page(job)) {
                 self.page.next = Some(HistoryPlace::Within(last.id, link));
                 return Ok(());
             }
             // Batches are in the order in which their jobs ended, and record no nodes.
             let is_hopeless =
                 !self.filter.admits_node(None) || jobs().all(|job| job.changed < self.filter.since);
-            next = walked
-                .next
-                .filter(|_| !is_hopeless || self.skip_through.is_some());
+            next = (walked.next).filter(|_| !is_hopeless || self.skip_through.is_some());
         }
         self.page.next = match (next, self.skip_through) {
             (None, Some(job)) => {

@@ -66,20 +66,16 @@ pub fn list(
         before: query.before,
         limit: usize::MAX,
     };
-    let built_in = state
-        .shared_jobs(&indexed)
-        .filter(|job| filter.admits(state, job));
-    let built_in: Vec<_> = built_in.take(limit).collect();
+    let built_in = state.shared_jobs(&indexed);
+    let built_in = Vec::from_iter(built_in.filter(|job| filter.admits(state, job)).take(limit));
     let mut jobs: Vec<&StoredJob> = built_in.iter().map(AsRef::as_ref).collect();
     if let Some(viewer) = viewer {
         jobs.extend(viewer.tasks(state, &filter, query.before).take(limit));
         jobs.sort_by_key(|job| Reverse(job.id));
         jobs.truncate(limit);
     }
-    Ok(jobs
-        .into_iter()
-        .filter_map(|job| describe(state, live, job))
-        .collect())
+    let described = jobs.iter().filter_map(|job| describe(state, live, job));
+    Ok(described.collect())
 }
 
 /// The part of a list that fits in one message between nodes.

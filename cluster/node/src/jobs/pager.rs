@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::files::BlobAccess;
 use crate::peers::client::{NodeClient, deadlines};
-use crate::runtime::background::leadership::Leadership;
+use crate::runtime::background::leadership::whenever_leading;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The estimated size of a full page. A running array keeps as much again in the state, for the clients that follow it.
@@ -21,81 +21,61 @@ const PAGE_BYTES: u64 = 1 << 20;
 /// The results of all arrays in the state, beyond which pages are stored before they are full.
 const TOTAL_BYTES_MAX: u64 = 8 << 20;
 
-pub struct ResultPager {
-    pub raft: RaftNode,
-    pub blobs: Arc<BlobAccess>,
-    pub client: NodeClient,
-}
-
-impl ResultPager {
-    pub async fn run(self) {
-        let mut leadership = Leadership::new(self.raft.clone());
-        loop {
-            leadership.while_leading(self.lead()).await;
-        }
-    }
-
-    async fn lead(&self) {
+pub async fn run(raft: RaftNode, blobs: Arc<BlobAccess>, client: NodeClient) {
+    let lead = || async {
         loop {
             sleep(INTERVAL).await;
-            for array in self.raft.read(|_, state| due_arrays(state)) {
-                if let Err(error) = self.store_page(array).await {
+            for array in raft.read(|_, state| due_arrays(state)) {
+                if let Err(error) = store_page(&raft, &blobs, &client, array).await {
                     tracing::warn!(%array, "cannot store results; retrying: {error:#}");
                 }
             }
         }
-    }
+    };
+    whenever_leading(&raft, lead).await;
+}
 
-    async fn store_page(&self, array: JobId) -> anyhow::Result<()> {
-        let found = self.raft.read(|_, state| {
-            let tenant = state.job_record(array)?.terms.tenant.clone();
-            Some((tenant, state.array(array)?.clone()))
-        });
-        let Some((tenant, run)) = found else {
-            return Ok(());
-        };
-        let first = run.paged();
-        let stored = self.blobs.new_files(move |files| {
-            let mut bytes = 0;
-            let results = run.unpaged.iter().take_while(|result| {
-                bytes += result.bytes();
-                bytes <= PAGE_BYTES
-            });
-            let results: Vec<_> = results.collect();
-            Ok((
-                files.add(&encode_page(&results), None)?,
-                results.len() as u32,
-            ))
-        });
-        let ((file, count), files) = stored.await?;
-        let by = Uploader::Tenant(tenant);
-        files
-            .publish(&self.client, by, true, deadlines::COMMAND)
-            .await?;
-        let page = TaskVerb::Page {
-            array,
-            first,
-            count,
-            file,
-        };
-        self.client
-            .propose(Body::Task(page), deadlines::COMMAND)
-            .await?;
-        Ok(())
-    }
+async fn store_page(
+    raft: &RaftNode,
+    blobs: &Arc<BlobAccess>,
+    client: &NodeClient,
+    array: JobId,
+) -> anyhow::Result<()> {
+    let found = raft.read(|_, state| {
+        let tenant = state.job_record(array)?.terms.tenant.clone();
+        Some((Uploader::Tenant(tenant), state.array(array)?.clone()))
+    });
+    let Some((by, run)) = found else {
+        return Ok(());
+    };
+    let first = run.paged();
+    let stored = blobs.new_files(move |files| {
+        let mut bytes = 0;
+        let results = Vec::from_iter(run.unpaged.iter().take_while(|result| {
+            bytes += result.bytes();
+            bytes <= PAGE_BYTES
+        }));
+        let file = files.add(&encode_page(&results), None)?;
+        Ok((file, results.len() as u32))
+    });
+    let ((file, count), files) = stored.await?;
+    files.publish(client, by, true, deadlines::COMMAND).await?;
+    let page = TaskVerb::Page {
+        array,
+        first,
+        count,
+        file,
+    };
+    Ok(client.commit(Body::Task(page)).await?)
 }
 
 fn due_arrays(state: &State) -> Vec<JobId> {
-    let large = state
-        .arrays()
-        .filter(|(_, run)| run.unpaged_bytes > UNPAGED_BYTES_MIN);
-    let large = Vec::from_iter(large);
+    let arrays = state.arrays();
+    let large = Vec::from_iter(arrays.filter(|(_, run)| run.unpaged_bytes > UNPAGED_BYTES_MIN));
     let total: u64 = large.iter().map(|(_, run)| run.unpaged_bytes).sum();
     let due = large.into_iter().filter(|(array, run)| {
-        let has_ended = state
-            .job_record(*array)
-            .is_some_and(|job| job.state.phase().is_final());
-        has_ended
+        let job = state.job_record(*array);
+        job.is_some_and(|job| job.state.phase().is_final())
             || state.is_held_back(*array)
             || run.unpaged_bytes >= 2 * PAGE_BYTES
             || total > TOTAL_BYTES_MAX

@@ -36,10 +36,11 @@ pub(super) fn attempts(state: &State, job: &StoredJob) -> Vec<AttemptAnswer> {
         ended_date: date(state, attempt.ended),
         ..running(attempt.node, attempt.began)
     });
-    let lease = job.state.lease();
-    ended
-        .chain(lease.map(|lease| running(lease.node, lease.since)))
-        .collect()
+    let current = job
+        .state
+        .lease()
+        .map(|lease| running(lease.node, lease.since));
+    ended.chain(current).collect()
 }
 
 /// Returns `None` unless the job is built in.

@@ -42,10 +42,8 @@ pub fn member_record<'a>(state: &'a State, array: &StoredJob, index: u32) -> Opt
 
 /// True if nothing more will happen to a task or a member without a retry, also if it is unknown.
 pub fn has_ended(state: &State, job: TaskRef) -> bool {
-    let Some(record) = state
-        .job_record(job.id)
-        .filter(|record| !record.state.phase().is_final())
-    else {
+    let record = state.job_record(job.id);
+    let Some(record) = record.filter(|record| !record.state.phase().is_final()) else {
         return true;
     };
     let index = job.index.and_then(|index| u32::try_from(index).ok());
@@ -57,9 +55,7 @@ pub fn has_ended(state: &State, job: TaskRef) -> bool {
 
 pub fn array_counts(state: &State, array: &StoredJob) -> Option<ArrayCounts> {
     let (spec, run) = (array.spec.array()?, state.array(array.id)?);
-    let running = state
-        .live_members(array)
-        .filter(|member| member.state.lease().is_some());
+    let running = (state.live_members(array)).filter(|it| it.state.lease().is_some());
     let mut counts = ArrayCounts::default();
     (counts.count, counts.max_fails) = (spec.count.into(), spec.max_fails.map(u64::from));
     (counts.completed, counts.failed) = (run.done.into(), run.failed.len() as u64);
@@ -72,9 +68,8 @@ pub fn check_index(job: &StoredJob, index: Option<u64>) -> Result<Option<u32>, A
     let count = job.spec.array().map_or(0, |array| array.count);
     let within = |index: u64| u32::try_from(index).ok().filter(|index| *index < count);
     let missing = |index| AnswerError::NotFound(format!("{} has no member {index}", job.id));
-    index
-        .map(|index| within(index).ok_or_else(|| missing(index)))
-        .transpose()
+    let checked = index.map(|index| within(index).ok_or_else(|| missing(index)));
+    checked.transpose()
 }
 
 fn json(text: &str) -> JsonText {
@@ -104,14 +99,11 @@ fn date(state: &State, at: Millis) -> Millis {
 
 pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob {
     let (spec, phase) = (&job.spec, shown_phase(state, job));
-    let member = spec
-        .member()
-        .map(|member| TaskRef::new(member.array, Some(member.index.into())));
-    let mut view = TaskJob::new(
-        member.unwrap_or(job.id.into()),
-        spec.task.name().unwrap_or_default(),
-        phase,
-    );
+    let name = match spec.member() {
+        Some(member) => TaskRef::new(member.array, Some(member.index.into())),
+        None => job.id.into(),
+    };
+    let mut view = TaskJob::new(name, spec.task.name().unwrap_or_default(), phase);
     (view.name, view.tenant) = (spec.unique_key.clone(), job.terms.tenant.clone());
     (view.params, view.priority, view.note) =
         (json(&spec.payload), spec.priority, job.note.to_string());
@@ -131,20 +123,16 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
     view.started_at = started.map(|at| date(state, at));
     view.completed_at = phase.is_final().then(|| date(state, job.changed));
     let percent = (u128::from(progress.0) * 100 / u128::from(progress.1.max(1))).min(99) as u8;
-    view.progress = if phase == JobPhase::Done {
-        100
-    } else {
-        percent
-    };
+    let is_done = phase == JobPhase::Done;
+    view.progress = if is_done { 100 } else { percent };
     if let Some(ending) = &job.ending {
         (view.has_files, view.has_log) = (ending.output.is_some(), ending.log.is_some());
         (view.result, view.result_in_file) = inline_result(ending);
         // A job that has died of something else keeps the report of an earlier attempt.
         let is_current = phase != JobPhase::Dead || ending.token == job.last_token;
-        view.error = ending
-            .result
-            .error()
-            .filter(|_| is_current && ending.result != TaskResult::Cancelled);
+        if is_current && ending.result != TaskResult::Cancelled {
+            view.error = ending.result.error();
+        }
     }
     if phase == JobPhase::Cancelled || (phase == JobPhase::Dead && view.error.is_none()) {
         view.error = Some(view.note.clone());
@@ -203,7 +191,7 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
     let all_have = |test: fn(&Obstacle) -> bool| {
         obstacles
             .iter()
-            .all(|(_, found)| found.as_ref().is_some_and(test))
+            .all(|(_, it)| it.as_ref().is_some_and(test))
     };
     let summary = match &job.state {
         JobState::Waiting if unfinished.is_empty() => "waits for its last members".to_owned(),

@@ -52,13 +52,11 @@ pub fn read(
     let (applied, filter) =
         raft.read(|index, state| (index, ResolvedFilter::new(query.filter.clone(), state)));
     let filter = filter?;
-    let jobs = query
-        .with_jobs
-        .then(|| raft.read(|_, state| watched_jobs(state, progress, query.job, &filter)));
+    let watched = |_, state: &State| watched_jobs(state, progress, query.job, &filter);
+    let jobs = query.with_jobs.then(|| raft.read(watched));
     // An id beyond a confirmed state is from another cluster, or from before a restore.
-    let after = query
-        .after
-        .filter(|after| mode != ReadMode::Linearizable || after.index <= applied);
+    let is_known = |after: &EventId| mode != ReadMode::Linearizable || after.index <= applied;
+    let after = query.after.filter(is_known);
     let start = after.unwrap_or(applied.into());
     let whole = start.index.0.saturating_sub(start.effects.is_some().into());
     let mut watch = raft.subscribe(Some(LogIndex(whole)));
@@ -69,9 +67,7 @@ pub fn read(
         start
     };
     // Lost changes do not matter if they are older than the stream's start.
-    let is_too_old = effects
-        .first()
-        .is_some_and(|oldest| oldest.date < query.filter.since);
+    let is_too_old = matches!(effects.first(), Some(it) if it.date < query.filter.since);
     let mut page = EventPage {
         gap: (gap && !is_too_old) || after != query.after,
         changes: Vec::new(),
@@ -80,14 +76,21 @@ pub fn read(
         jobs,
     };
     for logged in effects {
-        let (mut change, subjects) = describe(&logged);
-        let is_wanted = raft.read(|_, state| {
+        let (name, detail) = split_variant(json!(logged.effect));
+        let subjects = Subjects::deserialize(&detail).unwrap_or_default();
+        page.changes.extend(raft.read(|_, state| {
             let job = subjects.job.and_then(|job| state.job_record(job));
-            change.text = effect_text(&logged.effect, state);
-            change.job = job.and_then(|job| status(state, progress, job));
-            admits(state, &filter, query.job, &logged, &subjects)
-        });
-        page.changes.extend(is_wanted.then_some(change));
+            admits(state, &filter, query.job, &logged, &subjects).then(|| ChangeEvent {
+                id: logged.id,
+                index: logged.id.index,
+                at: logged.at,
+                date: logged.date.and_then(rfc3339),
+                name,
+                text: effect_text(&logged.effect, state),
+                detail,
+                job: job.and_then(|job| status(state, progress, job)),
+            })
+        }));
     }
     Ok(page)
 }
@@ -123,22 +126,6 @@ fn effects_after(start: EventId, changes: impl Iterator<Item = Change>) -> (bool
     (gap, found)
 }
 
-fn describe(logged: &Logged) -> (ChangeEvent, Subjects) {
-    let (name, detail) = split_variant(json!(logged.effect));
-    let subjects = Subjects::deserialize(&detail).unwrap_or_default();
-    let change = ChangeEvent {
-        id: logged.id,
-        index: logged.id.index,
-        at: logged.at,
-        date: logged.date.and_then(rfc3339),
-        name,
-        text: String::new(),
-        detail,
-        job: None,
-    };
-    (change, subjects)
-}
-
 fn admits(
     state: &State,
     filter: &ResolvedFilter,
@@ -154,13 +141,11 @@ fn admits(
                 filter.admits_spec(job) && filter.admits_node(node_at(state, job, logged))
             })
     });
+    let configuration = subjects.configuration.as_ref();
     let by_itself = meets(only, subjects.job)
         && given.kind.is_none()
         && meets(given.tenant.as_ref(), subjects.tenant.as_ref())
-        && meets(
-            given.configuration.as_ref(),
-            subjects.configuration.as_ref(),
-        )
+        && meets(given.configuration.as_ref(), configuration)
         && filter.admits_node(subjects.node);
     (by_job || by_itself)
         && meets(given.state, entered_state(&logged.effect))
@@ -170,21 +155,15 @@ fn admits(
 /// Returns the node that held the job when the effect happened.
 fn node_at(state: &State, job: &StoredJob, logged: &Logged) -> Option<NodeId> {
     // A waiting worker can be granted a job in the millisecond in which the job joined the queue.
-    let joins_queue = matches!(
-        logged.effect,
-        Effect::JobReady { .. }
-            | Effect::JobsOrdered {
-                what: Ordered::Submitted | Ordered::Requeued,
-                ..
-            }
-    );
+    let joins_queue = match &logged.effect {
+        Effect::JobsOrdered { what, .. } => matches!(what, Ordered::Submitted | Ordered::Requeued),
+        other => matches!(other, Effect::JobReady { .. }),
+    };
     let has_begun = |began: Millis| began < logged.at || (began == logged.at && !joins_queue);
     let attempts = state.attempts(job.id).iter();
     let ended = attempts.filter(|attempt| has_begun(attempt.began) && logged.at <= attempt.ended);
     let running = job.state.lease().filter(|lease| has_begun(lease.since));
-    let mut holders = ended
-        .map(|attempt| attempt.node)
-        .chain(running.map(|lease| lease.node));
+    let mut holders = ended.map(|it| it.node).chain(running.map(|it| it.node));
     match logged.effect {
         // The previous attempt may have ended in this millisecond.
         Effect::JobGranted { .. } => holders.next_back(),
@@ -192,7 +171,7 @@ fn node_at(state: &State, job: &StoredJob, logged: &Logged) -> Option<NodeId> {
     }
 }
 
-fn entered_state(effect: &Effect) -> Option<JobPhase> {
+pub(super) fn entered_state(effect: &Effect) -> Option<JobPhase> {
     match effect {
         Effect::JobReady { .. } => Some(JobPhase::Ready),
         Effect::JobGranted { .. } => Some(JobPhase::Leased),
@@ -210,12 +189,9 @@ fn watched_jobs(
     only: Option<JobId>,
     filter: &ResolvedFilter,
 ) -> Vec<JobStatus> {
+    let status = |job| status(state, progress, job);
     if let Some(job) = only {
-        return Vec::from_iter(
-            state
-                .job_record(job)
-                .and_then(|job| status(state, progress, job)),
-        );
+        return Vec::from_iter(state.job_record(job).and_then(status));
     }
     let running = state.jobs(&JobFilter {
         phase: Some(JobPhase::Leased),
@@ -226,10 +202,7 @@ fn watched_jobs(
     let mut filter = filter.clone();
     filter.since = Millis(0);
     let matching = running.into_iter().filter(|job| filter.admits(state, job));
-    matching
-        .take(RUNNING_MAX)
-        .filter_map(|job| status(state, progress, job))
-        .collect()
+    matching.take(RUNNING_MAX).filter_map(status).collect()
 }
 
 fn status(state: &State, progress: &LiveProgress, job: &StoredJob) -> Option<JobStatus> {

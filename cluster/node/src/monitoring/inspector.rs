@@ -16,7 +16,8 @@ use riftmesh_base::{NodeId, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_tasks::log::RunningLogs;
 use riftmesh_transport::CallError;
-use riftmesh_transport::link::{Lane, SharedLink};
+use riftmesh_transport::Link as _;
+use riftmesh_transport::link::Lane;
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::Semaphore;
@@ -28,8 +29,9 @@ use super::health::HealthMonitor;
 use super::metrics::cluster::VoterMetrics;
 use super::metrics::node::NodeMetrics;
 use crate::cluster::restart::Restarts;
+use crate::peers::answer::refused;
 use crate::peers::answer::{Answer, may_be_behind, to_response, unavailable};
-use crate::peers::gossip::{MeshMember, SharedMesh};
+use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::call;
 use crate::peers::protocol::{Inspection, Request, Response};
 use crate::runtime::config::NodeConfig;
@@ -44,6 +46,7 @@ const DIAGNOSIS_LINES: u16 = 1_000;
 const BARRIER_WAIT: Duration = Duration::from_secs(1);
 const TASK_LOG_WAIT: Duration = Duration::from_secs(1);
 
+#[derive(Clone)]
 pub struct InspectedVoter {
     pub raft: RaftNode,
     pub metrics: Arc<VoterMetrics>,
@@ -54,9 +57,6 @@ pub struct InspectedVoter {
 pub struct Inspector {
     config: NodeConfig,
     workload_options: Vec<(&'static str, serde_json::Value)>,
-    node: NodeId,
-    link: SharedLink,
-    pub mesh: SharedMesh,
     pub metrics: NodeMetrics,
     pub(crate) restarts: Arc<Restarts>,
     pub task_logs: RunningLogs,
@@ -77,9 +77,6 @@ impl Inspector {
         Self {
             config,
             workload_options,
-            node: metrics.node,
-            link: Arc::clone(&metrics.link) as SharedLink,
-            mesh: Arc::clone(&metrics.mesh),
             metrics,
             restarts,
             task_logs: RunningLogs::default(),
@@ -107,10 +104,7 @@ impl Inspector {
             }
             Inspection::Restart(order) => {
                 if let Some(order) = order {
-                    self.restarts
-                        .begin(order)
-                        .await
-                        .map_err(AnswerError::Refused)?;
+                    self.restarts.begin(order).await.map_err(refused)?;
                 }
                 let follows_log = match self.voter.get() {
                     Some(voter) => voter.raft.linearizable(BARRIER_WAIT).await.is_ok(),
@@ -127,14 +121,13 @@ impl Inspector {
     pub async fn answer(self: &Arc<Self>, caller: Role, what: Inspection) -> Response {
         match caller {
             Role::Voter => to_response(self.local(what).await),
-            Role::Worker => Response::Invalid {
-                reason: "only voters may inspect other nodes".to_owned(),
-            },
+            Role::Worker => Response::invalid("only voters may inspect other nodes"),
         }
     }
 
     pub async fn member(self: &Arc<Self>, wanted: &str, what: Inspection) -> Answer {
-        let member = match (find_member(self.mesh.members(), wanted), self.voter.get()) {
+        let found = find_member(self.metrics.mesh.members(), wanted);
+        let member = match (found, self.voter.get()) {
             // A voter that is cut off, or has just started, does not know all members.
             (Err(AnswerError::NotFound(why)), Some(voter))
                 if voter.raft.linearizable(BARRIER_WAIT).await.is_err() =>
@@ -143,7 +136,7 @@ impl Inspector {
             }
             (found, _) => found?,
         };
-        if member.node == self.node {
+        if member.node == self.metrics.node {
             return self.local(what).await;
         }
         self.require_voter("inspect other nodes")?;
@@ -171,9 +164,8 @@ impl Inspector {
             return Err(format!("is gone ({state} for {since})"));
         }
         let request = call::encode(&Request::Inspect(what));
-        let reply = self
-            .link
-            .call_repeatable(member.target(), Lane::Inspect, request, DEADLINE);
+        let link = &self.metrics.link;
+        let reply = link.call_repeatable(member.target(), Lane::Inspect, request, DEADLINE);
         let reply = reply.await.map_err(|error| match error {
             CallError::Unknown(_) => format!("did not answer within {DEADLINE:?}"),
             CallError::Unreachable { reason, .. } => format!("is unreachable: {reason}"),
@@ -218,7 +210,7 @@ impl Inspector {
     fn diagnosis(&self) -> Answer {
         let voter = self.voter.get();
         let mut mesh = BTreeMap::<_, Vec<_>>::new();
-        for member in self.mesh.members() {
+        for member in self.metrics.mesh.members() {
             let state = member.state.name().to_owned();
             mesh.entry(state).or_default().push(member.name);
         }
@@ -244,13 +236,8 @@ impl Inspector {
     }
 
     pub(crate) fn wrap(&self, answer: impl Serialize) -> Answer {
-        let name = &self.config.name;
-        to_json(&Envelope::without_state(
-            self.node,
-            name,
-            ReadMode::Gossip,
-            answer,
-        ))
+        let (node, name, mode) = (self.metrics.node, &self.config.name, ReadMode::Gossip);
+        to_json(&Envelope::without_state(node, name, mode, answer))
     }
 }
 
@@ -297,14 +284,8 @@ fn options(config: &NodeConfig) -> serde_json::Value {
 fn find_member(mut members: Vec<MeshMember>, wanted: &str) -> Result<MeshMember, AnswerError> {
     let id = wanted.parse::<NodeId>().ok();
     // Ids win, or a worker could name itself after another node's id.
-    let is_id = members.iter().any(|member| Some(member.node) == id);
-    members.retain(|member| {
-        if is_id {
-            Some(member.node) == id
-        } else {
-            member.name == wanted
-        }
-    });
+    let id = id.filter(|id| members.iter().any(|member| member.node == *id));
+    members.retain(|member| id.map_or(member.name == wanted, |id| member.node == id));
     members.sort_by_key(|member| member.state.is_gone());
     match members.as_slice() {
         [] => Err(AnswerError::NotFound(format!(

@@ -10,12 +10,14 @@ use axum::response::{IntoResponse, Response};
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::diagnosis::{LOG_LINES_MAX, NodeDiagnosis, NodeLogs};
 use riftmesh_api::event_history::{StoredEventPage, StoredEventQuery};
+use riftmesh_api::filter::meets;
 use riftmesh_base::Role;
 use riftmesh_base::Scope::{Admin, Read};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::inspector::Inspector;
+use crate::peers::answer::invalid;
 use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::Inspection;
 use riftmesh_httpd::answer::{AnswerError, json};
@@ -91,9 +93,7 @@ async fn own_metrics(State(node): Node) -> Answer {
 }
 
 async fn metrics(State(node): Node, Path(name): Path<String>) -> Answer {
-    node.member(&name, Inspection::Metrics)
-        .await
-        .map(exposition)
+    Ok(exposition(node.member(&name, Inspection::Metrics).await?))
 }
 
 async fn logs(
@@ -103,8 +103,7 @@ async fn logs(
 ) -> Answer {
     let lines = length.lines.unwrap_or(DEFAULT_LINES);
     if lines > LOG_LINES_MAX {
-        let reason = format!("`lines` is at most {LOG_LINES_MAX}");
-        return Err(AnswerError::Invalid(reason));
+        return Err(invalid(format!("`lines` is at most {LOG_LINES_MAX}")));
     }
     Ok(json(node.member(&name, Inspection::Logs { lines }).await?))
 }
@@ -130,14 +129,10 @@ async fn targets(
     headers: HeaderMap,
 ) -> Result<Json<Vec<TargetGroup>>, AnswerError> {
     node.require_voter("serve the metrics of other nodes")?;
-    let host = headers
-        .get(header::HOST)
-        .and_then(|host| host.to_str().ok());
-    let host = host.ok_or_else(|| AnswerError::Invalid("send a Host header".to_owned()))?;
-    let mut members = node.mesh.members();
-    members.retain(|member| {
-        !member.state.is_gone() && filter.role.is_none_or(|role| member.role == Some(role))
-    });
+    let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
+    let host = host.ok_or_else(|| invalid("send a Host header"))?;
+    let mut members = node.metrics.mesh.running();
+    members.retain(|member| meets(filter.role, member.role));
     let groups = members.into_iter().filter_map(|one| target(one, host));
     Ok(Json(groups.collect()))
 }

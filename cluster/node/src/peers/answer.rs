@@ -1,6 +1,7 @@
 //! The answer to a query as it travels between nodes, and the errors that every subject gives.
 
 use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::Responder;
 
 use super::protocol::Response;
 
@@ -20,8 +21,18 @@ pub(crate) fn may_be_behind(name: &str, missing: &str) -> AnswerError {
     unavailable(format!("{name} has no quorum and may be behind: {missing}"))
 }
 
+/// Returns a worker's error for a request about tasks. It counts as unavailable, so that a client goes on to its next
+/// address.
+pub(crate) fn no_tasks(Responder { name, .. }: &Responder) -> AnswerError {
+    unavailable(format!("{name} is a worker; ask a voter about tasks"))
+}
+
 pub fn invalid(error: impl std::fmt::Display) -> AnswerError {
     AnswerError::Invalid(format!("{error:#}"))
+}
+
+pub(crate) fn refused(error: impl std::fmt::Display) -> AnswerError {
+    AnswerError::Refused(format!("{error:#}"))
 }
 
 pub fn unavailable(error: impl std::fmt::Display) -> AnswerError {
@@ -29,10 +40,5 @@ pub fn unavailable(error: impl std::fmt::Display) -> AnswerError {
 }
 
 pub fn to_response(answer: Answer) -> Response {
-    match answer {
-        Ok(json) => Response::Answer { json },
-        Err(error) => Response::Invalid {
-            reason: error.to_string(),
-        },
-    }
+    answer.map_or_else(Response::invalid, |json| Response::Answer { json })
 }

@@ -39,11 +39,7 @@ fn packet(nonce: u64) -> [u8; 32] {
 pub async fn answer(address: SocketAddr, nonce: u64) -> Response {
     let socket = match UdpSocket::bind(any_port_like(address)).await {
         Ok(socket) => socket,
-        Err(error) => {
-            return Response::Invalid {
-                reason: format!("cannot open a socket: {error}"),
-            };
-        }
+        Err(error) => return Response::invalid(format!("cannot open a socket: {error}")),
     };
     for _ in 0..COPIES {
         // Without a route to a private address the packet is lost at once, which is the same finding.
@@ -96,25 +92,17 @@ async fn is_reached(
 ) -> Option<bool> {
     // The node reports an unusable address when it binds it for good.
     let socket = UdpSocket::bind(own.listen).await.ok()?;
-    let link = QuicLink::bind(
-        (own.listen.ip(), 0).into(),
-        credential,
-        QuicSettings::default(),
-    )
-    .ok()?;
+    let any_port = (own.listen.ip(), 0).into();
+    let link = QuicLink::bind(any_port, credential, QuicSettings::default()).ok()?;
     let ask = async |seed: &SocketAddr| {
         let (address, nonce) = (own.address, rand::random());
         let request = call::encode(&Request::DialBack { address, nonce });
-        let answer = link
-            .call(Target::any_node_at(*seed), Lane::Client, request, CALL_MAX)
-            .await;
+        let target = Target::any_node_at(*seed);
+        let answer = link.call(target, Lane::Client, request, CALL_MAX).await;
         (call::decode_response(&answer.ok()?).ok()? == Response::DialledBack).then(|| packet(nonce))
     };
-    let mut awaited: BTreeSet<_> = join_all(seeds.iter().map(ask))
-        .await
-        .into_iter()
-        .flatten()
-        .collect();
+    let packets = join_all(seeds.iter().map(ask)).await;
+    let mut awaited = BTreeSet::from_iter(packets.into_iter().flatten());
     link.close().await;
     if awaited.is_empty() {
         return None;

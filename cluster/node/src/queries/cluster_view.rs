@@ -8,7 +8,7 @@ use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_raft::RaftStatus;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::JobPhase;
-use riftmesh_statemachine::query::{RosterRow, StateSummary};
+use riftmesh_statemachine::query::RosterRow;
 
 use crate::jobs::records::node_name;
 use crate::monitoring::health::{HealthReport, no_voter_answers};
@@ -42,9 +42,7 @@ pub fn completed(
 
 pub fn leader(state: &State, status: &RaftStatus, confirmed: bool) -> LeaderAnswer {
     let confirmed = confirmed && status.leader.is_some();
-    let member = status
-        .leader
-        .and_then(|leader| status.members.iter().find(|member| member.node == leader));
+    let member = (status.members.iter()).find(|it| Some(it.node) == status.leader);
     LeaderAnswer {
         node: status.leader,
         name: status.leader.map(|node| node_name(state, node)),
@@ -61,29 +59,23 @@ pub fn quorum(
     confirmed: bool,
     mesh: &[MeshMember],
 ) -> QuorumAnswer {
-    let voters: Vec<_> = status
-        .members
-        .iter()
-        .filter(|member| member.voter)
-        .map(|member| VoterAnswer {
+    let voters = status.members.iter().filter(|member| member.voter);
+    let voters = Vec::from_iter(voters.map(|member| {
+        let known = mesh.iter().find(|known| known.node == member.node);
+        VoterAnswer {
             node: member.node,
             name: node_name(state, member.node),
             address: member.address.clone(),
             leader: status.leader == Some(member.node),
-            up: mesh
-                .iter()
-                .find(|known| known.node == member.node)
-                .map(|known| !known.state.is_gone()),
+            up: known.map(|known| !known.state.is_gone()),
             lag: member.lag,
             contact_ms: member.contact_age.map(|age| age.0),
-        })
-        .collect();
+        }
+    }));
     let needed = voters.len() / 2 + 1;
-    let answering = voters
-        .iter()
-        .filter(|voter| voter.up != Some(false))
-        .filter(|voter| voter.contact_ms.is_some_and(|age| age < SILENCE_MAX.0))
-        .count();
+    let is_heard = |voter: &&VoterAnswer| voter.contact_ms.is_some_and(|age| age < SILENCE_MAX.0);
+    let up = voters.iter().filter(|voter| voter.up != Some(false));
+    let answering = up.filter(is_heard).count();
     QuorumAnswer {
         confirmed,
         failure_tolerance: confirmed.then(|| answering.saturating_sub(needed)),
@@ -96,13 +88,9 @@ pub fn quorum(
 /// omitted. `now` is cluster time.
 pub fn members(roster: &[RosterRow], mesh: &[MeshMember], now: Millis) -> Vec<MemberAnswer> {
     let mut unmatched: BTreeMap<_, _> = mesh.iter().map(|member| (member.node, member)).collect();
-    let mut answers: Vec<_> = roster
-        .iter()
-        .map(|row| from_roster(row, unmatched.remove(&row.node.record.id), now))
-        .collect();
-    let strangers = unmatched
-        .into_values()
-        .filter(|member| !member.state.is_gone());
+    let describe = |row: &RosterRow| from_roster(row, unmatched.remove(&row.node.record.id), now);
+    let mut answers = Vec::from_iter(roster.iter().map(describe));
+    let strangers = unmatched.into_values().filter(|it| !it.state.is_gone());
     answers.extend(strangers.map(from_mesh));
     answers.sort_by(|a, b| (a.role, &a.name).cmp(&(b.role, &b.name)));
     answers
@@ -162,78 +150,57 @@ pub fn add_metadata(members: &mut [MemberAnswer], mut bodies: BTreeMap<NodeId, M
         member.http = Some(body.http.to_string());
         member.told_ms = Some(age.0);
         member.resting = body.cooldown_reason;
-        member.report = body.report.map(|report| ReportAnswer {
-            age_ms: age.0,
-            report,
-        });
+        let age_ms = age.0;
+        member.report = body.report.map(|report| ReportAnswer { age_ms, report });
     }
 }
 
-pub struct ClusterView<'a> {
-    pub state: &'a State,
-    /// Cluster time, including the time since the last entry.
-    pub now: Millis,
-    pub status: &'a RaftStatus,
-    pub confirmed: bool,
-    pub mesh: &'a [MeshMember],
-    pub progress: Vec<ProgressAnswer>,
-    pub report: HealthReport,
-}
-
-impl ClusterView<'_> {
-    pub fn status(self) -> StatusAnswer {
-        let (status, summary) = (self.status, self.state.summary());
-        let quorum = quorum(self.state, status, self.confirmed, self.mesh);
-        let mut members = members(&self.state.roster(), self.mesh, self.now);
-        members.retain(|member| !self.report.forgotten.contains(&member.node));
-        let urgent = self
-            .report
-            .problems
-            .iter()
-            .filter(|problem| problem.needs_attention());
-        let problems: Vec<_> = urgent.map(|problem| problem.summary.clone()).collect();
-        let health = match (self.confirmed, problems.is_empty()) {
+/// `now` is cluster time, including the time since the last entry.
+pub fn status(
+    state: &State,
+    now: Millis,
+    raft: &RaftStatus,
+    confirmed: bool,
+    mesh: &[MeshMember],
+    report: HealthReport,
+    progress: Vec<ProgressAnswer>,
+) -> StatusAnswer {
+    let (summary, mut members) = (state.summary(), members(&state.roster(), mesh, now));
+    members.retain(|member| !report.forgotten.contains(&member.node));
+    let up = members.iter().filter(|it| it.state == MeshState::Up.name());
+    let urgent = report.problems.iter().filter(|it| it.needs_attention());
+    let problems: Vec<_> = urgent.map(|problem| problem.summary.clone()).collect();
+    let jobs = |phase| summary.jobs.get(&phase).copied().unwrap_or(0);
+    StatusAnswer {
+        health: match (confirmed, problems.is_empty()) {
             (false, _) => Health::NoQuorum,
             (true, false) => Health::Degraded,
             (true, true) => Health::Healthy,
-        };
-        StatusAnswer {
-            health,
-            problems,
-            problem_details: self.report.problems,
-            silences: self.report.silences,
-            cluster: summary.cluster.map(|cluster| cluster.to_string()),
-            leader: leader(self.state, status, self.confirmed),
-            quorum,
-            members_up: members
-                .iter()
-                .filter(|member| member.state == MeshState::Up.name())
-                .count(),
-            members: members.len(),
-            sessions: summary.sessions,
-            slots: summary.slots.try_into().unwrap_or(u32::MAX),
-            jobs: counts(&summary),
-            progress: self.progress,
-        }
-    }
-}
-
-fn counts(summary: &StateSummary) -> JobCounts {
-    let of = |phase| summary.jobs.get(&phase).copied().unwrap_or(0);
-    JobCounts {
-        waiting: of(JobPhase::Waiting) + of(JobPhase::Delayed),
-        ready: of(JobPhase::Ready),
-        running: of(JobPhase::Leased) + of(JobPhase::Cancelling),
-        done: of(JobPhase::Done),
-        dead: of(JobPhase::Dead),
+        },
+        problems,
+        problem_details: report.problems,
+        silences: report.silences,
+        cluster: summary.cluster.map(|cluster| cluster.to_string()),
+        leader: leader(state, raft, confirmed),
+        quorum: quorum(state, raft, confirmed, mesh),
+        members_up: up.count(),
+        members: members.len(),
+        sessions: summary.sessions,
+        slots: summary.slots.try_into().unwrap_or(u32::MAX),
+        jobs: JobCounts {
+            waiting: jobs(JobPhase::Waiting) + jobs(JobPhase::Delayed),
+            ready: jobs(JobPhase::Ready),
+            running: jobs(JobPhase::Leased) + jobs(JobPhase::Cancelling),
+            done: jobs(JobPhase::Done),
+            dead: jobs(JobPhase::Dead),
+        },
+        progress,
     }
 }
 
 /// Returns the status according to a node that no voter answers.
 pub fn status_by_gossip(mesh: &[MeshMember], why: &str) -> StatusAnswer {
-    let voters = mesh
-        .iter()
-        .filter(|member| member.role == Some(Role::Voter));
+    let voters = mesh.iter().filter(|it| it.role == Some(Role::Voter));
     let voters = Vec::from_iter(voters.map(|member| VoterAnswer {
         node: member.node,
         name: member.name.clone(),
@@ -258,10 +225,7 @@ pub fn status_by_gossip(mesh: &[MeshMember], why: &str) -> StatusAnswer {
             voters,
         },
         members: mesh.len(),
-        members_up: mesh
-            .iter()
-            .filter(|member| member.state == MeshState::Up)
-            .count(),
+        members_up: mesh.iter().filter(|it| it.state == MeshState::Up).count(),
         sessions: 0,
         slots: 0,
         jobs: JobCounts::default(),

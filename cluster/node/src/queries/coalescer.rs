@@ -40,12 +40,8 @@ impl<T: Clone> Coalescer<T> {
         }
         let begun = Instant::now();
         let value = make.await;
-        *last = Some(Computed {
-            begun,
-            took: begun.elapsed(),
-            value: value.clone(),
-        });
-        value
+        let took = begun.elapsed();
+        last.insert(Computed { begun, took, value }).value.clone()
     }
 }
 

@@ -25,14 +25,12 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
-use super::cluster_view::{self, ClusterView};
+use super::cluster_view;
 use super::coalescer::Coalescer;
 use super::records;
-use crate::files::BlobAccess;
 use crate::jobs::filter::Viewer;
 use crate::jobs::history;
 use crate::jobs::lookup::{self, JobPage};
-use crate::jobs::sessions::LiveProgress;
 use crate::monitoring::event_page;
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::workload_view::{VoterServices, WorkloadView};
@@ -54,10 +52,10 @@ const CONCURRENCY: usize = 4;
 
 pub struct QueryHandler {
     name: String,
-    voter: VoterServices,
-    autopilot: watch::Receiver<AutopilotReport>,
-    workload: Arc<dyn WorkloadView>,
-    health: Arc<HealthMonitor>,
+    pub(crate) voter: VoterServices,
+    pub(crate) workload: Arc<dyn WorkloadView>,
+    /// The monitor of problems, which the caller must drive.
+    pub(crate) health: Arc<HealthMonitor>,
     /// It is set after construction, because the client depends on this value.
     pub(crate) client: OnceLock<Arc<NodeClient>>,
     permits: Semaphore,
@@ -75,40 +73,21 @@ impl QueryHandler {
         autopilot: watch::Receiver<AutopilotReport>,
     ) -> Self {
         let health = HealthMonitor::new(
-            Arc::clone(&voter.files),
+            voter.clone(),
             expires,
-            autopilot.clone(),
+            autopilot,
             settings,
             workload.clone(),
-            voter.progress.clone(),
         );
         Self {
             name,
             voter,
-            autopilot,
             workload,
             health: Arc::new(health),
             client: OnceLock::new(),
             permits: Semaphore::new(CONCURRENCY),
             coalescers: Mutex::default(),
         }
-    }
-
-    /// Returns the monitor of problems, which the caller must drive.
-    pub fn health(&self) -> Arc<HealthMonitor> {
-        Arc::clone(&self.health)
-    }
-
-    pub(crate) fn blobs(&self) -> Arc<BlobAccess> {
-        Arc::clone(&self.voter.blobs)
-    }
-
-    pub(crate) fn progress(&self) -> &LiveProgress {
-        &self.voter.progress
-    }
-
-    pub fn workload(&self) -> Arc<dyn WorkloadView> {
-        Arc::clone(&self.workload)
     }
 
     pub async fn answer(self: &Arc<Self>, query: Query) -> Answer {
@@ -128,7 +107,7 @@ impl QueryHandler {
         let mode = self.confirm().await;
         let _permit = self.permits.acquire().await.map_err(unavailable)?;
         self.build(mode, move |own, state| {
-            let jobs = lookup::list(state, own.progress(), &query, None)?;
+            let jobs = lookup::list(state, &own.voter.progress, &query, None)?;
             raw(JobPage::first(&jobs).map_err(unavailable)?)
         })
         .await
@@ -183,16 +162,11 @@ impl QueryHandler {
                 Query::Status | Query::Quorum if is_confirmed => self.voters_at_leader().await,
                 _ => None,
             };
-            self.build(mode, move |own, state| {
-                own.body(
-                    state,
-                    &query,
-                    mode,
-                    viewer.as_ref(),
-                    &at_leader.unwrap_or_default(),
-                )
-            })
-            .await
+            let at_leader = at_leader.unwrap_or_default();
+            let body = move |own: &Self, state: &State| {
+                own.body(state, &query, mode, viewer.as_ref(), &at_leader)
+            };
+            self.build(mode, body).await
         };
         if let Some(coalescer) = coalescer {
             return coalescer.get(answer).await;
@@ -217,10 +191,8 @@ impl QueryHandler {
     async fn voters_at_leader(&self) -> Option<Vec<VoterAnswer>> {
         let status = self.voter.raft.status();
         let leader = status.leader.filter(|leader| *leader != status.node)?;
-        let target = Target {
-            node: Some(leader),
-            address: self.voter.mesh.address_of(leader)?,
-        };
+        let (node, address) = (Some(leader), self.voter.mesh.address_of(leader)?);
+        let target = Target { node, address };
         let (client, request) = (self.client.get()?, Request::Query(Query::Quorum));
         let Response::Answer { json } = client.ask_one(target, &request, FORWARD_TIMEOUT).await?
         else {
@@ -261,27 +233,19 @@ impl QueryHandler {
         viewer: Option<&Viewer>,
         at_leader: &[VoterAnswer],
     ) -> Body {
-        let VoterServices {
-            raft,
-            mesh,
-            progress,
-            ..
-        } = &self.voter;
+        let (raft, mesh, progress) = (&self.voter.raft, &self.voter.mesh, &self.voter.progress);
         let confirmed = mode == ReadMode::Linearizable;
         let status = || cluster_view::completed(raft.status(), &mesh.members(), at_leader);
         match query {
-            Query::Status => {
-                let view = ClusterView {
-                    state,
-                    now: state.now() + self.time_since_entry(),
-                    status: &status(),
-                    confirmed,
-                    mesh: &self.seen(state),
-                    report: self.health.report(confirmed),
-                    progress: self.workload.progress(),
-                };
-                raw(view.status())
-            }
+            Query::Status => raw(cluster_view::status(
+                state,
+                state.now() + self.time_since_entry(),
+                &status(),
+                confirmed,
+                &self.seen(state),
+                self.health.report(confirmed),
+                self.workload.progress(),
+            )),
             Query::Leader => raw(cluster_view::leader(state, &status(), confirmed)),
             Query::Quorum => {
                 let members = mesh.members();
@@ -332,7 +296,7 @@ impl QueryHandler {
         RaftAnswer {
             names: named.collect(),
             status,
-            autopilot: self.autopilot.borrow().clone(),
+            autopilot: self.health.autopilot.borrow().clone(),
         }
     }
 
@@ -383,7 +347,7 @@ impl QueryHandler {
             })
         };
         let page = history::search(state, query, filter, viewer, read)?;
-        Ok(page.filter_map(|job| lookup::describe(state, self.progress(), &job)))
+        Ok(page.filter_map(|job| lookup::describe(state, &self.voter.progress, &job)))
     }
 }
 

@@ -41,22 +41,16 @@ pub(super) fn settings(state: &State) -> Vec<SettingAnswer> {
 }
 
 pub(super) fn setting_changes(state: &State, key: Option<&str>) -> Vec<SettingChangeAnswer> {
-    let dated = state
-        .setting_changes(key)
-        .map(|change| SettingChangeAnswer {
-            at_date: date(state, change.at),
-            change: change.clone(),
-        });
+    let changes = state.setting_changes(key);
+    let dated = changes.map(|change| SettingChangeAnswer {
+        at_date: date(state, change.at),
+        change: change.clone(),
+    });
     dated.collect()
 }
 
 pub(super) fn authority(state: &State) -> AuthorityAnswer {
-    let names = |nodes: Vec<NodeId>| {
-        nodes
-            .into_iter()
-            .map(|node| node_name(state, node))
-            .collect()
-    };
+    let names = |nodes: Vec<NodeId>| nodes.iter().map(|it| node_name(state, *it)).collect();
     let trusted = state.authorities().into_iter();
     AuthorityAnswer {
         trusted: trusted.map(|known| known.fingerprint).collect(),

@@ -14,6 +14,7 @@ use super::cluster_view;
 use super::handler::{FORWARD_TIMEOUT, QueryHandler};
 use crate::jobs::filter::Viewer;
 use crate::jobs::lookup::JobPage;
+use crate::peers::answer::no_tasks;
 use crate::peers::answer::{Answer, invalid, unavailable, unconfirmed};
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::gossip::SharedMesh;
@@ -71,16 +72,10 @@ impl QueryService {
         consistency: ReadConsistency,
     ) -> Answer {
         use ReadConsistency::{Bounded, Newest, Stale};
-        let is_list = matches!(
-            query,
-            Query::JobList(_) | Query::History(_) | Query::FilteredHistory(..)
-        );
-        if is_list && viewer.is_some() {
-            let name = &self.responder.name;
-            let own = self.own.as_ref();
-            let own = own.ok_or_else(|| {
-                unavailable(format!("{name} is a worker; ask a voter about tasks"))
-            })?;
+        if let Query::JobList(_) | Query::History(_) | Query::FilteredHistory(..) = query
+            && viewer.is_some()
+        {
+            let own = self.own.as_ref().ok_or_else(|| no_tasks(&self.responder))?;
             let mode = own.mode(&query, Newest).await;
             let mode =
                 mode.ok_or_else(|| unavailable("no quorum confirms an answer about tasks now"))?;
@@ -145,9 +140,8 @@ impl QueryService {
                 list.mode = mode;
             }
             query.before = next;
-            query.limit = query
-                .limit
-                .saturating_sub(jobs.len().try_into().unwrap_or(u32::MAX));
+            let count = jobs.len().try_into().unwrap_or(u32::MAX);
+            query.limit = query.limit.saturating_sub(count);
             list.answer.extend(jobs);
             match (next, list.mode) {
                 (Some(_), _) => {}

@@ -11,6 +11,9 @@ use riftmesh_transport::CallError;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+/// The errors of a system that has run out of processes, threads, memory or open files.
+const LIMITS: [Errno; 4] = [Errno::AGAIN, Errno::NOMEM, Errno::MFILE, Errno::NFILE];
+
 #[derive(Debug, thiserror::Error)]
 #[error("blob {}: {reason}", .hash.short())]
 pub(crate) struct MissingBlob {
@@ -43,12 +46,9 @@ impl MachineFault {
             if let Some(missing) = cause.downcast_ref::<MissingBlob>() {
                 return missing.is_held.then_some(Self::MissingInput);
             }
-            match cause.downcast_ref::<StorageError>() {
-                Some(StorageError::Io { .. } | StorageError::Stopped(_)) => {
-                    return Some(Self::NoSpace);
-                }
-                Some(_) => return None,
-                None => {}
+            if let Some(storage) = cause.downcast_ref::<StorageError>() {
+                let is_disk = matches!(storage, StorageError::Io { .. } | StorageError::Stopped(_));
+                return is_disk.then_some(Self::NoSpace);
             }
             if let Some(CallError::Local(_)) = cause.downcast_ref() {
                 return Some(Self::NoSpace);
@@ -62,7 +62,6 @@ impl MachineFault {
     }
 
     pub fn of_io(error: &std::io::Error) -> Option<Self> {
-        let limits = [Errno::AGAIN, Errno::NOMEM, Errno::MFILE, Errno::NFILE];
         let is = |errno: Errno| error.raw_os_error() == Some(errno.raw_os_error());
         match error.kind() {
             ErrorKind::StorageFull
@@ -71,19 +70,14 @@ impl MachineFault {
             | ErrorKind::PermissionDenied
             | ErrorKind::NotADirectory => Some(Self::NoSpace),
             _ if is(Errno::IO) => Some(Self::NoSpace),
-            _ if limits.into_iter().any(is) => Some(Self::CannotStart),
-            _ => None,
+            _ => LIMITS.into_iter().any(is).then_some(Self::CannotStart),
         }
     }
 
     /// Classifies a panic by its message. Libraries that cannot spawn threads panic with the OS error in the text.
     pub fn of_panic(text: &str) -> Option<Self> {
-        let limits = [Errno::AGAIN, Errno::NOMEM, Errno::MFILE, Errno::NFILE];
-        let is_named = |limit: Errno| text.contains(&format!("code: {},", limit.raw_os_error()));
-        limits
-            .into_iter()
-            .any(is_named)
-            .then_some(Self::CannotStart)
+        let is_named = |limit: &Errno| text.contains(&format!("code: {},", limit.raw_os_error()));
+        LIMITS.iter().any(is_named).then_some(Self::CannotStart)
     }
 
     /// Returns the reason to record when the job is released.

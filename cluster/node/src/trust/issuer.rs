@@ -64,20 +64,18 @@ impl Issuer {
             at,
         };
         self.judge(|state| state.check_join(&spend)).await?;
-        let is_voter = self
-            .raft
-            .read(|_, state| state.admits_voters(request.token));
+        let token = request.token;
+        let is_voter = self.raft.read(|_, state| state.admits_voters(token));
         let present = self.ring.present();
-        if is_voter && request.secret != present.voter_secret(request.token) {
+        if is_voter && request.secret != present.voter_secret(token) {
             let reason = "this voter's token was not made with the cluster's present credential; `riftmesh token create \
                 --role voter` makes a new one";
             return Err(NotIssued::Rejected("refused", reason.to_owned()));
         }
         self.commit(TrustVerb::SpendToken(spend)).await?;
         if is_voter {
-            return Ok(JoinReply::Entrusted {
-                credential: present.to_pem().into(),
-            });
+            let credential = present.to_pem().into();
+            return Ok(JoinReply::Entrusted { credential });
         }
         let (certificate, authority) = self.certify(&key, request.node, Role::Worker, at)?;
         Ok(JoinReply::Certified {
@@ -90,17 +88,12 @@ impl Issuer {
     pub async fn renew(&self, from: Peer, request: &[u8]) -> Response {
         let node = from.node;
         let renewed = async {
-            let key = read_key(request)?;
-            let (fingerprint, at) = (key.fingerprint(), wall_clock());
-            self.judge(|state| state.check_renewal(node, fingerprint))
-                .await?;
-            self.commit(TrustVerb::RenewCertificate {
-                node,
-                key: fingerprint,
-                at,
-            })
-            .await?;
-            self.certify(&key, node, from.role, at)
+            let request = read_key(request)?;
+            let (key, at) = (request.fingerprint(), wall_clock());
+            self.judge(|state| state.check_renewal(node, key)).await?;
+            let renewal = TrustVerb::RenewCertificate { node, key, at };
+            self.commit(renewal).await?;
+            self.certify(&request, node, from.role, at)
         };
         match renewed.await {
             Ok((certificate, _)) => Response::Renewed { certificate },
@@ -111,8 +104,7 @@ impl Issuer {
             }
             Err(NotIssued::RetryLater(reason)) => {
                 tracing::info!(%node, reason, "deferred a certificate renewal");
-                let retry_after = Millis::from(READ_TIMEOUT);
-                Response::Overloaded { retry_after }
+                Response::overloaded(READ_TIMEOUT)
             }
         }
     }
@@ -164,9 +156,7 @@ impl Issuer {
                 key: SecretText::from(known.to_pem()),
             },
             // Let the caller retry: another voter may have the key, or this one may get it.
-            None => Response::Overloaded {
-                retry_after: Millis::from(READ_TIMEOUT),
-            },
+            None => Response::overloaded(READ_TIMEOUT),
         }
     }
 
@@ -208,9 +198,8 @@ impl JoinHandler for Issuer {
         from: SocketAddr,
         request: Bytes,
     ) -> BoxFuture<'_, Result<Bytes, Refused>> {
-        Box::pin(async move {
-            let reply = self.answer(from, &request).await;
-            Ok(riftmesh_base::encode(&reply).into())
-        })
+        Box::pin(
+            async move { Ok(riftmesh_base::encode(&self.answer(from, &request).await).into()) },
+        )
     }
 }

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ClusterId, NodeId, Role};
+use riftmesh_base::{BlobHash, ClusterId, Role};
 use riftmesh_storage::DataDir;
 use riftmesh_transport::{ClusterAuthority, CredentialError, JoinToken, NodeCredential, NodeKey};
 
 use super::join_call::ask;
+use super::keeper::fingerprints;
 use super::ring::AuthorityRing;
 use crate::peers::protocol::{JoinReply, JoinRequest};
 use crate::runtime::config::NodeConfig;
@@ -41,10 +42,8 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
     let own = data.path().join(CLUSTER_CREDENTIAL_FILE);
     if config.role == Role::Voter {
         if own.exists() {
-            check_same_cluster(
-                ClusterAuthority::read(&own)?.cluster(),
-                config.join.as_ref(),
-            )?
+            let cluster = ClusterAuthority::read(&own)?.cluster();
+            check_same_cluster(cluster, config.join.as_ref())?
         } else {
             first_credential(config, data).await?.write(&own)?
         }
@@ -67,30 +66,34 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
         !own.exists(),
         "this directory is a voter's: start it as before, or with --role voter"
     );
-    let credential = match (saved(&file)?, &config.join) {
-        (Saved::Valid(held), Some(token))
+    let saved = file
+        .exists()
+        .then(|| NodeCredential::read(&file, wall_clock()));
+    let credential = match (saved, &config.join) {
+        (Some(Ok(held)), Some(token))
             if is_of_another_authority(&held, token) && !is_used(data, token) =>
         {
-            match join(config, data, token, &file).await {
-                Ok(credential) => credential,
-                // The token may predate an authority rotation, so keep the stored certificate.
-                Err(error) => {
-                    tracing::warn!("the join token is not used: {error:#}");
-                    *held
-                }
-            }
+            let joined = join(config, data, token, &file).await;
+            // The token may predate an authority rotation, so keep the stored certificate.
+            joined.unwrap_or_else(|error| {
+                tracing::warn!("the join token is not used: {error:#}");
+                held
+            })
         }
-        (Saved::Valid(credential), token) => {
+        (Some(Ok(credential)), token) => {
             check_same_cluster(credential.cluster(), token.as_ref())?;
-            *credential
+            credential
         }
-        (Saved::Expired, None) => bail!(
+        (Some(Err(CredentialError::Expired)), None) => bail!(
             "the certificate of this node has expired; give it a new token with --join (`riftmesh token create` on a voter)"
         ),
-        (Saved::None, None) => bail!(
+        (None, None) => bail!(
             "this directory holds no certificate: give --join with a token (`riftmesh token create` on a voter), or --credential"
         ),
-        (Saved::Expired | Saved::None, Some(token)) => join(config, data, token, &file).await?,
+        (Some(Err(CredentialError::Expired)) | None, Some(token)) => {
+            join(config, data, token, &file).await?
+        }
+        (Some(Err(error)), _) => return Err(error).context("the certificate of this node"),
     };
     ensure!(
         credential.node() == data.node(),
@@ -109,10 +112,7 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
 
 /// Makes the credential of a new cluster, or gets it for a voter's token.
 async fn first_credential(config: &NodeConfig, data: &DataDir) -> anyhow::Result<ClusterAuthority> {
-    let token = config
-        .join
-        .as_ref()
-        .filter(|token| token.role == Role::Voter);
+    let token = config.join.as_ref().filter(|it| it.role == Role::Voter);
     ensure!(
         token.is_some() || config.found.is_some(),
         "a voter needs the cluster's credential: give --join with a token from `riftmesh token create --role voter`, or \
@@ -125,10 +125,8 @@ async fn first_credential(config: &NodeConfig, data: &DataDir) -> anyhow::Result
         );
     }
     let Some(token) = token else {
-        return Ok(ClusterAuthority::create(
-            ClusterId(rand::random()),
-            wall_clock(),
-        )?);
+        let cluster = ClusterId(rand::random());
+        return Ok(ClusterAuthority::create(cluster, wall_clock())?);
     };
     let (_, JoinReply::Entrusted { credential }) = spend(config, data, token).await? else {
         bail!("the cluster knows this token as one for workers");
@@ -139,9 +137,7 @@ async fn first_credential(config: &NodeConfig, data: &DataDir) -> anyhow::Result
 /// True if the token is for this cluster but pins an authority that the node does not trust, as happens after a
 /// rotation.
 fn is_of_another_authority(held: &NodeCredential, token: &JoinToken) -> bool {
-    let known = held.authorities();
-    let mut known = known.iter().map(|authority| BlobHash::of(authority));
-    held.cluster() == token.cluster && !known.any(|known| known == token.authority)
+    held.cluster() == token.cluster && !fingerprints(held).contains(&token.authority)
 }
 
 fn is_used(data: &DataDir, token: &JoinToken) -> bool {
@@ -158,18 +154,21 @@ fn certify_itself(
 ) -> anyhow::Result<Identity> {
     let given = ClusterAuthority::read(path).context("the cluster's credential (--credential)")?;
     data.join_cluster(given.cluster())?;
-    let trusted = if file.exists() {
+    let mut trusted = if file.exists() {
         NodeCredential::authorities_in(&file).context("the certificate of this node")?
     } else {
         Vec::new()
     };
     let used = trusted.first().map(|authority| BlobHash::of(authority));
     let ring = AuthorityRing::open(given, data.path(), used)?;
-    let issued = ring
-        .present()
-        .issue(data.node(), role, CERTIFICATE_LIFETIME, wall_clock())?;
+    let present = ring.present();
+    if used != Some(present.fingerprint()) {
+        // An operator has since supplied a different authority.
+        trusted.clear();
+    }
+    let issued = present.issue(data.node(), role, CERTIFICATE_LIFETIME, wall_clock())?;
     Ok(Identity {
-        credential: issued.trusting(&still_trusted(&ring, trusted))?,
+        credential: issued.trusting(&trusted)?,
         authority: Some(ring),
         file,
     })
@@ -185,41 +184,19 @@ pub fn present(data: &mut DataDir, credential: Option<&Path>) -> anyhow::Result<
     }
 }
 
-/// Returns the authorities trusted in the last run, or none if an operator has since supplied a different authority.
-fn still_trusted(ring: &AuthorityRing, trusted: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-    let issuer = trusted.first().map(|authority| BlobHash::of(authority));
-    if issuer == Some(ring.present().fingerprint()) {
-        trusted
-    } else {
-        Vec::new()
-    }
-}
-
-enum Saved {
-    Valid(Box<NodeCredential>),
-    Expired,
-    None,
-}
-
-fn saved(file: &std::path::Path) -> anyhow::Result<Saved> {
-    if !file.exists() {
-        return Ok(Saved::None);
-    }
-    match NodeCredential::read(file, wall_clock()) {
-        Ok(credential) => Ok(Saved::Valid(Box::new(credential))),
-        Err(CredentialError::Expired) => Ok(Saved::Expired),
-        Err(error) => Err(error).context("the certificate of this node"),
-    }
-}
-
 fn check_same_cluster(cluster: ClusterId, token: Option<&JoinToken>) -> anyhow::Result<()> {
-    let Some(token) = token else { return Ok(()) };
+    if let Some(token) = token {
+        ensure_for(cluster, token)?;
+        tracing::info!("this node has its certificate already; the join token is not used");
+    }
+    Ok(())
+}
+
+fn ensure_for(own: ClusterId, JoinToken { cluster, .. }: &JoinToken) -> anyhow::Result<()> {
     ensure!(
-        token.cluster == cluster,
-        "this directory belongs to cluster {cluster}, and the token to cluster {}; use an empty directory",
-        token.cluster
+        own == *cluster,
+        "this directory belongs to cluster {own}, and the token to cluster {cluster}; use an empty directory"
     );
-    tracing::info!("this node has its certificate already; the join token is not used");
     Ok(())
 }
 
@@ -229,13 +206,7 @@ async fn spend(
     data: &DataDir,
     token: &JoinToken,
 ) -> anyhow::Result<(NodeKey, JoinReply)> {
-    if let Some(own) = data.cluster() {
-        ensure!(
-            own == token.cluster,
-            "this directory belongs to cluster {own}, and the token to cluster {}; use an empty directory",
-            token.cluster
-        );
-    }
+    ensure_for(data.cluster().unwrap_or(token.cluster), token)?;
     ensure!(
         wall_clock() < token.expires,
         "the join token has expired; `riftmesh token create` on a voter makes a new one (or this machine's clock is wrong)"
@@ -260,17 +231,22 @@ async fn join(
     token: &JoinToken,
     file: &Path,
 ) -> anyhow::Result<NodeCredential> {
-    let (
-        key,
-        JoinReply::Certified {
-            certificate,
-            authority,
-        },
-    ) = spend(config, data, token).await?
+    let (key, reply) = spend(config, data, token).await?;
+    let JoinReply::Certified {
+        certificate,
+        authority,
+    } = reply
     else {
         bail!("the cluster knows this token as one for voters");
     };
-    let credential = accept(&key, &certificate, &authority, token, data.node())?;
+    // During a rotation the issuer may differ from the token's pinned authority, which has authenticated the voter.
+    let credential = key.certified(&certificate, &authority, wall_clock());
+    let credential = credential.context("the issued certificate is not usable")?;
+    let (name, role) = (credential.facts().name, credential.facts().role);
+    ensure!(
+        name.cluster == token.cluster && name.node == data.node() && role == token.role,
+        "the issued certificate is for {name} as {role}, not for this node"
+    );
     credential.write(file)?;
     let used = data.path().join(TOKEN_FILE);
     std::fs::write(&used, token.id.to_string())
@@ -292,36 +268,11 @@ fn remove_pending_key(data: &DataDir) -> anyhow::Result<()> {
 
 /// Returns the key to certify: the old certificate's, a pending key, or a new one. A new key is stored before it is
 /// used, so that a retry after a crash presents the same key.
-fn pending_key(pending: &std::path::Path, file: &std::path::Path) -> anyhow::Result<NodeKey> {
-    if file.exists() {
-        return NodeKey::read(file).context("the key of this node");
-    }
-    if pending.exists() {
-        return NodeKey::read(pending).context("the key of this node");
+fn pending_key(pending: &Path, file: &Path) -> anyhow::Result<NodeKey> {
+    if let Some(stored) = [file, pending].into_iter().find(|path| path.exists()) {
+        return NodeKey::read(stored).context("the key of this node");
     }
     let key = NodeKey::generate()?;
     key.write(pending)?;
     Ok(key)
-}
-
-/// Validates the issued certificate. During a rotation its issuer may differ from the token's pinned authority, which
-/// has already authenticated the voter.
-fn accept(
-    key: &NodeKey,
-    certificate: &[u8],
-    authority: &[u8],
-    token: &JoinToken,
-    node: NodeId,
-) -> anyhow::Result<NodeCredential> {
-    let credential = key
-        .certified(certificate, authority, wall_clock())
-        .context("the issued certificate is not usable")?;
-    let facts = credential.facts();
-    ensure!(
-        facts.name.cluster == token.cluster && facts.name.node == node && facts.role == token.role,
-        "the issued certificate is for {} as {}, not for this node",
-        facts.name,
-        facts.role
-    );
-    Ok(credential)
 }

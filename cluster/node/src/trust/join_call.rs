@@ -19,19 +19,13 @@ const ASK_MAX: Duration = Duration::from_secs(12);
 const JOIN_MAX: Duration = Duration::from_secs(60);
 const ROUND: Duration = Duration::from_secs(1);
 
-enum JoinOutcome {
-    Admitted(JoinReply),
-    Rejected(String),
-    Retry(String),
-}
-
 pub async fn ask(
     seeds: &HostList,
     token: &JoinToken,
     request: &JoinRequest,
 ) -> anyhow::Result<JoinReply> {
     let end = Instant::now() + JOIN_MAX;
-    let bytes = Bytes::from(request.to_bytes());
+    let (bytes, cluster) = (Bytes::from(request.to_bytes()), token.cluster);
     let mut logged = String::new();
     loop {
         let addresses = seeds.fresh(SHORT_TTL).await;
@@ -39,13 +33,7 @@ pub async fn ask(
         let mut reasons: Vec<_> = missing.map(|reason| format!("  {reason}")).collect();
         let (is_complete, mut untrusted) = (reasons.is_empty(), 0);
         let calls = addresses.iter().zip(0..).map(|(seed, place)| {
-            let call = request_join(
-                *seed,
-                token.cluster,
-                token.authority,
-                bytes.clone(),
-                ASK_MAX,
-            );
+            let call = request_join(*seed, cluster, token.authority, bytes.clone(), ASK_MAX);
             async move {
                 sleep(HEAD_START * place).await;
                 (seed, call.await)
@@ -54,20 +42,17 @@ pub async fn ask(
         let mut calls: FuturesUnordered<_> = calls.collect();
         while let Some((seed, answer)) = calls.next().await {
             untrusted += usize::from(matches!(answer, Err(CallError::Untrusted { .. })));
-            match join_outcome(*seed, answer) {
-                JoinOutcome::Admitted(reply) => return Ok(reply),
-                JoinOutcome::Rejected(reason) => {
+            match reply_in(*seed, answer) {
+                JoinReply::Rejected { reason } => {
                     bail!("{seed} refuses to admit this node: {reason}")
                 }
-                JoinOutcome::Retry(reason) => reasons.push(format!("  {reason}")),
+                JoinReply::RetryLater { reason } => reasons.push(format!("  {reason}")),
+                admitted => return Ok(admitted),
             }
         }
         let reasons = reasons.join("\n");
         if is_complete && untrusted == addresses.len() {
-            bail!(
-                "no seed belongs to the token's cluster {}:\n{reasons}",
-                token.cluster
-            );
+            bail!("no seed belongs to the token's cluster {cluster}:\n{reasons}");
         }
         if Instant::now() + ROUND >= end {
             bail!("no voter admitted this node within {JOIN_MAX:?}:\n{reasons}");
@@ -80,30 +65,20 @@ pub async fn ask(
     }
 }
 
-fn join_outcome(seed: SocketAddr, answer: Result<Bytes, CallError>) -> JoinOutcome {
-    let check = format!(
-        "check that a voter runs there, and that no firewall blocks UDP port {}",
-        seed.port()
-    );
-    let bytes = match answer {
-        Ok(bytes) => bytes,
+/// A call that has failed counts as a reply that asks for a retry.
+fn reply_in(seed: SocketAddr, answer: Result<Bytes, CallError>) -> JoinReply {
+    let port = seed.port();
+    let check =
+        format!("check that a voter runs there, and that no firewall blocks UDP port {port}");
+    let reason = match answer.map(|bytes| riftmesh_base::decode(&bytes)) {
+        Ok(Ok(reply)) => return reply,
+        Ok(Err(error)) => format!("a malformed answer: {error}"),
         // A join request is idempotent, so it is repeated even if it has arrived.
-        Err(CallError::Unknown(_)) => {
-            return JoinOutcome::Retry(format!("{seed} does not answer; {check}"));
-        }
-        Err(error @ CallError::Unreachable { .. }) => {
-            return JoinOutcome::Retry(format!("{error}; {check}"));
-        }
-        Err(error) => return JoinOutcome::Retry(error.to_string()),
+        Err(CallError::Unknown(_)) => format!("{seed} does not answer; {check}"),
+        Err(error @ CallError::Unreachable { .. }) => format!("{error}; {check}"),
+        Err(error) => error.to_string(),
     };
-    match riftmesh_base::decode(&bytes) {
-        Ok(reply @ (JoinReply::Certified { .. } | JoinReply::Entrusted { .. })) => {
-            JoinOutcome::Admitted(reply)
-        }
-        Ok(JoinReply::Rejected { reason }) => JoinOutcome::Rejected(reason),
-        Ok(JoinReply::RetryLater { reason }) => JoinOutcome::Retry(reason),
-        Err(error) => JoinOutcome::Retry(format!("a malformed answer: {error}")),
-    }
+    JoinReply::RetryLater { reason }
 }
 
 #[cfg(test)]
@@ -113,7 +88,9 @@ mod tests {
     #[test]
     fn a_silent_seed_points_to_the_firewall() {
         let silence = Err(CallError::Unknown("no answer".to_owned()));
-        let outcome = join_outcome(([127, 0, 0, 1], 7_701).into(), silence);
-        assert!(matches!(outcome, JoinOutcome::Retry(reason) if reason.ends_with("UDP port 7701")));
+        let reply = reply_in(([127, 0, 0, 1], 7_701).into(), silence);
+        assert!(
+            matches!(reply, JoinReply::RetryLater { reason } if reason.ends_with("UDP port 7701"))
+        );
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use anyhow::bail;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis};
@@ -18,7 +19,6 @@ use super::ring::AuthorityRing;
 use crate::peers::client::NodeClient;
 use crate::peers::protocol::{Request, Response};
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
-use riftmesh_api::client::CallFailure;
 use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_httpd::certificate_files::ChainValidity;
 use riftmesh_httpd::tls::ServerTls;
@@ -145,10 +145,7 @@ impl CertificateKeeper {
 
     pub async fn run(self: Arc<Self>) {
         if let Err(error) = self.accept_all_join_tokens().await {
-            tracing::error!(
-                error,
-                "cannot accept join tokens that pin another authority"
-            );
+            tracing::error!(%error, "cannot accept join tokens that pin another authority");
         }
         let mut warned = None;
         loop {
@@ -167,7 +164,7 @@ impl CertificateKeeper {
             }
             if let Err(error) = self.renew().await {
                 let left = self.expires.borrow().certificate.since((self.wall)());
-                tracing::error!(error, %left, "the certificate could not be renewed; it expires in");
+                tracing::error!(%error, %left, "the certificate could not be renewed; it expires in");
                 let pause = (left.duration() / 16).clamp(RETRY_MIN, RETRY_MAX);
                 sleep(pause).await;
             }
@@ -186,18 +183,23 @@ impl CertificateKeeper {
         }
     }
 
-    pub(crate) async fn renew(&self) -> Result<(), String> {
+    pub(crate) async fn renew(&self) -> anyhow::Result<()> {
         let mut credential = self.credential.lock().await;
+        let now = (self.wall)();
         let renewed = match &self.renewal {
             Renewal::Own(ring) => {
-                let facts = credential.facts();
-                let (node, role) = (facts.name.node, facts.role);
-                ring.present()
-                    .issue(node, role, CERTIFICATE_LIFETIME, (self.wall)())
-                    .and_then(|renewed| renewed.trusting(&credential.authorities()))
-                    .map_err(|error| error.to_string())?
+                let (node, role) = (credential.node(), credential.facts().role);
+                let issued = (ring.present()).issue(node, role, CERTIFICATE_LIFETIME, now)?;
+                issued.trusting(&credential.authorities())?
             }
-            Renewal::Voters(client) => ask_voters(client, &credential, (self.wall)()).await?,
+            Renewal::Voters(client) => {
+                let request = credential.renewal_request()?;
+                let request = Request::Renew { request };
+                match client.ask_any(request, RENEWAL_MAX).await? {
+                    Response::Renewed { certificate } => credential.renewed(&certificate, now)?,
+                    other => bail!("unexpected answer {other:?}"),
+                }
+            }
         };
         let lasts = renewed.expires().since((self.wall)());
         self.install(&mut credential, renewed)?;
@@ -207,26 +209,11 @@ impl CertificateKeeper {
 
     /// Returns the number of rejected connections and requests since startup, by reason.
     pub fn refused(&self) -> BTreeMap<String, u64> {
-        let mut all = BTreeMap::new();
-        for (word, count) in self
-            .link
-            .refusals()
-            .into_iter()
-            .chain(self.refusals.counts())
-        {
+        let (mut all, of_link) = (BTreeMap::new(), self.link.refusals());
+        for (word, count) in of_link.into_iter().chain(self.refusals.counts()) {
             *all.entry(word.to_owned()).or_default() += count;
         }
         all
-    }
-
-    /// Starts or continues a rotation of the certificate authority.
-    pub(crate) async fn rotate(&self) -> Result<(), AnswerError> {
-        let trusted: Vec<_> = {
-            let credential = self.credential.lock().await;
-            let authorities = credential.authorities();
-            authorities.iter().map(|one| BlobHash::of(one)).collect()
-        };
-        self.begin(&trusted).await
     }
 
     /// Returns the envelope of the node's certificates, as JSON text.
@@ -237,11 +224,7 @@ impl CertificateKeeper {
             cluster: facts.name.cluster,
             role: facts.role,
             authority: credential.authority(),
-            trusted: credential
-                .authorities()
-                .iter()
-                .map(|one| BlobHash::of(one))
-                .collect(),
+            trusted: fingerprints(&credential),
             key: facts.key,
             issued: facts.begins,
             renews: credential.renewal(),
@@ -257,23 +240,10 @@ impl CertificateKeeper {
     }
 }
 
-async fn ask_voters(
-    client: &NodeClient,
-    held: &NodeCredential,
-    now: Millis,
-) -> Result<NodeCredential, String> {
-    let request = held.renewal_request().map_err(|error| error.to_string())?;
-    match client
-        .ask_any(Request::Renew { request }, RENEWAL_MAX)
-        .await
-    {
-        Ok(Response::Renewed { certificate }) => held
-            .renewed(&certificate, now)
-            .map_err(|error| error.to_string()),
-        Ok(other) => Err(format!("unexpected answer {other:?}")),
-        Err(CallFailure::Refused(refusal)) => Err(refusal.to_string()),
-        Err(error) => Err(error.to_string()),
-    }
+/// Returns the fingerprints of the authorities that a credential trusts.
+pub(super) fn fingerprints(credential: &NodeCredential) -> Vec<BlobHash> {
+    let authorities = credential.authorities();
+    authorities.iter().map(|one| BlobHash::of(one)).collect()
 }
 
 #[cfg(test)]

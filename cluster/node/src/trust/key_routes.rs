@@ -50,7 +50,6 @@ async fn hashes(State(handler): Handler) -> Answer<KeyList> {
 }
 
 async fn authorities(State(handler): Handler) -> Json<Envelope<String>> {
-    handler
-        .responder
-        .linearizable(handler.keeper.authorities_pem().await)
+    let pem = handler.keeper.authorities_pem().await;
+    handler.responder.linearizable(pem)
 }

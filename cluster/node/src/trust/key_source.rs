@@ -6,7 +6,6 @@ use std::time::Duration;
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::keys::KeyList;
 use riftmesh_base::NodeId;
-use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 
 use crate::peers::client::{NodeClient, misread};
@@ -15,20 +14,13 @@ use riftmesh_httpd::keys::ring::{Fetched, KeyRing};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn key_list(state: &State) -> KeyList {
-    KeyList {
-        keys: state.api_keys().clone().into(),
-        strict: true,
-    }
-}
-
-/// Answers [`Request::Keys`] from `node`. Returns `None` without a quorum, because old keys could undo a revocation.
-pub async fn keys_response(raft: &RaftNode, node: NodeId) -> Option<Response> {
-    raft.linearizable(READ_TIMEOUT).await.ok()?;
-    Some(raft.read(|_, state| Response::Keys {
-        list: key_list(state),
+/// Answers [`Request::Keys`] from `node`.
+pub fn keys_response(state: &State, node: NodeId) -> Response {
+    let keys = state.api_keys().clone().into();
+    Response::Keys {
+        list: KeyList { keys, strict: true },
         needs_key: state.joined_with_token(node),
-    }))
+    }
 }
 
 #[derive(Clone)]

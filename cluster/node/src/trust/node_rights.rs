@@ -50,21 +50,16 @@ pub async fn blob_right(raft: &RaftNode, node: NodeId, blob: BlobHash) -> BlobRi
 }
 
 pub struct RightsSource {
-    client: NodeClient,
-    raft: Option<RaftNode>,
+    pub client: NodeClient,
+    /// `None` on a worker, which asks the voters.
+    pub raft: Option<RaftNode>,
 }
 
 impl RightsSource {
-    pub fn new(client: NodeClient, raft: Option<RaftNode>) -> Self {
-        Self { client, raft }
-    }
-
     /// Returns `None` below level 10, where nodes have no rights and a voter may not know the request.
     async fn ask(&self, request: Request) -> anyhow::Result<Option<Response>> {
         match self.client.level(10, deadlines::COMMAND).await? {
-            10.. => Ok(Some(
-                self.client.ask_any(request, deadlines::COMMAND).await?,
-            )),
+            10.. => Ok(Some(self.client.ask_patiently(request).await?)),
             9 => Ok(None),
             _ => bail!("the voter that answered has no state yet"),
         }

@@ -1,12 +1,14 @@
 //! The certificate authority keys that this node holds: the signing key and, during a rotation, a second one.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ClusterId};
-use riftmesh_transport::{ClusterAuthority, CredentialError};
+use riftmesh_transport::ClusterAuthority;
+use riftmesh_userio::path::if_present;
 
 use crate::runtime::mutex::Mutex;
 
@@ -53,11 +55,9 @@ impl AuthorityRing {
             }
         }
         // The file does not exist before the first rotation.
-        let outdated = std::fs::read_to_string(folder.join(OUTDATED_FILE)).ok();
+        let outdated = fs::read_to_string(folder.join(OUTDATED_FILE)).ok();
         let is_new = outdated.is_some_and(|outdated| outdated != fingerprint.to_string());
-        let last = all
-            .iter()
-            .position(|authority| Some(authority.fingerprint()) == used);
+        let last = all.iter().position(|it| Some(it.fingerprint()) == used);
         let present = all.remove(last.filter(|_| !is_new).unwrap_or(0));
         all.retain(|other| other.fingerprint() != present.fingerprint());
         all.dedup_by_key(|other| other.fingerprint());
@@ -79,8 +79,7 @@ impl AuthorityRing {
     pub fn get(&self, fingerprint: BlobHash) -> Option<Arc<ClusterAuthority>> {
         let keys = self.0.keys.lock();
         let mut all = std::iter::once(&keys.present).chain(&keys.others);
-        all.find(|authority| authority.fingerprint() == fingerprint)
-            .cloned()
+        all.find(|it| it.fingerprint() == fingerprint).cloned()
     }
 
     /// Returns the next authority, stored on disk. Reuses an earlier one that is not yet in `trusted`, or creates one.
@@ -94,8 +93,7 @@ impl AuthorityRing {
                 return Ok(self.get(known).unwrap_or_else(|| self.add(next)));
             }
         }
-        let next = ClusterAuthority::create(cluster, wall_clock())?;
-        self.keep(next)
+        self.keep(ClusterAuthority::create(cluster, wall_clock())?)
     }
 
     /// Stores the next authority's key, received from another voter, if it matches `fingerprint`.
@@ -135,31 +133,17 @@ impl AuthorityRing {
 
     /// Drops all but the signing authority, after a completed or aborted rotation. Returns false if there was nothing
     /// to drop.
-    pub fn settle(&self) -> Result<bool, CredentialError> {
+    pub fn settle(&self) -> anyhow::Result<bool> {
         let keys = &mut *self.0.keys.lock();
-        let (present, next) = (
-            self.0.folder.join(PRESENT_FILE),
-            self.0.folder.join(NEXT_FILE),
-        );
+        let [present, next, outdated] =
+            [PRESENT_FILE, NEXT_FILE, OUTDATED_FILE].map(|name| self.0.folder.join(name));
         if keys.others.is_empty() && !next.exists() {
             return Ok(false);
         }
-        let outdated = self.0.folder.join(OUTDATED_FILE);
-        std::fs::write(&outdated, self.0.given.to_string()).map_err(|error| {
-            CredentialError::Disk {
-                path: outdated,
-                error: error.to_string(),
-            }
-        })?;
+        let failed = |path: &Path| format!("cannot change {}", path.display());
+        fs::write(&outdated, self.0.given.to_string()).with_context(|| failed(&outdated))?;
         keys.present.write(&present)?;
-        if let Err(error) = std::fs::remove_file(&next)
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            return Err(CredentialError::Disk {
-                path: next,
-                error: error.to_string(),
-            });
-        }
+        if_present(fs::remove_file(&next)).with_context(|| failed(&next))?;
         keys.others.clear();
         Ok(true)
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, bail, ensure};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Role};
 use riftmesh_raft::RaftNode;
@@ -15,9 +16,11 @@ use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_transport::NodeCredential;
 use tokio::time::sleep;
 
+use super::keeper::fingerprints;
 use super::keeper::{CertificateKeeper, Expiries, Renewal};
 use super::watch::{CHECK_INTERVAL, POLL_INTERVAL};
-use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::answer::invalid;
+use crate::peers::client::NodeClient;
 use crate::peers::protocol::{AuthorityState, Request, Response};
 use riftmesh_httpd::answer::AnswerError;
 
@@ -27,28 +30,25 @@ const CURRENT_MAX: Duration = Duration::from_secs(2);
 const BEGIN_MAX: Duration = Duration::from_millis(1_400);
 
 pub fn authority_state(state: &State) -> AuthorityState {
-    let rotation = state.rotation(wall_clock());
+    let (rotation, trusted) = (state.rotation(wall_clock()), state.authorities());
     AuthorityState {
-        trusted: state
-            .authorities()
-            .into_iter()
-            .map(|known| known.certificate.clone())
-            .collect(),
+        trusted: Vec::from_iter(trusted.into_iter().map(|it| it.certificate.clone())),
         rotation: rotation.map(|rotation| (rotation.next.fingerprint, rotation.phase)),
     }
 }
 
 impl AuthorityState {
     /// Checks the size limits, and that the next authority is among the trusted ones.
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> anyhow::Result<()> {
         let trusted = &self.trusted;
         let small = |certificate: &Vec<u8>| certificate.len() <= AUTHORITY_BYTES_MAX;
         let next = self.rotation.map(|(next, _)| next);
         let known = |next| trusted.iter().any(|known| BlobHash::of(known) == next);
-        if trusted.len() <= TRUSTED_MAX && trusted.iter().all(small) && next.is_none_or(known) {
-            return Ok(());
-        }
-        Err("malformed list of certificate authorities".to_owned())
+        ensure!(
+            trusted.len() <= TRUSTED_MAX && trusted.iter().all(small) && next.is_none_or(known),
+            "malformed list of certificate authorities"
+        );
+        Ok(())
     }
 
     /// Returns the authority that should issue certificates, or `None` before the first rotation.
@@ -86,24 +86,20 @@ pub async fn poll_authorities(keeper: Arc<CertificateKeeper>, client: NodeClient
 }
 
 async fn ask_for_authorities(keeper: &CertificateKeeper, client: &NodeClient) {
-    match client
-        .ask_any(Request::Authorities, deadlines::COMMAND)
-        .await
-    {
+    match client.ask_patiently(Request::Authorities).await {
         Ok(Response::Authorities { authority_state }) => {
             keeper.reconcile(&authority_state, client).await
         }
-        Ok(other) => {
-            tracing::warn!(?other, "unexpected response to a request for authorities")
-        }
+        Ok(other) => tracing::warn!(?other, "unexpected response to a request for authorities"),
         Err(error) => tracing::debug!(%error, "cannot fetch the trusted authorities"),
     }
 }
 
 impl CertificateKeeper {
     /// Brings this node in line with the cluster's authorities. The next poll retries after a failure.
-    async fn reconcile(&self, authority_state: &AuthorityState, client: &NodeClient) {
-        if let Err(reason) = self.try_reconcile(authority_state, client).await {
+    async fn reconcile(&self, state: &AuthorityState, client: &NodeClient) {
+        if let Err(error) = self.follow(state, client).await {
+            let reason = format!("{error:#}");
             tracing::warn!(
                 reason,
                 "cannot complete the authority rotation step; retrying"
@@ -111,47 +107,38 @@ impl CertificateKeeper {
         }
     }
 
-    async fn try_reconcile(
-        &self,
-        authority_state: &AuthorityState,
-        client: &NodeClient,
-    ) -> Result<(), String> {
-        authority_state.check()?;
-        let Some(wanted) = authority_state.wanted() else {
-            self.forget_rotation().await?;
-            return Ok(());
+    async fn follow(&self, state: &AuthorityState, client: &NodeClient) -> anyhow::Result<()> {
+        state.check()?;
+        let Some(wanted) = state.wanted() else {
+            return self.forget_rotation().await;
         };
-        self.trust(&authority_state.trusted).await?;
-        if let Some((next, _)) = authority_state.rotation {
+        self.trust(&state.trusted).await?;
+        if let Some((next, _)) = state.rotation {
             self.get_key(next, client).await?;
         }
         if self.credential.lock().await.authority() != wanted {
             self.renew_under(wanted, client).await?;
         }
-        match authority_state.rotation {
+        match state.rotation {
             Some((next, phase)) => self.report(next, phase, client).await,
             None => self.forget_rotation().await,
         }
     }
 
     /// Sets the trust store to `authorities` plus the issuer of the node's own certificate.
-    async fn trust(&self, authorities: &[Vec<u8>]) -> Result<(), String> {
+    async fn trust(&self, authorities: &[Vec<u8>]) -> anyhow::Result<()> {
         let mut credential = self.credential.lock().await;
-        let updated = credential.trusting(authorities);
-        let updated = updated.map_err(|error| error.to_string())?;
-        if updated.authorities() == credential.authorities() {
-            return Ok(());
+        let updated = credential.trusting(authorities)?;
+        if updated.authorities() != credential.authorities() {
+            self.install(&mut credential, updated)?;
+            let authorities = authorities.len();
+            tracing::info!(authorities, "updated the trusted authorities");
         }
-        self.install(&mut credential, updated)?;
-        tracing::info!(
-            authorities = authorities.len(),
-            "updated the trusted authorities"
-        );
         Ok(())
     }
 
     /// Fetches the next authority's key from another voter, if this node issues certificates.
-    async fn get_key(&self, next: BlobHash, client: &NodeClient) -> Result<(), String> {
+    async fn get_key(&self, next: BlobHash, client: &NodeClient) -> anyhow::Result<()> {
         let Renewal::Own(ring) = &self.renewal else {
             return Ok(());
         };
@@ -160,38 +147,35 @@ impl CertificateKeeper {
         if role == Role::Worker || ring.get(next).is_some() {
             return Ok(());
         }
-        let asked = Request::AuthorityKey { authority: next };
-        match client.ask_any(asked, deadlines::COMMAND).await {
-            Ok(Response::AuthorityKey { key }) => ring
-                .take(key.as_str(), next)
-                .map(|_| tracing::info!(authority = %next.short(), "received the next authority's key"))
-                .map_err(|error| format!("{error:#}")),
-            Ok(_) => Err("unexpected response to the request for the next authority".to_owned()),
-            Err(error) => Err(format!("no voter provided the next authority's key: {error}")),
-        }
+        let answer = client.ask_patiently(Request::AuthorityKey { authority: next });
+        let answer = answer
+            .await
+            .context("no voter provided the next authority's key")?;
+        let Response::AuthorityKey { key } = answer else {
+            bail!("unexpected response to the request for the next authority");
+        };
+        ring.take(key.as_str(), next)?;
+        tracing::info!(authority = %next.short(), "received the next authority's key");
+        Ok(())
     }
 
-    async fn renew_under(&self, wanted: BlobHash, client: &NodeClient) -> Result<(), String> {
-        match &self.renewal {
-            Renewal::Own(ring) if !ring.switch(wanted) => {
-                self.get_key(wanted, client).await?;
-                if !ring.switch(wanted) {
-                    return Err(format!(
-                        "this node lacks the key of authority {}: copy `authority.credential` (or `.next`) from a voter's \
-                         data directory and start it with that as --credential",
-                        wanted.short()
-                    ));
-                }
-            }
-            Renewal::Own(_) | Renewal::Voters(_) => {}
-        }
-        self.renew().await?;
-        let now = self.credential.lock().await.authority();
-        if now != wanted {
-            return Err(
-                "the voter that renewed the certificate still uses another authority".to_owned(),
+    async fn renew_under(&self, wanted: BlobHash, client: &NodeClient) -> anyhow::Result<()> {
+        if let Renewal::Own(ring) = &self.renewal
+            && !ring.switch(wanted)
+        {
+            self.get_key(wanted, client).await?;
+            ensure!(
+                ring.switch(wanted),
+                "this node lacks the key of authority {}: copy `authority.credential` (or `.next`) from a voter's \
+                data directory and start it with that as --credential",
+                wanted.short()
             );
         }
+        self.renew().await?;
+        ensure!(
+            self.credential.lock().await.authority() == wanted,
+            "the voter that renewed the certificate still uses another authority"
+        );
         Ok(())
     }
 
@@ -201,7 +185,7 @@ impl CertificateKeeper {
         next: BlobHash,
         phase: RotationPhase,
         client: &NodeClient,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let node = self.credential.lock().await.node();
         let mut reported = self.reported.lock().await;
         if *reported == Some((next, phase)) {
@@ -213,15 +197,12 @@ impl CertificateKeeper {
             step: phase,
         };
         let body = Body::Trust(TrustVerb::Rotate(adopted));
-        client
-            .propose(body, deadlines::COMMAND)
-            .await
-            .map_err(|error| error.to_string())?;
+        client.commit(body).await?;
         *reported = Some((next, phase));
         Ok(())
     }
 
-    async fn forget_rotation(&self) -> Result<(), String> {
+    async fn forget_rotation(&self) -> anyhow::Result<()> {
         *self.reported.lock().await = None;
         let Renewal::Own(ring) = &self.renewal else {
             return Ok(());
@@ -233,10 +214,9 @@ impl CertificateKeeper {
         {
             return Ok(());
         }
-        if ring.settle().map_err(|error| error.to_string())? {
+        if ring.settle()? {
             tracing::info!(authority = %credential.authority().short(), "the authority rotation has ended");
-            let renewed = self.link.renew_with_others(&credential, Vec::new());
-            renewed.map_err(|error| error.to_string())?;
+            self.link.renew_with_others(&credential, Vec::new())?;
         }
         Ok(())
     }
@@ -247,57 +227,46 @@ impl CertificateKeeper {
         &self,
         held: &mut NodeCredential,
         new: NodeCredential,
-    ) -> Result<(), String> {
-        let text = |error: riftmesh_transport::CredentialError| error.to_string();
-        new.write(&self.file).map_err(text)?;
-        let others = self.others(&new)?;
-        self.link.renew_with_others(&new, others).map_err(text)?;
+    ) -> anyhow::Result<()> {
+        new.write(&self.file)?;
+        self.link.renew_with_others(&new, self.others(&new)?)?;
         self.expires.send_replace(Expiries::of(&new));
         *held = new;
         Ok(())
     }
 
     /// After a restart during a rotation, makes the join endpoint accept tokens of both authorities again.
-    pub(super) async fn accept_all_join_tokens(&self) -> Result<(), String> {
+    pub(super) async fn accept_all_join_tokens(&self) -> anyhow::Result<()> {
         let credential = self.credential.lock().await;
         let others = self.others(&credential)?;
-        if others.is_empty() {
-            return Ok(());
+        if !others.is_empty() {
+            self.link.renew_with_others(&credential, others)?;
         }
-        let opened = self.link.renew_with_others(&credential, others);
-        opened.map_err(|error| error.to_string())
+        Ok(())
     }
 
     /// Issues the certificates to present to joining nodes whose tokens pin another trusted authority.
-    fn others(&self, credential: &NodeCredential) -> Result<Vec<NodeCredential>, String> {
+    fn others(&self, credential: &NodeCredential) -> anyhow::Result<Vec<NodeCredential>> {
         let Renewal::Own(ring) = &self.renewal else {
             return Ok(Vec::new());
         };
-        let facts = credential.facts();
-        let authorities = credential.authorities();
-        let others = authorities
-            .iter()
-            .skip(1)
-            .filter_map(|other| ring.get(BlobHash::of(other)));
-        others
-            .map(|other| {
-                let life = facts.expires.since(wall_clock());
-                other
-                    .issue(facts.name.node, facts.role, life, wall_clock())
-                    .map_err(|error| error.to_string())
-            })
-            .collect()
+        let (facts, now) = (credential.facts(), wall_clock());
+        let others = fingerprints(credential).into_iter().skip(1);
+        let others = others.filter_map(|other| ring.get(other));
+        let life = facts.expires.since(now);
+        let issued = others.map(|other| Ok(other.issue(facts.name.node, facts.role, life, now)?));
+        issued.collect()
     }
 
     /// Starts an authority rotation, unless it is already in progress. Only a voter with the authority's key can.
-    pub(super) async fn begin(&self, trusted: &[BlobHash]) -> Result<(), AnswerError> {
+    pub(crate) async fn rotate(&self) -> Result<(), AnswerError> {
+        let trusted = fingerprints(&*self.credential.lock().await);
         let (Renewal::Own(ring), Some(client)) = (&self.renewal, self.orders.get()) else {
             let reason = "this node is no voter with the cluster's authority; ask a voter's machine (--addr)";
             return Err(AnswerError::Invalid(reason.to_owned()));
         };
         let _beginning = self.beginning.lock().await;
-        let next = ring.next(trusted);
-        let next = next.map_err(|error| AnswerError::Invalid(format!("{error:#}")))?;
+        let next = ring.next(&trusted).map_err(invalid)?;
         let change = AuthorityChange {
             present: ring.present().certificate().to_vec(),
             next: next.certificate().to_vec(),

@@ -17,9 +17,7 @@ impl Issuer {
         let names = [from.address.ip().to_string()];
         match certify_server(&self.ring.present(), request, &names) {
             Ok(certificate) => Response::Renewed { certificate },
-            Err(error) => Response::Invalid {
-                reason: error.to_string(),
-            },
+            Err(error) => Response::invalid(error),
         }
     }
 }
@@ -37,10 +35,8 @@ impl ServerCertifier for CertificateKeeper {
             Renewal::Own(ring) => return Ok(certify_server(&ring.present(), &request, names)?),
             Renewal::Voters(client) => client,
         };
-        match client
-            .ask_any(Request::ServerCertificate { request }, deadlines::QUERY)
-            .await?
-        {
+        let request = Request::ServerCertificate { request };
+        match client.ask_any(request, deadlines::QUERY).await? {
             Response::Renewed { certificate } => Ok(certificate),
             other => bail!("unexpected answer {other:?}"),
         }
@@ -49,9 +45,7 @@ impl ServerCertifier for CertificateKeeper {
     /// Returns a value that changes whenever the node's certificate is renewed or its authorities change.
     async fn version(&self) -> BlobHash {
         let credential = self.credential.lock().await;
-        BlobHash::of(&riftmesh_base::encode(&(
-            credential.expires(),
-            credential.authorities(),
-        )))
+        let version = (credential.expires(), credential.authorities());
+        BlobHash::of(&riftmesh_base::encode(&version))
     }
 }

@@ -98,20 +98,13 @@ impl Admission {
         &self,
         names: impl IntoIterator<Item = &'n ConfigurationName>,
     ) -> Result<(), String> {
-        let Some(unknown) = names
-            .into_iter()
-            .find(|name| !self.configurations.contains(name))
-        else {
+        let known = &self.configurations;
+        let Some(unknown) = names.into_iter().find(|name| !known.contains(name)) else {
             return Ok(());
         };
-        let known: Vec<_> = self
-            .configurations
-            .iter()
-            .map(ConfigurationName::as_str)
-            .collect();
+        let known = Vec::from_iter(known.iter().map(ConfigurationName::as_str)).join(", ");
         Err(format!(
-            "`{unknown}` is not a configuration: expected one of {}",
-            known.join(", ")
+            "`{unknown}` is not a configuration: expected one of {known}"
         ))
     }
 }

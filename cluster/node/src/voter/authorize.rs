@@ -10,27 +10,21 @@ use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 use riftmesh_transport::Peer;
 
-use super::VoterService;
+use super::{Checked, VoterService};
 use crate::monitoring::event_history::describe;
-use crate::monitoring::event_history::key_uses::KeyUses;
 use crate::peers::client::Caller;
 use crate::peers::protocol::{KeyedRequest, Request, Response};
 use crate::trust::{is_order, permit, permit_key, permit_token_worker};
 
 impl VoterService {
-    /// Returns the request to handle, or the response that denies it. [`Self::handle_keyed`] checks those with a key.
-    pub(super) async fn authorize(
-        &self,
-        caller: Caller,
-        request: Request,
-    ) -> Result<Request, Response> {
+    /// Fails with the response that denies a request. [`Self::handle_keyed`] checks those with a key.
+    pub(super) async fn authorize(&self, caller: Caller, request: &Request) -> Checked {
         if let Request::Keyed { .. } = request {
-            return Ok(request);
+            return Ok(());
         }
         let owner = |session| self.raft.read(|_, state| state.session_node(session));
-        let mut verdict = permit(&caller, &request, owner);
-        if let (Ok(()), Caller::Peer(peer), Request::Propose(command)) =
-            (&verdict, caller, &request)
+        let mut verdict = permit(&caller, request, owner);
+        if let (Ok(()), Caller::Peer(peer), Request::Propose(command)) = (&verdict, caller, request)
             && peer.role == Role::Worker
         {
             if !self.may_decide_locally(peer, &command.body) {
@@ -38,11 +32,8 @@ impl VoterService {
             }
             verdict = self.permit_worker(peer, &command.body);
         }
-        if let Err(reason) = verdict {
-            self.note_denial(&reason);
-            return Err(Response::Invalid { reason });
-        }
-        Ok(request)
+        let verdict = verdict.inspect_err(|reason| self.note_denial(reason));
+        verdict.map_err(Response::invalid)
     }
 
     /// True for a worker's everyday commands, which must not pay for a read barrier.
@@ -64,61 +55,45 @@ impl VoterService {
         })
     }
 
-    /// Returns the orders with a key that this voter has carried out as the leader, for its recorder.
-    pub(crate) fn key_uses(&self) -> KeyUses {
-        self.key_uses.clone()
-    }
-
     /// Carries out a request if its key allows it, and records which key did it.
     pub(super) async fn handle_keyed(
         &self,
         caller: Caller,
         key: &ApiKey,
         mut request: KeyedRequest,
-    ) -> Response {
-        let key = match self.authorize_key(key, &mut request).await {
-            Ok(key) => key,
-            Err(denial) => return denial,
-        };
+    ) -> Checked<Response> {
+        let key = self.authorize_key(key, &mut request).await?;
         let (asked, response) = match request {
             KeyedRequest::Propose(command) => (
                 order_text(&command.body),
-                self.propose(caller, command).await,
+                self.propose(caller, command).await?,
             ),
             KeyedRequest::Members { order, expected } => {
-                (String::new(), self.change_members(order, expected).await)
+                (String::new(), self.change_members(order, expected).await?)
             }
         };
         let (index, order) = match &response {
-            Response::Applied {
-                reply: Reply::Refused(_),
-                ..
-            } => return response,
-            Response::Applied {
-                index,
-                reply: Reply::Submitted { jobs },
-            } => {
-                let jobs: Vec<_> = jobs.iter().map(ToString::to_string).collect();
-                (Some(*index), format!("{asked} {}", jobs.join(", ")))
-            }
-            Response::Applied { index, .. } => (Some(*index), asked),
+            Response::Applied { index, reply } => match reply {
+                Reply::Refused(_) => return Ok(response),
+                Reply::Submitted { jobs } => {
+                    let jobs: Vec<_> = jobs.iter().map(ToString::to_string).collect();
+                    (Some(*index), format!("{asked} {}", jobs.join(", ")))
+                }
+                _ => (Some(*index), asked),
+            },
             Response::Members {
                 progress: MemberProgress::Done(text),
                 members_index,
             } => (*members_index, text.clone()),
-            _ => return response,
+            _ => return Ok(response),
         };
         let event = describe::key_use(wall_clock(), &key, self.node_of(caller), &order);
         self.key_uses.add(StoredEvent { index, ..event });
-        response
+        Ok(response)
     }
 
     /// Verifies the key again, because the node that forwards it is not trusted to have done so.
-    async fn authorize_key(
-        &self,
-        key: &ApiKey,
-        request: &mut KeyedRequest,
-    ) -> Result<KeyRecord, Response> {
+    async fn authorize_key(&self, key: &ApiKey, request: &mut KeyedRequest) -> Checked<KeyRecord> {
         self.catch_up().await?;
         let verdict = self.raft.read(|_, state| {
             let record = state.api_keys().verify(key.id(), key.hash(), wall_clock());
@@ -132,7 +107,7 @@ impl VoterService {
     }
 
     /// Waits until this node, as the leader, has applied every committed change of rights.
-    pub(super) async fn catch_up(&self) -> Result<(), Response> {
+    pub(super) async fn catch_up(&self) -> Checked {
         self.raft.leader_term().ok_or_else(|| self.not_leader())?;
         self.confirm().await
     }

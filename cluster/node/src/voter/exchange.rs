@@ -9,7 +9,7 @@ use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::waiting::IdleWorker;
 use tokio::time::{Instant, sleep_until};
 
-use super::{PROPOSE_TIMEOUT, VoterService};
+use super::{Checked, PROPOSE_TIMEOUT, VoterService};
 use crate::peers::client::Caller;
 use crate::peers::protocol::exchange::{ENDINGS_MAX, Exchange, Exchanged};
 use crate::peers::protocol::{Request, Response};
@@ -28,18 +28,12 @@ impl VoterService {
         }
     }
 
-    async fn try_exchange(
-        &self,
-        caller: Caller,
-        mut exchange: Exchange,
-    ) -> Result<Exchanged, Response> {
+    async fn try_exchange(&self, caller: Caller, mut exchange: Exchange) -> Checked<Exchanged> {
         if exchange.may_wait() {
             // A worker without jobs takes the answer as an ack, for the reasons given at `keep_alive`.
             self.keep_alives.heard(exchange.session);
         }
-        if !self.raft.leads() {
-            return Err(self.not_leader());
-        }
+        self.ensure_leader()?;
         if exchange.endings.len() > ENDINGS_MAX {
             let count = exchange.endings.len();
             let reason = format!("{count} endings at once: {ENDINGS_MAX} are allowed");
@@ -51,13 +45,12 @@ impl VoterService {
         }
         // The room does not allow for grants that the worker has yet to see.
         exchange.room.take_if(|_| !unseen.is_empty());
-        let refused = if exchange.may_wait() {
-            self.wait_and_claim(caller, &exchange)
-                .await
-                .map(|()| Vec::new())
+        let mut refused = Vec::new();
+        if exchange.may_wait() {
+            self.wait_and_claim(caller, &exchange).await?;
         } else {
-            Box::pin(self.commit_exchange(caller, &exchange)).await
-        }?;
+            refused = Box::pin(self.commit_exchange(caller, &exchange)).await?;
+        }
         let jobs = self.unseen_grants(&exchange).await?;
         Ok(self.exchanged(refused, jobs))
     }
@@ -70,7 +63,7 @@ impl VoterService {
         }
     }
 
-    async fn unseen_grants(&self, exchange: &Exchange) -> Result<Vec<GrantedJob>, Response> {
+    async fn unseen_grants(&self, exchange: &Exchange) -> Checked<Vec<GrantedJob>> {
         let read = || {
             let (session, seen) = (exchange.session, exchange.seen);
             self.raft.read(|applied, state| {
@@ -87,7 +80,7 @@ impl VoterService {
     }
 
     /// Returns after a grant, at the end of the wait, or when the worker calls again.
-    async fn wait_and_claim(&self, caller: Caller, exchange: &Exchange) -> Result<(), Response> {
+    async fn wait_and_claim(&self, caller: Caller, exchange: &Exchange) -> Checked {
         let end = self.waiting.end_of_wait(exchange.extra_wait());
         let node = self.node_of(caller);
         let Some(room) = &exchange.room else {
@@ -114,11 +107,7 @@ impl VoterService {
             }
             pause = VAIN_CLAIM_PAUSE.max(pause * 2);
         }
-        if self.raft.leads() {
-            Ok(())
-        } else {
-            Err(self.not_leader())
-        }
+        self.ensure_leader()
     }
 
     /// Returns the refused endings. A refusal affects neither the other endings nor the claim.
@@ -126,7 +115,7 @@ impl VoterService {
         &self,
         caller: Caller,
         exchange: &Exchange,
-    ) -> Result<Vec<(usize, Refusal)>, Response> {
+    ) -> Checked<Vec<(usize, Refusal)>> {
         let (mut commands, mut positions, mut refused) = (Vec::new(), Vec::new(), Vec::new());
         for (position, body) in exchange.endings.iter().enumerate() {
             match self.checked(caller, body.clone()).await {
@@ -158,9 +147,10 @@ impl VoterService {
     }
 
     /// Applies the rules for a proposal of its own to a command of an exchange.
-    async fn checked(&self, caller: Caller, body: Body) -> Result<Command, Response> {
-        let proposal = Request::Propose(Command { origin: None, body });
-        match self.authorize(caller, proposal).await? {
+    async fn checked(&self, caller: Caller, body: Body) -> Checked<Command> {
+        let proposal = Request::repeatable(body);
+        self.authorize(caller, &proposal).await?;
+        match proposal {
             Request::Propose(command) => self.prepare(caller, command).await,
             _ => Err(self.not_leader()),
         }

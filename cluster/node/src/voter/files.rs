@@ -8,7 +8,7 @@ use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_statemachine::State;
 use tokio::task::spawn_blocking;
 
-use super::{READ_TIMEOUT, VoterService};
+use super::{Checked, VoterService};
 use crate::files::surveyor::uncopied;
 use crate::peers::protocol::files::FileRequest;
 use crate::peers::protocol::{Holder, Located, Response};
@@ -17,21 +17,17 @@ use crate::peers::protocol::{Holder, Located, Response};
 const COPIES_WAIT: Duration = Duration::from_millis(300);
 
 impl VoterService {
-    pub(super) async fn files(&self, node: NodeId, request: FileRequest) -> Response {
-        if let Err(response) = self.ensure_raised().await {
-            return response;
-        }
+    pub(super) async fn files(&self, node: NodeId, request: FileRequest) -> Checked<Response> {
+        self.ensure_raised().await?;
         // A stale state would let the caller delete what was registered lately. A stale plan only wastes a copy.
-        let is_usable = match request {
-            FileRequest::Plan => !self.is_detached(),
-            FileRequest::Uncopied { ref blobs } => {
-                self.wait_for_copies(node, blobs).await;
-                !self.is_detached()
+        match &request {
+            FileRequest::Plan => self.ensure_attached()?,
+            FileRequest::Uncopied { blobs } => {
+                let is_copied = |state: &State| uncopied(state, node, blobs).is_empty();
+                self.raft.wait_until(COPIES_WAIT, is_copied).await;
+                self.ensure_attached()?;
             }
-            _ => self.raft.linearizable(READ_TIMEOUT).await.is_ok(),
-        };
-        if !is_usable {
-            return self.not_leader();
+            _ => self.confirm().await?,
         }
         let turn = match request {
             FileRequest::Risk { .. } | FileRequest::Losses { .. } => {
@@ -39,47 +35,36 @@ impl VoterService {
             }
             _ => None,
         };
-        let (health, workload) = (self.answers.health(), self.answers.workload());
-        let answer = move || {
+        let answers = Arc::clone(&self.answers);
+        let answer = spawn_blocking(move || {
             let _turn = turn;
-            health
-                .files
-                .answer(node, request, |state, lost| workload.losses(state, lost))
-        };
-        spawn_blocking(answer)
-            .await
-            .map_or_else(|_| self.not_leader(), Response::Files)
-    }
-
-    async fn wait_for_copies(&self, writer: NodeId, blobs: &[BlobHash]) {
-        let is_copied = |state: &State| uncopied(state, writer, blobs).is_empty();
-        self.raft.wait_until(COPIES_WAIT, is_copied).await;
+            let losses = |state: &State, lost: &_| answers.workload.losses(state, lost);
+            Response::Files(answers.voter.files.answer(node, request, losses))
+        });
+        answer.await.map_err(|_| self.not_leader())
     }
 
     /// Lists the holders that gossip has lost last, and among the others the voters first. Each dead holder costs the
     /// caller a timeout.
-    pub(super) fn locate(
+    pub(super) async fn locate(
         &self,
         configuration: Option<&ConfigurationName>,
         blobs: &[BlobHash],
-    ) -> Response {
-        let members: BTreeMap<_, _> = self
-            .mesh
-            .members()
-            .into_iter()
-            .map(|it| (it.node, it))
-            .collect();
+    ) -> Checked<Response> {
+        self.ensure_attached()?;
+        // An old state may name holders, but only a quorum can say that a file has none.
+        let is_unheld = |_, state: &State| blobs.iter().any(|blob| state.holders(*blob).is_empty());
+        if self.raft.read(is_unheld) {
+            self.confirm().await?;
+        }
+        let members = BTreeMap::from_iter(self.mesh.members().into_iter().map(|it| (it.node, it)));
         let holder = |state: &State, node: NodeId| {
             let (member, entry) = (members.get(&node), state.node(node));
-            let address = member
-                .map(|it| it.address)
-                .or_else(|| entry?.record.address.parse().ok())?;
+            let listed = || entry?.record.address.parse().ok();
+            let address = member.map(|it| it.address).or_else(listed)?;
             let is_gone = member.is_none_or(|it| it.state.is_gone());
-            let is_worker = !state.is_voter(node);
-            Some((
-                (is_gone, is_worker, rand::random::<u8>()),
-                Holder { node, address },
-            ))
+            let rank = (is_gone, !state.is_voter(node), rand::random::<u8>());
+            Some((rank, Holder { node, address }))
         };
         let blobs = self.raft.read(|_, state| {
             let located = blobs.iter().map(|&blob| {
@@ -88,10 +73,7 @@ impl VoterService {
                 if configuration.is_some() && state.is_private(blob) {
                     nodes.clear();
                 }
-                let mut holders: Vec<_> = nodes
-                    .into_iter()
-                    .filter_map(|node| holder(state, node))
-                    .collect();
+                let mut holders = Vec::from_iter(nodes.iter().filter_map(|it| holder(state, *it)));
                 holders.sort_unstable();
                 let model = configuration.and_then(|name| state.model(name, blob));
                 Located {
@@ -102,6 +84,6 @@ impl VoterService {
             });
             located.collect()
         });
-        Response::Located { blobs }
+        Ok(Response::Located { blobs })
     }
 }

@@ -4,7 +4,7 @@ use riftmesh_base::{FencingToken, JobId, SessionId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::JobState;
 
-use super::{READ_TIMEOUT, VoterService};
+use super::{Checked, VoterService};
 use crate::peers::protocol::{GrantProgress, Response};
 
 impl VoterService {
@@ -18,22 +18,18 @@ impl VoterService {
         session: SessionId,
         held: &[(JobId, FencingToken)],
         progress: &GrantProgress,
-    ) -> Response {
+    ) -> Checked<Response> {
         // Record it even without a quorum, so that the session survives if the quorum returns.
         self.keep_alives.heard(session);
-        if !self.raft.leads() {
-            return self.not_leader();
-        }
+        self.ensure_leader()?;
         let look = |_, state: &State| self.check_leases(state, session, held, progress);
         let response = self.raft.read(look);
         if matches!(&response, Response::KeptAlive { stop, .. } if stop.is_empty()) {
-            return response;
+            return Ok(response);
         }
         // Stop jobs only after a read barrier, because a new leader may not have applied all entries.
-        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
-            return self.not_leader();
-        }
-        self.raft.read(look)
+        self.confirm().await?;
+        Ok(self.raft.read(look))
     }
 
     /// Records the progress of the leases that the session really holds, and says which jobs must stop or save.
@@ -62,7 +58,7 @@ impl VoterService {
                 _ => stop.push(job),
             }
         }
-        self.answers.progress().report(session, valid);
+        self.answers.voter.progress.report(session, valid);
         Response::KeptAlive { stop, save }
     }
 }

@@ -14,7 +14,7 @@ use riftmesh_statemachine::task::{NewUpload, TaskVerb, Uploader};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 
-use super::VoterService;
+use super::{Checked, VoterService};
 use crate::files::survey::FileSurvey;
 use crate::peers::protocol::Response;
 
@@ -23,7 +23,7 @@ type RemovalTurn = Option<OwnedSemaphorePermit>;
 
 impl VoterService {
     /// Checks a command's effect on the files. Keep the result until the command is applied.
-    pub(super) async fn keep_files(&self, body: &mut Body) -> Result<RemovalTurn, Response> {
+    pub(super) async fn keep_files(&self, body: &mut Body) -> Checked<RemovalTurn> {
         match body {
             Body::ForgetNode { node } => return self.check_removal(*node).await,
             // A node of version 0.2.0 gives up the last copies of old games for room.
@@ -34,10 +34,7 @@ impl VoterService {
             Body::Data {
                 configuration,
                 verb: DataVerb::Import(_),
-            } if self
-                .raft
-                .read(|_, state| state.is_ledger_full(configuration)) =>
-            {
+            } if self.raft.read(|_, it| it.is_ledger_full(configuration)) => {
                 let reason = format!(
                     "{configuration} has {GAME_FILES_MAX} files of games; lower `learning.keep-games`"
                 );
@@ -53,7 +50,7 @@ impl VoterService {
     }
 
     /// Refuses the removal of a node that has the last copy of a file.
-    pub(super) async fn check_removal(&self, node: NodeId) -> Result<RemovalTurn, Response> {
+    pub(super) async fn check_removal(&self, node: NodeId) -> Checked<RemovalTurn> {
         let turn = Arc::clone(&self.risk_turns).acquire_owned().await.ok();
         self.catch_up().await?;
         self.refuse_if(move |state, survey| {
@@ -77,7 +74,7 @@ impl VoterService {
         by: &Uploader,
         next: &[NewUpload],
         bytes: u64,
-    ) -> Result<u64, Response> {
+    ) -> Checked<u64> {
         let limit = || {
             self.raft.read(|_, state| match by {
                 Uploader::Tenant(_) => Some(state.task_quota()),
@@ -97,10 +94,8 @@ impl VoterService {
         limit().ok_or(Response::Invalid { reason })
     }
 
-    async fn check_room(&self, class: FileClass, bytes: u64) -> Result<(), Response> {
-        if !self.raft.leads() {
-            return Err(self.not_leader());
-        }
+    async fn check_room(&self, class: FileClass, bytes: u64) -> Checked {
+        self.ensure_leader()?;
         self.refuse_if(move |_, survey| {
             let room = survey.room(class);
             (bytes > room).then(|| {
@@ -119,16 +114,14 @@ impl VoterService {
     async fn refuse_if(
         &self,
         reason: impl FnOnce(&State, &FileSurvey) -> Option<String> + Send + 'static,
-    ) -> Result<(), Response> {
-        let (health, raft) = (self.answers.health(), self.raft.clone());
+    ) -> Checked {
+        let (files, raft) = (Arc::clone(&self.answers.voter.files), self.raft.clone());
         let found = spawn_blocking(move || {
-            let survey = health.files.current();
+            let survey = files.current();
             raft.read(|_, state| reason(state, &survey))
         });
-        match found.await.map_err(|_| self.not_leader())? {
-            Some(reason) => Err(Response::Invalid { reason }),
-            None => Ok(()),
-        }
+        let found = found.await.map_err(|_| self.not_leader())?;
+        found.map_or(Ok(()), |reason| Err(Response::Invalid { reason }))
     }
 }
 
@@ -152,9 +145,7 @@ fn new_bytes(state: &State, body: &Body) -> Option<(FileClass, u64)> {
         Body::RegisterModel { model, .. } => (FileClass::Network, vec![(model.hash, model.bytes)]),
         _ => return None,
     };
-    let new = files
-        .into_iter()
-        .filter(|(file, _)| state.holders(*file).is_empty());
+    let new = (files.into_iter()).filter(|(file, _)| state.holders(*file).is_empty());
     let bytes = new.map(|(_, bytes)| bytes).fold(0, u64::saturating_add);
     (bytes > 0).then_some((class, bytes))
 }

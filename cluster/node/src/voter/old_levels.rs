@@ -14,9 +14,8 @@ use riftmesh_statemachine::{Body, Command, Reply, State};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::{PROPOSE_TIMEOUT, READ_TIMEOUT, VoterService};
+use super::{Checked, PROPOSE_TIMEOUT, READ_TIMEOUT, VoterService};
 use crate::jobs::archive;
-use crate::peers::protocol::Response;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a failure, which may have cost an entry.
@@ -50,7 +49,7 @@ pub async fn after_raise(raft: RaftNode, work: impl Future<Output = ()>) {
 
 impl VoterService {
     /// Sends the caller on while the level is too low. A leader first waits a moment for its raise.
-    pub(super) async fn ensure_raised(&self) -> Result<(), Response> {
+    pub(super) async fn ensure_raised(&self) -> Checked {
         if self.raft.read(|_, state| is_raised(state))
             || (self.raft.leads() && self.raft.wait_until(READ_TIMEOUT, is_raised).await)
         {
@@ -84,9 +83,8 @@ impl VoterService {
             return Ok(());
         }
         for write in self.limits_that_keep().await? {
-            self.commit(vec![write])
-                .await
-                .context("cannot raise a limit that would delete files")?;
+            let committed = self.commit(vec![write]).await;
+            committed.context("cannot raise a limit that would delete files")?;
         }
         // No voter is asked, because one that was lost would block the cluster. A build that lacks the level halts.
         let upgrades = (level + 1..=OLDEST_RUNNING_LEVEL).map(|level| Body::UpgradeTo {
@@ -98,21 +96,19 @@ impl VoterService {
 
     /// Returns the commands that raise the limits in bytes, which the old levels lack, above what is stored.
     async fn limits_that_keep(&self) -> anyhow::Result<Vec<Body>> {
-        let blobs = self.answers.blobs();
+        let blobs = Arc::clone(&self.answers.voter.blobs);
         let archived = spawn_blocking(move || blobs.archive_bytes()).await?;
         let archived = archived.context("cannot measure the archive")?;
         Ok(self.raft.read(|_, state| {
-            let mut writes = self.answers.workload().limits_that_keep(state);
+            let mut writes = self.answers.workload.limits_that_keep(state);
             writes.extend(archive::limit_that_keeps(state, archived));
             writes
         }))
     }
 
     async fn commit(&self, bodies: Vec<Body>) -> anyhow::Result<()> {
-        let commands = bodies
-            .into_iter()
-            .map(|body| Command { origin: None, body });
-        let commands = Vec::from_iter(commands);
+        let command = |body| Command { origin: None, body };
+        let commands = Vec::from_iter(bodies.into_iter().map(command));
         for reply in self.raft.propose_all(&commands, PROPOSE_TIMEOUT).await?.1 {
             if let Reply::Refused(refusal) = reply {
                 bail!(refusal);

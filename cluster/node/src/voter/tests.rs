@@ -252,13 +252,7 @@ impl Machines {
         };
         let known = Introductions::new(NodeId(i), &config(i), &reach, CLUSTER);
         let known = Arc::new(known);
-        let introduction = {
-            let (known, raft) = (Arc::clone(&known), raft.clone());
-            Box::new(move || known.own(&raft))
-        };
         let service = Arc::new(VoterService::new(
-            raft.clone(),
-            Arc::new(EmptyMesh),
             self.clock.clone(),
             answers.clone(),
             Admission {
@@ -266,7 +260,7 @@ impl Machines {
                 configurations: vec!["hex8_2p".parse().unwrap()],
             },
             EventStore::new("/nonexistent".as_ref()),
-            introduction,
+            Arc::clone(&known),
         ));
         let raising = Arc::clone(&service).raise_old_level();
         let voter = Arc::new(Voter {

@@ -154,30 +154,20 @@ impl WorkerDevices {
             let same = state.jobs.values().filter(|job| job.kind == kind).count();
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
             let is_full = kind.is_some_and(|kind| !self.has_room(state, kind));
-            let is_resting = state.cooldown_reason(now).is_some();
-            (
-                is_resting,
-                !takes_jobs(state),
-                is_taken,
-                is_full,
-                same,
-                slots,
-            )
+            let rests = state.cooldown_reason(now).is_some();
+            (rests, !takes_jobs(state), is_taken, is_full, same, slots)
         };
-        let loads = states.iter().map(load).enumerate();
-        let least = loads.min_by_key(|(index, load)| (*load, *index));
-        let index = least.map_or(0, |(index, _)| index);
+        let least = (0..states.len()).min_by_key(|index| load(&states[*index]));
+        let index = least.unwrap_or(0);
         let state = &mut states[index];
         state.has_preempted = false;
-        state.jobs.insert(
-            token,
-            BoundJob {
-                kind,
-                needs,
-                is_planned,
-                left: None,
-            },
-        );
+        let job = BoundJob {
+            kind,
+            needs,
+            is_planned,
+            left: None,
+        };
+        state.jobs.insert(token, job);
         BoundDevice {
             devices: Arc::clone(self),
             index,
@@ -197,37 +187,28 @@ impl WorkerDevices {
         let states = self.states.lock();
         let takes_jobs = takes_jobs(&states, now);
         let working = || states.iter().filter(|state| takes_jobs(state));
-        let kinds = kinds.iter().copied();
-        kinds
-            .filter(|kind| working().any(|state| self.has_room(state, *kind)))
-            .collect()
+        let has_room = |kind: &JobKind| working().any(|state| self.has_room(state, *kind));
+        kinds.iter().copied().filter(has_room).collect()
     }
 
     /// Returns each GPU's name and its work since the node started.
     pub fn totals(&self) -> Vec<(String, DeviceTotals)> {
         let states = self.states.lock();
         let runners = states.iter().filter_map(|state| state.runner.as_ref());
-        runners
-            .map(|runner| (runner.name().to_owned(), runner.totals()))
-            .collect()
+        Vec::from_iter(runners.map(|runner| (runner.name().to_owned(), runner.totals())))
     }
 
     /// Describes the current cooldowns for operators, or returns `None` if there are none.
     pub fn cooldown_reason(&self, now: Instant) -> Option<String> {
         let states = self.states.lock();
-        let cooldown_reason = states
-            .iter()
-            .filter_map(|state| Some((&state.name, state.cooldown_reason(now)?)));
-        let cooldown_reason: Vec<_> = cooldown_reason.collect();
-        let (_, first) = cooldown_reason.first()?;
-        let same = cooldown_reason.iter().all(|(_, why)| why == first);
-        let mut text = if same && cooldown_reason.len() == states.len() {
+        let reasons = states.iter().map(|it| (&it.name, it.cooldown_reason(now)));
+        let reasons = Vec::from_iter(reasons.filter_map(|(name, why)| Some((name, why?))));
+        let (_, first) = reasons.first()?;
+        let same = reasons.iter().all(|(_, why)| why == first);
+        let mut text = if same && reasons.len() == states.len() {
             (*first).to_owned()
         } else {
-            let each = cooldown_reason
-                .iter()
-                .map(|(name, why)| format!("{name}: {why}"));
-            each.collect::<Vec<_>>().join("; ")
+            Vec::from_iter(reasons.iter().map(|(name, why)| format!("{name}: {why}"))).join("; ")
         };
         text.truncate(text.floor_char_boundary(COOLDOWN_REASON_BYTES_MAX));
         Some(text)
@@ -235,19 +216,14 @@ impl WorkerDevices {
 
     pub fn jobs(&self) -> Vec<(String, usize)> {
         let states = self.states.lock();
-        let jobs = states
-            .iter()
-            .map(|state| (state.name.clone(), state.jobs.len()));
-        jobs.collect()
+        Vec::from_iter(states.iter().map(|it| (it.name.clone(), it.jobs.len())))
     }
 
     /// Takes no jobs while the disk is short of room. Once it is not, a cooldown for a failed write ends.
     pub fn set_disk_short(&self, is_short: bool) {
         for state in self.states.lock().iter_mut() {
             if std::mem::replace(&mut state.is_disk_short, is_short) && !is_short {
-                state
-                    .cooldown
-                    .take_if(|cooldown| cooldown.fault == MachineFault::NoSpace);
+                (state.cooldown).take_if(|it| it.fault == MachineFault::NoSpace);
             }
         }
     }
@@ -256,10 +232,8 @@ impl WorkerDevices {
     pub fn idle_since(&self, start: Instant) -> Option<Instant> {
         let states = self.states.lock();
         let last = states.iter().filter_map(|state| state.last_used).max();
-        states
-            .iter()
-            .all(|state| state.jobs.is_empty())
-            .then_some(last.unwrap_or(start))
+        let is_idle = states.iter().all(|state| state.jobs.is_empty());
+        is_idle.then_some(last.unwrap_or(start))
     }
 
     fn has_room(&self, device: &DeviceState, kind: JobKind) -> bool {
@@ -272,10 +246,7 @@ impl WorkerDevices {
 
 impl DeviceState {
     fn fail(&mut self, fault: MachineFault, why: &str, now: Instant) -> Duration {
-        let before = self
-            .cooldown
-            .as_ref()
-            .map_or(0, |cooldown| cooldown.failures);
+        let before = self.cooldown.as_ref().map_or(0, |it| it.failures);
         // Faults during a cooldown do not double it, because jobs that started together fail together.
         let failures = match self.cooldown_reason(now) {
             Some(_) => before,
@@ -298,11 +269,7 @@ impl DeviceState {
         if self.is_disk_short {
             return Some("its disk has less than the reserve");
         }
-        let cooldown = self
-            .cooldown
-            .as_ref()
-            .filter(|cooldown| now < cooldown.until)?;
-        Some(&cooldown.why)
+        Some(&self.cooldown.as_ref().filter(|it| now < it.until)?.why)
     }
 }
 
@@ -324,10 +291,8 @@ impl BoundDevice {
     }
 
     pub fn advance(&self, done: u64, total: u64) {
-        if let Some(job) = self.devices.states.lock()[self.index]
-            .jobs
-            .get_mut(&self.token)
-        {
+        let state = &mut self.devices.states.lock()[self.index];
+        if let Some(job) = state.jobs.get_mut(&self.token) {
             job.left = (done > 0).then(|| total.saturating_sub(done));
         }
     }
@@ -354,11 +319,7 @@ impl BoundDevice {
     /// Records a success. It ends the cooldown only if the job started after the last fault.
     pub fn worked(&self) {
         let state = &mut self.devices.states.lock()[self.index];
-        if let Some(cooldown) = &state.cooldown
-            && cooldown.failed <= self.since
-        {
-            state.cooldown = None;
-        }
+        state.cooldown.take_if(|it| it.failed <= self.since);
     }
 }
 

@@ -9,7 +9,7 @@ use riftmesh_statemachine::form;
 use riftmesh_statemachine::reply::Refusal;
 use tokio::time::Instant;
 
-use super::report::truncate;
+use super::grant::failure;
 use crate::peers::protocol::exchange::ENDINGS_MAX;
 
 struct Ending {
@@ -87,20 +87,16 @@ impl Endings {
                 continue;
             }
             let retry = !matches!(refusal, Refusal::Invalid(_) | Refusal::Conflict(_));
-            let error = truncate(format!("the outcome was refused: {refusal}"));
-            tracing::warn!(%job, why = error, "the attempt has failed");
-            let body = Body::Fail {
+            let body = failure(
                 job,
                 token,
-                error,
+                format!("the outcome was refused: {refusal}"),
                 retry,
-            };
+            );
             self.queue.push_back(Ending {
-                job,
-                token,
                 body,
-                at: ending.at,
                 is_substitute: true,
+                ..*ending
             });
         }
     }

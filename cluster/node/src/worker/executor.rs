@@ -61,6 +61,7 @@ impl ProgressCell {
 }
 
 /// Runs the workload's jobs and users' programs in child processes.
+#[derive(Clone)]
 pub(crate) struct ProcessExecutor {
     pub node: NodeId,
     pub dir: PathBuf,
@@ -108,16 +109,7 @@ impl JobExecutor for ProcessExecutor {
         if job.granted.trace.is_some() {
             span.in_scope(|| tracing::info!(job = %grant.job, "running a traced job"));
         }
-        let runner = GrantRunner {
-            client: Arc::clone(&self.client),
-            blobs: Arc::clone(&self.blobs),
-            node: self.node,
-            handler: Arc::clone(&self.handler),
-            dir: self.dir.clone(),
-            device: job.device,
-            progress: job.progress,
-            silence: self.silence,
-        };
-        Box::pin(runner.run(job.granted, job.signal).instrument(span))
+        let (worker, signal) = (self.clone(), job.signal.clone());
+        Box::pin(GrantRunner { worker, job }.run(signal).instrument(span))
     }
 }

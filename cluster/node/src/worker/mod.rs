@@ -5,7 +5,6 @@
 //! their processes.
 
 mod ahead;
-mod attempt;
 mod devices;
 mod endings;
 pub mod executor;
@@ -14,7 +13,6 @@ pub mod handler;
 pub mod offer;
 mod process;
 pub mod programs;
-mod report;
 mod runner_output;
 mod session;
 mod stall;
@@ -40,7 +38,7 @@ use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_transport::link::BoxFuture;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 pub use self::devices::{BoundJob, GpuSharing, WorkerDevices};
@@ -51,6 +49,7 @@ pub use self::warm::WarmRunner;
 use crate::peers::client::{ExchangeError, NodeClient, deadlines};
 use crate::peers::protocol::WORK_WAIT;
 use crate::peers::protocol::exchange::{Exchanged, Room};
+use crate::runtime::background::ticks;
 use riftmesh_api::client::CallFailure;
 
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);
@@ -100,12 +99,6 @@ struct OpenExchange {
     answer_max: Duration,
 }
 
-enum SessionEnd {
-    /// The session expired, or no leader responded for a whole TTL.
-    Over,
-    Stopping,
-}
-
 impl WorkerAgent {
     pub fn new(config: AgentConfig, client: NodeClient, executor: impl JobExecutor) -> Self {
         let mut abilities = Abilities::default();
@@ -137,16 +130,11 @@ impl WorkerAgent {
             match opened {
                 Ok(session) => {
                     tracing::info!(session = %session.id, slots = self.config.slots, "session open");
-                    if let SessionEnd::Stopping = self.serve(session, &stop).await {
-                        return Ok(());
-                    }
+                    self.serve(session, &stop).await;
                 }
                 Err(error) => {
                     tracing::warn!(%error, "no session yet");
-                    tokio::select! {
-                        () = sleep(Duration::from_secs(1)) => {}
-                        () = stop.cancelled() => {}
-                    }
+                    timeout(Duration::from_secs(1), stop.cancelled()).await.ok();
                 }
             }
         }
@@ -163,7 +151,7 @@ impl WorkerAgent {
             Err(CallFailure::Refused(Refusal::Unknown(_))) => None,
             opened => Some(opened?),
         };
-        if let Err(failure) = self.client.propose(admission, deadlines::COMMAND).await {
+        if let Err(failure) = self.client.commit(admission).await {
             if let Some(Reply::Session { session, .. }) = opened {
                 // A stop before the retry would leave it open. A brief attempt is enough, as the retry replaces it.
                 self.close_session(session, Instant::now()).await;
@@ -200,22 +188,19 @@ impl WorkerAgent {
         }
     }
 
-    async fn serve(&self, mut session: Session, stop: &CancellationToken) -> SessionEnd {
-        let [mut beat, mut cleanup] = [(); 2].map(|()| {
-            let mut ticks = interval(KEEPALIVE_EVERY.duration());
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            ticks
-        });
+    /// Runs a session until the node stops, the session expires, or no leader has responded for a whole TTL.
+    async fn serve(&self, mut session: Session, stop: &CancellationToken) {
+        let [mut beat, mut cleanup] = [KEEPALIVE_EVERY.duration(); 2].map(ticks);
         let mut beats: JoinSet<Beat> = JoinSet::new();
         let mut exchange: Option<OpenExchange> = None;
         let mut saving: Option<Instant> = None;
-        let end = loop {
+        let reason = loop {
             if saving.is_some() && session.is_idle() {
-                break SessionEnd::Stopping;
+                break Loss::Left;
             }
             if session.has_expired() {
                 tracing::warn!("no leader for a whole TTL: giving up the session and its jobs");
-                break SessionEnd::Over;
+                break Loss::Silent;
             }
             let gathering = session.gathers_until();
             match &exchange {
@@ -239,14 +224,14 @@ impl WorkerAgent {
             tokio::select! {
                 () = stop.cancelled(), if saving.is_none() => {
                     if !session.has_leader() {
-                        break SessionEnd::Stopping;
+                        break Loss::Left;
                     }
                     session.ask_to_save();
                     saving = Some(Instant::now() + self.config.save_within);
                 }
                 () = sleep_until(saving.unwrap_or_else(Instant::now)), if saving.is_some() => {
                     tracing::warn!(jobs = session.running(), "some jobs have not saved their work in time");
-                    break SessionEnd::Stopping;
+                    break Loss::Left;
                 }
                 _ = cleanup.tick() => {
                     session.give_back_waiting(|_| false);
@@ -260,7 +245,7 @@ impl WorkerAgent {
                 Some(Ok(answered)) = beats.join_next() => {
                     if session.beat(answered).is_err() {
                         tracing::warn!(session = %session.id, "the session is over");
-                        break SessionEnd::Over;
+                        break Loss::Silent;
                     }
                 }
                 Some(answer) = async { Some((&mut exchange.as_mut()?.answer).await) } => {
@@ -282,7 +267,7 @@ impl WorkerAgent {
                         }
                         Err(ExchangeError::SessionLost(why)) => {
                             tracing::warn!(session = %session.id, why, "the session is over");
-                            break SessionEnd::Over;
+                            break Loss::Silent;
                         }
                         Err(error) => {
                             tracing::debug!(%error, "the exchange failed; retrying");
@@ -298,15 +283,10 @@ impl WorkerAgent {
         // The grants of a pending claim would belong to a closed session.
         drop(exchange);
         let (id, deadline) = (session.id, Instant::now() + LEAVE_MAX);
-        let reason = match end {
-            SessionEnd::Stopping => Loss::Left,
-            SessionEnd::Over => Loss::Silent,
-        };
         self.leave(session, reason, deadline - GOODBYE_MIN).await;
-        if let SessionEnd::Stopping = end {
+        if reason == Loss::Left {
             self.close_session(id, deadline).await;
         }
-        end
     }
 
     /// Closes the session, so that the leader need not wait for it to expire.

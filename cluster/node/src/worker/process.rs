@@ -126,9 +126,8 @@ impl RunnerProcess {
     /// Must be called from a runtime worker thread, because the child asks the kernel to kill it when its parent
     /// *thread* exits.
     pub fn start(program: &JobProgram, usage: RunnerUse) -> anyhow::Result<Arc<Self>> {
-        let mut command = Command::new(&program.file);
         let is_warm = usage == RunnerUse::Warm;
-        let mut process = command
+        let mut process = Command::new(&program.file)
             // Show a recognizable name in process lists.
             .arg0("riftmesh")
             .args(&program.arguments)
@@ -171,10 +170,8 @@ impl RunnerProcess {
         token: FencingToken,
         assignment: &Value,
     ) -> anyhow::Result<RunningJob> {
-        let line = serde_json::to_string(&Addressed {
-            grant: Some(token.0),
-            line: assignment,
-        })?;
+        let (grant, line) = (Some(token.0), assignment);
+        let line = serde_json::to_string(&Addressed { grant, line })?;
         // It exists before the write, so that half a line costs the process if this future is dropped.
         let job = RunningJob {
             lines: self.output.listen(token),
@@ -258,9 +255,8 @@ impl Exit {
             };
         };
         if let Some(signal) = status.signal().filter(|_| !is_warm) {
-            return ChildEnd::Lost {
-                reason: format!("its process was ended by signal {signal}"),
-            };
+            let reason = format!("its process was ended by signal {signal}");
+            return ChildEnd::Lost { reason };
         }
         // Use a timeout, because a grandchild may keep stderr open.
         let errors = timeout(EXIT_WAIT, &mut self.errors).await;

@@ -81,10 +81,9 @@ impl RunnerOutput {
                     }
                 }
                 Err(error) => {
-                    return Err(ChildEnd::Failed {
-                        error: format!("the job process spoke out of turn: {error}"),
-                        retry: false,
-                    });
+                    let (error, retry) =
+                        (format!("the job process spoke out of turn: {error}"), false);
+                    return Err(ChildEnd::Failed { error, retry });
                 }
             }
         }
@@ -150,9 +149,9 @@ impl Heard {
                     );
                 }
                 self.compiled = Some(Instant::now());
-                self.jobs
-                    .values()
-                    .for_each(|job| send(job, ChildLine::Working));
+                for job in self.jobs.values() {
+                    send(job, ChildLine::Working);
+                }
             }
             (Some(grant), line) => {
                 let is_last = line.is_last();

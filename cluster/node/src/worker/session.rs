@@ -299,10 +299,7 @@ impl Session {
     /// Returns the jobs for a keep-alive. Only a job's newest grant is named, because the answer names no tokens.
     fn held(&self) -> Vec<(JobId, FencingToken)> {
         let running = self.running.iter().map(|(token, one)| (one.job, *token));
-        let waiting = self
-            .ahead
-            .jobs()
-            .map(|one| (one.grant.job, one.grant.token));
+        let waiting = self.ahead.jobs().map(|it| (it.grant.job, it.grant.token));
         let newest: BTreeMap<_, _> = running.chain(waiting).collect();
         newest.into_iter().collect()
     }
@@ -310,10 +307,8 @@ impl Session {
     /// Returns the call of a keep-alive for the jobs that the session holds now.
     pub fn keep_alive(&self, client: Arc<NodeClient>) -> impl Future<Output = Beat> + use<> {
         let (session, held, sent) = (self.id, self.held(), Instant::now());
-        let progress = held
-            .iter()
-            .filter_map(|(_, token)| Some((*token, self.running.get(token)?.progress.get()?)));
-        let progress = progress.collect();
+        let of = |token: FencingToken| Some((token, self.running.get(&token)?.progress.get()?));
+        let progress = held.iter().filter_map(|(_, token)| of(*token)).collect();
         async move {
             let answer = client.keep_alive(session, &held, progress).await;
             Beat { sent, held, answer }

@@ -63,11 +63,7 @@ impl ProgressWatch {
         if self.limits.time.is_some_and(|limit| self.worked >= limit) {
             return JobPace::OverTime;
         }
-        let usual = self
-            .last_heartbeat
-            .0
-            .checked_div(self.heartbeats)
-            .map(Millis);
+        let usual = u64::checked_div(self.last_heartbeat.0, self.heartbeats).map(Millis);
         let steps = usual.map_or(Millis(0), |usual| Millis(usual.0.saturating_mul(STEPS_MAX)));
         let silent = self.worked.since(self.last_heartbeat);
         match self.limits.silence {

@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::executor::{ProcessExecutor, ProgressCell};
-use super::grant::{GrantRunner, GrantSignal};
+use super::executor::{JobExecutor, ProcessExecutor, ProgressCell, StartedJob};
+use super::grant::GrantSignal;
 use super::handler::{CompletedJob, JobHandler, LocalJob, PreparedJob};
 use super::*;
 use crate::files::BlobAccess;
@@ -184,16 +184,7 @@ impl Fixture {
         let token = FencingToken(3);
         let spec = JobSpec::plain(JobKind::Evaluate, "test".parse().unwrap(), "{}").into();
         let now = Instant::now().into_std();
-        let runner = GrantRunner {
-            client: Arc::new(self.client()),
-            blobs: Arc::clone(&self.blobs),
-            node: WORKER,
-            handler: Arc::new(handler),
-            dir: self.folder.path().to_owned(),
-            device: Arc::new(self.devices.bind(token, &spec, false, now)),
-            progress: ProgressCell::default(),
-            silence: Millis(300),
-        };
+        let device = Arc::new(self.devices.bind(token, &spec, false, now));
         let granted = GrantedJob {
             owner: riftmesh_statemachine::job::JobOwner::User,
             grant: Grant {
@@ -207,7 +198,25 @@ impl Fixture {
             time_limit,
             trace: None,
         };
-        runner.run(granted, self.signal.subscribe()).await
+        let job = StartedJob {
+            granted,
+            progress: ProgressCell::default(),
+            device,
+            signal: self.signal.subscribe(),
+        };
+        self.executor(handler).run(job).await
+    }
+
+    fn executor(&self, handler: impl JobHandler) -> ProcessExecutor {
+        ProcessExecutor {
+            node: WORKER,
+            programs: None,
+            client: Arc::new(self.client()),
+            blobs: Arc::clone(&self.blobs),
+            dir: self.folder.path().to_owned(),
+            handler: Arc::new(handler),
+            silence: Millis(300),
+        }
     }
 
     fn is_in_cooldown(&self) -> bool {
@@ -518,15 +527,8 @@ async fn closes_its_session_if_stopped_at(leader: Leader, is_the_moment: fn(&Bod
         cuda: false,
         devices: Arc::clone(&fixture.devices),
     };
-    let executor = ProcessExecutor {
-        node: WORKER,
-        programs: None,
-        client: Arc::new(fixture.client()),
-        blobs: Arc::clone(&fixture.blobs),
-        dir: fixture.folder.path().to_owned(),
-        handler: Arc::new(task(JobProgram::own())),
-        silence: Millis::from_secs(900),
-    };
+    let mut executor = fixture.executor(task(JobProgram::own()));
+    executor.silence = Millis::from_secs(900);
     let agent = WorkerAgent::new(config, fixture.client(), executor);
     let stop = CancellationToken::new();
     let agent = tokio::spawn(agent.run(stop.clone()));

@@ -35,12 +35,8 @@ impl WarmRunner {
     /// Prepares a runner for the GPU `name`, which keeps its kernels below `kernels`. Each GPU has its own folder
     /// there, because a new kernel counts as a sign of its runner's life.
     pub fn new(program: &JobProgram, name: &str, kernels: &Path) -> Arc<Self> {
-        let arguments = [
-            "--gpu".into(),
-            name.into(),
-            "--kernels".into(),
-            kernels.join(name.replace(':', "-")).into(),
-        ];
+        let kernels = kernels.join(name.replace(':', "-")).into();
+        let arguments = ["--gpu".into(), name.into(), "--kernels".into(), kernels];
         Arc::new(Self {
             name: name.to_owned(),
             program: program.with(arguments),
@@ -116,10 +112,7 @@ impl WarmRunner {
 
 impl WarmState {
     fn totals(&self) -> DeviceTotals {
-        let own = self
-            .process
-            .as_ref()
-            .map(|process| process.output().totals());
+        let own = self.process.as_ref().map(|it| it.output().totals());
         self.earlier.plus(own.unwrap_or_default())
     }
 }

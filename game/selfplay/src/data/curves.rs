@@ -74,18 +74,13 @@ pub fn thinned(json: &str, count: usize) -> Result<String, AnswerError> {
 /// zero once the next is overdue.
 fn present_rate(points: &[CurvePoint], total: fn(&CurvePoint) -> u64) -> Option<f64> {
     let games_before = |at: usize| at.checked_sub(1).map_or(0, |before| points[before].games);
-    let deliveries = (0..points.len())
-        .rev()
-        .filter(|at| points[*at].games > games_before(*at));
-    let deliveries: Vec<_> = deliveries.take(INTERVALS_COMPARED + 1).collect();
-    let intervals = deliveries.windows(2);
-    let mut intervals: Vec<_> = intervals
-        .map(|two| points[two[0]].at.since(points[two[1]].at))
-        .collect();
+    let deliveries = (0..points.len()).filter(|at| points[*at].games > games_before(*at));
+    let deliveries: Vec<_> = deliveries.rev().take(INTERVALS_COMPARED + 1).collect();
+    let interval = |two: &[usize]| points[two[0]].at.since(points[two[1]].at);
+    let mut intervals = Vec::from_iter(deliveries.windows(2).map(interval));
     intervals.sort_unstable();
-    let usual = intervals
-        .get(intervals.len().saturating_sub(1) / 2)
-        .map_or(0, |median| median.0);
+    let median = intervals.get(intervals.len().saturating_sub(1) / 2);
+    let usual = median.map_or(0, |median| median.0);
     let latest = *deliveries.first()?;
     let silence = points.last()?.at.since(points[latest].at);
     if silence > RATE_SPAN.max(Millis(usual.saturating_mul(STOPPED_AFTER_INTERVALS))) {
@@ -97,9 +92,7 @@ fn present_rate(points: &[CurvePoint], total: fn(&CurvePoint) -> u64) -> Option<
 
 /// Returns the growth per second of a `total`.
 fn rate(point: &CurvePoint, earlier: &[CurvePoint], total: fn(&CurvePoint) -> u64) -> Option<f64> {
-    let from = earlier
-        .iter()
-        .rfind(|from| point.at.since(from.at) >= RATE_SPAN);
+    let from = (earlier.iter()).rfind(|from| point.at.since(from.at) >= RATE_SPAN);
     let from = from.or(earlier.first()).filter(|from| from.at < point.at)?;
     let seconds = point.at.since(from.at).duration().as_secs_f64();
     Some(total(point).saturating_sub(total(from)) as f64 / seconds)
@@ -114,13 +107,9 @@ fn describe(
 ) -> CurvePointAnswer {
     let (sample, recent) = (&point.sample, point.sample.recent);
     let losses = CURVE_LOSSES.into_iter().zip(sample.losses);
-    let endings = VictoryRule::ALL
-        .into_iter()
-        .zip(recent.endings)
-        .filter(|(_, games)| *games > 0);
-    let rating = sample
-        .champion
-        .and_then(|number| ratings.of_champion(number));
+    let endings = VictoryRule::ALL.into_iter().zip(recent.endings);
+    let endings = endings.filter(|(_, games)| *games > 0);
+    let rating = sample.champion.and_then(|it| ratings.of_champion(it));
     CurvePointAnswer {
         at_ms: point.at.0,
         date: date.and_then(rfc3339),
@@ -142,9 +131,7 @@ fn describe(
         sampled_games: recent.games,
         moves_per_game: (recent.games > 0).then(|| recent.moves as f64 / f64::from(recent.games)),
         wins_by_seat: recent.wins.into_iter().take(players).collect(),
-        endings: endings
-            .map(|(rule, games)| (rule.name().to_owned(), games))
-            .collect(),
+        endings: (endings.map(|(rule, games)| (rule.name().to_owned(), games))).collect(),
     }
 }
 

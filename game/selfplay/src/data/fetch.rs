@@ -1,14 +1,15 @@
 //! A node's calls about the cluster's games: queries, changes, and the holders of files.
 
-use riftmesh_api::answers::{Envelope, Query};
+use riftmesh_api::answers::Query;
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::data::{DataQuery, GameFile, SegmentList};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_httpd::answer::from_json;
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::data::DataVerb;
 use serde::de::DeserializeOwned;
 
-use riftmesh_node::peers::client::{NodeClient, deadlines};
+use riftmesh_node::peers::client::NodeClient;
 use riftmesh_node::peers::gossip::SharedMesh;
 use riftmesh_node::peers::protocol::{Holder, Request, Response};
 
@@ -16,18 +17,15 @@ pub(super) async fn ask<T: DeserializeOwned>(
     client: &NodeClient,
     query: DataQuery,
 ) -> Result<T, CallFailure> {
-    let query = Query::Data(query);
-    match client
-        .ask_any(Request::Query(query), deadlines::COMMAND)
-        .await?
-    {
-        Response::Answer { json } => serde_json::from_str::<Envelope<T>>(&json)
-            .map(|envelope| envelope.answer)
-            .map_err(|error| CallFailure::Unavailable(format!("malformed answer: {error}"))),
-        other => Err(CallFailure::Unavailable(format!(
-            "unexpected answer {other:?}"
-        ))),
-    }
+    let request = Request::Query(Query::Data(query));
+    let why = match client.ask_patiently(request).await? {
+        Response::Answer { json } => match from_json(&json) {
+            Ok(envelope) => return Ok(envelope.answer),
+            Err(error) => error.to_string(),
+        },
+        other => format!("unexpected answer {other:?}"),
+    };
+    Err(CallFailure::Unavailable(why))
 }
 
 pub async fn change(
@@ -39,19 +37,13 @@ pub async fn change(
         configuration,
         verb,
     };
-    client.propose(body, deadlines::COMMAND).await.map(drop)
+    client.commit(body).await
 }
 
 /// Returns the addresses of those `nodes` that are up.
 pub(super) fn reachable(mesh: &SharedMesh, nodes: &[NodeId]) -> Vec<Holder> {
-    let members = mesh.members().into_iter();
-    let members = members.filter(|member| nodes.contains(&member.node) && !member.state.is_gone());
-    members
-        .map(|member| Holder {
-            node: member.node,
-            address: member.address,
-        })
-        .collect()
+    let members = mesh.running().into_iter().map(|member| member.holder());
+    members.filter(|it| nodes.contains(&it.node)).collect()
 }
 
 /// Returns the hashes of the files that `list` names, oldest first.

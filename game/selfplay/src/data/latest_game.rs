@@ -1,6 +1,6 @@
 //! Takes one game out of a file of games, in the notation that `/play` reads.
 
-use anyhow::ensure;
+use anyhow::bail;
 use riftmesh_base::{BlobHash, JobId};
 use riftmesh_learning::games::segment::{MERGED_MAGIC, Segment, split};
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation};
@@ -26,10 +26,7 @@ pub fn latest_game(file: &[u8]) -> anyhow::Result<Option<GameAnswer>> {
         file
     };
     let Segment { header, games, .. } = Segment::from_bytes(last)?;
-    let Some(game) = games
-        .iter()
-        .rfind(|game| !game.moves.contains(&Action::Swap))
-    else {
+    let Some(game) = games.iter().rfind(|it| !it.moves.contains(&Action::Swap)) else {
         return Ok(None);
     };
     let configuration = Configuration::try_from(&header.configuration)?;
@@ -38,18 +35,13 @@ pub fn latest_game(file: &[u8]) -> anyhow::Result<Option<GameAnswer>> {
     for action in &game.moves {
         legal.clear();
         position.legal(&mut legal);
-        ensure!(
-            legal.contains(action),
-            "move {} of game {} is not legal",
-            moves.len() + 1,
-            game.number
-        );
+        let turn = moves.len() + 1;
+        if !legal.contains(action) {
+            bail!("move {turn} of game {} is not legal", game.number);
+        }
         moves.push(notation::format(&position, *action));
         position.apply(*action);
     }
-    Ok(Some(GameAnswer {
-        job: header.job,
-        model: header.model,
-        moves,
-    }))
+    let (job, model) = (header.job, header.model);
+    Ok(Some(GameAnswer { job, model, moves }))
 }

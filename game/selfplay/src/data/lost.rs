@@ -15,13 +15,12 @@ const WARNING_PERCENT: u64 = 10;
 /// Returns at most one finding for each configuration.
 pub fn findings(state: &State, facts: &HealthFacts) -> Vec<RuleFinding> {
     let losses = losses(state, &facts.observed.files.lost.files);
-    let found = losses
-        .iter()
-        .filter_map(|loss| champion(state, facts, loss).or_else(|| others(state, loss)));
-    // A voter that has just started does not know yet who runs.
-    found
-        .map(|finding| finding.unless_moving((), FIRST_ANSWERS))
-        .collect()
+    let found = losses.iter().filter_map(|loss| {
+        let finding = champion(state, facts, loss).or_else(|| others(state, loss))?;
+        // A voter that has just started does not know yet who runs.
+        Some(finding.unless_moving((), FIRST_ANSWERS))
+    });
+    found.collect()
 }
 
 fn champion(state: &State, facts: &HealthFacts, loss: &ConfigurationLoss) -> Option<RuleFinding> {
@@ -32,10 +31,8 @@ fn champion(state: &State, facts: &HealthFacts, loss: &ConfigurationLoss) -> Opt
     let (why, first) = if down.is_empty() {
         ("every copy is gone".to_owned(), "")
     } else {
-        (
-            format!("it is only on {}", down.join(", ")),
-            "start one of them, or ",
-        )
+        let why = format!("it is only on {}", down.join(", "));
+        (why, "start one of them, or ")
     };
     Some(RuleFinding::new(
         ProblemKind::DataLost,
@@ -52,30 +49,19 @@ fn others(state: &State, loss: &ConfigurationLoss) -> Option<RuleFinding> {
     let name = &loss.configuration;
     let latest = state.models(name).last().map(|model| model.number);
     let latest = latest.filter(|latest| loss.lost_networks.contains(latest));
-    let rows = (loss.lost_window_rows > 0).then(|| {
-        format!(
-            "{} of the {} rows in the training window",
-            loss.lost_window_rows, loss.window_rows
-        )
-    });
-    let parts: Vec<_> = rows
-        .into_iter()
-        .chain(latest.map(|number| format!("the latest network, {number},")))
-        .collect();
-    if parts.is_empty() {
-        return None;
+    let (lost, rows, mut parts) = (loss.lost_window_rows, loss.window_rows, Vec::new());
+    if lost > 0 {
+        parts.push(format!("{lost} of the {rows} rows in the training window"));
     }
-    let is_much =
-        latest.is_some() || loss.lost_window_rows * 100 >= loss.window_rows * WARNING_PERCENT;
-    let finding = RuleFinding::new(
-        ProblemKind::DataLost,
-        name.as_str(),
-        format!("no running node has {} of {name}", parts.join(" or ")),
-        "start the nodes that are down, or give the files up with `riftmesh data write-off`",
-    );
-    Some(finding.with_severity(if is_much {
-        Severity::Warning
-    } else {
-        Severity::Note
-    }))
+    parts.extend(latest.map(|number| format!("the latest network, {number},")));
+    let severity = match latest {
+        None if lost == 0 => return None,
+        None if lost * 100 < rows * WARNING_PERCENT => Severity::Note,
+        _ => Severity::Warning,
+    };
+    let summary = format!("no running node has {} of {name}", parts.join(" or "));
+    let advice =
+        "start the nodes that are down, or give the files up with `riftmesh data write-off`";
+    let finding = RuleFinding::new(ProblemKind::DataLost, name.as_str(), summary, advice);
+    Some(finding.with_severity(severity))
 }

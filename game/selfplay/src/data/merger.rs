@@ -40,21 +40,14 @@ pub(super) fn mergeable(state: &State, node: NodeId) -> Mergeable {
         let taken: BTreeSet<_> = waiting.iter().flat_map(|merge| &merge.parts).collect();
         // A backlog is merged a few groups at a time, or new merges would push out those that wait for their copies.
         // Those of nodes that are gone are meant to be pushed out.
-        let live = waiting
-            .iter()
-            .filter(|merge| usable.is_running(merge.holder));
+        let live = waiting.iter().filter(|it| usable.is_running(it.holder));
         let has_room = live.count() < MERGES_MAX / 2;
         let older = state.segments(name).skip(NEWEST_KEPT);
         let older = older.filter(|entry| has_room && !taken.contains(&entry.record.hash));
         let own = older.filter(|entry| entry.record.holder == node && usable.contains(entry));
-        let small: Vec<_> = own
-            .filter(|entry| entry.record.bytes < MERGED_BYTES / 2)
-            .collect();
+        let small = Vec::from_iter(own.filter(|entry| entry.record.bytes < MERGED_BYTES / 2));
         let oldest = small.into_iter().rev().take(OFFERED_MAX);
-        (
-            name.clone(),
-            oldest.map(|entry| usable.describe(entry)).collect(),
-        )
+        (name.clone(), oldest.map(|it| usable.describe(it)).collect())
     });
     files.collect()
 }
@@ -113,10 +106,8 @@ impl SegmentMerger {
         let blobs = Arc::clone(&self.blobs);
         let merging = spawn_blocking(move || {
             // A damaged file keeps its own entry, because another node may have a good copy.
-            let intact = group
-                .into_iter()
-                .filter_map(|hash| Some((hash, blobs.read(&hash, MERGED_BYTES)?)));
-            let (parts, files): (Vec<_>, Vec<_>) = intact.unzip();
+            let read = |hash| Some((hash, blobs.read(&hash, MERGED_BYTES)?));
+            let (parts, files): (Vec<_>, Vec<_>) = group.into_iter().filter_map(read).unzip();
             merge(&files).map(|merged| (parts, merged))
         });
         let (parts, merged) = merging.await??;

@@ -24,9 +24,7 @@ pub fn named<'a>(models: &'a [ModelAnswer], wanted: &str) -> Result<&'a ModelAns
         })
     })?;
     let hash = first.entry.record.hash;
-    match found
-        .find(|other| other.configuration != first.configuration && other.entry.record.hash != hash)
-    {
+    match found.find(|it| it.configuration != first.configuration && it.entry.record.hash != hash) {
         None => Ok(first),
         Some(other) => Err(AnswerError::Invalid(format!(
             "several configurations have a model `{name}`: name one, such as {name}:{} or {name}:{}",

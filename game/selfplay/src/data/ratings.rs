@@ -62,16 +62,12 @@ pub struct Ratings {
 impl RatingInput {
     pub fn of(state: &State, name: &ConfigurationName) -> Self {
         let samples = state.curve(name).iter().map(|point| &point.sample);
-        let mut recorded = samples
-            .filter_map(|one| one.champion.zip(one.rating))
-            .peekable();
-        let models = state.models(name);
+        let mut recorded = samples.flat_map(|it| it.champion.zip(it.rating)).peekable();
+        let models = (state.models(name)).map(|entry| (entry.record.hash, Contender::of(entry)));
         Self {
             name: name.clone(),
             pairs: state.pairs(name),
-            models: models
-                .map(|entry| (entry.record.hash, Contender::of(entry)))
-                .collect(),
+            models: models.collect(),
             first: recorded.peek().map(|(number, _)| *number),
             recorded: recorded.collect(),
         }
@@ -90,10 +86,8 @@ impl RatingInput {
     fn recorded(&self, number: u32) -> Option<(f64, f64)> {
         let (rating, error) = *self.recorded.get(&number)?;
         let error = if self.first == Some(number) { 0 } else { error };
-        Some((
-            (rating as f64 - self.zero() as f64) / 1e3,
-            error as f64 / 1e3,
-        ))
+        let elo = (rating as f64 - self.zero() as f64) / 1e3;
+        Some((elo, error as f64 / 1e3))
     }
 
     fn name(&self, player: &Player) -> String {
@@ -122,21 +116,14 @@ impl RatingInput {
         let table = self.table();
         let mut places = Vec::from_iter(table.players.iter().zip(0..));
         places.sort_by_key(|(row, _)| {
-            let is_tested = self
-                .contender(&row.player)
-                .is_some_and(|it| it.player == row.player);
+            let contender = self.contender(&row.player);
+            let is_tested = contender.is_some_and(|it| it.player == row.player);
             (is_tested, -row.elo_error as i64)
         });
         // A model's last row stays.
-        let rows = places
-            .into_iter()
-            .filter_map(|(row, at)| Some((row.number?, at)))
-            .collect();
-        Ratings {
-            input: self,
-            table,
-            rows,
-        }
+        let rows = (places.into_iter()).filter_map(|(row, at)| Some((row.number?, at)));
+        let (rows, input) = (rows.collect(), self);
+        Ratings { input, table, rows }
     }
 
     fn table(&self) -> RatingsAnswer {
@@ -174,9 +161,7 @@ impl RatingInput {
             player: player.clone(),
         }));
         players.sort_by(|a, b| b.elo.total_cmp(&a.elo));
-        let first = recorded
-            .and(self.first)
-            .or(oldest.map(|model| model.number));
+        let first = recorded.and(self.first).or(oldest.map(|it| it.number));
         let unnumbered = || self.name(reference.unwrap_or(&Player::Random));
         RatingsAnswer {
             configuration: self.name.clone(),
@@ -232,11 +217,8 @@ impl RatingCache {
 
 fn score_of(pair: &PairView) -> MatchScore {
     let games = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
-    MatchScore::new(
-        games(pair.first_wins),
-        games(pair.second_wins),
-        &pair.openings.0,
-    )
+    let (wins, losses) = (games(pair.first_wins), games(pair.second_wins));
+    MatchScore::new(wins, losses, &pair.openings.0)
 }
 
 /// Returns the score of `player` against `opponent`. `pairs` must be sorted, as the state gives them.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -11,7 +10,7 @@ use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::games::replay::replay;
 use riftmesh_learning::games::segment::SegmentIndex;
 use riftmesh_learning::net::checkpoint::{Manifest, read_manifest_bytes};
-use riftmesh_raft::RaftNode;
+use riftmesh_node::monitoring::workload_view::VoterServices;
 use riftmesh_rules::{Configuration, RuleOptions, VictoryRule};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::curves::{CURVE_LOSSES, CurveSample, GameTally};
@@ -22,9 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fetch::{change, reachable};
 use super::ratings::{RatingInput, Ratings};
-use riftmesh_node::files::BlobAccess;
 use riftmesh_node::peers::client::NodeClient;
-use riftmesh_node::peers::gossip::SharedMesh;
 use riftmesh_node::runtime::background::leadership::Leadership;
 
 /// A new model or champion gets a point after at most this time.
@@ -67,15 +64,13 @@ impl Marks {
 }
 
 pub struct CurveRecorder {
-    pub raft: RaftNode,
-    pub mesh: SharedMesh,
-    pub blobs: Arc<BlobAccess>,
+    pub voter: VoterServices,
     pub client: NodeClient,
 }
 
 impl CurveRecorder {
     pub async fn run(self) {
-        let mut leadership = Leadership::new(self.raft.clone());
+        let mut leadership = Leadership::new(self.voter.raft.clone());
         let mut recorded = BTreeMap::new();
         loop {
             leadership.while_leading(self.rounds(&mut recorded)).await;
@@ -85,11 +80,9 @@ impl CurveRecorder {
     async fn rounds(&self, recorded: &mut BTreeMap<ConfigurationName, (Marks, Instant)>) {
         loop {
             sleep(INTERVAL).await;
-            let marks: Vec<_> = self.raft.read(|_, state| {
-                state
-                    .configurations()
-                    .map(|name| (name.clone(), Marks::of(state, name)))
-                    .collect()
+            let marks = self.voter.raft.read(|_, state| {
+                let names = state.configurations();
+                Vec::from_iter(names.map(|name| (name.clone(), Marks::of(state, name))))
             });
             for (name, marks) in marks {
                 if !marks.is_due(recorded.get(&name)) {
@@ -107,13 +100,11 @@ impl CurveRecorder {
 
     async fn record(&self, configuration: ConfigurationName) -> anyhow::Result<()> {
         let name = &configuration;
-        let (latest, champion, input) = self.raft.read(|_, state| {
+        let (latest, champion, input) = self.voter.raft.read(|_, state| {
             let champion = state.champion(name).and_then(|it| state.model(name, it));
-            (
-                state.models_with_holders(name).last(),
-                champion.map(|entry| entry.number),
-                RatingInput::of(state, name),
-            )
+            let latest = state.models_with_holders(name).last();
+            let input = RatingInput::of(state, name);
+            (latest, champion.map(|entry| entry.number), input)
         });
         let ratings = spawn_blocking(move || input.fit()).await?;
         let mut sample = strength(latest.as_ref(), champion, &ratings);
@@ -127,29 +118,25 @@ impl CurveRecorder {
         let Some(latest) = latest else {
             return Ok([None; 4]);
         };
-        let hash = latest.record.manifest;
-        let blob = self
-            .blobs
-            .borrow_blob(hash, &reachable(&self.mesh, &latest.holders))
-            .await?;
+        let holders = reachable(&self.voter.mesh, &latest.holders);
+        let manifest = latest.record.manifest;
+        let blob = self.voter.blobs.borrow_blob(manifest, &holders).await?;
         let manifest: Manifest = serde_json::from_slice(&read_manifest_bytes(blob.path())?)?;
         Ok(CURVE_LOSSES.map(|name| manifest.metrics.get(name).map(|loss| (loss * 1e6) as u32)))
     }
 
     async fn recent_games(&self, name: &ConfigurationName) -> anyhow::Result<GameTally> {
-        let newest: Vec<_> = self
-            .raft
-            .read(|_, state| state.segments(name).take(SAMPLE_FILES).cloned().collect());
+        let VoterServices { raft, blobs, .. } = &self.voter;
+        let newest =
+            raft.read(|_, it| Vec::from_iter(it.segments(name).take(SAMPLE_FILES).cloned()));
         let (configuration, mut tally) = (Configuration::try_from(name)?, GameTally::default());
         for entry in newest {
             if entry.record.bytes > FILE_BYTES_MAX || tally.games as usize >= SAMPLE_GAMES {
                 continue;
             }
-            let holders = reachable(
-                &self.mesh,
-                &self.raft.read(|_, state| state.holders(entry.record.hash)),
-            );
-            let blob = self.blobs.borrow_blob(entry.record.hash, &holders).await?;
+            let holders = raft.read(|_, state| state.holders(entry.record.hash));
+            let holders = reachable(&self.voter.mesh, &holders);
+            let blob = blobs.borrow_blob(entry.record.hash, &holders).await?;
             tally = spawn_blocking(move || add_games(tally, blob.path(), configuration)).await??;
         }
         Ok(tally)
@@ -162,11 +149,11 @@ async fn if_available<T: Default>(
     reading: impl Future<Output = anyhow::Result<T>>,
 ) -> T {
     let read = timeout(FETCH_MAX, reading).await;
-    read.unwrap_or_else(|late| Err(late.into()))
-        .unwrap_or_else(|error| {
-            tracing::info!("a point of the curves has no {part}: {error:#}");
-            T::default()
-        })
+    let read = read.unwrap_or_else(|late| Err(late.into()));
+    read.unwrap_or_else(|error| {
+        tracing::info!("a point of the curves has no {part}: {error:#}");
+        T::default()
+    })
 }
 
 /// Returns the part of a sample that follows from the state.
@@ -192,20 +179,16 @@ fn add_games(
     configuration: Configuration,
 ) -> anyhow::Result<GameTally> {
     // The size in the ledger comes from a worker.
-    anyhow::ensure!(
-        path.metadata()?.len() <= FILE_BYTES_MAX,
-        "the file is larger than its record says"
-    );
-    let segment = SegmentIndex::of_file(path)?
-        .pop()
-        .context("the file is empty")?;
-    let options = RuleOptions {
-        swap: segment.header.swap,
-    };
+    if path.metadata()?.len() > FILE_BYTES_MAX {
+        anyhow::bail!("the file is larger than its record says");
+    }
+    let newest = SegmentIndex::of_file(path)?.pop();
+    let segment = newest.context("the file is empty")?;
+    let swap = segment.header.swap;
     let stride = segment.games().div_ceil(SAMPLE_GAMES);
     for game in segment.read_games(|position| position.is_multiple_of(stride))? {
         let game = game?;
-        let outcome = replay(configuration, options, &game)?.outcome;
+        let outcome = replay(configuration, RuleOptions { swap }, &game)?.outcome;
         tally.games += 1;
         tally.moves += game.moves.len() as u64;
         tally.wins[outcome.winner.index()] += 1;

@@ -6,6 +6,7 @@ use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId, Seed};
 use riftmesh_node::runtime::settings::raised_limit;
 use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::models::StoredModel;
 use riftmesh_statemachine::query::SegmentEntry;
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::{Body, State};
@@ -38,11 +39,8 @@ fn window_start(
 /// True if a voter made the file, or a store has fetched it and so checked its size. The mere word of a worker
 /// must not push older files out.
 fn is_confirmed(state: &State, file: BlobHash, origin: NodeId) -> bool {
-    state.is_voter(origin)
-        || state
-            .holders(file)
-            .iter()
-            .any(|holder| *holder != origin && state.is_store(*holder))
+    let has_checked = |holder: NodeId| holder != origin && state.is_store(holder);
+    state.is_voter(origin) || state.holders(file).into_iter().any(has_checked)
 }
 
 /// Returns a limit in bytes against which only confirmed files count. Each file comes with its size and origin.
@@ -62,18 +60,14 @@ fn limit(
 pub fn due_commands(state: &State, gone: &BTreeSet<NodeId>) -> Vec<Body> {
     let usable = UsableFiles::of(state, gone);
     // A setting that cannot be read may be the one that keeps the files.
-    let entries = LearningList::of(state)
-        .entries()
-        .into_iter()
-        .filter(|entry| entry.invalid.is_none());
-    let due = entries.filter_map(|entry| {
+    let mut entries = LearningList::of(state).entries();
+    entries.retain(|entry| entry.invalid.is_none());
+    let due = entries.into_iter().filter_map(|entry| {
         let name = &entry.settings.configuration;
-        let games = state
-            .segments(name)
-            .map(|entry| (entry.record.hash, entry.record.bytes, entry.record.holder));
-        let networks = state
-            .models(name)
-            .map(|model| (model.record.hash, model.record.bytes, model.record.holder));
+        let games = state.segments(name).map(|entry| &entry.record);
+        let games = games.map(|it| (it.hash, it.bytes, it.holder));
+        let networks = state.models(name).map(|model| &model.record);
+        let networks = networks.map(|it| (it.hash, it.bytes, it.holder));
         let rows = |segment: &SegmentEntry| {
             let record = &segment.record;
             let counts =
@@ -86,12 +80,11 @@ pub fn due_commands(state: &State, gone: &BTreeSet<NodeId>) -> Vec<Body> {
             network_bytes: limit(state, entry.settings.keep_networks_mib, networks),
         };
         let configuration = entry.settings.configuration;
-        state
-            .is_retention_due(&configuration, retention)
-            .then_some(Body::Retain {
-                configuration,
-                retention,
-            })
+        let is_due = state.is_retention_due(&configuration, retention);
+        is_due.then_some(Body::Retain {
+            configuration,
+            retention,
+        })
     });
     due.collect()
 }
@@ -134,9 +127,7 @@ pub fn losses(state: &State, lost: &BTreeSet<BlobHash>) -> Vec<ConfigurationLoss
         return Vec::new();
     }
     let list = LearningList::of(state);
-    let losses = state
-        .configurations()
-        .map(|name| loss(state, name, &list, lost));
+    let losses = (state.configurations()).map(|name| loss(state, name, &list, lost));
     let is_harmed = |loss: &ConfigurationLoss| {
         loss.lost_window_rows + loss.lost_old_rows > 0 || !loss.lost_networks.is_empty()
     };
@@ -163,13 +154,12 @@ fn loss(
             loss.lost_old_rows += lost_rows;
         }
     }
-    for model in state
-        .models(name)
-        .filter(|model| lost.contains(&model.record.hash) || lost.contains(&model.record.manifest))
-    {
-        loss.lost_networks.push(model.number);
-        if state.champion(name) == Some(model.record.hash) {
-            loss.lost_champion = Some(model.number);
+    for StoredModel { number, record, .. } in state.models(name) {
+        if lost.contains(&record.hash) || lost.contains(&record.manifest) {
+            loss.lost_networks.push(*number);
+            if state.champion(name) == Some(record.hash) {
+                loss.lost_champion = Some(*number);
+            }
         }
     }
     loss

@@ -47,11 +47,12 @@ impl<'a> UsableFiles<'a> {
 
     /// Returns true if a running node has the file and its games are trusted.
     pub fn contains(&self, entry: &SegmentEntry) -> bool {
-        self.state
-            .holders(entry.record.hash)
-            .iter()
-            .any(|node| self.running.contains(node))
-            && !self.excluded.contains(entry)
+        self.holders(entry).next().is_some() && !self.excluded.contains(entry)
+    }
+
+    fn holders(&self, entry: &SegmentEntry) -> impl Iterator<Item = NodeId> {
+        let holders = self.state.holders(entry.record.hash).into_iter();
+        holders.filter(|node| self.running.contains(node))
     }
 
     /// Returns the files that `list` names, oldest first.
@@ -70,11 +71,6 @@ impl<'a> UsableFiles<'a> {
     }
 
     pub fn describe(&self, entry: &SegmentEntry) -> GameFile {
-        let holders = self
-            .state
-            .holders(entry.record.hash)
-            .into_iter()
-            .filter(|node| self.running.contains(node));
         GameFile {
             hash: entry.record.hash,
             serial: entry.serial,
@@ -83,7 +79,7 @@ impl<'a> UsableFiles<'a> {
             bytes: entry.record.bytes,
             model: entry.record.model,
             origin: entry.record.holder,
-            holders: holders.take(HOLDERS_LISTED).collect(),
+            holders: self.holders(entry).take(HOLDERS_LISTED).collect(),
         }
     }
 }
@@ -102,20 +98,14 @@ pub fn training_inputs(
     rows: u64,
     gone: &BTreeSet<NodeId>,
 ) -> TrainingInputs {
-    let list = SegmentList {
-        last: state.ledger(name).segments,
-        rows,
-    };
+    let last = state.ledger(name).segments;
+    let list = SegmentList { last, rows };
     let window = UsableFiles::of(state, gone).listed(name, list);
     // Merged files and imports, which have no job, are always named as a list.
-    if window.len() > NAMED_MAX || window.iter().any(|entry| entry.job == NO_JOB) {
-        return TrainingInputs {
-            segments: Vec::new(),
-            list: Some(list),
-        };
-    }
+    let is_listed = window.len() > NAMED_MAX || window.iter().any(|entry| entry.job == NO_JOB);
+    let named = window.iter().filter(|_| !is_listed);
     TrainingInputs {
-        segments: window.iter().map(|entry| entry.record.hash).collect(),
-        list: None,
+        segments: named.map(|entry| entry.record.hash).collect(),
+        list: is_listed.then_some(list),
     }
 }

@@ -43,11 +43,9 @@ pub struct Lineage {
 /// Returns the lineage of each model. `models` must be oldest first. Parents are reported by workers, so a parent that
 /// is newer than its child is ignored.
 pub fn lineages(models: &[StoredModel]) -> BTreeMap<BlobHash, Lineage> {
+    let shapes = models.iter().map(|it| (it.record.hash, &*it.record.shape));
     let mut builder = LineageBuilder {
-        shapes: models
-            .iter()
-            .map(|model| (model.record.hash, model.record.shape.as_str()))
-            .collect(),
+        shapes: shapes.collect(),
         champion: models.iter().find(|m| m.state == ModelState::Promoted),
         members: BTreeMap::new(),
     };
@@ -57,9 +55,7 @@ pub fn lineages(models: &[StoredModel]) -> BTreeMap<BlobHash, Lineage> {
         builder.add(model, origin, before);
     }
     let members = builder.members.into_iter();
-    members
-        .map(|(hash, member)| (hash, member.lineage))
-        .collect()
+    members.map(|(hash, it)| (hash, it.lineage)).collect()
 }
 
 /// The networks of a configuration that have been visited so far.
@@ -86,10 +82,8 @@ impl LineageBuilder<'_> {
         let inherited = parent.and_then(|parent| {
             let parent = self.members.get_mut(&parent)?;
             parent.lineage.has_successor = true;
-            Some(match is_bypassed {
-                true => Ancestry::Rejected,
-                false => parent.lineage.ancestry,
-            })
+            let bypassed = is_bypassed.then_some(Ancestry::Rejected);
+            Some(bypassed.unwrap_or(parent.lineage.ancestry))
         });
         let lineage = Lineage {
             ancestry: own_verdict.or(inherited).unwrap_or(Ancestry::Unjudged),

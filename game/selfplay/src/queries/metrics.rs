@@ -25,9 +25,6 @@ pub fn write_learning(out: &mut Exposition, all: &[ProgressAnswer]) {
             family.sample(&[("configuration", &name), ("head", head)], *loss);
         }
     }
-}
-
-pub fn write_champions(out: &mut Exposition, all: &[ProgressAnswer]) {
     let numbers = each(all, |of| Some(f64::from(of.champion.as_ref()?.number)));
     out.gauge("riftmesh_champion_number", "The champion's model number.")
         .by("configuration", numbers);

@@ -5,18 +5,17 @@ mod metrics;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, Query};
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
+use riftmesh_node::peers::answer::{invalid, unavailable};
 use riftmesh_node::runtime::mutex::Mutex;
-use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::models::ModelState;
 use riftmesh_statemachine::{Body, State};
 use serde_json::value::{RawValue, to_raw_value};
 
-use self::facts::{RatedConfiguration, StateFacts};
+use self::facts::RatedConfiguration;
 use super::data::naming::named;
 use super::data::ratings::{RatingCache, milli};
 use super::data::{self};
@@ -27,52 +26,34 @@ use super::problems;
 use super::promotion::lineage;
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::metrics::exposition::Exposition;
-use riftmesh_node::LiveProgress;
-use riftmesh_node::files::BlobAccess;
 use riftmesh_node::jobs::records;
 use riftmesh_node::monitoring::health::facts::{HealthFacts, WorkloadRules};
 use riftmesh_node::monitoring::health::tracker::RuleFinding;
 use riftmesh_node::monitoring::workload_view::{VoterServices, WorkloadView};
-use riftmesh_node::peers::gossip::SharedMesh;
 
 pub struct LearningView {
-    raft: RaftNode,
-    mesh: SharedMesh,
-    blobs: Arc<BlobAccess>,
-    progress: LiveProgress,
+    voter: VoterServices,
     ratings: RatingCache,
     /// The configurations that had the rows for their next training at the last review.
     trainings_due: Mutex<Vec<ConfigurationName>>,
 }
 
 impl LearningView {
-    pub fn new(
-        VoterServices {
-            raft,
-            mesh,
-            blobs,
-            progress,
-            ..
-        }: VoterServices,
-    ) -> Self {
+    pub fn new(voter: VoterServices) -> Self {
         Self {
-            raft,
-            mesh,
-            blobs,
-            progress,
+            voter,
             ratings: RatingCache::default(),
             trainings_due: Mutex::default(),
         }
     }
 
     fn all_progress(&self) -> Vec<ProgressAnswer> {
-        let facts = StateFacts::gather(&self.raft, &self.progress, &self.ratings);
-        progress::all(&facts, &self.blobs, &self.raft)
+        progress::all(&self.voter, &self.ratings)
     }
 
     fn models(&self) -> Vec<ModelAnswer> {
         let mut models = Vec::new();
-        for view in RatedConfiguration::all(&self.raft, &self.ratings) {
+        for view in RatedConfiguration::all(&self.voter.raft, &self.ratings) {
             let numbers =
                 BTreeMap::from_iter(view.models.iter().map(|it| (it.record.hash, it.number)));
             models.extend(view.models.into_iter().map(|entry| ModelAnswer {
@@ -86,7 +67,7 @@ impl LearningView {
                 changed_date: None,
             }));
         }
-        self.raft.read(|_, state| {
+        self.voter.raft.read(|_, state| {
             for model in &mut models {
                 model.registered_date = records::date(state, model.entry.registered);
                 model.changed_date = records::date(state, model.entry.changed);
@@ -106,15 +87,11 @@ impl LearningView {
         let mut visited = BTreeSet::new();
         while let Some(model) = next.filter(|model| visited.insert(&model.configuration)) {
             let name = &model.configuration;
-            let hashes: Vec<_> = self.raft.read(|_, state| {
+            let hashes: Vec<_> = self.voter.raft.read(|_, state| {
                 let own = state.lineage(name, model.entry.record.hash);
                 own.into_iter().map(|entry| entry.record.hash).collect()
             });
-            let with_hash = |hash| {
-                models
-                    .iter()
-                    .filter(move |known| known.entry.record.hash == hash)
-            };
+            let with_hash = |hash| models.iter().filter(move |it| it.entry.record.hash == hash);
             let own = |hash| with_hash(hash).find(|known| known.configuration == *name);
             line.extend(hashes.into_iter().filter_map(own).cloned());
             let parent = line.last().and_then(|last| last.entry.record.parent);
@@ -132,32 +109,24 @@ impl WorkloadView for LearningView {
             Query::Lineage(wanted) => to_raw_value(&self.lineage(wanted)?),
             Query::Progress => to_raw_value(&self.all_progress()),
             Query::Data(query) => {
-                return data::queries::answer(query, &self.raft, &self.mesh, &self.ratings);
+                return data::queries::answer(query, &self.voter, &self.ratings);
             }
-            other => {
-                return Err(AnswerError::Invalid(format!(
-                    "{other:?} is not about learning"
-                )));
-            }
+            other => return Err(invalid(format!("{other:?} is not about learning"))),
         };
-        json.map_err(|error| AnswerError::Unavailable(error.to_string()))
+        json.map_err(unavailable)
     }
 
     /// Leaves out the long lists of values.
     fn progress(&self) -> Vec<ProgressAnswer> {
         let mut answers = self.all_progress();
-        let learning = answers
-            .iter_mut()
-            .filter_map(|answer| answer.learning.as_mut());
+        let learning = answers.iter_mut().flat_map(|answer| &mut answer.learning);
         learning.for_each(|learning| learning.values.clear());
         answers
     }
 
     fn selfplay_model(&self, configuration: &ConfigurationName) -> Option<BlobHash> {
-        let members = self.raft.status().members.into_iter();
-        let voters = members.filter(|member| member.voter);
-        let voters: Vec<_> = voters.map(|member| member.node).collect();
-        let (models, champion) = self.raft.read(|_, state| {
+        let voters = riftmesh_node::peers::voters(&self.voter.raft.status());
+        let (models, champion) = self.voter.raft.read(|_, state| {
             let models = state.models_with_holders(configuration);
             (models.collect::<Vec<_>>(), state.champion(configuration))
         });
@@ -173,33 +142,28 @@ impl WorkloadView for LearningView {
     }
 
     fn write_metrics(&self, out: &mut Exposition) {
-        let progress = self.progress();
-        metrics::write_learning(out, &progress);
-        metrics::write_champions(out, &progress);
+        metrics::write_learning(out, &self.progress());
     }
 }
 
 impl WorkloadRules for LearningView {
     fn findings(&self, state: &State, facts: &HealthFacts) -> Vec<RuleFinding> {
         let due = self.trainings_due.lock();
-        let learning = efforts(state)
-            .into_iter()
-            .filter(|effort| effort.state == LearningState::Learning);
-        learning
-            .flat_map(|effort| {
-                problems::findings(state, facts, &effort.name, due.contains(&effort.name))
-            })
-            .chain(data::lost::findings(state, facts))
-            .collect()
+        let mut found = Vec::new();
+        for effort in efforts(state) {
+            if effort.state == LearningState::Learning {
+                let is_due = due.contains(&effort.name);
+                found.extend(problems::findings(state, facts, &effort.name, is_due));
+            }
+        }
+        found.extend(data::lost::findings(state, facts));
+        found
     }
 
     fn review(&self) {
-        let round = self
-            .raft
-            .read(|_, state| RoundInput::of(state, &BTreeSet::new()));
-        let due = overview(&round)
-            .into_iter()
-            .filter(|(_, one)| one.rows_to_training == Some(0));
+        let round = (self.voter.raft).read(|_, state| RoundInput::of(state, &BTreeSet::new()));
+        let all = overview(&round).into_iter();
+        let due = all.filter(|(_, one)| one.rows_to_training == Some(0));
         *self.trainings_due.lock() = due.map(|(name, _)| name).collect();
     }
 }

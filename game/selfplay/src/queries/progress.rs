@@ -1,15 +1,19 @@
 //! Answers the `progress` query. The only I/O is reading the latest model's manifest from the local disk.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use riftmesh_base::ConfigurationName;
+use riftmesh_base::Millis;
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
-use riftmesh_raft::RaftNode;
-use riftmesh_statemachine::job::{JobKind, MatchRecord, Output, Player, StoredJob};
+use riftmesh_node::monitoring::workload_view::VoterServices;
+use riftmesh_statemachine::job::JobPhase;
+use riftmesh_statemachine::job::{JobKind, Output, Player, StoredJob};
 use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
+use riftmesh_statemachine::query::JobFilter;
 
-use super::facts::{RatedConfiguration, StateFacts};
+use super::facts::RatedConfiguration;
+use crate::data::ratings::RatingCache;
 use crate::data::ratings::{Ratings, milli};
 use crate::planner::overview::overview;
 use crate::planner::round::RoundInput;
@@ -20,29 +24,48 @@ use riftmesh_node::files::BlobAccess;
 const LOSS_PREFIX: &str = "training_";
 
 /// Describes each configuration with the scheduler's view of it, also a listed one that has had no job yet.
-pub fn all(facts: &StateFacts, blobs: &BlobAccess, raft: &RaftNode) -> Vec<ProgressAnswer> {
-    let views = facts.configurations.iter();
-    let mut answers = Vec::from_iter(views.map(|view| one(facts, view, blobs)));
+pub fn all(voter: &VoterServices, ratings: &RatingCache) -> Vec<ProgressAnswer> {
+    let raft = &voter.raft;
+    let newest = |phase, kind, limit| {
+        let filter = JobFilter {
+            phase: Some(phase),
+            kind,
+            limit,
+            ..JobFilter::default()
+        };
+        raft.read(|_, state| Vec::from_iter(state.shared_jobs(&filter)))
+    };
+    let now = raft.read(|_, state| state.now()) + Millis::from(raft.time_since_entry());
+    let running = newest(JobPhase::Leased, None, 64);
+    let matches = newest(JobPhase::Done, Some(JobKind::Evaluate), 16);
+    let mut answers = BTreeMap::new();
+    for view in RatedConfiguration::all(raft, ratings) {
+        let is_own = |job: &&Arc<StoredJob>| job.spec.configuration() == Some(&view.name);
+        let running = Vec::from_iter(running.iter().filter(is_own).map(Arc::as_ref));
+        let champion = (view.models.iter()).find(|it| it.state == ModelState::Promoted);
+        let answer = ProgressAnswer {
+            phase: phase(&running),
+            games: view.ledger.games,
+            rows: view.ledger.rows,
+            running: Vec::from_iter(running.iter().filter_map(|job| running_answer(job, voter))),
+            champion: champion.map(|model| champion_answer(model, &view.ratings)),
+            verdicts: view.models.iter().filter_map(verdict).collect(),
+            last_match: matches.iter().find(is_own).and_then(|job| last_match(job)),
+            losses: (view.models.last()).map_or_default(|model| losses(model, &voter.blobs)),
+            ..not_started(view.name.clone(), now.0)
+        };
+        answers.insert(view.name, answer);
+    }
     let (round, now) = raft.read(|_, state| (RoundInput::of(state, &BTreeSet::new()), state.now()));
     for (name, learning) in overview(&round) {
-        let learning = Some(learning);
-        match answers
-            .iter_mut()
-            .find(|answer| answer.configuration == name)
-        {
-            Some(answer) => answer.learning = learning,
-            None => answers.push(ProgressAnswer {
-                learning,
-                ..not_started(name, now.0)
-            }),
-        }
+        let new = not_started(name.clone(), now.0);
+        answers.entry(name).or_insert(new).learning = Some(learning);
     }
-    answers.sort_by(|a, b| a.configuration.cmp(&b.configuration));
-    for answer in &mut answers {
-        let input = (round.loops.iter()).find(|input| input.effort.name == answer.configuration);
+    for (name, answer) in &mut answers {
+        let input = round.loops.iter().find(|input| input.effort.name == *name);
         answer.trained = input.and_then(|input| input.usage.trained_share());
     }
-    answers
+    answers.into_values().collect()
 }
 
 fn not_started(configuration: ConfigurationName, now_ms: u64) -> ProgressAnswer {
@@ -62,50 +85,11 @@ fn not_started(configuration: ConfigurationName, now_ms: u64) -> ProgressAnswer 
     }
 }
 
-fn one(facts: &StateFacts, view: &RatedConfiguration, blobs: &BlobAccess) -> ProgressAnswer {
-    let running = facts.running.iter().map(Arc::as_ref);
-    let running: Vec<&StoredJob> = running
-        .filter(|job| job.spec.configuration() == Some(&view.name))
-        .collect();
-    ProgressAnswer {
-        configuration: view.name.clone(),
-        learning: None,
-        trained: None,
-        phase: phase(&running),
-        games: view.ledger.games,
-        rows: view.ledger.rows,
-        now_ms: facts.now.0,
-        running: running
-            .iter()
-            .filter_map(|job| running_answer(job))
-            .collect(),
-        champion: view
-            .models
-            .iter()
-            .find(|model| model.state == ModelState::Promoted)
-            .map(|model| champion(model, &view.ratings)),
-        verdicts: view.models.iter().filter_map(verdict).collect(),
-        last_match: facts
-            .matches
-            .iter()
-            .find(|job| job.spec.configuration() == Some(&view.name))
-            .and_then(|job| last_match(job)),
-        losses: view
-            .models
-            .last()
-            .map(|model| losses(model, blobs))
-            .unwrap_or_default(),
-    }
-}
-
 /// Describes the kinds of running jobs, in loop order.
 fn phase(running: &[&StoredJob]) -> String {
     let kinds = [JobKind::Selfplay, JobKind::Train, JobKind::Evaluate];
-    let running: Vec<_> = kinds
-        .into_iter()
-        .filter(|kind| running.iter().any(|job| job.spec.kind() == Some(*kind)))
-        .map(|kind| kind.to_string())
-        .collect();
+    let runs = |kind: &&JobKind| running.iter().any(|job| job.spec.kind() == Some(**kind));
+    let running = Vec::from_iter(kinds.iter().filter(runs).map(ToString::to_string));
     if running.is_empty() {
         "idle".to_owned()
     } else {
@@ -113,9 +97,9 @@ fn phase(running: &[&StoredJob]) -> String {
     }
 }
 
-fn running_answer(job: &StoredJob) -> Option<RunningAnswer> {
+fn running_answer(job: &StoredJob, voter: &VoterServices) -> Option<RunningAnswer> {
     let lease = job.state.lease()?;
-    let (done, total) = job.progress;
+    let (done, total) = voter.progress.of(job);
     Some(RunningAnswer {
         job: job.id,
         kind: job.spec.kind()?,
@@ -125,7 +109,7 @@ fn running_answer(job: &StoredJob) -> Option<RunningAnswer> {
     })
 }
 
-fn champion(model: &StoredModel, ratings: &Ratings) -> ChampionAnswer {
+fn champion_answer(model: &StoredModel, ratings: &Ratings) -> ChampionAnswer {
     let rating = ratings.of_champion(model.number);
     ChampionAnswer {
         number: model.number,
@@ -155,17 +139,11 @@ fn verdict(model: &StoredModel) -> Option<VerdictAnswer> {
 
 fn last_match(job: &StoredJob) -> Option<String> {
     job.outputs.iter().find_map(|output| match output {
-        Output::Match(MatchRecord {
-            candidate,
-            opponent,
-            wins,
-            losses,
-            ..
-        }) => Some(format!(
-            "{} against {}: {wins}-{losses}",
-            player(candidate),
-            player(opponent)
-        )),
+        Output::Match(it) => {
+            let (candidate, opponent) = (player(&it.candidate), player(&it.opponent));
+            let (wins, losses) = (it.wins, it.losses);
+            Some(format!("{candidate} against {opponent}: {wins}-{losses}"))
+        }
         Output::Segment(_) | Output::Model(_) => None,
     })
 }
@@ -197,12 +175,8 @@ fn losses(model: &StoredModel, blobs: &BlobAccess) -> Vec<(String, f64)> {
     let bytes = blobs.read(manifest, MANIFEST_BYTES_MAX as u64);
     let manifest: serde_json::Value =
         serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
-    let metrics = manifest["metrics"].as_object();
-    metrics
-        .into_iter()
-        .flatten()
-        .filter_map(|(name, value)| {
-            Some((name.strip_prefix(LOSS_PREFIX)?.to_owned(), value.as_f64()?))
-        })
-        .collect()
+    let metrics = manifest["metrics"].as_object().into_iter().flatten();
+    Vec::from_iter(metrics.filter_map(|(name, value)| {
+        Some((name.strip_prefix(LOSS_PREFIX)?.to_owned(), value.as_f64()?))
+    }))
 }

@@ -21,13 +21,8 @@ pub fn route() -> Route {
 
 async fn board(Json(request): Json<BoardRequest>) -> Result<Json<BoardView>, ApiError> {
     let described = tokio::task::spawn_blocking(move || describe(&request)).await;
-    let described = described.map_err(|error| {
-        ApiError::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "internal",
-            error.to_string(),
-        )
-    })?;
+    let status = StatusCode::INTERNAL_SERVER_ERROR;
+    let described = described.map_err(|why| ApiError::new(status, "internal", why.to_string()))?;
     described.map(Json).map_err(|reason| {
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid-position", reason)
     })

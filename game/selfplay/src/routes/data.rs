@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::{Path, Query as UrlQuery, State};
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use riftmesh_api::answers::{Envelope, Query};
@@ -24,7 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::models::ModelHandler;
+use super::models::{ModelHandler, require_file};
 use crate::data::curves;
 use crate::data::fetch::change;
 use crate::data::latest_game::{GameAnswer, latest_game};
@@ -106,7 +106,7 @@ fn configuration(text: &str) -> Result<ConfigurationName, AnswerError> {
 }
 
 async fn answer(reader: Reader, query: DataQuery) -> Answer {
-    reader.answer(Query::Data(query)).await.map(json)
+    reader.respond(Query::Data(query)).await
 }
 
 async fn summary(reader: Reader) -> Answer {
@@ -149,14 +149,9 @@ async fn locate(
     name: &ConfigurationName,
     hash: BlobHash,
 ) -> Result<Option<Located>, AnswerError> {
-    let mut places = node
-        .client
-        .locate(Some(name), vec![hash], deadlines::QUERY)
-        .await
-        .map_err(unavailable)?;
-    Ok(places
-        .pop()
-        .filter(|place| place.manifest.is_none() && !place.holders.is_empty()))
+    let places = node.client.locate(Some(name), vec![hash], deadlines::QUERY);
+    let place = places.await.map_err(unavailable)?.pop();
+    Ok(place.filter(|place| place.manifest.is_none() && !place.holders.is_empty()))
 }
 
 async fn download(State((node, _)): Decoder, Path((name, hash)): Path<(String, String)>) -> Answer {
@@ -190,25 +185,16 @@ async fn wait_for_turn(decoders: Arc<Semaphore>) -> Result<OwnedSemaphorePermit,
 async fn borrow(node: &ModelHandler, name: &str, hash: &str) -> Result<BorrowedBlob, AnswerError> {
     let name = configuration(name)?;
     let hash = hash.parse::<BlobHash>().map_err(invalid)?;
+    let short = hash.short();
+    let missing = format!("{name} has no file {short}; if it was merged, list the files again");
     let place = locate(node, &name, hash).await?;
-    let place = place.ok_or_else(|| {
-        AnswerError::NotFound(format!(
-            "{name} has no file {}; if it was merged, list the files again",
-            hash.short()
-        ))
-    })?;
+    let place = place.ok_or(AnswerError::NotFound(missing))?;
     let blob = node.blobs.borrow_blob(hash, &place.holders).await;
     blob.map_err(unavailable)
 }
 
 async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Bytes) -> Answer {
-    // A web page cannot send this type to another origin without asking first.
-    if headers
-        .get(header::CONTENT_TYPE)
-        .is_none_or(|kind| kind != FILE)
-    {
-        return Err(invalid(format!("a segment is sent as {FILE}")));
-    }
+    require_file(&headers, "segment")?;
     let permit = wait_for_turn(decoders).await?;
     let (bytes, holder) = (file.clone(), node.responder.node);
     let checking = spawn_blocking(move || {
@@ -216,24 +202,23 @@ async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Byte
         check(&bytes, holder)
     });
     let (configuration, record) = checking.await.map_err(unavailable)?.map_err(invalid)?;
-    let mut answer = PushAnswer {
-        is_new: locate(&node, &configuration, record.hash).await?.is_none(),
-        configuration: configuration.clone(),
-        hash: node
-            .blobs
-            .put_bytes(file.into())
-            .await
-            .map_err(unavailable)?,
-        games: record.games,
-        rows: record.rows,
+    let was_listed = locate(&node, &configuration, record.hash).await?.is_some();
+    let stored = node.blobs.put_bytes(file.into()).await;
+    let (hash, games, rows) = (stored.map_err(unavailable)?, record.games, record.rows);
+    change(
+        &node.client,
+        configuration.clone(),
+        DataVerb::Import(record),
+    )
+    .await?;
+    let answer = PushAnswer {
+        // A segment that is in a merged file is not listed again.
+        is_new: !was_listed && locate(&node, &configuration, hash).await?.is_some(),
+        configuration,
+        hash,
+        games,
+        rows,
     };
-    let verb = DataVerb::Import(record);
-    change(&node.client, configuration, verb).await?;
-    // A segment that is in a merged file is not listed again.
-    if answer.is_new {
-        let place = locate(&node, &answer.configuration, answer.hash).await?;
-        answer.is_new = place.is_some();
-    }
     Ok(node.responder.linearizable(answer).into_response())
 }
 

@@ -2,6 +2,7 @@
 
 use riftmesh_api::answers::{MatchRequest, Query, SettingAnswer};
 use riftmesh_base::{ConfigurationName, JobId};
+use riftmesh_node::peers::answer::invalid;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Reply;
@@ -31,42 +32,29 @@ impl ModelHandler {
         let settings: Vec<SettingAnswer> = self.queries.get(Query::Settings).await?;
         let list = LearningList::new(settings.iter().map(|setting| &setting.record));
         let entry = list.or_start(&self.start).entry(name);
-        entry
-            .map(|entry| entry.settings)
-            .ok_or_else(|| not_learned(name))
+        Ok(entry.ok_or_else(|| not_learned(name))?.settings)
     }
 
     pub async fn submit_match(&self, request: MatchRequest) -> Answer<Vec<JobId>> {
-        let settings = &self.loop_settings(&request.configuration).await?;
-        if request.candidate == request.opponent {
-            return Err(AnswerError::Invalid(
-                "a player cannot play against itself".to_owned(),
-            ));
+        let (name, games) = (&request.configuration, request.games);
+        let (candidate, opponent) = (&request.candidate, &request.opponent);
+        let settings = &self.loop_settings(name).await?;
+        if candidate == opponent {
+            return Err(invalid("a player cannot play against itself"));
         }
-        if !(1..=GAMES_MAX).contains(&request.games) {
-            return Err(AnswerError::Invalid(format!(
-                "a match takes 1 to {GAMES_MAX} games, not {}",
-                request.games
-            )));
+        if !(1..=GAMES_MAX).contains(&games) {
+            let why = format!("a match takes 1 to {GAMES_MAX} games, not {games}");
+            return Err(invalid(why));
         }
-        let name = &request.configuration;
-        let sizes = job_sizes(
-            Configuration::try_from(name).map_err(|_| not_learned(name))?,
-            seating(&request.candidate, &request.opponent),
-            request.games,
-            request.games.div_ceil(GAMES_PER_JOB).into(),
-        );
+        let configuration = Configuration::try_from(name).map_err(|_| not_learned(name))?;
+        let jobs = games.div_ceil(GAMES_PER_JOB).into();
+        let sizes = job_sizes(configuration, seating(candidate, opponent), games, jobs);
         let jobs = sizes.into_iter().enumerate().map(|(chunk, games)| {
             let key = format!("asked/{}/{chunk}", request.key);
-            let payload = match_payload(
-                settings,
-                request.candidate.clone(),
-                request.opponent.clone(),
-                games,
-            );
+            let payload = match_payload(settings, candidate.clone(), opponent.clone(), games);
             JobRequest {
                 spec: job_spec(settings, &payload, PRIORITY, key),
-                terms: match_terms(&request.candidate, &request.opponent),
+                terms: match_terms(candidate, opponent),
             }
         });
         let body = Body::submit_with(jobs.collect(), false);

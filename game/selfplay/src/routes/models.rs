@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use axum::http::{HeaderMap, header::CONTENT_TYPE};
 use bytes::Bytes;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis};
+use riftmesh_httpd::answer::FILE;
 use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_node::peers::answer::invalid;
@@ -90,14 +92,11 @@ impl ModelHandler {
         let holders = self.client.holders(Some(&of), record.hash).await;
         let holders = holders.map_err(|error| away(error.to_string()))?;
         let read = async |file| {
-            self.read(file, &holders)
-                .await
-                .map_err(|error| away(format!("{error:#}")))
+            let bytes = self.read(file, &holders).await;
+            bytes.map_err(|error| away(format!("{error:#}")))
         };
-        Ok(pack(
-            &read(record.manifest).await?,
-            &read(record.hash).await?,
-        ))
+        let manifest = read(record.manifest).await?;
+        Ok(pack(&manifest, &read(record.hash).await?))
     }
 
     /// Reads a file of a model without storing it on this node.
@@ -132,6 +131,12 @@ impl ModelHandler {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Requires the binary content type, which a web page cannot send to another origin without asking first.
+pub fn require_file(headers: &HeaderMap, what: &str) -> Result<(), AnswerError> {
+    let is_file = headers.get(CONTENT_TYPE).is_some_and(|kind| kind == FILE);
+    is_file.ok_or_else(|| invalid(format!("a {what} is sent as {FILE}")))
 }
 
 fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {

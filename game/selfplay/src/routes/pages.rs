@@ -117,14 +117,11 @@ fn page(path: &'static str, summary: &'static str, html: &'static str) -> Route 
 }
 
 async fn asset(Path(path): Path<String>) -> Result<Response, ApiError> {
-    match ASSETS.iter().find(|(known, ..)| *known == path) {
-        Some((_, content_type, text)) => Ok(respond(content_type, text)),
-        None => Err(ApiError::new(
-            StatusCode::NOT_FOUND,
-            "not-found",
-            "the pages have no such file",
-        )),
-    }
+    let Some((_, content_type, text)) = ASSETS.iter().find(|(known, ..)| *known == path) else {
+        let why = "the pages have no such file";
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "not-found", why));
+    };
+    Ok(respond(content_type, text))
 }
 
 fn respond(content_type: &'static str, text: &'static str) -> Response {

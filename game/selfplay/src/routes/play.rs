@@ -112,14 +112,12 @@ async fn forward(
     request: Parts,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let permit = Arc::clone(&forwarder.permits)
-        .try_acquire_owned()
-        .map_err(|_| {
-            try_later(
-                "busy",
-                format!("this node is working on {FORWARDED_MAX} moves; try again, or run `riftmesh serve`"),
-            )
-        })?;
+    let Ok(permit) = Arc::clone(&forwarder.permits).try_acquire_owned() else {
+        let why = format!(
+            "this node is working on {FORWARDED_MAX} moves; try again, or run `riftmesh serve`"
+        );
+        return Err(try_later("busy", why));
+    };
     let answer = async {
         let url = forwarder.child_url().await?;
         let agent = forwarder.agent.clone();
@@ -130,10 +128,8 @@ async fn forward(
         .await?
     };
     answer.await.map_err(|error| {
-        try_later(
-            "unavailable",
-            format!("this node's `riftmesh serve` failed: {error:#}"),
-        )
+        let why = format!("this node's `riftmesh serve` failed: {error:#}");
+        try_later("unavailable", why)
     })
 }
 
@@ -151,11 +147,8 @@ fn call(agent: &ureq::Agent, url: &str, request: &Parts, body: &[u8]) -> anyhow:
             onward = onward.header(name, value);
         }
     }
-    if let Some(limit) = request
-        .extensions
-        .get::<WhoAmI>()
-        .and_then(|caller| caller.simulations)
-    {
+    let caller = request.extensions.get::<WhoAmI>();
+    if let Some(limit) = caller.and_then(|caller| caller.simulations) {
         onward = onward.header(SIMULATIONS_HEADER, limit);
     }
     let mut answer = match request.method {
@@ -168,12 +161,8 @@ fn call(agent: &ureq::Agent, url: &str, request: &Parts, body: &[u8]) -> anyhow:
             response = response.header(name, value);
         }
     }
-    let body = answer
-        .body_mut()
-        .with_config()
-        .limit(ANSWER_BYTES_MAX)
-        .read_to_vec()?;
-    Ok(response.body(Body::from(body))?)
+    let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+    Ok(response.body(Body::from(body.read_to_vec()?))?)
 }
 
 impl Forwarder {
@@ -194,9 +183,8 @@ impl Forwarder {
             }
             Ok(url)
         };
-        timeout(START_DEADLINE, url)
-            .await
-            .context("it did not start in time")?
+        let url = timeout(START_DEADLINE, url).await;
+        url.context("it did not start in time")?
     }
 }
 
@@ -207,10 +195,8 @@ async fn stop_when_idle(forwarder: Weak<Forwarder>) {
             return;
         };
         let mut slot = forwarder.child.lock().await;
-        if slot
-            .take_if(|child| child.last_used.elapsed() >= IDLE_MAX)
-            .is_some()
-        {
+        let idle = slot.take_if(|child| child.last_used.elapsed() >= IDLE_MAX);
+        if idle.is_some() {
             return;
         }
     }

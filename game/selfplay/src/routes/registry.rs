@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, Query as UrlQuery, State};
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use axum::response::Response;
 use bytes::Bytes;
 use riftmesh_api::answers::{
@@ -18,12 +18,14 @@ use riftmesh_statemachine::models::ModelState;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::models::ModelHandler;
+use super::models::{ModelHandler, require_file};
 use riftmesh_httpd::answer::{Answer, AnswerError, FILE, file, from_json, json, to_json};
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_node::http::HttpHandlers;
 use riftmesh_node::http::consistency::{ReadParameter, Reader};
 use riftmesh_node::http::lists::Since;
+
+type Models = State<Arc<ModelHandler>>;
 
 pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
     let (api, files) = (RouteMaker(node.clone()), RouteMaker(Arc::clone(models)));
@@ -62,38 +64,27 @@ pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
 }
 
 async fn model(reader: Reader, Path(model): Path<String>) -> Result<Response, AnswerError> {
-    Ok(json(reader.answer(Query::Model(model)).await?))
+    reader.respond(Query::Model(model)).await
 }
 
-async fn bundle(
-    State(models): State<Arc<ModelHandler>>,
-    Path(model): Path<String>,
-) -> Result<Response, AnswerError> {
+async fn bundle(State(models): Models, Path(model): Path<String>) -> Result<Response, AnswerError> {
     Ok(file(models.export(model).await?))
 }
 
 async fn lineage(reader: Reader, Path(model): Path<String>) -> Result<Response, AnswerError> {
-    Ok(json(reader.answer(Query::Lineage(model)).await?))
+    reader.respond(Query::Lineage(model)).await
 }
 
-/// Requires the binary content type, which cross-origin pages cannot send (CSRF protection).
 async fn import_model(
-    State(models): State<Arc<ModelHandler>>,
+    State(models): Models,
     headers: HeaderMap,
     bundle: Bytes,
 ) -> Answer<ModelEnteredAnswer> {
-    let kind = headers.get(header::CONTENT_TYPE);
-    if kind.is_none_or(|kind| kind != FILE) {
-        let reason = format!("a network is sent as {FILE}");
-        return Err(AnswerError::Invalid(reason));
-    }
+    require_file(&headers, "network")?;
     models.import(bundle).await
 }
 
-async fn matches(
-    State(models): State<Arc<ModelHandler>>,
-    Json(request): Json<MatchRequest>,
-) -> Answer<Vec<JobId>> {
+async fn matches(State(models): Models, Json(request): Json<MatchRequest>) -> Answer<Vec<JobId>> {
     models.submit_match(request).await
 }
 
@@ -132,10 +123,7 @@ impl ModelParameters {
             ModelState::Superseded => ModelPhase::Superseded,
             ModelState::RolledBack { .. } => ModelPhase::RolledBack,
         };
-        let changed = model
-            .changed_date
-            .clone()
-            .and_then(|date| Since::try_from(date).ok());
+        let changed = (model.changed_date.clone()).and_then(|date| Since::try_from(date).ok());
         // Dates in answers are cut to whole seconds.
         let second = |date: Since| date.0.0 / 1_000;
         meets(self.state, Some(phase))

@@ -13,6 +13,7 @@ use riftmesh_base::{BlobHash, Millis};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Child;
+use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use super::sent::SentBuilds;
@@ -91,17 +92,17 @@ impl Handover {
     }
 
     fn execute(&self, file: &Path) -> anyhow::Error {
-        let error = self
-            .command(file)
-            .map_or_else(|error| error, |mut command| command.exec().into());
+        let error = match self.command(file) {
+            Ok(mut command) => command.exec().into(),
+            Err(error) => error,
+        };
         error.context(format!("cannot execute {}", file.display()))
     }
 
     fn command(&self, file: &Path) -> anyhow::Result<Command> {
         let mut command = same_command(file);
-        command
-            .env(STATE_VARIABLE, serde_json::to_string(self)?)
-            .env(INSTALLED_VARIABLE, &self.installed);
+        command.env(STATE_VARIABLE, serde_json::to_string(self)?);
+        command.env(INSTALLED_VARIABLE, &self.installed);
         Ok(command)
     }
 
@@ -110,9 +111,7 @@ impl Handover {
         let file = candidate
             .sent
             .map_or_else(|| self.installed.clone(), |hash| builds.path(hash));
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = Builder::new_current_thread().enable_all().build()?;
         let verdict = runtime.block_on(async {
             let ending = crate::asked_to_end(false)?;
             anyhow::Ok(tokio::select! {
@@ -127,10 +126,8 @@ impl Handover {
         let error = match verdict {
             Ok(()) => {
                 builds.keep_only(&[self.sent, candidate.sent]);
-                let mut next = Self {
-                    sent: candidate.sent,
-                    ..self.clone()
-                };
+                let mut next = self.clone();
+                next.sent = candidate.sent;
                 next.note(RestartPhase::Probation, None);
                 next.execute(&file)
             }
@@ -143,14 +140,9 @@ impl Handover {
 
     async fn trial(&self, file: &Path, within: Millis) -> anyhow::Result<()> {
         let mut command = tokio::process::Command::from(self.command(file)?);
-        command
-            .arg("--trial")
-            .stdin(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true);
-        let mut child = command
-            .spawn()
-            .with_context(|| format!("cannot start {}", file.display()))?;
+        command.arg("--trial").kill_on_drop(true);
+        let child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = child.with_context(|| format!("cannot start {}", file.display()))?;
         // The child ends when this closes, and so also when this process is killed.
         let _lifeline = child.stdin.take();
         let mut reason = String::new();
@@ -161,9 +153,8 @@ impl Handover {
         let ended = ended.await;
         // The old build needs its ports and its lock.
         child.kill().await.ok();
-        let status = ended
-            .ok()
-            .with_context(|| format!("the new build reached no quorum within {within}"))??;
+        let late = || format!("the new build reached no quorum within {within}");
+        let status = ended.ok().with_context(late)??;
         ensure!(
             status.code() == Some(PROVEN_EXIT_CODE.into()),
             "the new build ended at its start ({status}){reason}"
@@ -191,14 +182,9 @@ async fn pass_on_log(child: &mut Child, reason: &mut String) {
 /// Checks that the running binary would start again. Its files may have been edited, and a pipe is read only once.
 pub(super) async fn check_options() -> anyhow::Result<()> {
     let mut command = tokio::process::Command::from(same_command(&executable::running()));
-    let output = command
-        .arg("--check")
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output();
-    let output = timeout(CHECK_MAX, output)
-        .await
-        .context("the node cannot read its options again")??;
+    command.arg("--check").kill_on_drop(true);
+    let output = timeout(CHECK_MAX, command.stdin(Stdio::null()).output()).await;
+    let output = output.context("the node cannot read its options again")??;
     let reason = String::from_utf8_lossy(&output.stderr);
     let reason = reason.trim().trim_start_matches("error: ");
     ensure!(
@@ -210,9 +196,8 @@ pub(super) async fn check_options() -> anyhow::Result<()> {
 
 fn same_command(file: &Path) -> Command {
     let (mut command, mut arguments) = (Command::new(file), std::env::args_os());
-    command
-        .arg0(arguments.next().unwrap_or_default())
-        .args(arguments);
+    command.arg0(arguments.next().unwrap_or_default());
+    command.args(arguments);
     command
 }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use anyhow::{bail, ensure};
 use riftmesh_api::restart::{
     RestartAnswer, RestartOrder, RestartPhase, RestartReport, SignedBuild,
 };
@@ -88,47 +89,41 @@ impl Restarts {
     }
 
     /// Checks that the holder of the cluster's credential has lately vouched for a binary.
-    pub(crate) async fn verify(&self, build: &SignedBuild) -> Result<(), String> {
+    pub(crate) async fn verify(&self, build: &SignedBuild) -> anyhow::Result<()> {
         let has_signed = |authority: &Vec<u8>| {
             has_signed_build(authority, build.hash, build.expires, &build.signature)
         };
         if !self.keeper.authorities().await.iter().any(has_signed) {
-            return Err("the binary is not signed with the cluster's credential; `riftmesh rollout --binary` signs it".to_owned());
+            bail!(
+                "the binary is not signed with the cluster's credential; `riftmesh rollout --binary` signs it"
+            );
         }
         if build.expires < wall_clock() {
-            return Err("the signature of the binary has expired, or a clock is wrong".to_owned());
+            bail!("the signature of the binary has expired, or a clock is wrong");
         }
         Ok(())
     }
 
     /// Begins a restart in the background, unless it has begun already.
-    pub(crate) async fn begin(self: &Arc<Self>, order: RestartOrder) -> Result<(), String> {
+    pub(crate) async fn begin(self: &Arc<Self>, order: RestartOrder) -> anyhow::Result<()> {
         if let Some(build) = &order.build {
             if !self.accepts_updates {
-                return Err(
-                    "the node takes no binary, because it was started without --accept-updates"
-                        .to_owned(),
-                );
+                bail!("the node takes no binary, because it was started without --accept-updates");
             }
             self.verify(build).await?;
         }
-        let mut outcome = Ok(());
-        self.handover
-            .send_modify(|handover| match &handover.latest {
-                Some(latest) if latest.id == order.id => {}
-                Some(latest) if !latest.phase.is_over() => {
-                    outcome = Err("another restart of the node is under way".to_owned());
-                }
-                _ => {
-                    handover.latest = Some(RestartReport {
-                        id: order.id,
-                        phase: RestartPhase::Preparing,
-                        error: None,
-                    });
-                    tokio::spawn(Arc::clone(self).prepare(order));
-                }
-            });
-        outcome
+        let mut is_busy = false;
+        self.handover.send_modify(|it| match &it.latest {
+            Some(latest) if latest.id == order.id => {}
+            Some(latest) if !latest.phase.is_over() => is_busy = true,
+            _ => {
+                let (id, phase, error) = (order.id, RestartPhase::Preparing, None);
+                it.latest = Some(RestartReport { id, phase, error });
+                tokio::spawn(Arc::clone(self).prepare(order));
+            }
+        });
+        ensure!(!is_busy, "another restart of the node is under way");
+        Ok(())
     }
 
     async fn prepare(self: Arc<Self>, order: RestartOrder) {
@@ -147,12 +142,9 @@ impl Restarts {
 
     async fn candidate(&self, order: RestartOrder) -> anyhow::Result<Candidate> {
         let mut sent = order.build.map(|build| build.hash);
-        let (builds, voters) = (SentBuilds::of(&self.dir), self.blobs.running_voters().len());
+        let (builds, voters) = (SentBuilds::of(&self.dir), self.blobs.running_voters());
         if let Some(hash) = sent {
-            let download = self
-                .blobs
-                .borrow_blob(hash, &self.blobs.running_voters())
-                .await;
+            let download = self.blobs.borrow_blob(hash, &voters).await;
             let download = download.context("cannot fetch the binary")?;
             spawn_blocking(move || builds.store(hash, download.path())).await??;
         } else if self.accepts_updates {
@@ -161,14 +153,9 @@ impl Restarts {
         }
         handover::check_options().await?;
         // A download can take long enough to outdate the rollout's look at the voters.
-        anyhow::ensure!(
-            self.blobs.running_voters().len() >= voters,
-            "a voter has gone meanwhile"
-        );
-        Ok(Candidate {
-            sent,
-            within: order.within,
-        })
+        let (left, within) = (self.blobs.running_voters(), order.within);
+        ensure!(left.len() >= voters.len(), "a voter has gone meanwhile");
+        Ok(Candidate { sent, within })
     }
 
     /// Makes later starts run the new build too, once it has worked for a while. If it crashes before that, the node's
@@ -186,12 +173,10 @@ impl Restarts {
             let stored =
                 spawn_blocking(move || builds.choose(handover.sent, &handover.installed)).await;
             let error = stored.unwrap_or_else(|error| Err(error.into())).err();
-            match (is_rollout, error) {
-                (true, error) => self
-                    .handover
-                    .send_modify(|handover| handover.note(RestartPhase::Done, error)),
-                (false, Some(error)) => tracing::warn!("{error:#}"),
-                (false, None) => {}
+            if is_rollout {
+                (self.handover).send_modify(|it| it.note(RestartPhase::Done, error));
+            } else if let Some(error) = error {
+                tracing::warn!("{error:#}");
             }
         }
     }
@@ -201,21 +186,16 @@ impl Restarts {
         let mut handover = self.handover.borrow().clone();
         let phase = handover.latest.as_ref().map(|latest| latest.phase);
         if handover.candidate.take().is_some() || phase == Some(RestartPhase::Preparing) {
-            handover.note(
-                RestartPhase::Failed,
-                Some(anyhow::anyhow!("the disk is full")),
-            );
+            let error = anyhow::anyhow!("the disk is full");
+            handover.note(RestartPhase::Failed, Some(error));
         }
         handover
     }
 
     /// Waits until the node should stop for a restart, and returns what the next process must know.
     pub(crate) async fn prepared(&self) -> Handover {
-        self.handover
-            .subscribe()
-            .wait_for(|it| it.candidate.is_some())
-            .await
-            .ok();
+        let mut changes = self.handover.subscribe();
+        changes.wait_for(|it| it.candidate.is_some()).await.ok();
         self.handover.borrow().clone()
     }
 }

@@ -1,13 +1,14 @@
 //! The binaries that were sent to a node. They are in its data directory, because a service can write nowhere else.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind};
+use std::io::{self};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use riftmesh_base::BlobHash;
 use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::path::if_present;
 
 use crate::runtime::executable::BUILDS;
 
@@ -45,11 +46,10 @@ impl SentBuilds {
     pub fn choose(&self, sent: Option<BlobHash>, installed: &Path) -> anyhow::Result<()> {
         let file = self.0.join(CHOICE);
         let changed = match sent {
-            Some(sent) => write_file(
-                &file,
-                format!("{sent} {}\n", hash_of(installed)?).as_bytes(),
-                Replace::AnyFile,
-            ),
+            Some(sent) => {
+                let text = format!("{sent} {}\n", hash_of(installed)?);
+                write_file(&file, text.as_bytes(), Replace::AnyFile)
+            }
             None if file.exists() => fs::remove_file(&file),
             None => Ok(()),
         };
@@ -59,14 +59,11 @@ impl SentBuilds {
     /// Returns the chosen binary, unless the operator has installed another one since.
     pub fn chosen(&self, installed: &Path) -> anyhow::Result<Option<BlobHash>> {
         let read = || {
-            let text = match fs::read_to_string(self.0.join(CHOICE)) {
-                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-                text => text?,
+            let Some(text) = if_present(fs::read_to_string(self.0.join(CHOICE)))? else {
+                return Ok(None);
             };
-            let (sent, replaced) = text
-                .trim()
-                .split_once(' ')
-                .context("its record is damaged")?;
+            let hashes = text.trim().split_once(' ');
+            let (sent, replaced) = hashes.context("its record is damaged")?;
             if hash_of(installed)? != replaced.parse()? {
                 return Ok(None);
             }
@@ -90,12 +87,10 @@ impl SentBuilds {
 }
 
 fn hash_of(path: &Path) -> anyhow::Result<BlobHash> {
-    let hash =
-        File::open(path).and_then(|file| Ok(blake3::Hasher::new().update_reader(file)?.finalize()));
-    Ok(BlobHash(
-        hash.with_context(|| format!("cannot read {}", path.display()))?
-            .into(),
-    ))
+    let mut hasher = blake3::Hasher::new();
+    let read = File::open(path).and_then(|file| hasher.update_reader(file).map(drop));
+    read.with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(BlobHash(hasher.finalize().into()))
 }
 
 #[cfg(test)]

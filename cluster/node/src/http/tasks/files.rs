@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Body as HttpBody;
 use axum::extract::{Path, Query, State as Extract};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, TryStreamExt, stream};
 use riftmesh_api::answers::Envelope;
@@ -28,6 +28,7 @@ use super::results::INLINE_BYTES_MAX;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::files::routes::blob_chunks;
 use crate::jobs::task_view::{Found, has_ended};
+use crate::peers::answer::refused;
 use crate::peers::protocol::Inspection;
 
 /// The interval at which a reader looks whether a job has begun to print.
@@ -86,6 +87,9 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     ]
 }
 
+/// Some text of a log, and the offset after it.
+type LogPart = (String, u64);
+
 impl TaskHandler {
     /// Returns a stored folder, and the name of the file in it that may hold the job's result.
     async fn folder(
@@ -100,17 +104,15 @@ impl TaskHandler {
         let folder = match kind {
             Some(FolderKind::Input) => {
                 let mut inputs = record.spec.setup.iter().flat_map(|setup| &setup.inputs);
-                inputs
-                    .find(|input| input.from.is_none())
-                    .and_then(|input| input.folder)
+                let uploaded = inputs.find(|input| input.from.is_none());
+                uploaded.and_then(|input| input.folder)
             }
             _ if job.index.is_none() && record.spec.array().is_some() => {
                 return Err(name_a_member(job.id));
             }
             _ if !has_ended(&state, job) => {
-                return Err(AnswerError::Refused(format!(
-                    "{job} has not ended, so it has no output yet"
-                )));
+                let why = format!("{job} has not ended, so it has no output yet");
+                return Err(refused(why));
             }
             _ => found.ending().and_then(|ending| ending.output),
         };
@@ -129,19 +131,12 @@ impl TaskHandler {
         job: JobId,
         lease: &Lease,
         from: u64,
-    ) -> Result<Option<(String, u64)>, AnswerError> {
-        let json = self
-            .inspector
-            .member(&lease.node.to_string(), Inspection::TaskLog { job, from })
-            .await?;
-        Ok(from_json(&json)?.answer)
+    ) -> Result<Option<LogPart>, AnswerError> {
+        let (worker, log) = (lease.node.to_string(), Inspection::TaskLog { job, from });
+        Ok(from_json(&self.inspector.member(&worker, log).await?)?.answer)
     }
 
-    async fn stored_log(
-        &self,
-        ending: &TaskEnding,
-        from: u64,
-    ) -> Result<(String, u64), AnswerError> {
+    async fn stored_log(&self, ending: &TaskEnding, from: u64) -> Result<LogPart, AnswerError> {
         let mut log = TaskLog::default();
         match &ending.log {
             Some(EndingLog::File(file)) => log = self.read(*file, TaskLog::decode).await?,
@@ -165,14 +160,11 @@ async fn list(
     Path(id): Path<JobId>,
     Query(query): Query<InFolder>,
 ) -> Answer<Vec<FileInfo>> {
-    let (stored, result) = node
-        .folder(&viewer, TaskRef::new(id, query.index), query.folder)
-        .await?;
+    let job = TaskRef::new(id, query.index);
+    let (stored, result) = node.folder(&viewer, job, query.folder).await?;
     let split = result.map(|name| stored.split_result(&name, RESULT_BYTES_MAX));
-    let manifest = match (
-        query.folder,
-        split.transpose().map_err(unavailable)?.flatten(),
-    ) {
+    let split = split.transpose().map_err(unavailable)?.flatten();
+    let manifest = match (query.folder, split) {
         (Some(FolderKind::Result), Some((result, _))) => Arc::new(result),
         (Some(FolderKind::Result), None) => Arc::default(),
         // No answer has room for this result, so the file that its stand-in names must be found.
@@ -234,17 +226,13 @@ async fn download(
     let (manifest, _) = node.folder(&viewer, job, query.folder).await?;
     let missing = || AnswerError::NotFound(format!("{job} has no file {:?}", query.name));
     let file = manifest.file(&query.name).ok_or_else(missing)?;
-    let asked = headers
-        .get(header::RANGE)
-        .and_then(|range| parse_range(range.to_str().ok()?, file.bytes));
+    let asked = headers.get(header::RANGE).and_then(|it| it.to_str().ok());
+    let asked = asked.and_then(|range| parse_range(range, file.bytes));
     let range = asked.clone().unwrap_or(0..file.bytes);
     if asked.is_some() && range.is_empty() {
         let message = format!("the file has {} bytes", file.bytes);
-        return Err(ApiError::new(
-            StatusCode::RANGE_NOT_SATISFIABLE,
-            "invalid",
-            message,
-        ));
+        let status = StatusCode::RANGE_NOT_SATISFIABLE;
+        return Err(ApiError::new(status, "invalid", message));
     }
     let parts = manifest.ranges(file, range.clone());
     // An error in the body has no words. The client then asks for the rest, and gets them here.
@@ -258,22 +246,14 @@ async fn download(
         (header::CONTENT_TYPE, FILE),
         (header::ACCEPT_RANGES, "bytes"),
     ];
-    let mut response = (kind, HttpBody::from_stream(chunks)).into_response();
-    response
-        .headers_mut()
-        .insert(header::CONTENT_LENGTH, (range.end - range.start).into());
-    if asked.is_some()
-        && let Ok(place) = HeaderValue::try_from(format!(
-            "bytes {}-{}/{}",
-            range.start,
-            range.end - 1,
-            file.bytes
-        ))
-    {
-        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-        response.headers_mut().insert(header::CONTENT_RANGE, place);
+    let length = [(header::CONTENT_LENGTH, range.end - range.start)];
+    let response = (kind, length, HttpBody::from_stream(chunks)).into_response();
+    if asked.is_none() {
+        return Ok(response);
     }
-    Ok(response)
+    let place = format!("bytes {}-{}/{}", range.start, range.end - 1, file.bytes);
+    let place = [(header::CONTENT_RANGE, place)];
+    Ok((StatusCode::PARTIAL_CONTENT, place, response).into_response())
 }
 
 async fn chunks_of(
@@ -294,11 +274,9 @@ async fn log(
     let (job, end) = (TaskRef::new(id, place.index), Instant::now() + wait);
     let mut page = LogPage::default();
     (page.offset, page.attempt) = (place.offset.unwrap_or(0), place.attempt.unwrap_or(0));
-    let offset_in = |attempt: u64| {
-        place
-            .offset
-            .filter(|_| place.attempt.is_none_or(|asked| asked == attempt))
-            .unwrap_or(0)
+    let offset_in = |attempt: u64| match place.attempt {
+        Some(asked) if asked != attempt => 0,
+        _ => place.offset.unwrap_or(0),
     };
     loop {
         let state = node.confirmed().await?;
@@ -311,9 +289,7 @@ async fn log(
             Found::Job(job) => job.state.lease().map(|lease| (job.id, lease)),
             Found::Pending | Found::Ended(_) => None,
         };
-        let stored = found
-            .ending()
-            .and_then(|ending| Some((ending, ending.token?.0)));
+        let stored = found.ending().and_then(|it| Some((it, it.token?.0)));
         let read = match (running, stored) {
             (Some((job, lease)), _) => {
                 match node.running_log(job, lease, offset_in(lease.token.0)).await {

@@ -108,16 +108,12 @@ async fn list(
     if !(1..=TASKS_NAMED_MAX).contains(&limit) {
         return Err(invalid(format!("`limit` is 1 to {TASKS_NAMED_MAX}")));
     }
+    let since = given.since.as_deref().map(parse_query_time);
     let filter = ListFilter {
         state: given.state,
         tenant: given.tenant.clone(),
         node: given.node.clone(),
-        since: given
-            .since
-            .as_deref()
-            .map(parse_query_time)
-            .transpose()
-            .map_err(invalid)?,
+        since: since.transpose().map_err(invalid)?,
         ..ListFilter::default()
     };
     let state = node.confirmed().await?;
@@ -127,19 +123,12 @@ async fn list(
         let mut jobs = viewer.tasks(&state, &filter, given.before).filter(|job| {
             meets(given.task.as_deref(), job.spec.task.name())
                 && meets(given.name.as_ref(), job.spec.unique_key.as_ref())
-                && given
-                    .status
-                    .is_none_or(|status| status == shown_phase(&state, job).into())
+                && meets(given.status, Some(shown_phase(&state, job).into()))
         });
-        let (page, mut list) = (
-            Vec::from_iter(jobs.by_ref().take(limit)),
-            TaskList::default(),
-        );
+        let page = Vec::from_iter(jobs.by_ref().take(limit));
+        let mut list = TaskList::default();
         list.next = jobs.next().and(page.last()).map(|last| last.id);
-        list.jobs = page
-            .iter()
-            .map(|job| describe(&state, &progress, job))
-            .collect();
+        list.jobs = Vec::from_iter(page.iter().map(|job| describe(&state, &progress, job)));
         list
     });
     let mut list = listed.await.map_err(unavailable)?;
@@ -208,10 +197,7 @@ async fn show(
     check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
     let job = TaskRef::new(id, index);
     let state = node.until(wait, |state| has_ended(state, job)).await?;
-    let job = node
-        .described(&viewer, &state, job, INLINE_BYTES_MAX)
-        .await?;
-    Ok(node.responder.linearizable(job))
+    node.described(&viewer, &state, job, INLINE_BYTES_MAX).await
 }
 
 async fn results(
@@ -228,9 +214,8 @@ async fn results(
     };
     let state = node.until(wait, is_news).await?;
     let (job, mut page) = (viewer.find(&state, id)?, ResultPage::default());
-    let run = state
-        .array(id)
-        .ok_or_else(|| invalid(format!("{id} is no array; its result is in the job itself")))?;
+    let no_array = || invalid(format!("{id} is no array; its result is in the job itself"));
+    let run = state.array(id).ok_or_else(no_array)?;
     if cursor > run.results() {
         return Err(invalid(format!("{id} has only {} results", run.results())));
     }
@@ -292,9 +277,8 @@ async fn order(
     viewer.find(&node.confirmed().await?, id)?;
     let number = |client| Seed(client).derive(&format!("{order:?}"), 0).0;
     let client = body.client.map_or_else(rand::random, number);
-    node.commands
-        .order(OrderRequest { client, order }, OrderMark { after: None })
-        .await?;
+    let (request, mark) = (OrderRequest { client, order }, OrderMark { after: None });
+    node.commands.order(request, mark).await?;
     let state = node.confirmed().await;
     let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
     let job = node.with_result(&state, viewer.find(&state, id)?).await?;

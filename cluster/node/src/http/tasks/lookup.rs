@@ -47,8 +47,6 @@ async fn find(
         }
     }
     let (viewer, state) = (viewer?, node.confirmed().await?);
-    let task = node
-        .described(&viewer, &state, job, RESULT_BYTES_MAX)
-        .await?;
-    Ok(node.responder.linearizable(task).into_response())
+    let task = node.described(&viewer, &state, job, RESULT_BYTES_MAX);
+    Ok(task.await?.into_response())
 }

@@ -16,13 +16,13 @@ use axum::extract::{FromRequestParts, Query as UrlQuery};
 use axum::http::request::Parts;
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::tasks::WAIT_MAX;
+use riftmesh_base::Scope;
 use riftmesh_base::duration::parse_duration_or_zero;
-use riftmesh_base::{LogIndex, Scope};
 use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 use riftmesh_httpd::route::Route;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -31,15 +31,15 @@ use tokio::time::Instant;
 
 pub use self::stored::RecentReads;
 use super::HttpHandlers;
-use super::commands::{CommandHandler, unexpected};
+use super::commands::{CommandHandler, applied};
 use super::consistency::take_parameter;
 use crate::files::BlobAccess;
 use crate::jobs::filter::Viewer;
 use crate::jobs::sessions::LiveProgress;
 use crate::monitoring::inspector::Inspector;
-use crate::peers::answer::{invalid, unavailable};
+use crate::peers::answer::{invalid, no_tasks, refused, unavailable};
 use crate::peers::client::{NodeClient, deadlines};
-use crate::peers::protocol::{Request, Response};
+use crate::peers::protocol::Request;
 
 pub const UPLOADS_AT_ONCE: usize = 8;
 /// The time for which a read waits for a quorum. It spans an election.
@@ -70,15 +70,8 @@ pub fn routes(handler: &Arc<TaskHandler>, node: &HttpHandlers) -> Vec<Route> {
 }
 
 impl TaskHandler {
-    /// A worker counts as unavailable, so that a client goes on to its next address.
     fn raft(&self) -> Result<&RaftNode, AnswerError> {
-        let why = || {
-            unavailable(format!(
-                "{} is a worker; ask a voter about tasks",
-                self.responder.name
-            ))
-        };
-        self.raft.as_ref().ok_or_else(why)
+        self.raft.as_ref().ok_or_else(|| no_tasks(&self.responder))
     }
 
     /// Returns a state that has every change up to now.
@@ -110,22 +103,13 @@ impl TaskHandler {
     /// Proposes a command that may be applied twice, and waits until this voter has applied it.
     async fn propose(&self, body: Body) -> Result<Reply, AnswerError> {
         let raft = self.raft()?;
-        let request = Request::Propose(Command { origin: None, body });
-        let (index, reply): (LogIndex, _) =
-            match self.client.ask_leader(request, deadlines::COMMAND).await? {
-                Response::Applied { index, reply } => (index, reply),
-                Response::Forbidden { reason } => return Err(AnswerError::Forbidden(reason)),
-                other => return Err(unexpected(&other)),
-            };
+        let request = Request::repeatable(body);
+        let (index, reply) = applied(self.client.ask_leader(request, deadlines::COMMAND).await?)?;
+        let is_applied = |state: &State| state.applied() >= index;
         match reply {
             Reply::Refused(Refusal::Invalid(why)) => Err(AnswerError::Invalid(why)),
-            Reply::Refused(refusal) => Err(AnswerError::Refused(refusal.to_string())),
-            _ if raft
-                .wait_until(CONFIRM_TIMEOUT, |state| state.applied() >= index)
-                .await =>
-            {
-                Ok(reply)
-            }
+            Reply::Refused(refusal) => Err(refused(refusal)),
+            _ if raft.wait_until(CONFIRM_TIMEOUT, is_applied).await => Ok(reply),
             _ => Err(AnswerError::Unknown(
                 "it is done, but this voter lags behind".to_owned(),
             )),
@@ -137,11 +121,7 @@ impl<S: Sync> FromRequestParts<S> for Viewer {
     type Rejection = AnswerError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, AnswerError> {
-        let caller = parts
-            .extensions
-            .get::<WhoAmI>()
-            .cloned()
-            .unwrap_or_default();
+        let caller: WhoAmI = parts.extensions.get().cloned().unwrap_or_default();
         let is_admin = caller.scope == Some(Scope::Admin);
         // Below level 10, a `submit` key may still belong to the default tenant.
         if !is_admin && caller.tenant.is_none() && caller.scope != Some(Scope::Submit) {

@@ -20,7 +20,7 @@ use riftmesh_tasks::folder::{FolderManifest, FolderPiece, copy_file};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{TaskHandler, Viewer, unavailable};
+use super::{Answer, TaskHandler, Viewer, unavailable};
 use crate::jobs::task_view::{describe, describe_found, describe_result};
 
 /// The largest result that a voter takes into its memory for an answer.
@@ -54,13 +54,13 @@ impl TaskHandler {
         state: &State,
         job: TaskRef,
         room: u64,
-    ) -> Result<TaskJob, AnswerError> {
+    ) -> Answer<TaskJob> {
         let record = viewer.find(state, job.id)?;
         let found = self.locate(state, record, job.index).await?;
         let mut view = describe_found(state, &self.progress, record, job.index, &found);
         view.lost_files = self.lost_files(state, record, &found);
         self.fill((&mut view).into(), found.ending(), room).await?;
-        Ok(view)
+        Ok(self.responder.linearizable(view))
     }
 
     /// Describes a job with its result, and does not look for lost files.
@@ -79,9 +79,8 @@ impl TaskHandler {
     pub(super) async fn fill_list(&self, state: &State, jobs: &mut [TaskJob]) {
         let (end, mut room) = (Instant::now() + PAGE_TIME, PAGE_BYTES);
         for job in jobs {
-            let ending = state
-                .job_record(TaskRef::new(job.id, job.index).own_id())
-                .and_then(|it| it.ending.as_deref());
+            let record = state.job_record(TaskRef::new(job.id, job.index).own_id());
+            let ending = record.and_then(|it| it.ending.as_deref());
             room = match timeout_at(end, self.fill(job.into(), ending, room)).await {
                 Ok(Ok(bytes)) => room.checked_sub(bytes).unwrap_or(room),
                 Ok(Err(_)) | Err(_) => 0,
@@ -93,12 +92,7 @@ impl TaskHandler {
     pub(super) async fn describe_ended(&self, state: &State, jobs: &[&StoredJob]) -> Vec<TaskJob> {
         let (end, mut page, mut bytes) = (Instant::now() + PAGE_TIME, Vec::new(), 0);
         let mut jobs = jobs.to_vec();
-        jobs.sort_by_key(|job| {
-            job.ending
-                .as_ref()
-                .and_then(|it| it.result_file())
-                .is_some()
-        });
+        jobs.sort_by_key(|job| matches!(&job.ending, Some(it) if it.result_file().is_some()));
         let reads = Vec::from_iter(jobs.iter().map(|job| self.with_result(state, job)));
         let mut reads = stream::iter(reads).buffer_unordered(READS_AT_ONCE);
         while bytes < PAGE_BYTES {
@@ -136,10 +130,8 @@ impl TaskHandler {
         for result in results.take(PAGE_RESULTS_MAX) {
             if result.phase == JobPhase::Done || result.seq >= run.retried_at {
                 let (mut view, ending) = (describe_result(result), Some(&result.ending));
-                match self
-                    .fill((&mut view).into(), ending, INLINE_BYTES_MAX)
-                    .await
-                {
+                let filled = self.fill((&mut view).into(), ending, INLINE_BYTES_MAX);
+                match filled.await {
                     Ok(read) => bytes += read,
                     Err(error) if page.results.is_empty() => return Err(error),
                     // The next page begins with this result, and reports its trouble.
@@ -175,10 +167,7 @@ impl TaskHandler {
         ending: Option<&TaskEnding>,
         room: u64,
     ) -> Result<u64, AnswerError> {
-        let Some((folder, name)) = ending
-            .and_then(TaskEnding::result_file)
-            .filter(|_| room > 0)
-        else {
+        let (Some((folder, name)), 1..) = (ending.and_then(TaskEnding::result_file), room) else {
             return Ok(0);
         };
         let output = self.manifest(folder).await?;

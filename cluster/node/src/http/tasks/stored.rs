@@ -2,6 +2,8 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,10 +12,10 @@ use riftmesh_httpd::answer::AnswerError;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::StoredJob;
 use riftmesh_statemachine::task::{MemberEnding, TaskEnding, decode_page};
-use riftmesh_tasks::folder::FolderManifest;
+use riftmesh_tasks::folder::{ENCODED_BYTES_MAX, FolderManifest};
 use tokio::task::spawn_blocking;
 
-use super::{TaskHandler, unavailable};
+use super::{TaskHandler, refused, unavailable};
 use crate::files::{BorrowedBlob, RecentFiles};
 use crate::jobs::task_view::{Found, check_index, member_record};
 
@@ -59,12 +61,10 @@ impl TaskHandler {
         if let Some(result) = run.unpaged.iter().rfind(|result| result.index == index) {
             return Ok(Found::Ended(result.clone()));
         }
-        let pages = run.pages.iter().rev();
-        let pages: Vec<_> = pages
-            .filter(|page| (page.indexes.0..=page.indexes.1).contains(&index))
-            .copied()
-            .collect();
-        for page in pages {
+        for page in run.pages.iter().rev() {
+            if !(page.indexes.0..=page.indexes.1).contains(&index) {
+                continue;
+            }
             let results = self.page(page.file).await?;
             if let Some(result) = results.iter().rfind(|result| result.index == index) {
                 return Ok(Found::Ended(result.clone()));
@@ -131,10 +131,10 @@ impl TaskHandler {
         let blob = self.borrow(file).await?;
         let decoded = spawn_blocking(move || {
             let mut bytes = Vec::new();
-            let opened = std::fs::File::open(blob.path()).map_err(unavailable)?;
-            let mut start = std::io::Read::take(opened, riftmesh_tasks::folder::ENCODED_BYTES_MAX);
-            std::io::Read::read_to_end(&mut start, &mut bytes).map_err(unavailable)?;
-            decode(&bytes).map_err(|error| AnswerError::Refused(error.to_string()))
+            let opened = File::open(blob.path());
+            let read = opened.and_then(|it| it.take(ENCODED_BYTES_MAX).read_to_end(&mut bytes));
+            read.map_err(unavailable)?;
+            decode(&bytes).map_err(refused)
         });
         decoded.await.map_err(unavailable)?
     }

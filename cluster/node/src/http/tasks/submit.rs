@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Body as HttpBody;
 use axum::extract::{Path, Query, State as Extract};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, header::CONTENT_TYPE};
 use futures::StreamExt;
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::CallFailure;
@@ -40,7 +40,9 @@ use tokio::task::spawn_blocking;
 use super::text::{CheckedText, ItemLines};
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::files::NewFiles;
+use crate::http::submit::wrong_content_type;
 use crate::jobs::task_view::has_ended;
+use crate::peers::answer::refused;
 use crate::runtime::fault::MachineFault;
 
 /// The largest submission. It has room for the longest list of files.
@@ -98,19 +100,16 @@ async fn status(
     let tenant = viewer.acting_for(named.tenant.as_deref())?;
     let state = node.confirmed().await?;
     // A piece whose only holder died during the upload has to come again.
-    let file = state
-        .upload_by_sha256(&tenant, BlobHash(sha256.0))
-        .filter(|file| {
-            let first = state.holders(*file).first().copied();
-            first.is_some_and(|writer| state.has_second_copy(*file, writer))
-        });
+    let file = state.upload_by_sha256(&tenant, BlobHash(sha256.0));
+    let file = file.filter(|file| {
+        let first = state.holders(*file).first().copied();
+        first.is_some_and(|writer| state.has_second_copy(*file, writer))
+    });
     let stored = match file {
         // The client will not send the piece, so it must outlive the jobs that keep it now.
         Some(file) if state.has_level_10() => {
-            match node
-                .propose(Body::Task(TaskVerb::Renew { tenant, file }))
-                .await
-            {
+            let renewal = Body::Task(TaskVerb::Renew { tenant, file });
+            match node.propose(renewal).await {
                 Ok(_) => true,
                 Err(AnswerError::Refused(_)) => false,
                 Err(error) => return Err(unavailable(error)),
@@ -130,35 +129,22 @@ async fn upload(
     body: HttpBody,
 ) -> Result<Json<Envelope<UploadStatus>>, ApiError> {
     // A web page cannot send this type to another origin without asking first.
-    if headers
-        .get(header::CONTENT_TYPE)
-        .is_none_or(|kind| kind != FILE)
-    {
-        let message = format!("send the piece with `Content-Type: {FILE}`");
-        return Err(ApiError::new(
-            StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "wrong-content-type",
-            message,
-        ));
+    if headers.get(CONTENT_TYPE).is_none_or(|kind| kind != FILE) {
+        return Err(wrong_content_type("piece", FILE));
     }
     let (tenant, raft) = (viewer.acting_for(named.tenant.as_deref())?, node.raft()?);
     let _room = node.uploads.acquire().await.map_err(unavailable)?;
     let piece = read_piece(body).await?;
     // The leader checks again. This check keeps the piece off the disk.
-    let fits = raft.read(
-        |_, state| match state.upload_by_sha256(&tenant, BlobHash(sha256.0)) {
-            Some(_) => Ok(()),
-            None => state.check_quota(&tenant, piece.len() as u64, state.task_quota()),
-        },
-    );
-    fits.map_err(|cause| AnswerError::Refused(cause.to_string()))?;
-    let store = move |files: &mut NewFiles| {
-        let found = Checksum::of(&piece);
-        anyhow::ensure!(
-            found == sha256,
-            "the piece has the SHA-256 {found}; send it again"
-        );
-        Ok(files.add(&piece, Some(BlobHash(sha256.0)))?)
+    let name = BlobHash(sha256.0);
+    let fits = raft.read(|_, state| match state.upload_by_sha256(&tenant, name) {
+        Some(_) => Ok(()),
+        None => state.check_quota(&tenant, piece.len() as u64, state.task_quota()),
+    });
+    fits.map_err(refused)?;
+    let store = move |files: &mut NewFiles| match Checksum::of(&piece) {
+        found if found == sha256 => Ok(files.add(&piece, Some(name))?),
+        found => anyhow::bail!("the piece has the SHA-256 {found}; send it again"),
     };
     node.publish(tenant, PIECE_PATIENCE, store).await?;
     Ok(node.responder.linearizable(upload_status(sha256, true)))
@@ -174,9 +160,7 @@ async fn read_piece(body: HttpBody) -> Result<Vec<u8>, AnswerError> {
         }
         piece.extend_from_slice(&chunk);
     }
-    Some(piece)
-        .filter(|piece| !piece.is_empty())
-        .ok_or_else(wrong_size)
+    (!piece.is_empty()).then_some(piece).ok_or_else(wrong_size)
 }
 
 impl TaskHandler {
@@ -187,33 +171,25 @@ impl TaskHandler {
         patience: Duration,
         store: impl FnOnce(&mut NewFiles) -> anyhow::Result<T> + Send + 'static,
     ) -> Result<T, AnswerError> {
-        let (value, files) =
-            self.blobs
-                .new_files(store)
-                .await
-                .map_err(|error| match MachineFault::of(&error) {
-                    Some(_) => unavailable(error),
-                    None => invalid(error),
-                })?;
-        match files
-            .publish(&self.client, Uploader::Tenant(tenant), false, patience)
-            .await
-        {
-            Err(CallFailure::Refused(refusal)) => Err(AnswerError::Refused(refusal.to_string())),
+        let stored = self.blobs.new_files(store).await;
+        let (value, files) = stored.map_err(|error| match MachineFault::of(&error) {
+            Some(_) => unavailable(error),
+            None => invalid(error),
+        })?;
+        let by = Uploader::Tenant(tenant);
+        match files.publish(&self.client, by, false, patience).await {
+            Err(CallFailure::Refused(refusal)) => Err(refused(refusal)),
             published => Ok(published.map(|()| value)?),
         }
     }
 
     /// Checks that the tenant has room for a submission. The leader checks again; this check comes before the files.
     async fn check_room(&self, submission: &Body) -> Result<(), AnswerError> {
-        let fits = self
-            .raft()?
-            .read(|_, state| state.check_admission(submission));
-        if fits.is_ok() {
+        let fits = |state: &State| state.check_admission(submission).map_err(refused);
+        if self.raft()?.read(|_, state| fits(state)).is_ok() {
             return Ok(());
         }
-        let fits = self.confirmed().await?.check_admission(submission);
-        fits.map_err(|cause| AnswerError::Refused(cause.to_string()))
+        fits(&self.confirmed().await?)
     }
 
     /// Checks that uploaded lines are `count` items. In a very large file, a bad item only fails its member.
@@ -276,9 +252,8 @@ impl TaskHandler {
                     file.name
                 )));
             }
-            folder(&sent.files, &sent.pieces)?
-                .with_layout(layout)
-                .map_err(invalid)
+            let plain = folder(&sent.files, &sent.pieces)?;
+            plain.with_layout(layout).map_err(invalid)
         };
         let input = text.input.as_ref().map(whole).transpose()?;
         let mut parts = Vec::new();
@@ -299,11 +274,9 @@ impl TaskHandler {
                 packer.add(ITEMS_FILE, lines.as_bytes(), false)?;
                 parts.push(packer.finish()?);
             }
-            let items = (!parts.is_empty())
-                .then(|| FolderManifest::merge(&parts))
-                .transpose()?;
-            let [input, items] =
-                [input, items].map(|folder| folder.map(|it| files.add_manifest(&it)).transpose());
+            let items = (!parts.is_empty()).then(|| FolderManifest::merge(&parts));
+            let [input, items] = [input, items.transpose()?]
+                .map(|folder| folder.map(|it| files.add_manifest(&it)).transpose());
             Ok([input?, items?])
         };
         self.publish(tenant.to_owned(), MANIFEST_PATIENCE, store)
@@ -319,20 +292,14 @@ fn manifest(
     pieces: &[Checksum],
 ) -> Result<FolderManifest, AnswerError> {
     let piece = |sha256: &Checksum| {
-        let hash = state.upload_by_sha256(tenant, BlobHash(sha256.0));
-        let found = hash.and_then(|hash| {
-            Some(FolderPiece {
-                hash,
-                bytes: state.upload(tenant, hash)?.bytes,
-            })
-        });
-        found.ok_or_else(|| {
-            invalid(format!(
-                "the piece {sha256} has not been uploaded, or is no longer kept"
-            ))
-        })
+        let hash = state.upload_by_sha256(tenant, BlobHash(sha256.0))?;
+        let bytes = state.upload(tenant, hash)?.bytes;
+        Some(FolderPiece { hash, bytes })
     };
-    let pieces = pieces.iter().map(piece).collect::<Result<Vec<_>, _>>()?;
+    let missing =
+        |sha256| format!("the piece {sha256} has not been uploaded, or is no longer kept");
+    let pieces = pieces.iter().map(|it| piece(it).ok_or_else(|| missing(it)));
+    let pieces = pieces.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
     let mut end = 0_u64;
     let files = files.iter().map(|file| {
         let offset = end;
@@ -345,14 +312,11 @@ fn manifest(
             executable: file.executable,
         }
     });
-    let (files, uploaded) = (
-        files.collect(),
-        pieces.iter().map(|piece| piece.bytes).sum::<u64>(),
-    );
+    let files = files.collect();
+    let uploaded: u64 = pieces.iter().map(|piece| piece.bytes).sum();
     if end != uploaded {
-        return Err(invalid(format!(
-            "the files have {end} bytes, and their pieces {uploaded}"
-        )));
+        let why = format!("the files have {end} bytes, and their pieces {uploaded}");
+        return Err(invalid(why));
     }
     FolderManifest::new(pieces, files).map_err(invalid)
 }
@@ -391,11 +355,9 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
     spec.unique_key = Some(name.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())));
     spec.after.clone_from(&text.after);
     for output in &text.input_from {
-        output
-            .name
-            .as_deref()
-            .map_or(Ok(()), check_name)
-            .map_err(invalid)?;
+        if let Some(name) = &output.name {
+            check_name(name).map_err(invalid)?;
+        }
         spec.after.push(output.job);
         setup.inputs.push(TaskInput {
             from: Some(output.job),
@@ -424,13 +386,11 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
     terms.labels.sort_unstable();
     terms.labels.dedup();
     spec.setup = Some(Box::new(setup));
+    let limit = text.time_limit.map(|it| JobOption::TimeLimit(it.into()));
     Ok(NewTask {
         spec,
         terms,
-        options: Vec::from_iter(
-            text.time_limit
-                .map(|limit| JobOption::TimeLimit(limit.into())),
-        ),
+        options: Vec::from_iter(limit),
         is_preemptible: text.gives_way,
     })
 }
@@ -439,20 +399,10 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
 fn is_same_work(known: &StoredJob, new: &NewTask) -> bool {
     let work = |spec: &TaskSpec| {
         let inputs = spec.setup.iter().flat_map(|setup| setup.inputs.clone());
-        let inputs = inputs.map(|input| {
-            (
-                input.folder.filter(|_| input.from.is_none()),
-                input.from,
-                input.path,
-            )
-        });
+        let inputs = inputs.map(|it| (it.folder.filter(|_| it.from.is_none()), it.from, it.path));
         let array = spec.array().map(|array| (array.count, array.items));
-        (
-            spec.task.clone(),
-            spec.payload.clone(),
-            Vec::from_iter(inputs),
-            array,
-        )
+        let call = (spec.task.clone(), spec.payload.clone());
+        (call, Vec::from_iter(inputs), array)
     };
     work(&known.spec) == work(&new.spec) && known.terms.every == new.terms.every
 }
@@ -485,15 +435,10 @@ async fn submit_checked(
         let now = node.confirmed().await?.now() + node.raft()?.time_since_entry().into();
         task.spec.not_before = now + delay.into();
     }
-    if text.every.is_some()
-        && !node
-            .until(LEVEL_PATIENCE, State::has_level_10)
-            .await?
-            .has_level_10()
-    {
-        return Err(invalid(
-            "`every` needs level 10; run `riftmesh cluster upgrade`",
-        ));
+    if text.every.is_some() {
+        let state = node.until(LEVEL_PATIENCE, State::has_level_10).await?;
+        let why = "`every` needs level 10; run `riftmesh cluster upgrade`";
+        state.has_level_10().ok_or_else(|| invalid(why))?;
     }
     let submission = |task: &NewTask| Body::SubmitTasks {
         owner: JobOwner::User,
@@ -518,19 +463,14 @@ async fn submit_checked(
         // If others have taken the room meanwhile, the leader has only said that it is overloaded.
         node.check_room(&submission(&task)).await?;
     }
-    let reply = reply?;
-    let Some(&id) = (match &reply {
-        Reply::Submitted { jobs } => jobs.first(),
-        _ => None,
-    }) else {
-        return Err(AnswerError::Unknown(format!("unexpected answer {reply}")));
+    let id = match reply? {
+        Reply::Submitted { jobs } if !jobs.is_empty() => jobs[0],
+        other => return Err(AnswerError::Unknown(format!("unexpected answer {other}"))),
     };
     if node.raft()?.read(|_, state| {
         // A job that has just ended may have handed its name and its period on to its successor.
-        let named = state
-            .job_record(id)
-            .filter(|job| job.spec.unique_key.is_some());
-        named.is_some_and(|job| !is_same_work(job, &task))
+        let job = state.job_record(id);
+        job.is_some_and(|job| job.spec.unique_key.is_some() && !is_same_work(job, &task))
     }) {
         return Err(AnswerError::Refused(format!(
             "{id} has this name, but another task, parameters, files or period; choose another name, or delete {id}"

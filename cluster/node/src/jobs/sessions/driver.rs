@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use riftmesh_base::Millis;
 use riftmesh_base::{Clock, NodeId, SessionId, Term};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::{Body, Command, Loss};
 use riftmesh_statemachine::expiry::{OpenSessionFact, SessionWatch};
 use riftmesh_statemachine::roster::SessionRecord;
 use riftmesh_transport::{Target, relayed};
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::peers::gossip::{MeshMember, SharedMesh};
-use crate::runtime::background::leadership::Leadership;
+use crate::runtime::background::leadership::whenever_leading;
+use crate::runtime::background::ticks;
 use crate::runtime::background::watchdog::Watchdog;
 use crate::runtime::mutex::Mutex;
 
@@ -32,60 +33,40 @@ pub struct KeepAlives {
 
 impl KeepAlives {
     pub fn new(raft: RaftNode, clock: Arc<dyn Clock>) -> Self {
-        Self {
-            raft,
-            clock,
-            watch: Mutex::new(None),
-        }
+        let watch = Mutex::new(None);
+        Self { raft, clock, watch }
     }
 
     pub fn heard(&self, session: SessionId) {
-        self.with_watch(|watch, clock| watch.heard(session, clock.now()));
-    }
-
-    fn expire(&self, open: &[OpenSessionFact]) -> Vec<(SessionId, Loss)> {
-        let expired = self.with_watch(|watch, clock| watch.expire(open, clock.now()));
-        expired.unwrap_or_default()
+        self.with_watch(|watch, now| watch.heard(session, now));
     }
 
     /// Runs `act` on the current term's watch, which starts empty. Returns `None` if this node does not lead.
-    fn with_watch<T>(&self, act: impl FnOnce(&mut SessionWatch, &dyn Clock) -> T) -> Option<T> {
+    fn with_watch<T>(&self, act: impl FnOnce(&mut SessionWatch, Millis) -> T) -> Option<T> {
         let term = self.raft.leader_term();
         let clock = &*self.clock;
         let mut watch = self.watch.lock();
         if watch.as_ref().map(|(known, _)| *known) != term {
             *watch = term.map(|term| (term, SessionWatch::new(clock.now())));
         }
-        watch.as_mut().map(|(_, watch)| act(watch, clock))
-    }
-}
-
-/// Ends sessions by [the rule](riftmesh_statemachine::expiry).
-pub struct SessionKeeper {
-    pub raft: RaftNode,
-    pub mesh: SharedMesh,
-    pub keep_alives: Arc<KeepAlives>,
-    pub watchdog: Watchdog,
-}
-
-impl SessionKeeper {
-    pub async fn run(self) {
-        let mut leadership = Leadership::new(self.raft.clone());
-        loop {
-            leadership.while_leading(self.checks()).await;
-        }
+        watch.as_mut().map(|(_, watch)| act(watch, clock.now()))
     }
 
-    async fn checks(&self) {
-        let mut checks = interval(CHECK_INTERVAL);
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let watched = self.watchdog.watch("the expiry of sessions");
+    /// Ends sessions by [the rule](riftmesh_statemachine::expiry), whenever this voter leads.
+    pub async fn expire_sessions(self: Arc<Self>, mesh: SharedMesh, watchdog: Watchdog) {
+        whenever_leading(&self.raft, || self.checks(&mesh, &watchdog)).await;
+    }
+
+    async fn checks(&self, mesh: &SharedMesh, watchdog: &Watchdog) {
+        let mut checks = ticks(CHECK_INTERVAL);
+        let watched = watchdog.watch("the expiry of sessions");
         loop {
             checks.tick().await;
             watched.step();
-            let open = self.open_sessions().await;
+            let open = self.open_sessions(mesh).await;
+            let ends = self.with_watch(|watch, now| watch.expire(&open, now));
             // Propose concurrently, so that a mass failure is batched into one entry.
-            let ends = self.keep_alives.expire(&open).into_iter();
+            let ends = ends.into_iter().flatten();
             join_all(ends.map(|(session, reason)| self.end(session, reason))).await;
         }
     }
@@ -100,8 +81,8 @@ impl SessionKeeper {
     }
 
     /// Returns the open sessions with their gossip state. Probes the ports of nodes that gossip reports as gone.
-    async fn open_sessions(&self) -> Vec<OpenSessionFact> {
-        let gone = self.mesh.gone();
+    async fn open_sessions(&self, mesh: &SharedMesh) -> Vec<OpenSessionFact> {
+        let gone = mesh.gone();
         let gone: BTreeMap<_, _> = gone.iter().map(|member| (member.node, member)).collect();
         let sessions: Vec<_> = self.raft.read(|_, state| {
             let sessions = state.sessions();
@@ -111,7 +92,7 @@ impl SessionKeeper {
         let asked = sessions.iter().filter_map(|(_, node)| *node);
         let asked = asked.filter(|node| relayed::route(node.address).is_none());
         let checks = asked.take(PROBES_MAX).map(async |node| {
-            let is_refused = self.mesh.port_refused(node, CHECK_INTERVAL).await;
+            let is_refused = mesh.port_refused(node, CHECK_INTERVAL).await;
             is_refused.then_some(node)
         });
         let refused: BTreeSet<_> = join_all(checks).await.into_iter().flatten().collect();

@@ -24,5 +24,5 @@
 mod driver;
 mod progress;
 
-pub use driver::{KeepAlives, SessionKeeper};
+pub use driver::KeepAlives;
 pub use progress::LiveProgress;

@@ -25,8 +25,7 @@ pub struct LiveProgress(Arc<Mutex<BTreeMap<SessionId, GrantProgress>>>);
 impl LiveProgress {
     /// Returns a job's work done and its total work. The record has them once the attempt has ended.
     pub fn of(&self, job: &StoredJob) -> (u64, u64) {
-        let lease = job.state.lease();
-        let reported = lease.and_then(|lease| {
+        let reported = job.state.lease().and_then(|lease| {
             let sessions = self.0.lock();
             sessions.get(&lease.session)?.get(&lease.token).copied()
         });
@@ -59,12 +58,8 @@ impl LiveProgress {
         loop {
             sleep(COPY_INTERVAL).await;
             let has_reports = raft.read(|_, state| {
-                let mut sessions = self.0.lock();
-                sessions.retain(|session, _| {
-                    state
-                        .session(*session)
-                        .is_some_and(|row| !row.jobs.is_empty())
-                });
+                let has_jobs = |id| state.session(id).is_some_and(|row| !row.jobs.is_empty());
+                self.0.lock().retain(|session, _| has_jobs(*session));
                 state.jobs_in(JobPhase::Leased) > 0
             });
             let mut page = (has_reports && !raft.leads()).then_some(SessionId(0));

@@ -26,16 +26,13 @@ pub struct EventAllowance {
 
 impl EventAllowance {
     pub fn admits(&mut self, effect: &Effect, time: Millis) -> bool {
-        if !matches!(
-            effect,
-            Effect::JobReady { .. } | Effect::JobGranted { .. } | Effect::JobDone { .. }
-        ) {
+        use Effect::{JobDone, JobGranted, JobReady};
+        if !matches!(effect, JobReady { .. } | JobGranted { .. } | JobDone { .. }) {
             return true;
         }
         let passed = time.since(std::mem::replace(&mut self.at, time));
-        self.used = self
-            .used
-            .saturating_sub(passed.0.saturating_mul(EVENTS_PER_MILLISECOND));
+        let regained = passed.0.saturating_mul(EVENTS_PER_MILLISECOND);
+        self.used = self.used.saturating_sub(regained);
         let has_room = self.used < BURST;
         if has_room {
             self.used += 1;
@@ -47,9 +44,8 @@ impl EventAllowance {
 
     /// Returns the event that stands for those that were left out, when it is due.
     pub fn summary(&mut self, now: Millis) -> Option<StoredEvent> {
-        let (from, count) = self
-            .left_out
-            .take_if(|(from, _)| now.0.abs_diff(from.0) >= SUMMARY_EVERY.0)?;
+        let is_due = |(from, _): &mut (Millis, u64)| now.0.abs_diff(from.0) >= SUMMARY_EVERY.0;
+        let (from, count) = self.left_out.take_if(is_due)?;
         let text = format!(
             "{count} routine events of a busy queue were left out; see `riftmesh job history`"
         );

@@ -6,6 +6,7 @@ use riftmesh_api::answers::MeshLine;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::event_history::{EventKind, StoredEvent};
 use riftmesh_api::problem::ProblemEntry;
+use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ApiKeyId, Millis, NodeId, Term};
 use riftmesh_statemachine::trust::TrustEvent;
 use riftmesh_statemachine::trust::keys::KeyRecord;
@@ -27,6 +28,13 @@ pub fn event(time: Millis, kind: EventKind, what: &str, text: String) -> StoredE
         text,
         detail: Value::Null,
     }
+}
+
+/// Returns an event that this voter has just observed about a node.
+pub fn observed(node: NodeId, kind: EventKind, what: &str, words: &str) -> StoredEvent {
+    let mut event = event(wall_clock(), kind, what, format!("{node} {words}"));
+    event.node = Some(node);
+    event
 }
 
 /// Marks a period in which events may be missing.
@@ -114,17 +122,15 @@ pub fn mesh(line: MeshLine, now: Millis) -> StoredEvent {
     }
 }
 
-pub fn leader(time: Millis, (node, term): (NodeId, Term), leads: bool) -> StoredEvent {
-    let (what, text) = if leads {
-        ("leader-found", format!("{node} leads in term {}", term.0))
+pub fn leader((node, term): (NodeId, Term), leads: bool) -> StoredEvent {
+    let (what, words) = if leads {
+        ("leader-found", &*format!("leads in term {}", term.0))
     } else {
-        ("leader-lost", format!("{node} is no longer known to lead"))
+        ("leader-lost", "is no longer known to lead")
     };
-    StoredEvent {
-        node: Some(node),
-        detail: json!({ "term": term }),
-        ..event(time, EventKind::Leader, what, text)
-    }
+    let mut event = observed(node, EventKind::Leader, what, words);
+    event.detail = json!({ "term": term });
+    event
 }
 
 /// Describes the problems that ended or began between two checks.
@@ -133,25 +139,21 @@ pub fn problems(time: Millis, before: &[ProblemEntry], now: &[ProblemEntry]) -> 
         detail: json!({ "code": problem.code, "subject": problem.subject }),
         ..event(time, EventKind::Problem, what, text)
     };
-    let ended = only_in(before, now).map(|problem| {
+    let ended = only_in(before, now).into_iter().map(|problem| {
         let text = format!("{} is over for {}", problem.code, problem.subject);
         describe(problem, "problem-ended", text)
     });
-    let began = only_in(now, before).map(|problem| {
+    let began = only_in(now, before).into_iter().map(|problem| {
         let text = format!("{}: {}", problem.code, problem.summary);
         describe(problem, "problem-began", text)
     });
     ended.chain(began).collect()
 }
 
-fn only_in<'a>(
-    these: &'a [ProblemEntry],
-    others: &'a [ProblemEntry],
-) -> impl Iterator<Item = &'a ProblemEntry> {
+fn only_in<'a>(these: &'a [ProblemEntry], others: &[ProblemEntry]) -> Vec<&'a ProblemEntry> {
     let others: BTreeSet<_> = others.iter().map(|one| (one.code, &one.subject)).collect();
-    these
-        .iter()
-        .filter(move |one| !others.contains(&(one.code, &one.subject)))
+    let is_new = |one: &&ProblemEntry| !others.contains(&(one.code, &one.subject));
+    these.iter().filter(is_new).collect()
 }
 
 /// Splits the JSON of an enum into the variant's name and its fields.

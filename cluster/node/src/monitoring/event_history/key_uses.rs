@@ -37,18 +37,11 @@ impl KeyUses {
 
     /// Removes and returns the events, followed by a gap if some were dropped.
     pub fn take(&self) -> Vec<StoredEvent> {
-        let Waiting {
-            mut events,
-            lost_from,
-        } = std::mem::take(&mut *self.0.lock());
-        let gap = |from| {
-            describe::gap(
-                from,
-                wall_clock(),
-                "orders came faster than they were written",
-            )
-        };
-        events.extend(lost_from.map(gap));
-        events
+        let mut waiting = std::mem::take(&mut *self.0.lock());
+        if let Some(from) = waiting.lost_from {
+            let why = "orders came faster than they were written";
+            waiting.events.push(describe::gap(from, wall_clock(), why));
+        }
+        waiting.events
     }
 }

@@ -11,7 +11,8 @@ use riftmesh_api::event_history::{EventKind, StoredEvent};
 use riftmesh_api::problem::ProblemEntry;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{LogIndex, Millis, NodeId, Term};
-use riftmesh_raft::{Change, RaftNode, RaftStatus};
+use riftmesh_raft::{Change, RaftStatus};
+use riftmesh_statemachine::State;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -19,29 +20,18 @@ use tokio_util::sync::CancellationToken;
 use super::allowance::EventAllowance;
 use super::describe;
 use super::key_uses::KeyUses;
-use super::store::{EventStore, RecordedUpTo};
+use super::store::RecordedUpTo;
 use super::tasks::{TaskEventLine, task_events};
-use crate::monitoring::health::HealthMonitor;
-use crate::monitoring::metrics::cluster::VoterMetrics;
+use crate::monitoring::inspector::InspectedVoter;
 use crate::monitoring::metrics::job_context::JobContext;
-use crate::peers::gossip::SharedMesh;
 use crate::peers::gossip::event_log::MeshReader;
 
 const BATCH_TIME: Duration = Duration::from_millis(100);
 const BATCH_ENTRIES_MAX: usize = 256;
 
-pub struct EventRecorder {
-    pub raft: RaftNode,
-    pub mesh: SharedMesh,
-    pub mesh_events: MeshReader,
-    pub metrics: Arc<VoterMetrics>,
-    pub health: Arc<HealthMonitor>,
-    pub key_uses: KeyUses,
-    pub store: EventStore,
-}
-
 struct Recording {
-    sources: EventRecorder,
+    voter: InspectedVoter,
+    mesh_events: MeshReader,
     up_to: RecordedUpTo,
     events: Vec<StoredEvent>,
     allowance: EventAllowance,
@@ -57,54 +47,54 @@ struct Recording {
     lost_from: Option<Millis>,
 }
 
-impl EventRecorder {
-    pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
-        let raft = self.raft.clone();
-        let mut recording = spawn_blocking(|| Recording::resume(self)).await?;
-        let mut watch = raft.subscribe(Some(recording.up_to.index));
-        while !stop.is_cancelled() {
-            let (mut changes, end) = (Vec::new(), Instant::now() + BATCH_TIME);
-            while changes.len() < BATCH_ENTRIES_MAX {
-                match timeout_at(end, watch.next()).await {
-                    Ok(Some(change)) => changes.push(change),
-                    Ok(None) => return Ok(()),
-                    Err(_) => break,
-                }
-            }
-            recording.observe();
-            let uses = recording.sources.key_uses.take();
-            if !changes.is_empty() || !recording.events.is_empty() || !uses.is_empty() {
-                recording = spawn_blocking(move || recording.record(&changes, uses)).await?;
+/// Records until `stop` is cancelled, and then writes its last batch.
+pub async fn run(
+    voter: InspectedVoter,
+    mesh_events: MeshReader,
+    key_uses: KeyUses,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let mut recording = spawn_blocking(|| Recording::resume(voter, mesh_events)).await?;
+    let mut watch = recording.voter.raft.subscribe(Some(recording.up_to.index));
+    while !stop.is_cancelled() {
+        let (mut changes, end) = (Vec::new(), Instant::now() + BATCH_TIME);
+        while changes.len() < BATCH_ENTRIES_MAX {
+            match timeout_at(end, watch.next()).await {
+                Ok(Some(change)) => changes.push(change),
+                Ok(None) => return Ok(()),
+                Err(_) => break,
             }
         }
-        Ok(())
+        recording.observe();
+        let uses = key_uses.take();
+        if !changes.is_empty() || !recording.events.is_empty() || !uses.is_empty() {
+            recording = spawn_blocking(move || recording.record(&changes, uses)).await?;
+        }
     }
+    Ok(())
 }
 
 impl Recording {
-    fn resume(sources: EventRecorder) -> Self {
-        let RaftStatus { epoch, node, .. } = sources.raft.status();
-        let stored = sources.store.recorded_up_to().unwrap_or_else(|error| {
+    fn resume(voter: InspectedVoter, mesh_events: MeshReader) -> Self {
+        let RaftStatus { epoch, node, .. } = voter.raft.status();
+        let stored = voter.events.recorded_up_to().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the stored events; some may be recorded twice");
             None
         });
         let mut up_to = stored.unwrap_or_default();
         if up_to.epoch != epoch {
             // A forced recovery may reuse the indexes of entries that it dropped.
-            up_to.index = up_to.index.min(*sources.raft.applied().borrow());
+            up_to.index = up_to.index.min(*voter.raft.applied().borrow());
             if stored.is_some()
-                && let Err(error) = sources.store.cut_tasks_after(up_to.index)
+                && let Err(error) = voter.events.cut_tasks_after(up_to.index)
             {
                 tracing::warn!(%error, "cannot shorten the events of tasks; the next ones may be missing");
             }
         }
-        let text = format!("{node} started");
-        let started = StoredEvent {
-            node: Some(node),
-            ..describe::event(wall_clock(), EventKind::Cluster, "voter-started", text)
-        };
+        let started = describe::observed(node, EventKind::Cluster, "voter-started", "started");
         Self {
-            sources,
+            voter,
+            mesh_events,
             up_to,
             events: vec![started],
             allowance: EventAllowance::default(),
@@ -119,11 +109,11 @@ impl Recording {
     }
 
     fn observe(&mut self) {
-        let lines = self.sources.mesh_events.unread().into_iter();
-        self.events
-            .extend(lines.map(|line| describe::mesh(line, wall_clock())));
+        for line in self.mesh_events.unread() {
+            self.events.push(describe::mesh(line, wall_clock()));
+        }
         self.events.extend(self.allowance.summary(wall_clock()));
-        let status = self.sources.raft.status();
+        let status = self.voter.raft.status();
         self.up_to.epoch = status.epoch;
         self.observe_voters(&status);
         self.observe_leader(&status);
@@ -131,16 +121,14 @@ impl Recording {
     }
 
     fn observe_problems(&mut self) {
-        let before = std::mem::replace(&mut self.problems, self.sources.health.current());
+        let before = std::mem::replace(&mut self.problems, self.voter.health.current());
         if Arc::ptr_eq(&before, &self.problems) {
             return;
         }
         let mut events = describe::problems(wall_clock(), &before, &self.problems);
-        let members = LazyCell::new(|| self.sources.mesh.members());
+        let members = LazyCell::new(|| self.voter.health.mesh.members());
         for event in &mut events {
-            let subject = members
-                .iter()
-                .find(|member| event.detail["subject"] == member.name);
+            let subject = members.iter().find(|it| event.detail["subject"] == it.name);
             event.node = subject.map(|member| member.node);
         }
         self.events.extend(events);
@@ -153,16 +141,16 @@ impl Recording {
         if leader == before {
             return;
         }
-        let lost = before.map(|old| describe::leader(wall_clock(), old, false));
-        let found = leader.map(|new| describe::leader(wall_clock(), new, true));
+        let lost = before.map(|old| describe::leader(old, false));
+        let found = leader.map(|new| describe::leader(new, true));
         self.events.extend(lost.into_iter().chain(found));
         if leader.is_some() && self.led_term.replace(status.term) != Some(status.term) {
-            self.sources.metrics.count_leader();
+            self.voter.metrics.count_leader();
         }
     }
 
     fn observe_voters(&mut self, status: &RaftStatus) {
-        let before = std::mem::replace(&mut self.voters, crate::cluster::voters(status));
+        let before = std::mem::replace(&mut self.voters, crate::peers::voters(status));
         if before.is_empty() {
             return;
         }
@@ -172,11 +160,8 @@ impl Recording {
         ];
         for (these, others, what, words) in changes {
             for node in these.iter().filter(|node| !others.contains(node)) {
-                let text = format!("{node} {words}");
-                self.events.push(StoredEvent {
-                    node: Some(*node),
-                    ..describe::event(wall_clock(), EventKind::Cluster, what, text)
-                });
+                let event = describe::observed(*node, EventKind::Cluster, what, words);
+                self.events.push(event);
             }
         }
     }
@@ -195,14 +180,13 @@ impl Recording {
         self.add_names();
         // First, because a restart goes on from the mark of the other events.
         let task_events = std::mem::take(&mut self.task_events);
-        self.has_task_gap |= self.sources.store.append_tasks(&task_events).is_err();
-        let written = self.sources.store.append(before, &self.events);
+        self.has_task_gap |= self.voter.events.append_tasks(&task_events).is_err();
+        let written = self.voter.events.append(before, &self.events);
         if let (Err(error), None) = (&written, self.lost_from) {
             tracing::warn!(%error, "cannot store events; dropping them until the disk works");
         }
-        self.lost_from = written
-            .is_err()
-            .then(|| self.lost_from.unwrap_or(before.unix_ms));
+        let lost_from = self.lost_from.unwrap_or(before.unix_ms);
+        self.lost_from = written.is_err().then_some(lost_from);
         self.events.clear();
         self
     }
@@ -221,7 +205,7 @@ impl Recording {
             self.has_task_gap = true;
             return;
         };
-        let EventRecorder { raft, metrics, .. } = &self.sources;
+        let InspectedVoter { raft, metrics, .. } = &self.voter;
         let (time, leads) = (date.unwrap_or_else(wall_clock), raft.leads());
         if std::mem::take(&mut self.has_task_gap) {
             let before = LogIndex(index.0.saturating_sub(1));
@@ -253,10 +237,8 @@ impl Recording {
         for event in &mut self.events {
             let Some(node) = event.node else { continue };
             if event.name.is_none() {
-                let name = names
-                    .entry(node)
-                    .or_insert_with(|| name_of(&self.sources, node));
-                event.name.clone_from(name);
+                let find = || name_of(&self.voter, node);
+                event.name = names.entry(node).or_insert_with(find).clone();
             }
             // The text of a problem already has the name.
             if let Some(name) = &event.name
@@ -268,13 +250,8 @@ impl Recording {
     }
 }
 
-fn name_of(sources: &EventRecorder, node: NodeId) -> Option<String> {
-    let listed = sources
-        .raft
-        .read(|_, state| Some(state.node(node)?.record.name.clone()));
-    listed.or_else(|| {
-        let mut members = sources.mesh.members().into_iter();
-        let member = members.find(|member| member.node == node && !member.name.is_empty())?;
-        Some(member.name)
-    })
+fn name_of(voter: &InspectedVoter, node: NodeId) -> Option<String> {
+    let listed = |_, state: &State| Some(state.node(node)?.record.name.clone());
+    let seen = || Some(voter.health.mesh.member(node)?.name).filter(|name| !name.is_empty());
+    voter.raft.read(listed).or_else(seen)
 }

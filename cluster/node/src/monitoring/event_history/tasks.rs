@@ -60,16 +60,11 @@ pub fn task_events(
             _ => return None,
         };
         let label = state.task_label(job)?;
-        let id = EventId {
-            index,
-            effects: Some(place + 1),
-        };
+        let effects = Some(place + 1);
         let named = TaskRef::new(label.job, label.index_of(job));
-        let mut event = TaskEvent::new(id, kind, named, time);
+        let mut event = TaskEvent::new(EventId { index, effects }, kind, named, time);
         (event.task, event.tenant) = (label.task, label.tenant);
-        event.array = state
-            .job_record(job)
-            .and_then(|record| array_counts(state, record));
+        event.array = state.job_record(job).and_then(|it| array_counts(state, it));
         if matches!(kind, TaskEventKind::Retrying | TaskEventKind::Failed) {
             event.error = last_error(state, job);
         }
@@ -84,11 +79,8 @@ fn last_error(state: &State, job: JobId) -> Option<String> {
         (None, member) => {
             let (array, index) = member?;
             let mut results = state.array(array.id)?.unpaged.iter().rev();
-            let error = results
-                .find(|result| result.index == index)?
-                .ending
-                .result
-                .error()?;
+            let last = results.find(|result| result.index == index)?;
+            let error = last.ending.result.error()?;
             error.trim_end().lines().next_back()?.to_owned()
         }
     };

@@ -60,25 +60,17 @@ fn cpu_time(mounted_at: &Path, own: &str) -> Option<Duration> {
         let read = |folder: &Path, file: &str| {
             // A container may have its cgroup mounted as the root while `/proc` shows the host's path.
             let inside = |_| fs::read_to_string(folder.join(file));
-            fs::read_to_string(folder.join(group).join(file))
-                .or_else(inside)
-                .ok()
+            let text = fs::read_to_string(folder.join(group).join(file));
+            text.or_else(inside).ok()
         };
         if controllers.is_empty() {
             let stat = read(mounted_at, "cpu.stat")?;
-            let used = stat
-                .lines()
-                .find_map(|line| line.strip_prefix("usage_usec "))?;
+            let used = stat.lines().find_map(|it| it.strip_prefix("usage_usec "))?;
             return Some(Duration::from_micros(used.parse().ok()?));
         }
-        if controllers
-            .split(',')
-            .any(|controller| controller == "cpuacct")
-        {
-            let used = read(&mounted_at.join("cpuacct"), "cpuacct.usage")?;
-            return Some(Duration::from_nanos(used.trim().parse().ok()?));
-        }
-        None
+        controllers.split(',').find(|name| *name == "cpuacct")?;
+        let used = read(&mounted_at.join("cpuacct"), "cpuacct.usage")?;
+        Some(Duration::from_nanos(used.trim().parse().ok()?))
     })
 }
 

@@ -54,16 +54,9 @@ impl Gauges {
         let usable = std::thread::available_parallelism();
         let cores = usable.map_or(all, |n| u16::try_from(n.get()).unwrap_or(all).min(all));
         let share = self.share.since_last(cores).filter(|_| cores < all);
-        let busy = share.map_or_else(
-            || f64::from(self.system.global_cpu_usage()),
-            |share| share * 100.0,
-        );
+        let busy = share.map_or(self.system.global_cpu_usage().into(), |it| it * 100.0);
         NodeReport {
-            devices: self
-                .nvml
-                .as_ref()
-                .map(|nvml| devices(nvml, &self.gpus))
-                .unwrap_or_default(),
+            devices: (self.nvml.as_ref()).map_or_default(|nvml| devices(nvml, &self.gpus)),
             load: LoadReport {
                 cores,
                 cpu_percent: percent(busy),
@@ -87,10 +80,7 @@ fn open_nvml(again: bool) -> Result<Nvml, Instant> {
 
 /// Returns a report on the GPU at a PCI address such as `0000:07:00.0`, or `None` if NVML does not know it.
 pub fn device_at(pci_address: &str) -> Option<DeviceReport> {
-    let nvml = open_nvml(true).ok()?;
-    let found = nvml.device_by_pci_bus_id(pci_address);
-    let driver = nvml.sys_driver_version().unwrap_or_default();
-    found.and_then(|found| device(&found, &driver)).ok()
+    devices(&open_nvml(true).ok()?, &[pci_address.to_owned()]).pop()
 }
 
 fn devices(nvml: &Nvml, addresses: &[String]) -> Vec<DeviceReport> {
@@ -120,8 +110,7 @@ fn device(device: &Device<'_>, driver: &str) -> Result<DeviceReport, NvmlError> 
 }
 
 fn truncate(mut text: String) -> String {
-    let end = text.floor_char_boundary(DeviceReport::TEXT_BYTES_MAX);
-    text.truncate(end);
+    text.truncate(text.floor_char_boundary(DeviceReport::TEXT_BYTES_MAX));
     text
 }
 
@@ -154,12 +143,8 @@ async fn publish_changes(
     mut measure: impl FnMut() -> NodeReport + Send + 'static,
 ) -> anyhow::Result<()> {
     loop {
-        let looking = tokio::task::spawn_blocking(move || {
-            let report = measure();
-            (measure, report)
-        });
-        let (back, report) = looking.await?;
-        measure = back;
+        let report;
+        (report, measure) = tokio::task::spawn_blocking(move || (measure(), measure)).await?;
         let (published, cooldown_reason) = (body.report.as_ref(), cooldown_reason());
         if cooldown_reason != body.cooldown_reason
             || published.is_none_or(|published| is_significant_change(published, &report))

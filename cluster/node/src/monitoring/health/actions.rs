@@ -19,9 +19,7 @@ pub fn plan(facts: &HealthFacts, memory: &HealthMemory) -> Vec<Body> {
     // The record says which files a worker has, so it stays until the worker's certificate has expired. As in a full
     // roster, the record of a drained worker, of one without a join token and of a file's last holder stays for good.
     let forgotten = facts.nodes.iter().filter(|node| {
-        let has_expired = node
-            .certificate
-            .is_some_and(|expires| expires <= facts.observed.date);
+        let has_expired = node.certificate.is_some_and(|at| at <= facts.observed.date);
         let is_needed = facts.observed.files.last_holders.contains(&node.id);
         let may_go = has_expired && !node.draining && !is_needed;
         may_go && node.session.is_none() && memory.is_forgotten(facts, node)
@@ -29,11 +27,8 @@ pub fn plan(facts: &HealthFacts, memory: &HealthMemory) -> Vec<Body> {
     bodies.extend(forgotten.map(|node| Body::ForgetNode { node: node.id }));
     for (silence, record) in &facts.settings.silences {
         if record.changed + Millis(silence.for_ms) <= facts.now {
-            bodies.push(leader_write(
-                record.key.clone(),
-                None,
-                Some(record.revision),
-            ));
+            let revision = Some(record.revision);
+            bodies.push(leader_write(record.key.clone(), None, revision));
         }
     }
     bodies
@@ -42,9 +37,7 @@ pub fn plan(facts: &HealthFacts, memory: &HealthMemory) -> Vec<Body> {
 /// Returns the reason why the leader may not drain another node, if there is one.
 pub fn drain_obstacle(facts: &HealthFacts) -> Option<&'static str> {
     let fleet = || facts.nodes.iter().filter(|node| node.session.is_some());
-    let drained = fleet()
-        .filter(|node| facts.open_drain(node).is_some())
-        .count();
+    let drained = fleet().filter_map(|node| facts.open_drain(node)).count();
     if !facts.settings.drain {
         Some("health.drain is false")
     } else if drained >= fleet().count() / DRAINED_ONE_IN {
@@ -64,39 +57,23 @@ fn drain_one(facts: &HealthFacts, memory: &HealthMemory) -> Option<[Body; 2]> {
     let due = facts.nodes.iter().filter(is_due);
     let faulty = due.filter_map(|node| Some((node, memory.evidence.faults.get(&node.id)?)));
     let (node, fault) = faulty.min_by_key(|(node, fault)| (!node.draining, fault.code))?;
-    let record = facts
-        .settings
-        .drained
-        .get(&node.id)
-        .cloned()
-        .unwrap_or_default();
-    Some([
-        Body::DrainNode {
-            node: node.id,
-            grace: Some(Millis(0)),
-        },
-        record.open(node.id, &fault.reason, facts.now),
-    ])
+    let (node, grace) = (node.id, Some(Millis(0)));
+    let record = facts.settings.drained.get(&node).cloned();
+    let write = (record.unwrap_or_default()).open(node, &fault.reason, facts.now);
+    Some([Body::DrainNode { node, grace }, write])
 }
 
 fn tidy_drains(facts: &HealthFacts) -> Vec<Body> {
     let records = &facts.settings.drained;
-    let is_draining = |id| {
-        facts
-            .nodes
-            .iter()
-            .any(|node| node.id == id && node.draining)
-    };
-    let ended = records
-        .iter()
-        .filter(|(node, record)| record.is_open() && !is_draining(**node));
-    let mut bodies: Vec<_> = ended
-        .map(|(node, record)| record.clone().close(*node, facts.now))
-        .collect();
+    let is_draining = |id| facts.nodes.iter().any(|it| it.id == id && it.draining);
+    let mut bodies = Vec::new();
+    for (node, record) in records {
+        if record.is_open() && !is_draining(*node) {
+            bodies.push(record.clone().close(*node, facts.now));
+        }
+    }
     if records.len() > RECORDS_MAX {
-        let oldest = records
-            .iter()
-            .min_by_key(|(_, record)| (record.is_open(), record.changed));
+        let oldest = (records.iter()).min_by_key(|(_, it)| (it.is_open(), it.changed));
         bodies.extend(oldest.map(|(node, record)| record.delete(*node)));
     }
     bodies

@@ -71,12 +71,8 @@ impl DrainRecord {
     }
 
     fn write(&self, node: NodeId) -> Body {
-        let value = json!({ "reason": self.reason, "excluded": self.excluded });
-        leader_write(
-            format!("{PREFIX}{node}"),
-            Some(value.to_string()),
-            self.revision,
-        )
+        let value = json!({ "reason": self.reason, "excluded": self.excluded }).to_string();
+        leader_write(format!("{PREFIX}{node}"), Some(value), self.revision)
     }
 }
 
@@ -93,12 +89,8 @@ pub struct ExcludedGames(BTreeMap<NodeId, DrainRecord>);
 
 impl ExcludedGames {
     pub fn of(state: &State) -> Self {
-        Self(
-            state
-                .settings_and_records()
-                .filter_map(DrainRecord::read)
-                .collect(),
-        )
+        let records = state.settings_and_records();
+        Self(records.filter_map(DrainRecord::read).collect())
     }
 
     pub fn contains(&self, segment: &SegmentEntry) -> bool {

@@ -65,7 +65,7 @@ impl HealthDriver {
                     break;
                 }
                 tracing::info!(command = %body, "acting on the health check");
-                if let Err(error) = self.client.propose(body, deadlines::COMMAND).await {
+                if let Err(error) = self.client.commit(body).await {
                     tracing::warn!(%error, "cannot act on the health check");
                     break;
                 }
@@ -89,21 +89,18 @@ impl HealthDriver {
 
     async fn ask_for_vitals(&self) {
         loop {
-            let mut members = self.monitor.mesh.members();
-            members.retain(|member| !member.state.is_gone());
+            let members = self.monitor.mesh.running();
             // A missed answer keeps the last reading, so that one lost packet does not end a problem. That of a voter
             // may also say why it is gone.
             let voters = self.monitor.voters();
             self.monitor.memory().vitals.retain(|node, _| {
                 voters.contains(node) || members.iter().any(|member| member.node == *node)
             });
-            let round = futures::stream::iter(members).for_each_concurrent(
-                ASKED_AT_ONCE,
-                |member| async move {
-                    self.ask(&member).await;
-                    sleep(ASK_PAUSE).await;
-                },
-            );
+            let ask = |member| async move {
+                self.ask(&member).await;
+                sleep(ASK_PAUSE).await;
+            };
+            let round = futures::stream::iter(members).for_each_concurrent(ASKED_AT_ONCE, ask);
             let round = async {
                 round.boxed().await;
                 self.lead_from_a_sound_disk().await;
@@ -125,14 +122,10 @@ impl HealthDriver {
         }
         let voters = self.monitor.voters().into_iter();
         for voter in voters.filter(|voter| is_short(voter) == Some(false)) {
-            match raft.transfer_leader(Some(voter), deadlines::QUERY).await {
-                Ok(_) => {
-                    return tracing::warn!(to = %voter, "handed over the leadership, because this disk is almost full");
-                }
-                Err(error) => {
-                    tracing::info!(to = %voter, %error, "cannot hand over the leadership")
-                }
-            }
+            let Err(error) = raft.transfer_leader(Some(voter), deadlines::QUERY).await else {
+                return tracing::warn!(to = %voter, "handed over the leadership, because this disk is almost full");
+            };
+            tracing::info!(to = %voter, %error, "cannot hand over the leadership");
         }
     }
 }

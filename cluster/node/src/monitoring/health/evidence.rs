@@ -50,13 +50,12 @@ type Judged<'a> = (&'a StoredJob, &'a JobAttempt);
 impl RecentAttempts {
     pub fn of(state: &State) -> Self {
         let jobs = JobPhase::ALL.into_iter().flat_map(|phase| {
-            state
-                .shared_jobs(&JobFilter {
-                    phase: Some(phase),
-                    limit: JOBS_MAX,
-                    ..JobFilter::default()
-                })
-                .collect::<Vec<_>>()
+            let filter = JobFilter {
+                phase: Some(phase),
+                limit: JOBS_MAX,
+                ..JobFilter::default()
+            };
+            Vec::from_iter(state.shared_jobs(&filter))
         });
         let jobs = jobs.map(|job| {
             let mut attempts = state.attempts_as_values(job.id);
@@ -75,15 +74,12 @@ impl RecentAttempts {
         let mut by_node: BTreeMap<NodeId, Vec<Judged<'_>>> = BTreeMap::new();
         for (job, attempts) in &self.0 {
             for attempt in attempts {
-                let is_new = drained
-                    .get(&attempt.node)
-                    .is_none_or(|record| attempt.ended > record.changed);
+                let record = drained.get(&attempt.node);
+                let is_new = record.is_none_or(|record| attempt.ended > record.changed);
                 let counts = attempt.end == AttemptEnd::Done || attempt.end.is_failure();
                 if counts && is_new && now.since(attempt.ended) < AGE_MAX {
-                    by_node
-                        .entry(attempt.node)
-                        .or_default()
-                        .push((job, attempt));
+                    let judged = by_node.entry(attempt.node).or_default();
+                    judged.push((job, attempt));
                 }
             }
         }
@@ -105,10 +101,8 @@ impl RecentAttempts {
 
     fn completed(&self) -> BTreeMap<JobId, NodeId> {
         let done = self.0.iter().filter_map(|(job, attempts)| {
-            let last = attempts
-                .last()
-                .filter(|last| last.end == AttemptEnd::Done)?;
-            Some((job.id, last.node))
+            let last = attempts.last()?;
+            (last.end == AttemptEnd::Done).then_some((job.id, last.node))
         });
         done.collect()
     }
@@ -121,26 +115,15 @@ impl RecentAttempts {
             if let ([only], (_, units @ 1..)) = (attempts.as_slice(), job.progress)
                 && only.end == AttemptEnd::Done
             {
-                let (spec, micros) = (
-                    &job.spec,
-                    only.ended.since(only.began).0.saturating_mul(1_000),
-                );
-                let group = (
-                    spec.task.built_in(),
-                    spec.needs.slots.max(1),
-                    spec.needs.device == DeviceNeed::Cuda,
-                );
-                groups
-                    .entry(group)
-                    .or_default()
-                    .push((micros / units, only.node));
+                let (task, needs) = (job.spec.task.built_in(), job.spec.needs);
+                let group = (task, needs.slots.max(1), needs.device == DeviceNeed::Cuda);
+                let micros = only.ended.since(only.began).0.saturating_mul(1_000);
+                let times = groups.entry(group).or_default();
+                times.push((micros / units, only.node));
             }
         }
         let mut slow = BTreeMap::new();
-        for times in groups
-            .values_mut()
-            .filter(|times| times.len() >= COMPARABLE_MIN)
-        {
+        for times in groups.values_mut().filter(|it| it.len() >= COMPARABLE_MIN) {
             times.sort_unstable();
             let limit = times[times.len() / 2].0.saturating_mul(SLOW_FACTOR);
             for (_, node) in times.iter().filter(|(time, _)| *time > limit) {
@@ -152,9 +135,8 @@ impl RecentAttempts {
 }
 
 fn miscomputes(attempts: &[Judged<'_>]) -> Option<NodeFault> {
-    let (job, attempt) = attempts
-        .iter()
-        .find(|(_, attempt)| matches!(attempt.end, AttemptEnd::ReplayDiffered(_)))?;
+    let differs = |(_, it): &&Judged<'_>| matches!(it.end, AttemptEnd::ReplayDiffered(_));
+    let (job, attempt) = attempts.iter().find(differs)?;
     Some(NodeFault {
         code: ProblemKind::ReplayDiffers,
         reason: format!("in {}, {}", job.id, attempt.end),
@@ -166,25 +148,16 @@ fn fails_sound_jobs(
     completed: &BTreeMap<JobId, NodeId>,
 ) -> Option<NodeFault> {
     let judged = attempts.iter().filter(|(job, attempt)| {
-        attempt.end == AttemptEnd::Done
-            || completed
-                .get(&job.id)
-                .is_some_and(|node| *node != attempt.node)
+        let completer = completed.get(&job.id);
+        attempt.end == AttemptEnd::Done || completer.is_some_and(|node| *node != attempt.node)
     });
-    let failed = judged
-        .take(ATTEMPTS_JUDGED)
-        .filter(|(_, attempt)| attempt.end.is_failure());
-    let failed: BTreeMap<_, _> = failed
-        .map(|(job, attempt)| (job.id, cause(job, attempt)))
-        .collect();
-    let (job, end) = failed
-        .last_key_value()
-        .filter(|_| failed.len() >= FAILURES_MIN)?;
-    Some(NodeFault {
+    let failed = (judged.take(ATTEMPTS_JUDGED)).filter(|(_, it)| it.end.is_failure());
+    let failed = BTreeMap::from_iter(failed.map(|(job, it)| (job.id, cause(job, it))));
+    let (count, (job, end)) = (failed.len(), failed.last_key_value()?);
+    (count >= FAILURES_MIN).then(|| NodeFault {
         code: ProblemKind::NodeFailing,
         reason: format!(
-            "it failed {} jobs that other nodes then completed, such as {job}: {end}",
-            failed.len()
+            "it failed {count} jobs that other nodes then completed, such as {job}: {end}"
         ),
     })
 }
@@ -196,21 +169,14 @@ fn fails_everything(
     by_node: &BTreeMap<NodeId, Vec<Judged<'_>>>,
 ) -> Option<NodeFault> {
     let (job, last) = attempts.first()?;
-    let failures = attempts
-        .iter()
-        .take_while(|(_, attempt)| attempt.end.is_failure());
-    let failures: Vec<_> = failures
-        .filter(|(other, _)| is_similar(job, other))
-        .collect();
-    let failed: BTreeSet<_> = failures.iter().map(|(job, _)| job.id).collect();
-    let (_, first) = failures
-        .last()
-        .filter(|_| failed.len() >= ATTEMPTS_JUDGED)?;
+    let failures = attempts.iter().take_while(|(_, it)| it.end.is_failure());
+    let failures = Vec::from_iter(failures.filter(|(other, _)| is_similar(job, other)));
+    let failed = BTreeSet::from_iter(failures.iter().map(|(job, _)| job.id)).len();
+    let (_, first) = failures.last().filter(|_| failed >= ATTEMPTS_JUDGED)?;
     let period = first.began..=last.began;
     let successes = by_node.values().map(|others| {
-        let similar = others
-            .iter()
-            .filter(|(other, attempt)| period.contains(&attempt.began) && is_similar(job, other));
+        let meanwhile = others.iter().filter(|(_, it)| period.contains(&it.began));
+        let similar = meanwhile.filter(|(other, _)| is_similar(job, other));
         let has_failed = similar.clone().any(|(_, attempt)| attempt.end.is_failure());
         if has_failed { 0 } else { similar.count() }
     });
@@ -218,8 +184,7 @@ fn fails_everything(
     (successes >= ATTEMPTS_JUDGED).then(|| NodeFault {
         code: ProblemKind::NodeFailing,
         reason: format!(
-            "it failed {} jobs in a row while other nodes completed {successes} like them, last {}: {}",
-            failed.len(),
+            "it failed {failed} jobs in a row while other nodes completed {successes} like them, last {}: {}",
             job.id,
             cause(job, last)
         ),

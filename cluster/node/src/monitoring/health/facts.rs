@@ -95,15 +95,9 @@ impl NodeFacts {
 
     pub fn takes_jobs(&self) -> bool {
         let is_gone = self.gossip.state.is_some_and(MeshState::is_gone);
-        let waits = self
-            .cooldown
-            .as_ref()
-            .is_some_and(|cooldown| cooldown.left > Millis(0));
-        self.session.is_some()
-            && !is_gone
-            && !self.draining
-            && !waits
-            && self.gossip.cooldown.is_none()
+        let waits = self.cooldown.as_ref().is_some_and(|it| it.left > Millis(0));
+        let rests = waits || self.gossip.cooldown.is_some();
+        self.session.is_some() && !is_gone && !self.draining && !rests
     }
 
     /// True if it takes jobs and is also granted some.
@@ -184,11 +178,8 @@ impl HealthFacts {
     }
 
     pub fn jobs(&self, matches: impl Fn(&JobCount) -> bool) -> u64 {
-        self.counts
-            .iter()
-            .filter(|count| matches(count))
-            .map(|count| count.jobs)
-            .sum()
+        let counts = self.counts.iter().filter(|count| matches(count));
+        counts.map(|count| count.jobs).sum()
     }
 
     pub fn ready(&self, matches: impl Fn(JobKind) -> bool) -> u64 {
@@ -198,21 +189,14 @@ impl HealthFacts {
     /// Returns the used and offered slots of the nodes that get jobs.
     pub fn slots(&self) -> (u64, u64) {
         let working = self.nodes.iter().filter(|node| node.gets_jobs());
-        working
-            .filter_map(|node| node.session.as_ref())
-            .fold((0, 0), |(used, all), session| {
-                (
-                    used + u64::from(session.slots_used),
-                    all + u64::from(session.record.slots),
-                )
-            })
+        let sessions = working.flat_map(|node| &node.session);
+        let used = sessions.clone().map(|it| u64::from(it.slots_used)).sum();
+        (used, sessions.map(|it| u64::from(it.record.slots)).sum())
     }
 
     pub fn open_drain(&self, node: &NodeFacts) -> Option<&DrainRecord> {
-        self.settings
-            .drained
-            .get(&node.id)
-            .filter(|record| record.is_open())
+        let record = self.settings.drained.get(&node.id);
+        record.filter(|record| record.is_open())
     }
 }
 
@@ -225,9 +209,7 @@ fn nodes(state: &State, observed: &VoterObservations) -> Vec<NodeFacts> {
             name: printable(&entry.record.name).into_owned(),
             role: entry.record.role,
             draining: entry.draining,
-            is_outdated: session
-                .as_ref()
-                .is_some_and(|open| state.is_outdated(&open.record)),
+            is_outdated: matches!(&session, Some(open) if state.is_outdated(&open.record)),
             session,
             done: state.node_record(id).map_or(0, |record| record.done),
             cooldown: state.node_cooldown(id),

@@ -67,11 +67,8 @@ impl NodePast {
             self.slots = session.record.slots;
         }
         let counted = self.offered.max(self.missing);
-        self.offered = if node.is_lost() || node.draining {
-            0
-        } else {
-            self.slots
-        };
+        let offers = !node.is_lost() && !node.draining;
+        self.offered = if offers { self.slots } else { 0 };
         self.missing = if has_vanished(node) { counted } else { 0 };
         self.offered.saturating_sub(counted)
     }
@@ -81,18 +78,12 @@ impl HealthMemory {
     pub fn check(&mut self, facts: &HealthFacts) -> Vec<ProblemEntry> {
         let (term, now) = (facts.observed.term, facts.observed.uptime);
         self.update_nodes(facts);
-        keep_recent(
-            &mut self.elections,
-            self.term.is_some() && term > self.term,
-            now,
-        );
+        let is_new_term = self.term.is_some() && term > self.term;
+        keep_recent(&mut self.elections, is_new_term, now);
         self.term = self.term.max(term);
         let step = Millis(facts.settings.stalled_after.0 / QUEUE_STEPS as u64);
-        if self
-            .queue
-            .back()
-            .is_none_or(|(at, _)| now.since(*at) >= step)
-        {
+        let last = self.queue.back();
+        if last.is_none_or(|(at, _)| now.since(*at) >= step) {
             self.queue.push_back((now, facts.all_ready));
         }
         if self.queue.len() > QUEUE_STEPS + 1 {
@@ -148,18 +139,14 @@ impl HealthMemory {
 
     /// True for a worker that has been absent for `health.forget-after`.
     pub fn is_forgotten(&self, facts: &HealthFacts, node: &NodeFacts) -> bool {
-        let absence = self
-            .past(node)
-            .map_or(Millis(0), |past| facts.observed.uptime.since(past.last_up));
+        let now = facts.observed.uptime;
+        let absence = self.past(node).map_or_default(|it| now.since(it.last_up));
         node.role == Role::Worker && !node.is_present() && absence >= facts.settings.forget_after
     }
 
     /// Returns the slots of the nodes that are neither lost nor drained.
     pub fn offered_slots(&self) -> u64 {
-        self.nodes
-            .values()
-            .map(|past| u64::from(past.offered))
-            .sum()
+        self.nodes.values().map(|it| u64::from(it.offered)).sum()
     }
 
     /// Returns the first and last number of ready jobs, if it rose in most steps and fell in none.

@@ -5,6 +5,7 @@ use riftmesh_base::Millis;
 use serde_json::json;
 
 use super::notified::ProblemNews;
+use super::tracker::ProblemKey;
 use crate::runtime::settings::SettingValue;
 
 /// Leaves room for the last line below Discord's limit of 2,000 characters, the lowest of all receivers.
@@ -75,11 +76,9 @@ impl MessageFormat {
             }
             Self::Discord => json!({ "content": text, "allowed_mentions": { "parse": [] } }),
             Self::Json => {
-                let resolved = news
-                    .resolved
-                    .iter()
-                    .map(|(code, subject)| json!({ "code": code, "subject": subject }));
-                let resolved: Vec<_> = resolved.collect();
+                let entry =
+                    |(code, subject): &ProblemKey| json!({ "code": code, "subject": subject });
+                let resolved = Vec::from_iter(news.resolved.iter().map(entry));
                 json!({ "cluster": cluster, "sender": sender, "text": text, "firing": news.firing, "resolved": resolved })
             }
         };
@@ -107,15 +106,11 @@ fn ntfy(body: String, news: &ProblemNews) -> WebhookMessage {
 fn text(cluster: &str, sender: &str, news: &ProblemNews) -> String {
     let firing = news.firing.iter().map(|problem| {
         let (severity, age) = (problem.severity.name(), Millis(problem.age_ms));
-        format!(
-            "{severity} {} for {age}: {}\n  {}",
-            problem.code, problem.summary, problem.advice
-        )
+        let (code, summary, advice) = (problem.code, &problem.summary, &problem.advice);
+        format!("{severity} {code} for {age}: {summary}\n  {advice}")
     });
-    let resolved = news
-        .resolved
-        .iter()
-        .map(|(code, subject)| format!("resolved {code}: {subject}"));
+    let resolved = news.resolved.iter();
+    let resolved = resolved.map(|(code, subject)| format!("resolved {code}: {subject}"));
     let mut lines = firing.chain(resolved).peekable();
     let mut text = format!("riftmesh cluster {cluster:.8}, as {sender} sees it");
     while let Some(line) = lines.next_if(|line| text.len() + line.len() < TEXT_BYTES_MAX) {

@@ -18,6 +18,7 @@ use super::{actions, vitals};
 use crate::cluster::bootstrap::Introductions;
 use crate::files::surveyor::Surveyor;
 use crate::jobs::sessions::LiveProgress;
+use crate::monitoring::workload_view::VoterServices;
 use crate::peers::gossip::SharedMesh;
 use crate::runtime::mutex::Mutex;
 use crate::runtime::settings::SettingRegistry;
@@ -33,11 +34,11 @@ pub struct HealthReport {
 
 pub struct HealthMonitor {
     pub(super) raft: RaftNode,
-    pub(super) mesh: SharedMesh,
+    pub(crate) mesh: SharedMesh,
     pub(super) started: Instant,
     pub(crate) files: Arc<Surveyor>,
     expires: watch::Receiver<Expiries>,
-    autopilot: watch::Receiver<AutopilotReport>,
+    pub(crate) autopilot: watch::Receiver<AutopilotReport>,
     settings: SettingRegistry,
     workload: Arc<dyn WorkloadRules>,
     progress: LiveProgress,
@@ -49,23 +50,22 @@ pub struct HealthMonitor {
 impl HealthMonitor {
     /// Creates a monitor. Its problems age only while a `HealthDriver` runs.
     pub fn new(
-        files: Arc<Surveyor>,
+        voter: VoterServices,
         expires: watch::Receiver<Expiries>,
         autopilot: watch::Receiver<AutopilotReport>,
         settings: SettingRegistry,
         workload: Arc<dyn WorkloadRules>,
-        progress: LiveProgress,
     ) -> Self {
         Self {
-            raft: files.raft.clone(),
-            mesh: Arc::clone(&files.mesh),
-            files,
+            raft: voter.raft,
+            mesh: voter.mesh,
+            files: voter.files,
             started: Instant::now(),
             expires,
             autopilot,
             settings,
             workload,
-            progress,
+            progress: voter.progress,
             bootstrap: OnceLock::new(),
             memory: Mutex::default(),
             current: watch::Sender::default(),
@@ -85,10 +85,7 @@ impl HealthMonitor {
     /// Applies the rules to the present state. `confirmed` is true if a quorum has just confirmed it.
     pub fn report(&self, confirmed: bool) -> HealthReport {
         let (facts, memory) = (self.facts(confirmed), self.memory());
-        let forgotten = facts
-            .nodes
-            .iter()
-            .filter(|node| memory.is_forgotten(&facts, node));
+        let forgotten = (facts.nodes.iter()).filter(|it| memory.is_forgotten(&facts, it));
         HealthReport {
             problems: memory.problems(&facts),
             silences: facts.settings.silences(facts.now),
@@ -122,7 +119,7 @@ impl HealthMonitor {
     }
 
     pub(super) fn voters(&self) -> Vec<NodeId> {
-        crate::cluster::voters(&self.raft.status())
+        crate::peers::voters(&self.raft.status())
     }
 
     pub(crate) fn memory(&self) -> MutexGuard<'_, HealthMemory> {
@@ -158,10 +155,8 @@ impl HealthMonitor {
         let bodies = self.mesh.bodies();
         let members = self.mesh.members().into_iter().map(|member| {
             let body = bodies.get(&member.node).map(|metadata| &metadata.body);
-            let devices = body
-                .into_iter()
-                .flat_map(|body| &body.report)
-                .flat_map(|report| &report.devices);
+            let report = body.and_then(|body| body.report.as_ref());
+            let devices = report.into_iter().flat_map(|report| &report.devices);
             let facts = GossipFacts {
                 state: Some(member.state),
                 cooldown: body.and_then(|body| body.cooldown_reason.clone()),

@@ -30,13 +30,8 @@ impl NotifiedRecord {
     pub fn read(setting: &SettingRecord) -> Option<(ProblemKind, Self)> {
         let code = setting.key.strip_prefix(PREFIX)?.parse().ok()?;
         let subjects = serde_json::from_str(&setting.value).ok()?;
-        Some((
-            code,
-            Self {
-                subjects,
-                revision: Some(setting.revision),
-            },
-        ))
+        let revision = Some(setting.revision);
+        Some((code, Self { subjects, revision }))
     }
 
     /// Adds a subject. Returns false if it is known, or must wait because the record is full.
@@ -45,9 +40,7 @@ impl NotifiedRecord {
             return false;
         }
         self.subjects.insert(subject.to_owned(), since);
-        let fits = self
-            .value()
-            .is_some_and(|value| value.len() <= SETTING_BYTES_MAX);
+        let fits = self.value().is_some_and(|it| it.len() <= SETTING_BYTES_MAX);
         if !fits {
             self.subjects.remove(subject);
         }
@@ -83,15 +76,11 @@ impl NewsPlanner {
     ) -> Option<(ProblemNews, Vec<Body>)> {
         let (mut news, mut notified) = (ProblemNews::default(), settings.notified.clone());
         let before = std::mem::take(&mut self.absent);
-        for (code, record) in notified
-            .iter_mut()
-            .filter(|(code, _)| uptime >= time_to_find(**code, settings))
-        {
+        for (code, record) in &mut notified {
+            let can_tell = uptime >= time_to_find(*code, settings);
             record.subjects.retain(|subject, _| {
-                if problems
-                    .iter()
-                    .any(|problem| problem.code == *code && problem.subject == *subject)
-                {
+                let is_it = |it: &ProblemEntry| it.code == *code && it.subject == *subject;
+                if !can_tell || problems.iter().any(is_it) {
                     return true;
                 }
                 let key = (*code, subject.clone());
@@ -103,23 +92,14 @@ impl NewsPlanner {
             });
         }
         for problem in problems.iter().filter(|problem| is_due(problem, settings)) {
-            let is_leaders = !matches!(
-                problem.code,
-                ProblemKind::NoQuorum | ProblemKind::WebhookFailing
-            );
-            if is_leaders
-                && notified
-                    .entry(problem.code)
-                    .or_default()
-                    .add(&problem.subject, date.since(Millis(problem.age_ms)))
-            {
+            let (code, began) = (problem.code, date.since(Millis(problem.age_ms)));
+            let is_leaders = !matches!(code, ProblemKind::NoQuorum | ProblemKind::WebhookFailing);
+            if is_leaders && (notified.entry(code).or_default()).add(&problem.subject, began) {
                 news.firing.push(problem.clone());
             }
         }
-        let changed = notified
-            .iter()
-            .filter(|(code, record)| settings.notified.get(code) != Some(record));
-        let writes = changed.map(|(code, record)| {
+        notified.retain(|code, record| settings.notified.get(code) != Some(record));
+        let writes = notified.iter().map(|(code, record)| {
             leader_write(format!("{PREFIX}{code}"), record.value(), record.revision)
         });
         (news != ProblemNews::default()).then(|| (news, writes.collect()))
@@ -144,9 +124,7 @@ pub fn should_report_outage(own: NodeId, others: &[(NodeId, Vitals)], overdue: M
     /// Longer than a delivery can take.
     const TURN: Millis = Millis::from_secs(30);
     let earlier = others.iter().filter(|(node, _)| *node < own).count() as u64;
-    let is_needless = others
-        .iter()
-        .any(|(_, vitals)| vitals.has_quorum || vitals.reported_outage);
+    let is_needless = (others.iter()).any(|(_, it)| it.has_quorum || it.reported_outage);
     !is_needless && overdue.0 >= earlier * TURN.0
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::problem::ProblemKind;
 use riftmesh_base::Millis;
@@ -20,7 +21,7 @@ use super::settings::{HealthSettings, leader_write};
 use super::vitals::{self, OUTAGE_FILE};
 use super::webhook::{DeliveryFailure, Webhook};
 use super::{HealthMonitor, seal};
-use crate::peers::client::{NodeClient, deadlines};
+use crate::peers::client::NodeClient;
 use crate::runtime::background::leadership::Leadership;
 use crate::trust::AuthorityRing;
 
@@ -92,11 +93,7 @@ impl Notifier {
             }
             // A successful test message clears the error, and so ends the pause.
             let has_failed = self.monitor.memory().webhook_error.is_some();
-            if !has_failed
-                || self
-                    .backoff
-                    .is_none_or(|(failed, pause)| failed.elapsed() >= pause)
-            {
+            if !has_failed || self.backoff.is_none_or(|(at, pause)| at.elapsed() >= pause) {
                 let outcome = self.tell(&webhook, &settings).await;
                 self.note(outcome.err());
             }
@@ -117,16 +114,12 @@ impl Notifier {
 
     /// Seals the address with the present authority, if that has changed.
     async fn reseal(&self, setting: &SettingRecord, webhook: &Webhook) {
-        let sealed = self
-            .ring
-            .as_ref()
-            .and_then(|ring| seal::seal(&ring.present(), webhook));
-        if sealed
-            .as_ref()
-            .is_some_and(|sealed| *sealed != setting.value)
+        if let Some(ring) = &self.ring
+            && let Some(sealed) = seal::seal(&ring.present(), webhook)
+            && sealed != setting.value
         {
-            let write = leader_write(setting.key.clone(), sealed, Some(setting.revision));
-            if let Err(error) = self.client.propose(write, deadlines::COMMAND).await {
+            let write = leader_write(setting.key.clone(), Some(sealed), Some(setting.revision));
+            if let Err(error) = self.client.commit(write).await {
                 tracing::warn!(%error, "cannot seal the webhook's address with the new authority");
             }
         }
@@ -137,12 +130,9 @@ impl Notifier {
         self.monitor.memory().webhook_error = failure.map(|failure| {
             let pause = pause_after(&failure, last);
             self.backoff = Some((Instant::now(), pause));
-            tracing::warn!(
-                error = failure.reason,
-                "cannot notify the webhook; retrying in {}",
-                Millis::from(pause)
-            );
-            failure.reason
+            let (error, pause) = (failure.reason, Millis::from(pause));
+            tracing::warn!(error, "cannot notify the webhook; retrying in {pause}");
+            error
         });
     }
 
@@ -160,15 +150,14 @@ impl Notifier {
             return Ok(());
         }
         if !self.unrecorded.is_empty() {
-            return Err("the last message cannot be recorded in the settings"
-                .to_owned()
-                .into());
+            let reason = "the last message cannot be recorded in the settings";
+            return Err(reason.to_owned().into());
         }
-        let uptime = self.monitor.started.elapsed().into();
-        if let Some((news, writes)) =
-            self.planner
-                .plan(&self.monitor.current(), settings, uptime, wall_clock())
-        {
+        let (uptime, problems) = (
+            self.monitor.started.elapsed().into(),
+            self.monitor.current(),
+        );
+        if let Some((news, writes)) = self.planner.plan(&problems, settings, uptime, wall_clock()) {
             // Sending comes first: if the leader dies in between, a repeated message is better than none.
             self.send(webhook, settings, &news).await?;
             self.unrecorded = writes;
@@ -179,10 +168,10 @@ impl Notifier {
 
     async fn record(&mut self) {
         while let Some(write) = self.unrecorded.last() {
-            match self.client.propose(write.clone(), deadlines::COMMAND).await {
+            match self.client.commit(write.clone()).await {
                 Err(CallFailure::Refused(Refusal::Full { .. })) => return,
                 // Any other refusal means that a newer write, or an earlier try of this one, came first.
-                Ok(_) | Err(CallFailure::Refused(_)) => drop(self.unrecorded.pop()),
+                Ok(()) | Err(CallFailure::Refused(_)) => drop(self.unrecorded.pop()),
                 Err(_) => return,
             }
         }
@@ -191,37 +180,25 @@ impl Notifier {
     /// Returns the news of a lost or regained quorum, if this voter is the one to tell it.
     async fn outage_news(&mut self, settings: &HealthSettings) -> Option<ProblemNews> {
         let problems = self.monitor.current();
-        let Some(outage) = problems
-            .iter()
-            .find(|problem| problem.code == ProblemKind::NoQuorum)
-        else {
+        let Some(outage) = problems.iter().find(|it| it.code == ProblemKind::NoQuorum) else {
             let is_back = self.is_outage_reported
                 && is_over(self.last_without_quorum.elapsed().into(), settings);
-            let resolved = vec![(ProblemKind::NoQuorum, CLUSTER.to_owned())];
-            return is_back.then_some(ProblemNews {
+            return is_back.then(|| ProblemNews {
                 firing: Vec::new(),
-                resolved,
+                resolved: vec![(ProblemKind::NoQuorum, CLUSTER.to_owned())],
             });
         };
         self.last_without_quorum = Instant::now();
         if self.is_outage_reported || !is_due(outage, settings) {
             return None;
         }
-        let (own, voters, client) = (
-            self.monitor.raft.node(),
-            self.monitor.voters(),
-            &self.client,
-        );
+        let (own, voters) = (self.monitor.raft.node(), self.monitor.voters());
         let mut others = self.monitor.mesh.members();
         others.retain(|member| member.node != own && voters.contains(&member.node));
-        let calls = others.into_iter().map(|member| async move {
-            Some((member.node, vitals::ask(client, &member).await?.vitals))
-        });
-        let answers: Vec<_> = futures::future::join_all(calls)
-            .await
-            .into_iter()
-            .flatten()
-            .collect();
+        let readings = join_all(others.iter().map(|it| vitals::ask(&self.client, it))).await;
+        let answers = others.iter().zip(readings);
+        let answers =
+            Vec::from_iter(answers.filter_map(|(it, read)| Some((it.node, read?.vitals))));
         let overdue = Millis(outage.age_ms).since(settings.notify_after);
         should_report_outage(own, &answers, overdue).then(|| ProblemNews {
             firing: vec![outage.clone()],
@@ -248,19 +225,14 @@ impl Notifier {
         settings: &HealthSettings,
         news: &ProblemNews,
     ) -> Result<(), DeliveryFailure> {
-        let cluster = self
-            .monitor
-            .raft
-            .read(|_, state| state.cluster())
-            .map(|cluster| cluster.to_string());
+        let cluster = self.monitor.raft.read(|_, state| state.cluster());
+        let cluster = cluster.map_or_default(|cluster| cluster.to_string());
         let format = settings.format.unwrap_or_else(|| webhook.format());
-        let message = format.render(&cluster.unwrap_or_default(), &self.name, news);
-        webhook.deliver(message).await?;
-        tracing::info!(
-            firing = news.firing.len(),
-            resolved = news.resolved.len(),
-            "notified the webhook"
-        );
+        webhook
+            .deliver(format.render(&cluster, &self.name, news))
+            .await?;
+        let (firing, resolved) = (news.firing.len(), news.resolved.len());
+        tracing::info!(firing, resolved, "notified the webhook");
         Ok(())
     }
 }

@@ -21,9 +21,8 @@ fn derive(purpose: &str, authority: &ClusterAuthority) -> Zeroizing<[u8; 32]> {
 
 fn cipher(authority: &ClusterAuthority) -> Option<LessSafeKey> {
     let key = derive("riftmesh webhook key 1", authority);
-    UnboundKey::new(&CHACHA20_POLY1305, key.as_slice())
-        .ok()
-        .map(LessSafeKey::new)
+    let key = UnboundKey::new(&CHACHA20_POLY1305, key.as_slice());
+    key.ok().map(LessSafeKey::new)
 }
 
 /// Encrypts an address. The nonce is a keyed hash of the address, so that `config set --repeat` sends the same order.
@@ -39,16 +38,12 @@ pub fn seal(authority: &ClusterAuthority, webhook: &Webhook) -> Option<String> {
 }
 
 fn split(value: &str) -> Option<(BlobHash, Nonce, Vec<u8>)> {
-    let bytes = BASE64URL_NOPAD
-        .decode(value.strip_prefix(PREFIX)?.as_bytes())
-        .ok()?;
+    let encoded = value.strip_prefix(PREFIX)?.as_bytes();
+    let bytes = BASE64URL_NOPAD.decode(encoded).ok()?;
     let (fingerprint, rest) = bytes.split_first_chunk()?;
     let (nonce, text) = rest.split_first_chunk()?;
-    Some((
-        BlobHash(*fingerprint),
-        Nonce::assume_unique_for_key(*nonce),
-        text.to_vec(),
-    ))
+    let nonce = Nonce::assume_unique_for_key(*nonce);
+    Some((BlobHash(*fingerprint), nonce, text.to_vec()))
 }
 
 pub fn is_sealed(value: &str) -> bool {

@@ -8,13 +8,14 @@ use riftmesh_api::problem::{ProblemKind, Silence, SilenceEntry, WEBHOOK_SETTING}
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::setting::{Expected, SettingRecord, SettingWrite};
+use riftmesh_statemachine::setting::{Expected, SettingRecord};
 
 use super::drains::{self, DrainRecord};
 use super::message::MessageFormat;
 use super::notified::{self, NotifiedRecord};
 use super::seal;
 use crate::runtime::disk::chosen_reserve;
+use crate::runtime::settings::setting_write;
 use crate::runtime::settings::{Setting, SettingRole, SettingSpec, SettingValue, declare};
 
 declare! {
@@ -93,9 +94,8 @@ impl SettingValue for SealedAddress {
 
     fn parse(text: &str) -> Result<Self, String> {
         let error = "the address must be encrypted; use `riftmesh config set notify.webhook @FILE`";
-        seal::is_sealed(text)
-            .then_some(Self)
-            .ok_or_else(|| error.to_owned())
+        let sealed = seal::is_sealed(text).then_some(Self);
+        sealed.ok_or_else(|| error.to_owned())
     }
 
     fn text(self) -> Option<String> {
@@ -132,10 +132,7 @@ impl HealthSettings {
         let backup = state.setting(BACKUP_RECORD);
         let silences = records().filter_map(|record| Some((read_silence(record)?, record.clone())));
         Self {
-            webhook: WEBHOOK
-                .read_or_default(state)
-                .and(state.setting(WEBHOOK.key))
-                .cloned(),
+            webhook: (WEBHOOK.read_or_default(state)).and(state.setting(WEBHOOK.key).cloned()),
             format: FORMAT.read_or_default(state),
             notify_after: NOTIFY_AFTER.read_or_default(state),
             stalled_after: STALLED_AFTER.read_or_default(state),
@@ -172,13 +169,8 @@ fn read_silence(record: &SettingRecord) -> Option<Silence> {
 /// Returns the leader's write of a setting that has `revision`, or does not exist if that is `None`. The condition
 /// keeps a former leader's late write from undoing a newer one.
 pub fn leader_write(key: String, value: Option<String>, revision: Option<u64>) -> Body {
-    Body::WriteSetting(SettingWrite {
-        key,
-        value,
-        expected: revision.map_or(Expected::Absent, Expected::Revision),
-        author: "leader".to_owned(),
-        guard: None,
-    })
+    let expected = revision.map_or(Expected::Absent, Expected::Revision);
+    setting_write("leader", key, value, expected)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use riftmesh_base::Millis;
 use riftmesh_base::text::printable;
 
 use super::facts::HealthFacts;
+use super::rules::CLUSTER;
 
 pub type ProblemKey = (ProblemKind, String);
 
@@ -28,6 +29,11 @@ pub struct RuleFinding {
 }
 
 impl RuleFinding {
+    /// Creates a finding about the cluster as a whole.
+    pub(super) fn overall(code: ProblemKind, summary: String, advice: impl Into<String>) -> Self {
+        Self::new(code, CLUSTER, summary, advice)
+    }
+
     /// Creates a finding that is a problem at once.
     pub fn new(
         code: ProblemKind,
@@ -64,22 +70,15 @@ impl RuleFinding {
                 .max_by_key(|one| one.left_ms)
         };
         let of_causes: Option<Vec<_>> = self.causes.iter().map(longest).collect();
-        let of_causes = of_causes
-            .into_iter()
-            .flatten()
-            .min_by_key(|one| one.left_ms);
+        let of_causes = of_causes.and_then(|all| all.into_iter().min_by_key(|one| one.left_ms));
         let both = longest(&self.key).into_iter().chain(of_causes);
         both.max_by_key(|one| one.left_ms)
     }
 
     /// Makes the finding a problem only after `progress` has stayed the same for `after`.
-    pub fn unless_moving(self, progress: impl Hash, after: Millis) -> Self {
-        let progress = BuildHasherDefault::<DefaultHasher>::default().hash_one(progress);
-        Self {
-            after,
-            progress,
-            ..self
-        }
+    pub fn unless_moving(mut self, progress: impl Hash, after: Millis) -> Self {
+        self.progress = BuildHasherDefault::<DefaultHasher>::default().hash_one(progress);
+        Self { after, ..self }
     }
 
     pub fn into_problem(self) -> ProblemEntry {
@@ -117,34 +116,22 @@ impl ProblemTracker {
     /// Ages the findings that still stand, and drops the others.
     pub fn update(&mut self, findings: &[RuleFinding], facts: &HealthFacts) {
         let now = facts.observed.uptime;
-        let step = if facts.observed.has_quorum {
-            now.since(self.updated)
-        } else {
-            Millis(0)
-        };
+        let step = (facts.observed.has_quorum).then(|| now.since(self.updated));
         let standing = findings.iter().map(|finding| {
             let before = self.standing(finding);
-            let held = before.map_or(Millis(0), |before| before.held + step);
-            let since = (held >= finding.after)
-                .then(|| before.and_then(|before| before.since).unwrap_or(now));
-            (
-                finding.key.clone(),
-                Standing {
-                    progress: finding.progress,
-                    held,
-                    since,
-                },
-            )
+            let mut it = before.unwrap_or_default();
+            it.progress = finding.progress;
+            it.held += before.and(step).unwrap_or_default();
+            it.since = (it.held >= finding.after).then(|| it.since.unwrap_or(now));
+            (finding.key.clone(), it)
         });
         self.standing = standing.collect();
         self.updated = now;
     }
 
     fn standing(&self, finding: &RuleFinding) -> Option<Standing> {
-        self.standing
-            .get(&finding.key)
-            .copied()
-            .filter(|known| known.progress == finding.progress)
+        let known = self.standing.get(&finding.key).copied();
+        known.filter(|known| known.progress == finding.progress)
     }
 
     /// Returns the findings that are problems, worst first. They may be newer than the last update.
@@ -154,15 +141,10 @@ impl ProblemTracker {
             let standing = self.standing(&finding).unwrap_or_default();
             let silenced = finding.silence(&silences).cloned();
             let mut problem = (standing.held >= finding.after).then(|| finding.into_problem())?;
-            let seen = standing
-                .since
-                .map_or(Millis(0), |since| observed.uptime.since(since));
+            let seen = (standing.since).map_or_default(|since| observed.uptime.since(since));
             // A problem that was reported may be older than this process.
-            let began = facts
-                .settings
-                .notified
-                .get(&problem.code)
-                .and_then(|record| record.subjects.get(&problem.subject));
+            let record = facts.settings.notified.get(&problem.code);
+            let began = record.and_then(|record| record.subjects.get(&problem.subject));
             let age = began.map_or(seen, |since| seen.max(observed.date.since(*since)));
             (problem.age_ms, problem.since) = (age.0, rfc3339(observed.date.since(age)));
             problem.silenced = silenced;
@@ -170,12 +152,8 @@ impl ProblemTracker {
         });
         let mut problems: Vec<_> = problems.collect();
         problems.sort_by_key(|one| {
-            (
-                one.silenced.is_some(),
-                Reverse(one.severity),
-                one.code,
-                Reverse(one.age_ms),
-            )
+            let urgency = (one.silenced.is_some(), Reverse(one.severity));
+            (urgency, one.code, Reverse(one.age_ms))
         });
         problems
     }

@@ -62,22 +62,19 @@ impl VitalsService {
         let permit =
             tokio::time::timeout(TIMEOUT, Arc::clone(&self.disk).acquire_owned()).await??;
         let dir = self.dir.clone();
-        let (disk, is_outage_reported) = spawn_blocking(move || {
+        let measured = spawn_blocking(move || {
             let _permit = permit;
             (DiskSpace::of(&dir), dir.join(OUTAGE_FILE).exists())
-        })
-        .await?;
-        let status = self.raft.as_ref().map(RaftNode::status);
+        });
+        let ((disk, reported_outage), raft) = (measured.await?, self.raft.as_ref());
         Ok(Vitals {
             date: wall_clock(),
             certificate: self.keeper.expires().borrow().certificate,
             disk_free_mib: disk.map(|disk| disk.free >> 20),
             disk_mib: disk.map(|disk| disk.total >> 20),
-            sync_median: status
-                .as_ref()
-                .map(|status| Millis(status.sync_p50_micros / 1_000)),
-            has_quorum: self.raft.as_ref().is_some_and(has_quorum),
-            reported_outage: is_outage_reported,
+            sync_median: raft.map(|raft| Millis(raft.status().sync_p50_micros / 1_000)),
+            has_quorum: raft.is_some_and(has_quorum),
+            reported_outage,
             cannot_list_blobs: self.blobs.cannot_list(),
         })
     }
@@ -103,9 +100,7 @@ impl LocalService for VitalsService {
         Box::pin(async {
             match self.measure().await {
                 Ok(vitals) => Response::Vitals(vitals),
-                Err(_) => Response::Overloaded {
-                    retry_after: TIMEOUT.into(),
-                },
+                Err(_) => Response::overloaded(TIMEOUT),
             }
         })
     }

@@ -39,20 +39,17 @@ impl From<String> for DeliveryFailure {
 impl From<HttpFailure> for DeliveryFailure {
     fn from(failure: HttpFailure) -> Self {
         let is_unanswered = failure.cause == HttpCause::Timeout && failure.may_have_arrived();
+        let timeout = Millis::from(Webhook::TIMEOUT);
         let advice = match failure.cause {
-            _ if is_unanswered => format!(
-                "; it had {}, and may have the message",
-                Millis::from(Webhook::TIMEOUT)
-            ),
+            _ if is_unanswered => &format!("; it had {timeout}, and may have the message"),
             HttpCause::Untrusted(_) => {
                 "; add its authority to the system's, or start the voters with SSL_CERT_FILE"
-                    .to_owned()
             }
             _ if failure.is_at_proxy => {
-                "; correct the voter's variable, or list the receiver in NO_PROXY".to_owned()
+                "; correct the voter's variable, or list the receiver in NO_PROXY"
             }
-            HttpCause::NotTls => "; begin its address with http: or use another port".to_owned(),
-            _ => String::new(),
+            HttpCause::NotTls => "; begin its address with http: or use another port",
+            _ => "",
         };
         Self {
             is_unanswered,
@@ -88,16 +85,12 @@ impl Webhook {
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let uri: Uri = text.parse().ok()?;
-        let host = uri
-            .host()
-            .filter(|host| !host.is_empty())?
-            .to_ascii_lowercase();
-        (matches!(uri.scheme_str()?, "http" | "https") && text.len() <= ADDRESS_BYTES_MAX).then(
-            || Self {
-                address: text.to_owned().into(),
-                format: MessageFormat::of_host(&host),
-            },
-        )
+        let host = uri.host().filter(|host| !host.is_empty())?;
+        let is_web = matches!(uri.scheme_str()?, "http" | "https");
+        (is_web && text.len() <= ADDRESS_BYTES_MAX).then(|| Self {
+            address: text.to_owned().into(),
+            format: MessageFormat::of_host(&host.to_ascii_lowercase()),
+        })
     }
 
     /// Exposes the secret.
@@ -112,9 +105,7 @@ impl Webhook {
 
     /// Delivers a message within [`Webhook::TIMEOUT`]. Only a 2xx status is a success, and redirects are not followed.
     pub async fn deliver(&self, message: WebhookMessage) -> Result<(), DeliveryFailure> {
-        let url = self
-            .url()
-            .ok_or_else(|| HttpCause::BadAddress.to_string())?;
+        let url = self.url().ok_or(HttpCause::BadAddress.to_string())?;
         let post = move || policy::post(&url, &message.headers, &message.body, Self::TIMEOUT);
         // The libraries log the address at their debug and trace levels.
         let quiet = tracing::subscriber::NoSubscriber::default();
@@ -129,9 +120,8 @@ impl Webhook {
     /// Returns the address to post to. Without `wait=true`, Discord answers before it has saved the message.
     fn url(&self) -> Option<Uri> {
         let url: Uri = self.address().parse().ok()?;
-        let has_wait = url
-            .query()
-            .is_some_and(|query| query.split('&').any(|pair| pair.starts_with("wait=")));
+        let mut pairs = url.query().unwrap_or_default().split('&');
+        let has_wait = pairs.any(|pair| pair.starts_with("wait="));
         if self.format != MessageFormat::Discord || has_wait {
             return Some(url);
         }

@@ -15,6 +15,7 @@ use super::seal;
 use super::settings::HealthSettings;
 use super::webhook::Webhook;
 use crate::monitoring::inspector::Inspector;
+use crate::peers::answer::invalid;
 use crate::trust::AuthorityRing;
 use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 use riftmesh_httpd::route::{Route, RouteMaker};
@@ -55,26 +56,17 @@ pub fn routes(
 async fn send(State(sender): State<Arc<Sender>>, Json(()): Json<()>) -> Answer<String> {
     let name = &sender.responder.name;
     let voter = sender.inspector.require_voter("notify the webhook")?;
-    let (settings, cluster) = voter
-        .raft
-        .read(|_, state| (HealthSettings::of(state), state.cluster()));
-    let setting = settings.webhook.as_ref().ok_or_else(|| {
-        AnswerError::NotFound(
-            "no webhook is set; `riftmesh config set notify.webhook @FILE` sets one".to_owned(),
-        )
-    })?;
+    let (settings, cluster) = (voter.raft).read(|_, it| (HealthSettings::of(it), it.cluster()));
+    let unset = "no webhook is set; `riftmesh config set notify.webhook @FILE` sets one";
+    let setting = (settings.webhook).ok_or_else(|| AnswerError::NotFound(unset.to_owned()))?;
     let failed =
         |why: String| AnswerError::Refused(format!("{name} cannot notify the webhook: {why}"));
     let webhook = seal::open(sender.ring.as_ref(), &setting.value).map_err(failed)?;
     let turn = Arc::clone(&sender.turn).try_acquire_owned();
     let turn = turn.map_err(|_| failed("another test is still running".to_owned()))?;
-    let cluster = cluster
-        .map(|cluster| cluster.to_string())
-        .unwrap_or_default();
-    let message = settings
-        .format
-        .unwrap_or_else(|| webhook.format())
-        .render_test(&cluster, name);
+    let cluster = cluster.map_or_default(|cluster| cluster.to_string());
+    let format = settings.format.unwrap_or_else(|| webhook.format());
+    let message = format.render_test(&cluster, name);
     // A task of its own keeps the turn if the caller hangs up.
     let delivery = tokio::spawn(async move {
         let _turn = turn;
@@ -94,25 +86,13 @@ async fn seal_address(
     request: Result<Json<SealRequest>, JsonRejection>,
 ) -> Answer<SealAnswer> {
     // The parser's own error would quote the body.
-    let webhook = request
-        .ok()
-        .and_then(|request| Webhook::parse(&request.address))
-        .ok_or_else(|| {
-            AnswerError::Invalid(
-                "expected one address that begins with https:// or http://, of at most 2048 bytes"
-                    .to_owned(),
-            )
-        })?;
-    let sealed = sender
-        .ring
-        .as_ref()
-        .and_then(|ring| seal::seal(&ring.present(), &webhook))
-        .ok_or_else(|| {
-            AnswerError::Invalid(
-                "this node has no credential to encrypt the address with; ask a voter".to_owned(),
-            )
-        })?;
-    Ok(sender
-        .responder
-        .answer(ReadMode::Gossip, SealAnswer { sealed }))
+    let webhook = request.ok().and_then(|it| Webhook::parse(&it.address));
+    let expected =
+        "expected one address that begins with https:// or http://, of at most 2048 bytes";
+    let webhook = webhook.ok_or_else(|| invalid(expected))?;
+    let sealed = (sender.ring.as_ref()).and_then(|ring| seal::seal(&ring.present(), &webhook));
+    let why = "this node has no credential to encrypt the address with; ask a voter";
+    let sealed = sealed.ok_or_else(|| invalid(why))?;
+    let answer = SealAnswer { sealed };
+    Ok(sender.responder.answer(ReadMode::Gossip, answer))
 }

@@ -17,7 +17,7 @@ use super::jobs::{JobMetrics, kind_label, kinds};
 use super::{consensus, files, problems};
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::workload_view::WorkloadView;
-use crate::runtime::background::leadership::Leadership;
+use crate::runtime::background::leadership::whenever_leading;
 use crate::runtime::mutex::Mutex;
 use riftmesh_httpd::metrics::exposition::Exposition;
 
@@ -64,38 +64,28 @@ impl VoterMetrics {
 
     /// Samples the state whenever this node leads.
     pub async fn run(self: Arc<Self>, workload: Arc<dyn WorkloadView>) {
-        let mut leadership = Leadership::new(self.raft.clone());
-        loop {
-            let sampling = async {
-                loop {
-                    let sample = Arc::clone(&self).take_sample(Arc::clone(&workload)).await;
-                    *self.sample.lock() = sample
-                        .inspect_err(
-                            |error| tracing::warn!(%error, "cannot sample the cluster's metrics"),
-                        )
-                        .ok();
-                    sleep(SAMPLE_INTERVAL).await;
-                }
-            };
-            leadership.while_leading(sampling).await;
-        }
+        let sampling = || async {
+            loop {
+                let (own, workload) = (Arc::clone(&self), Arc::clone(&workload));
+                let sample = spawn_blocking(move || own.take_sample(&*workload)).await;
+                let sample = sample.unwrap_or_else(|error| Err(error.into()));
+                let warn = |error| tracing::warn!(%error, "cannot sample the cluster's metrics");
+                *self.sample.lock() = sample.map_err(warn).ok();
+                sleep(SAMPLE_INTERVAL).await;
+            }
+        };
+        whenever_leading(&self.raft, sampling).await;
     }
 
-    async fn take_sample(
-        self: Arc<Self>,
-        workload: Arc<dyn WorkloadView>,
-    ) -> anyhow::Result<(Term, Arc<str>)> {
-        spawn_blocking(move || {
-            let (mut out, status) = (Exposition::default(), self.raft.status());
-            self.write_state(&mut out, &status);
-            let survey = self.health.files.current();
-            self.raft
-                .read(|_, state| files::write(&mut out, &survey, state));
-            workload.write_metrics(&mut out);
-            self.jobs().write(&mut out);
-            Ok((status.term, out.text()?.into()))
-        })
-        .await?
+    /// It blocks.
+    fn take_sample(&self, workload: &dyn WorkloadView) -> anyhow::Result<(Term, Arc<str>)> {
+        let (mut out, status) = (Exposition::default(), self.raft.status());
+        self.write_state(&mut out, &status);
+        let survey = self.health.files.current();
+        self.raft.read(|_, it| files::write(&mut out, &survey, it));
+        workload.write_metrics(&mut out);
+        self.jobs().write(&mut out);
+        Ok((status.term, out.text()?.into()))
     }
 
     fn write_state(&self, out: &mut Exposition, status: &RaftStatus) {
@@ -119,10 +109,11 @@ impl VoterMetrics {
         );
         for member in &status.members {
             let Some(lag) = member.lag else { continue };
-            let name = self
-                .raft
-                .read(|_, state| Some(state.node(member.node)?.record.name.clone()));
-            let (id, name) = (member.node.to_string(), name.unwrap_or_default());
+            let name = |_, state: &State| Some(state.node(member.node)?.record.name.clone());
+            let (id, name) = (
+                member.node.to_string(),
+                self.raft.read(name).unwrap_or_default(),
+            );
             family.sample(&[("member", &name), ("member_id", &id)], lag as f64);
         }
     }

@@ -9,12 +9,8 @@ use riftmesh_httpd::metrics::exposition::Exposition;
 
 pub fn write(out: &mut Exposition, survey: &FileSurvey, state: &State) {
     let by_class = |figure: fn(ClassTotals) -> u64| {
-        FileClass::ALL.map(|class| {
-            (
-                class.name(),
-                figure(survey.classes.get(&class).copied().unwrap_or_default()) as f64,
-            )
-        })
+        let totals = |class| survey.classes.get(&class).copied().unwrap_or_default();
+        FileClass::ALL.map(|class| (class.name(), figure(totals(class)) as f64))
     };
     out.gauge("riftmesh_files", "Files that the cluster keeps.")
         .by("class", by_class(|totals| totals.files));
@@ -24,22 +20,13 @@ pub fn write(out: &mut Exposition, survey: &FileSurvey, state: &State) {
         .by("class", by_class(|totals| totals.at_risk));
     out.gauge("riftmesh_files_lost", "Files that no running node holds.")
         .by("class", by_class(|totals| totals.lost));
-    let held = survey
-        .stores()
-        .map(|(store, bytes, _)| (store.to_string(), bytes as f64));
-    out.gauge(
-        "riftmesh_store_bytes",
-        "The size of the files that a store holds.",
-    )
-    .by("store", held);
-    let budgets = survey
-        .stores()
-        .map(|(store, _, budget)| (store.to_string(), budget as f64));
-    out.gauge(
-        "riftmesh_store_budget_bytes",
-        "The bytes that a store can use.",
-    )
-    .by("store", budgets);
+    let held = (survey.stores()).map(|(store, bytes, _)| (store.to_string(), bytes as f64));
+    let help = "The size of the files that a store holds.";
+    out.gauge("riftmesh_store_bytes", help).by("store", held);
+    let budgets = (survey.stores()).map(|(store, _, budget)| (store.to_string(), budget as f64));
+    let help = "The bytes that a store can use.";
+    out.gauge("riftmesh_store_budget_bytes", help)
+        .by("store", budgets);
     let backed_up = HealthSettings::of(state).backed_up.unwrap_or_default();
     out.gauge(
         "riftmesh_backup_timestamp_seconds",

@@ -11,6 +11,7 @@ use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{JobKind, JobPhase};
 
 use super::job_context::JobContext;
+use crate::monitoring::event_page::entered_state;
 use riftmesh_httpd::metrics::exposition::Exposition;
 
 /// The number of waiting-time histograms with a tenant's name. Tenants come and go, so later ones share a label.
@@ -65,34 +66,30 @@ pub struct JobMetrics {
 /// Every series that is known in advance starts at zero, because `rate` does not count a series' first value.
 impl Default for JobMetrics {
     fn default() -> Self {
-        let ends = JobPhase::ALL.into_iter().filter(|phase| phase.is_final());
-        let losses = LOSSES.map(|loss| {
-            (
-                if loss.is_return() { "returned" } else { "lost" },
-                loss_label(loss),
-            )
-        });
+        let mut metrics = Self {
+            jobs: BTreeMap::new(),
+            attempts: BTreeMap::new(),
+            waits: BTreeMap::new(),
+            runs: BTreeMap::new(),
+        };
+        let outcome = |loss: Loss| if loss.is_return() { "returned" } else { "lost" };
+        let losses = LOSSES.map(|loss| (outcome(loss), loss_label(loss)));
         // Only a job's first hang is a return.
         let hung_again = ("lost", loss_label(Loss::Stalled));
-        let outcomes = [DONE, FAILED, TIMED_OUT, PREEMPTED, CANCELLED, hung_again]
-            .into_iter()
-            .chain(losses)
-            // From level 9 on these cost no loss.
-            .chain([Loss::Left, Loss::Drained].map(|reason| ("returned", loss_label(reason))));
-        Self {
-            jobs: ends
-                .flat_map(|phase| kinds().map(move |kind| ((kind, phase), 0)))
-                .collect(),
-            attempts: outcomes
-                .flat_map(|(outcome, reason)| kinds().map(move |kind| ((kind, outcome, reason), 0)))
-                .collect(),
-            waits: kinds()
-                .map(|kind| ((kind, String::new()), DurationHistogram::default()))
-                .collect(),
-            runs: kinds()
-                .map(|kind| (kind, DurationHistogram::default()))
-                .collect(),
+        let usual = [DONE, FAILED, TIMED_OUT, PREEMPTED, CANCELLED, hung_again];
+        // From level 9 on these cost no loss.
+        let free = [Loss::Left, Loss::Drained].map(|reason| ("returned", loss_label(reason)));
+        for kind in kinds() {
+            for phase in JobPhase::ALL.into_iter().filter(|phase| phase.is_final()) {
+                metrics.jobs.insert((kind, phase), 0);
+            }
+            for (outcome, reason) in usual.into_iter().chain(losses).chain(free) {
+                metrics.attempts.insert((kind, outcome, reason), 0);
+            }
+            metrics.waits.entry((kind, String::new())).or_default();
+            metrics.runs.entry(kind).or_default();
         }
+        metrics
     }
 }
 
@@ -101,15 +98,13 @@ impl JobMetrics {
         if let Some(waited) = job.waited {
             self.record_wait(job.kind, &job.tenant, waited);
         }
-        if let Some(phase) = final_phase(effect) {
+        if let Some(phase) = entered_state(effect).filter(|phase| phase.is_final()) {
             *self.jobs.entry((job.kind, phase)).or_default() += 1;
         }
         let end = job.attempt.as_ref().map(|attempt| &attempt.end);
         if let Some((outcome, reason)) = attempt_labels(effect, end).filter(|_| !job.is_array) {
-            *self
-                .attempts
-                .entry((job.kind, outcome, reason))
-                .or_default() += 1;
+            let key = (job.kind, outcome, reason);
+            *self.attempts.entry(key).or_default() += 1;
         }
         if let (Effect::JobDone { .. }, Some(attempt)) = (effect, &job.attempt) {
             let took = attempt.ended.since(attempt.began).duration();
@@ -153,15 +148,6 @@ impl JobMetrics {
         for (kind, runs) in &self.runs {
             family.sample(&[("kind", &kind_label(*kind))], runs);
         }
-    }
-}
-
-fn final_phase(effect: &Effect) -> Option<JobPhase> {
-    match effect {
-        Effect::JobDone { .. } => Some(JobPhase::Done),
-        Effect::JobCancelled { .. } => Some(JobPhase::Cancelled),
-        Effect::JobDead { .. } => Some(JobPhase::Dead),
-        _ => None,
     }
 }
 

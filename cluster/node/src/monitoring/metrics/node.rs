@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use riftmesh_api::answers::{DeviceReport, LoadReport};
 use riftmesh_base::NodeId;
@@ -86,14 +87,9 @@ impl NodeMetrics {
 
         let mut times: Vec<_> = members.iter().filter_map(|member| member.rtt).collect();
         times.sort_unstable();
-        let statistics = [
-            ("min", times.first()),
-            ("median", times.get(times.len() / 2)),
-            ("max", times.last()),
-        ];
-        let known = statistics
-            .into_iter()
-            .filter_map(|(name, time)| Some((name, time?.as_secs_f64())));
+        let median = times.get(times.len() / 2);
+        let picked = [times.first(), median, times.last()].into_iter().flatten();
+        let known = std::iter::zip(["min", "median", "max"], picked.map(Duration::as_secs_f64));
         out.gauge(
             "riftmesh_mesh_round_trip_seconds",
             "Round-trip times to the connected members.",

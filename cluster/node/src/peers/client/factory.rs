@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use rand::RngExt;
 use riftmesh_base::NodeId;
 use riftmesh_raft::RaftNode;
 use riftmesh_transport::link::{SharedLink, Target};
@@ -23,51 +22,32 @@ pub struct ClientFactory {
 
 impl ClientFactory {
     pub fn make(&self) -> NodeClient {
-        let directory = Directory {
-            mesh: Arc::clone(&self.mesh),
-            raft: self.own.as_ref().map(|(_, raft)| raft.clone()),
-            seeds: self.seeds.clone(),
-        };
-        let local = self
-            .own
-            .as_ref()
-            .map(|(service, _)| (self.node, Arc::clone(service)));
-        NodeClient::new(
-            Arc::clone(&self.link),
-            Arc::new(directory),
-            local,
-            rand::rng().random(),
-        )
+        let local = self.own.clone().map(|(service, _)| (self.node, service));
+        let directory = Arc::new(self.clone());
+        NodeClient::new(Arc::clone(&self.link), directory, local, rand::random())
+    }
+
+    /// Returns `None` on a worker.
+    pub(crate) fn raft(&self) -> Option<RaftNode> {
+        self.own.as_ref().map(|(_, raft)| raft.clone())
     }
 }
 
 /// Lists the voters known from gossip and from Raft, falling back to the seeds.
-struct Directory {
-    mesh: SharedMesh,
-    raft: Option<RaftNode>,
-    seeds: HostList,
-}
-
-impl VoterDirectory for Directory {
+impl VoterDirectory for ClientFactory {
     fn voters(&self) -> Vec<Target> {
         let mut targets = self.mesh.voters();
-        if let Some(raft) = &self.raft {
-            let members = raft
-                .status()
-                .members
-                .into_iter()
-                .filter(|member| member.voter);
-            let unheard = members.filter(|member| self.mesh.address_of(member.node).is_none());
-            targets.extend(unheard.filter_map(|member| {
-                Some(Target {
-                    node: Some(member.node),
-                    address: member.address.parse().ok()?,
-                })
-            }));
+        for member in self.own.iter().flat_map(|(_, raft)| raft.status().members) {
+            if member.voter
+                && self.mesh.address_of(member.node).is_none()
+                && let Ok(address) = member.address.parse()
+            {
+                let node = Some(member.node);
+                targets.push(Target { node, address });
+            }
         }
         if targets.is_empty() {
-            let seeds = self.seeds.addresses().into_iter();
-            targets.extend(seeds.map(Target::any_node_at));
+            targets.extend(self.seeds.addresses().into_iter().map(Target::any_node_at));
         }
         targets
     }

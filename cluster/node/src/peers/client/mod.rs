@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
-use riftmesh_statemachine::command::{Body, Command, Sequence};
+use riftmesh_statemachine::command::{Body, Sequence};
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -91,7 +91,7 @@ impl NodeClient {
             let why = "an earlier command of this client is still in flight".to_owned();
             return Err(CallFailure::Unavailable(why));
         };
-        let mut request = Request::Propose(Command { origin: None, body });
+        let mut request = Request::repeatable(body);
         loop {
             if let Request::Propose(command) = &mut request {
                 command.origin = Some(sequence.advance());
@@ -113,6 +113,16 @@ impl NodeClient {
                 reply => return Ok(reply),
             }
         }
+    }
+
+    /// Proposes a command that needs no reply, with the usual deadline.
+    pub async fn commit(&self, body: Body) -> Result<(), CallFailure> {
+        self.propose(body, deadlines::COMMAND).await.map(drop)
+    }
+
+    /// Sends a request to any voter, with the deadline of a command.
+    pub async fn ask_patiently(&self, request: Request) -> Result<Response, CallFailure> {
+        self.ask_any(request, deadlines::COMMAND).await
     }
 
     /// Sends a request to the leader, following redirects and retrying until `deadline`.
@@ -156,11 +166,8 @@ impl NodeClient {
         blob: BlobHash,
     ) -> Result<Vec<Holder>, CallFailure> {
         let places = self.locate(configuration, vec![blob], deadlines::COMMAND);
-        Ok(places
-            .await?
-            .into_iter()
-            .flat_map(|it| it.holders)
-            .collect())
+        let places = places.await?.into_iter();
+        Ok(places.flat_map(|it| it.holders).collect())
     }
 
     /// Returns the feature levels supported by the voters that respond in time.
@@ -182,11 +189,9 @@ impl NodeClient {
         request: &Request,
         deadline: Duration,
     ) -> impl Stream<Item = Response> + Unpin {
-        let targets = self.targets().into_iter();
-        let calls = targets.map(|target| self.ask_one(target, request, deadline));
-        calls
-            .collect::<FuturesUnordered<_>>()
-            .filter_map(std::future::ready)
+        let ask = |target| self.ask_one(target, request, deadline);
+        let calls = FuturesUnordered::from_iter(self.targets().into_iter().map(ask));
+        calls.filter_map(std::future::ready)
     }
 
     pub async fn ask_one(
@@ -262,10 +267,8 @@ impl NodeClient {
     }
 
     async fn attempt(&self, target: Target, request: &Request, end: Instant) -> Attempt {
-        if let Some((_, service)) = self
-            .local
-            .as_ref()
-            .filter(|(node, _)| Some(*node) == target.node)
+        if let Some((own, service)) = &self.local
+            && target.node == Some(*own)
         {
             return match timeout_at(end, service.handle(Caller::Own, request.clone())).await {
                 Ok(response) => Attempt::Answer(response),
@@ -274,16 +277,11 @@ impl NodeClient {
         }
         let left = end.saturating_duration_since(Instant::now());
         let left = left.min(attempt_timeout(request));
-        let reply = self
-            .link
-            .call(target, request.lane(), call::encode(request), left);
-        match reply.await {
+        let (lane, bytes, from) = (request.lane(), call::encode(request), target.address);
+        match self.link.call(target, lane, bytes, left).await {
             Ok(reply) => match call::decode_response(&reply) {
                 Ok(response) => Attempt::Answer(response),
-                Err(error) => Attempt::Lost(format!(
-                    "malformed response from {}: {error}",
-                    target.address
-                )),
+                Err(error) => Attempt::Lost(format!("malformed response from {from}: {error}")),
             },
             Err(CallError::Unknown(reason) | CallError::Lost(reason)) => Attempt::Lost(reason),
             Err(error) => Attempt::NotDone(error.to_string()),

@@ -4,6 +4,7 @@
 //! the next voter (hedging), with the same origin so that it is deduplicated. A redirect to a voter with a request in
 //! flight is not followed, so a slow leader gets the request only once.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -60,7 +61,7 @@ pub(super) struct Rounds {
     /// The time at which the next voter is tried even though an attempt is in flight.
     turn: Instant,
     /// Voters in backoff, with its end time. Redirects to them are ignored.
-    backing_off: Vec<(SocketAddr, Instant)>,
+    backing_off: BTreeMap<SocketAddr, Instant>,
     /// Hints that may still be followed in this round.
     hints: u8,
     /// The start of the next round, or `None` during a round.
@@ -124,7 +125,7 @@ impl Rounds {
             queue: Vec::new(),
             in_flight: Vec::new(),
             turn: now,
-            backing_off: Vec::new(),
+            backing_off: BTreeMap::new(),
             hints: 0,
             next_round: Some(now),
             pause: BACKOFF_MIN,
@@ -255,17 +256,13 @@ impl Rounds {
     }
 
     fn back_off(&mut self, target: Target, now: Instant, delay: Duration) {
-        let others =
-            |(address, until): &(SocketAddr, Instant)| *address != target.address && *until > now;
-        self.backing_off.retain(others);
-        self.backing_off.push((target.address, now + delay));
+        self.backing_off.insert(target.address, now + delay);
     }
 
     fn may_ask(&self, target: &Target, now: Instant) -> bool {
-        let is_backing_off =
-            |(address, until): &(SocketAddr, Instant)| *address == target.address && *until > now;
+        let backoff_end = self.backing_off.get(&target.address);
         !self.in_flight.iter().any(|asked| is_same(asked, target))
-            && !self.backing_off.iter().any(is_backing_off)
+            && backoff_end.is_none_or(|end| *end <= now)
     }
 
     fn outcome(&mut self) -> Result<Response, CallFailure> {
@@ -276,19 +273,16 @@ impl Rounds {
         let in_flight = self.in_flight.first();
         let in_flight = in_flight.map(|target| format!("{} has not answered", target.address));
         let doubt = self.doubt.take().or_else(|| in_flight.clone());
-        Err(
-            match (self.refused.take(), doubt.filter(|_| self.has_side_effects)) {
-                (Some(reason), None) => CallFailure::Refused(Refusal::Invalid(reason)),
-                // The retry may have been rejected because the first attempt succeeded.
-                (Some(reason), Some(doubt)) => {
-                    CallFailure::Unknown(format!("{doubt}; the retry was refused: {reason}"))
-                }
-                (None, Some(doubt)) => CallFailure::Unknown(doubt),
-                (None, None) => CallFailure::Unavailable(format!(
-                    "no leader could be reached: {}",
-                    in_flight.as_ref().unwrap_or(&self.why)
-                )),
-            },
-        )
+        let doubt = doubt.filter(|_| self.has_side_effects);
+        let why = in_flight.as_ref().unwrap_or(&self.why);
+        Err(match (self.refused.take(), doubt) {
+            (Some(reason), None) => CallFailure::Refused(Refusal::Invalid(reason)),
+            // The retry may have been rejected because the first attempt succeeded.
+            (Some(reason), Some(doubt)) => {
+                CallFailure::Unknown(format!("{doubt}; the retry was refused: {reason}"))
+            }
+            (None, Some(doubt)) => CallFailure::Unknown(doubt),
+            (None, None) => CallFailure::Unavailable(format!("no leader could be reached: {why}")),
+        })
     }
 }

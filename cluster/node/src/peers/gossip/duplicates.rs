@@ -66,12 +66,8 @@ fn must_exit(own: &Twin, other: &Twin, raft: Option<&RaftNode>) -> bool {
     let Some(raft) = raft else {
         return other.is_later_than(own);
     };
-    let members = raft.status().members;
-    let mut others = members.iter().filter(|member| member.node != raft.node());
-    let votes = members
-        .iter()
-        .any(|member| member.voter && member.node == raft.node());
-    let is_decided_by_others = votes && others.any(|member| member.voter);
+    let voters = crate::peers::voters(&raft.status());
+    let is_decided_by_others = voters.contains(&raft.node()) && voters.len() > 1;
     !is_decided_by_others && own.is_later_than(other)
 }
 

@@ -1,7 +1,6 @@
 //! A ring buffer of the membership events that this node has observed, which readers can follow.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId};
@@ -9,8 +8,6 @@ use riftmesh_membership::{Membership, NodeState, NodeView};
 use tokio::sync::watch;
 
 use riftmesh_api::answers::{MeshHappening, MeshLine};
-
-use crate::runtime::mutex::Mutex;
 
 const LINES_MAX: usize = 1_024;
 
@@ -24,34 +21,16 @@ pub struct Suspicions {
     pub refuted: u32,
 }
 
-impl Suspicions {
-    fn count(&mut self, what: &MeshHappening) {
-        match what {
-            MeshHappening::Suspected => self.raised = self.raised.wrapping_add(1),
-            MeshHappening::Recovered => self.refuted = self.refuted.wrapping_add(1),
-            _ => {}
-        }
-    }
-}
+/// The latest events. Clones share them.
+#[derive(Clone, Default)]
+pub struct MeshLog(watch::Sender<Written>);
 
-#[derive(Clone)]
-pub struct MeshLog(Arc<Shared>);
-
-struct Shared {
-    lines: Mutex<VecDeque<MeshLine>>,
-    /// The total number of lines ever written.
-    written: watch::Sender<u64>,
-    suspicions: Mutex<Suspicions>,
-}
-
-impl Default for MeshLog {
-    fn default() -> Self {
-        Self(Arc::new(Shared {
-            lines: Mutex::default(),
-            suspicions: Mutex::default(),
-            written: watch::Sender::new(0),
-        }))
-    }
+#[derive(Default)]
+struct Written {
+    lines: VecDeque<MeshLine>,
+    /// The number of earlier lines that were evicted.
+    evicted: usize,
+    suspicions: Suspicions,
 }
 
 impl MeshLog {
@@ -70,65 +49,51 @@ impl MeshLog {
 
     /// Counts the suspicions of all members since this node started.
     pub fn total_suspicions(&self) -> Suspicions {
-        *self.0.suspicions.lock()
+        self.0.borrow().suspicions
     }
 
     fn write(&self, new: Vec<MeshLine>) {
-        if new.is_empty() {
-            return;
-        }
-        for line in &new {
-            if let MeshLine::Seen { what, .. } = line {
-                self.0.suspicions.lock().count(what);
+        self.0.send_if_modified(|log| {
+            let Suspicions { raised, refuted } = &mut log.suspicions;
+            for line in &new {
+                if let MeshLine::Seen { what, .. } = line {
+                    *raised = raised.wrapping_add((*what == MeshHappening::Suspected).into());
+                    *refuted = refuted.wrapping_add((*what == MeshHappening::Recovered).into());
+                }
             }
-        }
-        let mut lines = self.0.lines.lock();
-        let count = new.len() as u64;
-        lines.extend(new);
-        let surplus = lines.len().saturating_sub(LINES_MAX);
-        lines.drain(..surplus);
-        // Update the count under the lock, so that readers see it consistent with the lines.
-        self.0.written.send_modify(|written| *written += count);
+            log.lines.extend(new.iter().cloned());
+            let surplus = log.lines.len().saturating_sub(LINES_MAX);
+            log.evicted += log.lines.drain(..surplus).count();
+            !new.is_empty()
+        });
     }
 
     /// Returns a reader that starts at the oldest buffered line.
     pub fn read(&self) -> MeshReader {
-        MeshReader {
-            log: self.clone(),
-            written: self.0.written.subscribe(),
-            next: 0,
-        }
+        let log = self.0.subscribe();
+        MeshReader { log, next: 0 }
     }
 }
 
 pub struct MeshReader {
-    log: MeshLog,
-    written: watch::Receiver<u64>,
-    next: u64,
+    log: watch::Receiver<Written>,
+    next: usize,
 }
 
 impl MeshReader {
     /// Returns the unread lines, preceded by a gap marker if some were evicted.
     pub fn unread(&mut self) -> Vec<MeshLine> {
-        let lines = self.log.0.lines.lock();
-        let written = *self.written.borrow_and_update();
-        let first = written - lines.len() as u64;
-        let begin = self.next.max(first);
-        let gap = (begin > self.next).then_some(MeshLine::Gap);
-        let skip = usize::try_from(begin - first).unwrap_or(usize::MAX);
-        self.next = written;
-        gap.into_iter()
-            .chain(lines.iter().skip(skip).cloned())
-            .collect()
+        let log = self.log.borrow_and_update();
+        let gap = (log.evicted > self.next).then_some(MeshLine::Gap);
+        let unread = log.lines.range(self.next.saturating_sub(log.evicted)..);
+        self.next = log.evicted + log.lines.len();
+        gap.into_iter().chain(unread.cloned()).collect()
     }
 
     /// Waits for unread lines and returns them. Returns `None` once the log is closed.
     pub async fn next_lines(&mut self) -> Option<Vec<MeshLine>> {
-        let next = self.next;
-        self.written
-            .wait_for(|written| *written > next)
-            .await
-            .ok()?;
+        let has_news = |log: &Written| log.evicted + log.lines.len() > self.next;
+        self.log.wait_for(has_news).await.ok()?;
         Some(self.unread())
     }
 }

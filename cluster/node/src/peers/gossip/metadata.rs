@@ -55,11 +55,9 @@ impl MetadataBody {
         let body = match version {
             BODY_VERSION => riftmesh_base::decode(rest)?,
             COOLDOWN_VERSION => {
-                let (body, reason): (Self, String) = riftmesh_base::decode(rest)?;
-                Self {
-                    cooldown_reason: Some(reason),
-                    ..body
-                }
+                let (mut body, reason): (Self, String) = riftmesh_base::decode(rest)?;
+                body.cooldown_reason = Some(reason);
+                body
             }
             newer => bail!("a body of version {newer}: this build reads up to {COOLDOWN_VERSION}"),
         };
@@ -71,24 +69,16 @@ impl MetadataBody {
     pub fn check(&self) -> anyhow::Result<()> {
         let zone = self.zone.as_ref().map_or(0, String::len);
         ensure!(zone <= ZONE_BYTES_MAX, "a zone of {zone} bytes");
-        ensure!(
-            self.version.len() <= BUILD_BYTES_MAX,
-            "a version of {} bytes",
-            self.version.len()
-        );
+        let version = self.version.len();
+        ensure!(version <= BUILD_BYTES_MAX, "a version of {version} bytes");
         let labels = self.labels.len();
         ensure!(labels <= LABELS_MAX, "{labels} labels");
         let longest = self.labels.iter().map(String::len).max().unwrap_or(0);
         ensure!(longest <= LABEL_BYTES_MAX, "a label of {longest} bytes");
-        let cooldown_reason = self.cooldown_reason.as_ref().map_or(0, String::len);
-        ensure!(
-            cooldown_reason <= COOLDOWN_REASON_BYTES_MAX,
-            "a reason of {cooldown_reason} bytes"
-        );
-        match &self.report {
-            Some(report) => report.check().map_err(anyhow::Error::msg),
-            None => Ok(()),
-        }
+        let why = self.cooldown_reason.as_ref().map_or(0, String::len);
+        ensure!(why <= COOLDOWN_REASON_BYTES_MAX, "a reason of {why} bytes");
+        let report = self.report.as_ref().map_or(Ok(()), NodeReport::check);
+        report.map_err(anyhow::Error::msg)
     }
 }
 
@@ -113,38 +103,32 @@ pub const GPU_IDLE_PERCENT: u8 = 2;
 
 pub fn is_significant_change(published: &NodeReport, now: &NodeReport) -> bool {
     let (before, after) = (&published.load, &now.load);
+    let used = [before.memory_used_mib, after.memory_used_mib];
     let same_devices = published.devices.len() == now.devices.len();
     let mut pairs = published.devices.iter().zip(&now.devices);
     !same_devices
         || pairs.any(|(before, after)| device_changed(before, after))
         || (before.cores, before.memory_mib) != (after.cores, after.memory_mib)
         || moved(before.cpu_percent, after.cpu_percent)
-        || share_moved(
-            before.memory_used_mib,
-            after.memory_used_mib,
-            after.memory_mib,
-        )
+        || share_moved(used, after.memory_mib)
 }
 
 fn device_changed(before: &DeviceReport, after: &DeviceReport) -> bool {
     let is_idle = |one: &DeviceReport| one.busy_percent.map(|busy| busy < GPU_IDLE_PERCENT);
     let what = |one: &DeviceReport| (one.index, one.memory_mib, is_idle(one));
     let busy = |one: &DeviceReport| one.busy_percent.unwrap_or(0);
+    let used = [before.memory_used_mib, after.memory_used_mib];
     what(before) != what(after)
         || (&before.model, &before.driver) != (&after.model, &after.driver)
         || moved(busy(before), busy(after))
-        || share_moved(
-            before.memory_used_mib,
-            after.memory_used_mib,
-            after.memory_mib,
-        )
+        || share_moved(used, after.memory_mib)
 }
 
 fn moved(before: u8, after: u8) -> bool {
     before.abs_diff(after) >= BUSY_CHANGE
 }
 
-fn share_moved(before: u32, after: u32, whole: u32) -> bool {
+fn share_moved([before, after]: [u32; 2], whole: u32) -> bool {
     u64::from(before.abs_diff(after)) * 100 >= u64::from(whole.max(1)) * u64::from(SHARE_CHANGE)
 }
 

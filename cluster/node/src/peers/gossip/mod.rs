@@ -16,6 +16,7 @@ use riftmesh_transport::link::BoxFuture;
 use riftmesh_transport::{PeerTraffic, Target};
 
 use self::metadata::MetadataBody;
+use super::protocol::Holder;
 
 /// A member as gossip sees it. This is only a hint: committed entries decide.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,11 +40,13 @@ pub struct MeshMember {
 }
 
 impl MeshMember {
+    pub fn holder(&self) -> Holder {
+        let (node, address) = (self.node, self.address);
+        Holder { node, address }
+    }
+
     pub fn target(&self) -> Target {
-        Target {
-            node: Some(self.node),
-            address: self.address,
-        }
+        self.holder().into()
     }
 }
 
@@ -91,9 +94,17 @@ pub trait MeshView: Send + Sync + 'static {
         voters.map(|member| member.target()).collect()
     }
     fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
-        let members = self.members();
-        let known = members.iter().find(|member| member.node == node)?;
-        Some(known.address)
+        Some(self.member(node)?.address)
+    }
+
+    fn member(&self, node: NodeId) -> Option<MeshMember> {
+        self.members().into_iter().find(|it| it.node == node)
+    }
+
+    /// Returns the members that are neither down nor have left.
+    fn running(&self) -> Vec<MeshMember> {
+        let members = self.members().into_iter();
+        members.filter(|member| !member.state.is_gone()).collect()
     }
     fn bodies(&self) -> BTreeMap<NodeId, MemberMetadata>;
     /// Returns the traffic exchanged with a peer since this node started.

@@ -15,16 +15,12 @@ use super::metadata::MetadataBody;
 use super::{MemberMetadata, MeshMember, MeshState, MeshView};
 
 pub struct Gossip {
-    membership: Membership,
+    pub membership: Membership,
     /// Provides round-trip times and traffic counters.
-    link: Arc<QuicLink>,
+    pub link: Arc<QuicLink>,
 }
 
 impl Gossip {
-    pub fn new(membership: Membership, link: Arc<QuicLink>) -> Self {
-        Self { membership, link }
-    }
-
     fn members_if(&self, is_wanted: fn(NodeState) -> bool) -> Vec<MeshMember> {
         let now = self.membership.now();
         let view = self.membership.view();
@@ -39,10 +35,7 @@ impl Gossip {
                 AdvertisedRole::Worker => Role::Worker,
             }),
             address: node.address,
-            advertised: node
-                .metadata
-                .as_ref()
-                .map_or_else(Vec::new, |metadata| metadata.advertised.clone()),
+            advertised: (node.metadata.as_ref()).map_or_default(|it| it.advertised.clone()),
             relay: node.relay,
             state: match node.state {
                 NodeState::Alive => MeshState::Up,

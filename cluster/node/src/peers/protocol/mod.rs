@@ -16,6 +16,7 @@ use riftmesh_base::{
     NodeId, SessionId, Term,
 };
 use riftmesh_raft::{MemberOrder, MemberProgress, SeedFact};
+use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::command::Command;
 use riftmesh_statemachine::form::added;
 
@@ -24,7 +25,7 @@ use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_transport::TokenSecret;
 use riftmesh_transport::link::{Lane, Target};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use zeroize::Zeroizing;
 
 use crate::runtime::disk::DiskSpace;
@@ -128,6 +129,11 @@ pub enum Request {
 }
 
 impl Request {
+    /// Proposes a command without an origin, so that a retry may apply it again.
+    pub(crate) fn repeatable(body: Body) -> Self {
+        Self::Propose(Command { origin: None, body })
+    }
+
     /// Returns the lane of the call. It decides whether a worker may answer, and whether silence is normal.
     pub fn lane(&self) -> Lane {
         match self {
@@ -171,7 +177,8 @@ pub struct AuthorityState {
 }
 
 /// A string that is redacted in debug output and zeroed on drop.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "String")]
 pub struct SecretText(Zeroizing<String>);
 
 impl SecretText {
@@ -196,12 +203,6 @@ impl std::fmt::Debug for SecretText {
 impl Serialize for SecretText {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.as_str().serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for SecretText {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer).map(Self::from)
     }
 }
 
@@ -310,6 +311,18 @@ pub enum Response {
     /// `None` if no token limits the caller.
     Rights(Option<NodeRights>),
     BlobRight(BlobRight),
+}
+
+impl Response {
+    pub(crate) fn invalid(reason: impl ToString) -> Self {
+        let reason = reason.to_string();
+        Self::Invalid { reason }
+    }
+
+    pub(crate) fn overloaded(retry_after: impl Into<Millis>) -> Self {
+        let retry_after = retry_after.into();
+        Self::Overloaded { retry_after }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

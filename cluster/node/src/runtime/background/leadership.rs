@@ -11,6 +11,14 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Runs a new `work` whenever this node leads, for ever. See [`Leadership::while_leading`].
+pub async fn whenever_leading<F: Future<Output = ()>>(raft: &RaftNode, work: impl Fn() -> F) {
+    let mut leadership = Leadership::new(raft.clone());
+    loop {
+        leadership.while_leading(work()).await;
+    }
+}
+
 pub struct Leadership {
     raft: RaftNode,
     /// The term in which the read barrier last succeeded.
@@ -19,10 +27,8 @@ pub struct Leadership {
 
 impl Leadership {
     pub fn new(raft: RaftNode) -> Self {
-        Self {
-            raft,
-            confirmed: None,
-        }
+        let confirmed = None;
+        Self { raft, confirmed }
     }
 
     /// Returns the current term if this node leads with a quorum and has applied all entries committed in earlier

@@ -4,15 +4,25 @@ pub mod leadership;
 pub mod watchdog;
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use self::watchdog::Watchdog;
 use crate::runtime::mutex::Mutex;
+
+/// Ticks at once and then every `period`. A late tick delays the next ones, so that they never come in a burst.
+pub(crate) fn ticks(period: Duration) -> Interval {
+    let mut ticks = interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
 
 /// Starts the background work of one node. Clones share it.
 #[derive(Clone)]
@@ -42,9 +52,7 @@ impl Background {
     }
 
     fn spawn_boxed(&self, work: BoxFuture<'static, ()>) {
-        self.spawn_graceful(|stop| async move {
-            stop.run_until_cancelled(work).await;
-        });
+        self.spawn_graceful(|stop| stop.run_until_cancelled_owned(work).map(drop));
     }
 
     /// Runs work that must tidy up. It ends by itself once its token is cancelled, and the node waits for that.
@@ -72,11 +80,8 @@ impl Background {
 
     pub async fn failure(&self) -> String {
         let mut failure = self.failure.subscribe();
-        let reason = failure.wait_for(Option::is_some).await;
-        reason
-            .ok()
-            .and_then(|reason| reason.clone())
-            .unwrap_or_default()
+        failure.wait_for(Option::is_some).await.ok();
+        self.failure.borrow().clone().unwrap_or_default()
     }
 
     pub fn is_stopping(&self) -> bool {

@@ -18,27 +18,20 @@ pub struct Watchdog(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
 impl Watchdog {
     /// Watches the loop `name` until the result is dropped.
     pub fn watch(&self, name: &'static str) -> WatchedLoop {
-        let watched = WatchedLoop {
-            watchdog: self.clone(),
-            name,
-        };
+        let watchdog = self.clone();
+        let watched = WatchedLoop { watchdog, name };
         watched.step();
         watched
     }
 
     pub fn check(&self) -> Result<(), String> {
-        match self
-            .0
-            .lock()
-            .iter()
-            .find(|(_, at)| at.elapsed() > SILENCE_MAX)
-        {
-            Some((name, at)) => Err(format!(
-                "{name} has made no progress for {}s",
-                at.elapsed().as_secs()
-            )),
-            None => Ok(()),
+        for (name, at) in self.0.lock().iter() {
+            if at.elapsed() > SILENCE_MAX {
+                let seconds = at.elapsed().as_secs();
+                return Err(format!("{name} has made no progress for {seconds}s"));
+            }
         }
+        Ok(())
     }
 }
 

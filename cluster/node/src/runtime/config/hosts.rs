@@ -1,6 +1,7 @@
 //! Resolves and caches configured host names. A name may appear after the node starts, or change its address when a
 //! container is replaced, so names are resolved on demand and again while no peer responds.
 
+use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,15 +33,11 @@ pub struct HostList(Arc<Shared>);
 struct Shared {
     hosts: Vec<HostAddress>,
     resolver: Box<Resolver>,
-    found: Mutex<Found>,
+    /// One result per host, in the same order.
+    found: Mutex<Vec<FoundHost>>,
+    last_lookup: Mutex<Option<Instant>>,
     /// Held during a lookup, so that a hanging resolver is not called again.
     lookup_lock: Arc<tokio::sync::Mutex<()>>,
-}
-
-struct Found {
-    /// One result per host, in the same order.
-    hosts: Vec<FoundHost>,
-    last_lookup: Option<Instant>,
 }
 
 #[derive(Clone, Default)]
@@ -84,14 +81,11 @@ impl HostList {
             },
             failure: None,
         };
-        let found = Found {
-            hosts: hosts.iter().map(known).collect(),
-            last_lookup: None,
-        };
         Self(Arc::new(Shared {
+            found: Mutex::new(hosts.iter().map(known).collect()),
             hosts,
             resolver,
-            found: Mutex::new(found),
+            last_lookup: Mutex::default(),
             lookup_lock: Arc::default(),
         }))
     }
@@ -102,32 +96,19 @@ impl HostList {
 
     /// Returns the cached addresses of all hosts, without duplicates.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let mut all: Vec<SocketAddr> = Vec::new();
-        for address in self
-            .0
-            .found
-            .lock()
-            .hosts
-            .iter()
-            .flat_map(|host| &host.addresses)
-        {
-            if !all.contains(address) {
-                all.push(*address);
-            }
-        }
-        all
+        let (found, mut seen) = (self.0.found.lock(), BTreeSet::new());
+        let all = found.iter().flat_map(|host| &host.addresses).copied();
+        all.filter(|address| seen.insert(*address)).collect()
     }
 
     pub fn missing(&self) -> Vec<String> {
         let found = self.0.found.lock();
-        let missing = found.hosts.iter().zip(&self.0.hosts);
-        let missing = missing.filter(|(found, _)| found.addresses.is_empty());
-        missing
-            .map(|(found, host)| {
-                let reason = found.failure.as_deref().unwrap_or("not looked up yet");
-                format!("cannot find the address of {host}: {reason}")
-            })
-            .collect()
+        let hosts = found.iter().zip(&self.0.hosts);
+        let missing = hosts.filter(|(found, _)| found.addresses.is_empty());
+        Vec::from_iter(missing.map(|(found, host)| {
+            let reason = found.failure.as_deref().unwrap_or("not looked up yet");
+            format!("cannot find the address of {host}: {reason}")
+        }))
     }
 
     /// Like [`HostList::addresses`], but refreshes the cache first if it is older than `age`.
@@ -149,10 +130,7 @@ impl HostList {
 
     /// Like [`HostList::addresses`], but resolves every name first. Blocks on the system's resolver.
     pub fn look_up_now(&self) -> Vec<SocketAddr> {
-        for index in 0..self.0.hosts.len() {
-            let answer = self.resolve(index);
-            self.note(index, answer);
-        }
+        (0..self.0.hosts.len()).for_each(|index| self.resolve(index));
         self.addresses()
     }
 
@@ -177,56 +155,41 @@ impl HostList {
     }
 
     fn is_older(&self, age: Duration) -> bool {
-        let last_lookup = self.0.found.lock().last_lookup;
+        let last_lookup = *self.0.last_lookup.lock();
         self.has_names() && last_lookup.is_none_or(|last_lookup| last_lookup.elapsed() >= age)
     }
 
     async fn look_up(&self) {
-        let answers = (0..self.0.hosts.len()).map(|index| {
+        let lookups = (0..self.0.hosts.len()).map(|index| {
             let hosts = self.clone();
             spawn_blocking(move || hosts.resolve(index))
         });
-        for (index, answer) in join_all(answers).await.into_iter().enumerate() {
-            // An error means that the runtime is shutting down.
-            if let Ok(answer) = answer {
-                self.note(index, answer);
-            }
-        }
-        self.0.found.lock().last_lookup = Some(Instant::now());
+        join_all(lookups).await;
+        *self.0.last_lookup.lock() = Some(Instant::now());
     }
 
-    /// Resolves the host at `index`. Returns `None` if it is an IP address.
-    fn resolve(&self, index: usize) -> Option<Result<Vec<SocketAddr>, String>> {
-        let HostAddress::Name(name, port) = &self.0.hosts[index] else {
-            return None;
+    /// Resolves the host at `index` into the cache, unless it is an IP address.
+    fn resolve(&self, index: usize) {
+        let host @ HostAddress::Name(name, port) = &self.0.hosts[index] else {
+            return;
         };
-        Some(match (self.0.resolver)(name, *port) {
-            Ok(addresses) if addresses.is_empty() => Err("it has none".to_owned()),
+        let answer = (self.0.resolver)(name, *port);
+        let found = &mut self.0.found.lock()[index];
+        let reason = match answer {
+            Ok(addresses) if addresses.is_empty() => "it has none".to_owned(),
             Ok(mut addresses) => {
                 addresses.sort_by_key(preference);
-                Ok(addresses)
-            }
-            Err(error) => Err(error.to_string()),
-        })
-    }
-
-    fn note(&self, index: usize, answer: Option<Result<Vec<SocketAddr>, String>>) {
-        let host = &self.0.hosts[index];
-        let mut found = self.0.found.lock();
-        let found = &mut found.hosts[index];
-        match answer {
-            Some(Ok(addresses)) => {
                 if found.addresses != addresses {
                     tracing::info!(%host, ?addresses, "resolved");
                 }
-                let failure = None;
-                *found = FoundHost { addresses, failure };
+                (found.addresses, found.failure) = (addresses, None);
+                return;
             }
-            Some(Err(reason)) if found.failure.as_ref() != Some(&reason) => {
-                tracing::warn!("cannot find the address of {host}: {reason}; retrying");
-                found.failure = Some(reason);
-            }
-            Some(Err(_)) | None => {}
+            Err(error) => error.to_string(),
+        };
+        if found.failure.as_ref() != Some(&reason) {
+            tracing::warn!("cannot find the address of {host}: {reason}; retrying");
+            found.failure = Some(reason);
         }
     }
 }

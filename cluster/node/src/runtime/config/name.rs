@@ -15,9 +15,8 @@ inventory::submit!(Declaration(|| SettingSpec::new(
 
 /// A cluster's name is also used as a file name.
 pub fn parse_cluster_name(text: &str) -> Result<String, String> {
-    let is_plain = text
-        .chars()
-        .all(|c| c.is_alphanumeric() || "-_".contains(c));
+    let is_plain = |c: char| c.is_alphanumeric() || "-_".contains(c);
+    let is_plain = text.chars().all(is_plain);
     if is_plain && text.starts_with(char::is_alphanumeric) && text.len() <= NAME_BYTES_MAX {
         return Ok(text.to_owned());
     }

@@ -97,14 +97,9 @@ pub fn own_address(host: &HostAddress) -> anyhow::Result<SocketAddr> {
 fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     let here = found.iter().copied().find(|address| is_local(*address));
     here.with_context(|| {
-        let found: Vec<_> = found
-            .iter()
-            .map(|address| address.ip().to_string())
-            .collect();
-        format!(
-            "{host} is {}, which is not this machine",
-            found.join(" and ")
-        )
+        let found = Vec::from_iter(found.iter().map(|address| address.ip().to_string()));
+        let found = found.join(" and ");
+        format!("{host} is {found}, which is not this machine")
     })
 }
 
@@ -140,11 +135,8 @@ async fn source_address_for_seeds(seeds: &HostList) -> anyhow::Result<IpAddr> {
             let first = found.next().context("there are no seeds")?;
             return first.or_else(|error| found.find_map(Result::ok).ok_or(error));
         }
-        ensure!(
-            Instant::now() < end,
-            "{}; give --listen to start anyway",
-            missing.join("; ")
-        );
+        let why = missing.join("; ");
+        ensure!(Instant::now() < end, "{why}; give --listen to start anyway");
         sleep(SHORT_TTL).await;
     }
 }

@@ -24,10 +24,8 @@ pub struct DiskSpace {
 impl DiskSpace {
     /// Measures the file system of a directory. Returns `None` if it reports no size.
     pub fn of(dir: &Path) -> Option<Self> {
-        let disk = rustix::fs::statvfs(dir)
-            .ok()
-            .filter(|disk| disk.f_blocks > 0)?;
-        Some(Self {
+        let disk = rustix::fs::statvfs(dir).ok()?;
+        (disk.f_blocks > 0).then_some(Self {
             free: disk.f_bavail.saturating_mul(disk.f_frsize),
             total: disk.f_blocks.saturating_mul(disk.f_frsize),
         })

@@ -32,11 +32,7 @@ impl LogSettings {
     }
 
     fn parse(log: Option<&str>, format: Option<&str>) -> anyhow::Result<Self> {
-        let parts: Vec<_> = log
-            .unwrap_or(DEFAULT_FILTER)
-            .split(',')
-            .map(str::trim)
-            .collect();
+        let parts = Vec::from_iter(log.unwrap_or(DEFAULT_FILTER).split(',').map(str::trim));
         for part in &parts {
             ensure!(
                 is_valid_directive(part),
@@ -73,8 +69,7 @@ impl LogSettings {
 /// True if `part` is a valid directive. A bare word must be a level, because `EnvFilter` would treat a misspelt level
 /// as a target and log nothing.
 fn is_valid_directive(part: &str) -> bool {
-    let is_about_a_part = part.contains(['=', '[']);
-    if is_about_a_part {
+    if part.contains(['=', '[']) {
         part.parse::<Directive>().is_ok()
     } else {
         part.parse::<LevelFilter>().is_ok()

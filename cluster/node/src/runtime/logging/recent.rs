@@ -142,10 +142,7 @@ fn save() -> io::Result<()> {
         return Ok(());
     };
     let lines = ring().take_unsaved();
-    let text: String = lines
-        .iter()
-        .flat_map(|line| [line.as_str(), "\n"])
-        .collect();
+    let text = String::from_iter(lines.iter().flat_map(|line| [line, "\n"]));
     file.append(text.as_bytes())
         .inspect_err(|_| ring().unsaved += lines.len())
 }

@@ -47,10 +47,8 @@ impl RotatedFile {
         let mut files = Vec::new();
         for entry in if_present(fs::read_dir(&self.dir))?.into_iter().flatten() {
             let path = entry?.path();
-            let start = path
-                .file_stem()
-                .and_then(|stem| stem.to_str()?.parse().ok());
-            if let Some(start) = start.filter(|start| self.path(*start) == path)
+            if let Some(start) = path.file_stem().and_then(|it| it.to_str()?.parse().ok())
+                && self.path(start) == path
                 && let Some(metadata) = if_present(path.metadata())?
             {
                 files.push(start..start.saturating_add(metadata.len()));

@@ -105,11 +105,21 @@ pub(crate) fn controls_the_cluster(key: &str) -> bool {
 
 /// Returns the command that gives a setting of a new cluster its value.
 pub(crate) fn first_value(key: &str, value: &str) -> Body {
+    let value = Some(value.to_owned());
+    setting_write("riftmesh", key.to_owned(), value, Expected::Absent)
+}
+
+pub(crate) fn setting_write(
+    author: &str,
+    key: String,
+    value: Option<String>,
+    expected: Expected,
+) -> Body {
     Body::WriteSetting(SettingWrite {
-        key: key.to_owned(),
-        value: Some(value.to_owned()),
-        expected: Expected::Absent,
-        author: "riftmesh".to_owned(),
+        key,
+        value,
+        expected,
+        author: author.to_owned(),
         guard: None,
     })
 }
@@ -117,15 +127,8 @@ pub(crate) fn first_value(key: &str, value: &str) -> Body {
 /// Returns the command that raises a limit of `mebibytes` to twice the `bytes` that are stored, if they exceed it.
 pub fn raised_limit(key: String, mebibytes: u64, bytes: u64) -> Option<Body> {
     let stored = bytes.div_ceil(1 << 20);
-    (stored > mebibytes).then(|| {
-        Body::WriteSetting(SettingWrite {
-            key,
-            value: Some(format!("{}MiB", stored * 2)),
-            expected: Expected::Any,
-            author: "upgrade".to_owned(),
-            guard: None,
-        })
-    })
+    let value = Some(format!("{}MiB", stored * 2));
+    (stored > mebibytes).then(|| setting_write("upgrade", key, value, Expected::Any))
 }
 
 #[derive(Clone)]
@@ -146,11 +149,8 @@ impl SettingRegistry {
 
     /// Lists the keys that operators set.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        let specs = self
-            .0
-            .iter()
-            .filter(|spec| spec.role != SettingRole::Recorded);
-        specs.map(|spec| spec.key.as_str())
+        let is_set = |spec: &&SettingSpec| spec.role != SettingRole::Recorded;
+        self.0.iter().filter(is_set).map(|spec| spec.key.as_str())
     }
 
     /// True if a key is left to operators' own notes.
@@ -167,12 +167,7 @@ impl SettingRegistry {
             None if key == "keys.strict" => (value != "true").then(|| {
                 "a server that cannot confirm its keys always refuses them; the node's owner needs no quorum".to_owned()
             }),
-            None => {
-                let (nearest, _) = nearest(key, self.keys())?;
-                Some(format!(
-                    "there is no such setting; the nearest is {nearest}"
-                ))
-            }
+            None => nearest(key, self.keys()).map(|(nearest, _)| format!("there is no such setting; the nearest is {nearest}")),
         }
     }
 

@@ -14,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use super::admissions::agent_config;
 use super::exchanges::{Worker, client, ending, serving, submit};
 use super::{ALL, EmptyMesh, Machines, SOON, no_blobs};
-use crate::jobs::sessions::SessionKeeper;
 use crate::peers::protocol::Response;
 use crate::worker::WorkerAgent;
 use crate::worker::executor::{JobExecutor, StartedJob};
@@ -42,7 +41,7 @@ async fn every_voter_shows_progress_and_the_log_has_only_the_last() {
     let machines = Machines::all(&blobs).await;
     submit(&serving(&machines).await, 1).await;
     for (node, (voter, _)) in &machines.voters {
-        let copy = voter.answers.progress().clone();
+        let copy = voter.answers.voter.progress.clone();
         tokio::spawn(copy.follow(voter.raft.clone(), client(&machines, 20 + node)));
     }
     let agent = WorkerAgent::new(agent_config(1), client(&machines, 9), Stepping);
@@ -52,7 +51,7 @@ async fn every_voter_shows_progress_and_the_log_has_only_the_last() {
         let job = voter
             .raft
             .read(|_, state| state.job_record(JobId(1)).cloned());
-        voter.answers.progress().of(&job.unwrap())
+        voter.answers.voter.progress.of(&job.unwrap())
     };
     let applied = || machines.voters[&1].0.raft.read(|index, _| index);
     sleep(Duration::from_secs(10)).await;
@@ -98,13 +97,8 @@ async fn an_idle_worker_keeps_its_session_without_keep_alives() {
     let mut machines = Machines::all(&blobs).await;
     let user = serving(&machines).await;
     for (voter, _) in machines.voters.values() {
-        let keeper = SessionKeeper {
-            raft: voter.raft.clone(),
-            mesh: Arc::new(EmptyMesh),
-            keep_alives: voter.service.keep_alives(),
-            watchdog: Default::default(),
-        };
-        tokio::spawn(keeper.run());
+        let keep_alives = Arc::clone(&voter.service.keep_alives);
+        tokio::spawn(keep_alives.expire_sessions(Arc::new(EmptyMesh), Default::default()));
     }
     let agent = WorkerAgent::new(agent_config(1), client(&machines, 9), Stepping);
     tokio::spawn(agent.run(CancellationToken::new()));

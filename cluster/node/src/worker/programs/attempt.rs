@@ -129,11 +129,7 @@ impl ProgramAttempt<'_> {
             return None;
         }
         let (workspace, dir, limit) = (workspace.clone(), self.config.dir.clone(), self.disk_limit);
-        let reserve = self
-            .config
-            .policy
-            .borrow()
-            .and_then(|policy| policy.reserve_mib);
+        let reserve = self.config.policy.borrow().and_then(|it| it.reserve_mib);
         let why = spawn_blocking(move || disk_trouble(&workspace, &dir, limit, reserve)).await;
         *measure = now + now.elapsed() * REST_FACTOR;
         Some(Stop {
@@ -156,19 +152,14 @@ impl ProgramAttempt<'_> {
             }
         };
         let shows = |sign: &&str| error.contains(sign) || tail().contains(sign);
-        let hint = HINTS
-            .iter()
-            .find(|(signs, _)| self.is_confined && signs.iter().any(shows));
-        let Some((_, keys)) = hint else {
+        let mut hints = HINTS.iter().filter(|_| self.is_confined);
+        let Some((_, keys)) = hints.find(|(signs, _)| signs.iter().any(shows)) else {
             return TaskResult::failed(error, retry);
         };
         // Lists show only the last line of an error, so the hint shares it with the cause.
         let task = self.granted.grant.spec.task.name().unwrap_or_default();
-        let error = format!(
-            "{} (the task is confined; see {keys} in [task.{task}])",
-            error.trim_end()
-        );
-        TaskResult::failed(error, retry)
+        let hint = format!("the task is confined; see {keys} in [task.{task}]");
+        TaskResult::failed(format!("{} ({hint})", error.trim_end()), retry)
     }
 }
 
@@ -182,16 +173,10 @@ fn disk_trouble(
     let is_full =
         DiskSpace::of(dir).is_some_and(|space| space.free < space.reserve(reserve_mib) / 2);
     let bytes = (is_full || limit.is_some()).then(|| workspace.bytes())?;
-    match limit {
-        Some(limit) if bytes > limit => Some(format!(
-            "its files passed the disk-limit of {} MiB",
-            limit >> 20
-        )),
-        _ => (is_full && bytes > BLAMELESS_BYTES).then(|| {
-            format!(
-                "the node's disk is nearly full, and the job has {} MiB on it",
-                bytes >> 20
-            )
-        }),
+    if let Some(mib) = limit.filter(|limit| bytes > *limit).map(|it| it >> 20) {
+        return Some(format!("its files passed the disk-limit of {mib} MiB"));
     }
+    let mib = bytes >> 20;
+    (is_full && bytes > BLAMELESS_BYTES)
+        .then(|| format!("the node's disk is nearly full, and the job has {mib} MiB on it"))
 }

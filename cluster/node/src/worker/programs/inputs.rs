@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,14 +20,13 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::task::spawn_blocking;
 
-use crate::files::{BlobAccess, RecentFiles};
-use crate::peers::client::NodeClient;
+use super::Programs;
 use crate::runtime::fault::MissingBlob;
 use crate::worker::grant::WORK_DIR;
 
 /// The number of arrays whose items are cached, each for `ITEMS_LIFE`.
-const ARRAYS_KEPT: usize = 16;
-const ITEMS_LIFE: Duration = Duration::from_secs(3_600);
+pub const ARRAYS_KEPT: usize = 16;
+pub const ITEMS_LIFE: Duration = Duration::from_secs(3_600);
 
 /// The contents of `job.json`, and the line that a warm program gets.
 #[derive(Serialize)]
@@ -50,112 +48,10 @@ pub struct PreparedProgram {
 }
 
 /// An array's folder of items, with an unnamed copy of its file of lines.
-struct ArrayItems {
+pub struct ArrayItems {
     manifest: FolderManifest,
     /// The file, and the end of each line in it.
     lines: Option<(File, Vec<u64>)>,
-}
-
-/// Prepares jobs, and remembers the items of the latest arrays.
-pub struct InputCache {
-    dir: PathBuf,
-    arrays: RecentFiles<ArrayItems>,
-}
-
-#[derive(Clone, Copy)]
-struct Source<'a> {
-    blobs: &'a Arc<BlobAccess>,
-    client: &'a NodeClient,
-}
-
-impl InputCache {
-    pub fn new(dir: PathBuf) -> Self {
-        let arrays = RecentFiles::new(ARRAYS_KEPT, ITEMS_LIFE);
-        Self { dir, arrays }
-    }
-
-    pub async fn prepare(
-        &self,
-        blobs: &Arc<BlobAccess>,
-        client: &NodeClient,
-        grant: &TaskGrant,
-        workspace: &Workspace,
-    ) -> anyhow::Result<PreparedProgram> {
-        let source = Source { blobs, client };
-        let setup = grant
-            .spec
-            .setup
-            .as_deref()
-            .context("it is no user's task")?;
-        let (mut parts, mut item) = (Vec::new(), None);
-        for input in &setup.inputs {
-            parts.push(source.part(input).await?);
-        }
-        if let Some(ArrayMember {
-            index,
-            items: Some(items),
-            ..
-        }) = setup.member
-        {
-            let items = self.arrays.get(items, self.load(source, items)).await?;
-            item = items.item(index)?;
-            let own = format!("{ITEM_FILES}/{index}");
-            if items.manifest.has_folder(&own) {
-                parts.push(items.manifest.select(&own, "")?);
-            }
-        }
-        let has_files = !parts.is_empty() || setup.state.is_some();
-        if !parts.is_empty() {
-            source
-                .unpack(FolderManifest::merge(&parts)?, workspace, "input")
-                .await?;
-        }
-        if let Some(state) = setup.state {
-            source
-                .unpack(source.manifest(state).await?, workspace, "state")
-                .await?;
-        }
-        let job = serde_json::to_vec(&JobDescription {
-            id: setup.member.map_or(grant.job, |member| member.array),
-            index: setup.member.map(|member| member.index),
-            task: grant.spec.task.name().unwrap_or_default(),
-            tenant: &setup.tenant,
-            attempt: grant.attempt,
-            token: grant.token,
-            params: serde_json::from_str(&grant.spec.payload)
-                .context("its parameters are not JSON")?,
-            item,
-        })?;
-        ensure!(!job.contains(&b'\n'), "its parameters are not on one line");
-        Ok(PreparedProgram { job, has_files })
-    }
-
-    async fn load(&self, source: Source<'_>, items: BlobHash) -> anyhow::Result<ArrayItems> {
-        let manifest = source.manifest(items).await?;
-        if manifest.file(ITEMS_FILE).is_none() {
-            return Ok(ArrayItems {
-                manifest,
-                lines: None,
-            });
-        }
-        let work = self.dir.join(WORK_DIR);
-        let lines = source.read(
-            manifest.select(ITEMS_FILE, ITEMS_FILE)?,
-            move |only, open| {
-                let mut file = tempfile::tempfile_in(&work)?;
-                copy_file(only, &only.files()[0], open, &mut file)?;
-                file.rewind()?;
-                let (mut reader, mut ends, mut end) = (BufReader::new(&file), Vec::new(), 0);
-                while let length @ 1.. = reader.skip_until(b'\n')? {
-                    end += length as u64;
-                    ends.push(end);
-                }
-                Ok((file, ends))
-            },
-        );
-        let lines = Some(lines.await?);
-        Ok(ArrayItems { manifest, lines })
-    }
 }
 
 impl ArrayItems {
@@ -164,9 +60,8 @@ impl ArrayItems {
             return Ok(None);
         };
         let (index, number) = (index as usize, index + 1);
-        let end = *ends
-            .get(index)
-            .with_context(|| format!("the items have no line {number}"))?;
+        let missing = || format!("the items have no line {number}");
+        let end = *ends.get(index).with_context(missing)?;
         let start = index.checked_sub(1).map_or(0, |before| ends[before]);
         ensure!(
             end - start <= (ITEM_BYTES_MAX + "\r\n".len()) as u64,
@@ -183,8 +78,74 @@ impl ArrayItems {
 
 type Open<'a> = &'a dyn Fn(&FolderPiece) -> io::Result<File>;
 
-impl Source<'_> {
-    async fn part(self, input: &TaskInput) -> anyhow::Result<FolderManifest> {
+impl Programs {
+    pub(super) async fn prepare(
+        &self,
+        grant: &TaskGrant,
+        workspace: &Workspace,
+    ) -> anyhow::Result<PreparedProgram> {
+        let setup = grant.spec.setup.as_deref();
+        let setup = setup.context("it is no user's task")?;
+        let (mut parts, mut item) = (Vec::new(), None);
+        for input in &setup.inputs {
+            parts.push(self.part(input).await?);
+        }
+        if let Some(ArrayMember { index, items, .. }) = setup.member
+            && let Some(items) = items
+        {
+            let items = self.arrays.get(items, self.load(items)).await?;
+            item = items.item(index)?;
+            let own = format!("{ITEM_FILES}/{index}");
+            if items.manifest.has_folder(&own) {
+                parts.push(items.manifest.select(&own, "")?);
+            }
+        }
+        let has_files = !parts.is_empty() || setup.state.is_some();
+        if !parts.is_empty() {
+            let input = FolderManifest::merge(&parts)?;
+            self.unpack(input, workspace, "input").await?;
+        }
+        if let Some(state) = setup.state {
+            let state = self.manifest(state).await?;
+            self.unpack(state, workspace, "state").await?;
+        }
+        let job = serde_json::to_vec(&JobDescription {
+            id: setup.member.map_or(grant.job, |member| member.array),
+            index: setup.member.map(|member| member.index),
+            task: grant.spec.task.name().unwrap_or_default(),
+            tenant: &setup.tenant,
+            attempt: grant.attempt,
+            token: grant.token,
+            params: serde_json::from_str(&grant.spec.payload)
+                .context("its parameters are not JSON")?,
+            item,
+        })?;
+        ensure!(!job.contains(&b'\n'), "its parameters are not on one line");
+        Ok(PreparedProgram { job, has_files })
+    }
+
+    async fn load(&self, items: BlobHash) -> anyhow::Result<ArrayItems> {
+        let (manifest, mut lines) = (self.manifest(items).await?, None);
+        if manifest.file(ITEMS_FILE).is_some() {
+            let work = self.pool.config.dir.join(WORK_DIR);
+            let only = manifest.select(ITEMS_FILE, ITEMS_FILE)?;
+            let read = self.read(only, move |only, open| {
+                let mut file = tempfile::tempfile_in(&work)?;
+                copy_file(only, &only.files()[0], open, &mut file)?;
+                file.rewind()?;
+                let (mut reader, mut ends, mut end) = (BufReader::new(&file), Vec::new(), 0);
+                while let length @ 1.. = reader.skip_until(b'\n')? {
+                    end += length as u64;
+                    ends.push(end);
+                }
+                Ok((file, ends))
+            });
+            lines = Some(read.await?);
+        }
+        Ok(ArrayItems { manifest, lines })
+    }
+
+    async fn part(&self, input: &TaskInput) -> anyhow::Result<FolderManifest> {
         let mut manifest = match (input.folder, input.from) {
             (Some(folder), _) => self.manifest(folder).await?,
             (None, Some(job)) => bail!("{job} has left no output files"),
@@ -200,17 +161,16 @@ impl Source<'_> {
             return Ok(manifest);
         };
         let name = path.rsplit('/').next().unwrap_or(path);
-        manifest
-            .select(path, name)
-            .context("cannot take its input from the other job's output")
+        let part = manifest.select(path, name);
+        part.context("cannot take its input from the other job's output")
     }
 
-    async fn manifest(self, folder: BlobHash) -> anyhow::Result<FolderManifest> {
+    async fn manifest(&self, folder: BlobHash) -> anyhow::Result<FolderManifest> {
         let _obtained = match self.blobs.local(&folder) {
             Some(_) => None,
-            None => Some(self.blobs.obtain(self.client, None, &[folder]).await?),
+            None => Some(self.blobs.obtain(&self.client, None, &[folder]).await?),
         };
-        let blobs = Arc::clone(self.blobs);
+        let blobs = Arc::clone(&self.blobs);
         match spawn_blocking(move || blobs.read_whole(&folder)).await? {
             Ok(bytes) => Ok(FolderManifest::decode(&bytes)?),
             Err(reason) => {
@@ -221,7 +181,7 @@ impl Source<'_> {
     }
 
     async fn unpack(
-        self,
+        &self,
         manifest: FolderManifest,
         workspace: &Workspace,
         part: &str,
@@ -235,50 +195,39 @@ impl Source<'_> {
 
     /// Downloads a folder's pieces, and lets `work` read them on a thread that may block.
     async fn read<T: Send + 'static>(
-        self,
+        &self,
         manifest: FolderManifest,
         work: impl FnOnce(&FolderManifest, Open<'_>) -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<T> {
         let mut pieces: Vec<_> = manifest.pieces().iter().map(|piece| piece.hash).collect();
         pieces.sort_unstable();
         pieces.dedup();
-        let obtained = self.blobs.obtain(self.client, None, &pieces).await?;
+        let obtained = self.blobs.obtain(&self.client, None, &pieces).await?;
         let read = spawn_blocking(move || {
             let obtained = obtained;
             let open = |piece: &FolderPiece| {
-                File::open(
-                    obtained
-                        .files
-                        .get(&piece.hash)
-                        .ok_or(io::ErrorKind::NotFound)?,
-                )
+                let path = obtained.files.get(&piece.hash);
+                File::open(path.ok_or(io::ErrorKind::NotFound)?)
             };
             work(&manifest, &open)
         });
-        let error = match read.await? {
-            Ok(value) => return Ok(value),
-            Err(error) => error,
-        };
-        let (first, is_damaged) = (
-            pieces.first().copied(),
-            matches!(error.downcast_ref(), Some(FolderError::Damaged(_))),
-        );
-        match first {
-            Some(first) if is_damaged && self.blobs.set_damaged_aside(pieces).await > 0 => {
-                Err(unusable(first, error.to_string()))
-            }
-            _ => Err(error),
+        let read = read.await?;
+        if let Err(error) = &read
+            && let Some(FolderError::Damaged(_)) = error.downcast_ref()
+            && let Some(&first) = pieces.first()
+            && self.blobs.set_damaged_aside(pieces).await > 0
+        {
+            return Err(unusable(first, error.to_string()));
         }
+        read
     }
 }
 
 /// The error for a local copy that is damaged. It costs the job no attempt, because other nodes have the file.
 fn unusable(hash: BlobHash, reason: String) -> anyhow::Error {
-    let is_held = true;
-    MissingBlob {
+    anyhow::Error::new(MissingBlob {
         hash,
-        is_held,
+        is_held: true,
         reason,
-    }
-    .into()
+    })
 }

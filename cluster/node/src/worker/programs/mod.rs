@@ -20,11 +20,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use self::attempt::ProgramAttempt;
-use self::inputs::InputCache;
+use self::inputs::{ARRAYS_KEPT, ArrayItems, ITEMS_LIFE};
 use self::pool::{PooledSlot, SlotPool};
 use super::executor::StartedJob;
 use super::grant::GrantSignal;
 use crate::files::BlobAccess;
+use crate::files::RecentFiles;
 use crate::peers::client::NodeClient;
 use crate::peers::protocol::files::FilePolicy;
 use crate::runtime::fault::MachineFault;
@@ -44,7 +45,7 @@ pub struct ProgramConfig {
 
 pub struct Programs {
     pub(super) pool: SlotPool,
-    inputs: InputCache,
+    arrays: RecentFiles<ArrayItems>,
     blobs: Arc<BlobAccess>,
     logs: RunningLogs,
     client: NodeClient,
@@ -69,7 +70,7 @@ impl Programs {
             tracing::warn!("on this system a task can {what}");
         }
         Self {
-            inputs: InputCache::new(config.dir.clone()),
+            arrays: RecentFiles::new(ARRAYS_KEPT, ITEMS_LIFE),
             pool: SlotPool::new(config),
             blobs,
             logs,
@@ -117,7 +118,7 @@ impl Programs {
         let workspace = slot.program.workspace().clone();
         let prepared = tokio::select! {
             biased;
-            prepared = self.inputs.prepare(&self.blobs, &self.client, grant, &workspace) => prepared?,
+            prepared = self.prepare(grant, &workspace) => prepared?,
             _ = signal.changed() => return Ok(TaskResult::Cancelled.into()),
         };
         slot.program.begin(prepared.job).await?;
@@ -154,9 +155,8 @@ impl Programs {
         let state = part("state", saves);
         let has_used_files = prepared.has_files || output.is_some() || !is_done;
         let (result, folders) = (checked(result), [output, state]);
-        let ending = self
-            .publish(grant, result, log, &workspace, folders, signal)
-            .await;
+        let ending = self.publish(grant, result, log, &workspace, folders, signal);
+        let ending = ending.await;
         self.put_back(slot, workspace, has_used_files).await;
         Ok(ending)
     }

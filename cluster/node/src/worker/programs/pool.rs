@@ -89,16 +89,12 @@ impl SlotPool {
             if slot.checked_for == entry && !slot.survey.is_old() && slot.program.is_usable() {
                 return Ok(slot);
             }
-            let (known, minds_list) = (
-                Arc::clone(&slot.survey),
-                slot.keeps_list_until <= Instant::now(),
-            );
+            let known = Arc::clone(&slot.survey);
+            let minds_list = slot.keeps_list_until <= Instant::now();
             let look = move || {
-                (
-                    known.has_code_changed(),
-                    known.is_old()
-                        || (known.may_be_outdated() && (minds_list || known.may_lack_code())),
-                )
+                let has_new_code = known.has_code_changed();
+                let is_due = || known.may_be_outdated() && (minds_list || known.may_lack_code());
+                (has_new_code, known.is_old() || is_due())
             };
             let (has_new_code, may_be_outdated) = spawn_blocking(look).await?;
             let mut is_current = !has_new_code;
@@ -121,9 +117,8 @@ impl SlotPool {
         }
         let survey = self.survey(settings).await?;
         let mut reaper = Command::new(crate::runtime::executable::running());
-        reaper
-            .arg0(&*reaper::NAME.to_string_lossy())
-            .args(["job", "reap"]);
+        reaper.arg0(&*reaper::NAME.to_string_lossy());
+        reaper.args(["job", "reap"]);
         let launch = self.launch(task, settings, device, &survey);
         let program = ProgramSlot::open(reaper, &launch, settings.warm).await;
         Ok(PooledSlot {
@@ -154,11 +149,8 @@ impl SlotPool {
         slot.jobs_left -= 1;
         slot.expires = Instant::now() + IDLE_MAX;
         if slot.jobs_left > 0 {
-            self.idle
-                .lock()
-                .entry(slot.task.clone())
-                .or_default()
-                .push(slot);
+            let mut idle = self.idle.lock();
+            idle.entry(slot.task.clone()).or_default().push(slot);
         }
     }
 
@@ -198,10 +190,8 @@ impl SlotPool {
             env.entry("CUDA_DEVICE_ORDER".to_owned()).or_insert(order);
         }
         env.insert("RIFTMESH_TASK".to_owned(), task.to_owned());
-        env.insert(
-            "RIFTMESH_WARM".to_owned(),
-            u8::from(settings.warm).to_string(),
-        );
+        let warm = u8::from(settings.warm).to_string();
+        env.insert("RIFTMESH_WARM".to_owned(), warm);
         let number = self.opened.fetch_add(1, Ordering::Relaxed);
         Launch {
             command: settings.command.clone(),
@@ -214,10 +204,7 @@ impl SlotPool {
 
 /// Returns the name of the node's GPU `number` for a process that does not inherit the node's own selection.
 fn visible_gpu(number: &str) -> String {
-    let selected = std::env::var("CUDA_VISIBLE_DEVICES")
-        .ok()
-        .zip(number.parse().ok());
-    let named =
-        selected.and_then(|(list, place)| Some(list.split(',').nth(place)?.trim().to_owned()));
-    named.unwrap_or_else(|| number.to_owned())
+    let selected = std::env::var("CUDA_VISIBLE_DEVICES").ok();
+    let named = || selected.as_ref()?.split(',').nth(number.parse().ok()?);
+    named().map_or(number, str::trim).to_owned()
 }

@@ -3,7 +3,6 @@
 use riftmesh_api::problem::{ProblemEntry, ProblemKind as Code};
 use riftmesh_base::limits::SESSION_TTL;
 
-use super::CLUSTER;
 use crate::monitoring::health::facts::{HealthFacts, NodeFacts};
 use crate::monitoring::health::memory::{HealthMemory, RECENT};
 use crate::monitoring::health::tracker::RuleFinding;
@@ -20,9 +19,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
     let (observed, mut found) = (&facts.observed, invalid_settings(facts));
     found.extend(blocked_autopilot(facts));
     found.extend(unlisted_voters(facts));
-    let mut add = |code, summary: String, advice| {
-        found.push(RuleFinding::new(code, CLUSTER, summary, advice))
-    };
+    let mut add = |code, summary, advice| found.push(RuleFinding::overall(code, summary, advice));
     if let Some(progress) = &observed.bootstrap {
         let summary = format!("this voter belongs to no cluster yet ({progress})");
         add(Code::NoQuorum, summary, BOOTSTRAP_ADVICE);
@@ -35,35 +32,23 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
     }
     if let Some(reason) = &observed.raft_error {
         let advice = "remove the cause and restart the node; `riftmesh raft status` has details";
-        add(
-            Code::ConsensusFailed,
-            format!("consensus has died on this node: {reason}"),
-            advice,
-        );
+        let summary = format!("consensus has died on this node: {reason}");
+        add(Code::ConsensusFailed, summary, advice);
     }
     let elections = memory.elections.len();
     if elections > ELECTIONS_MAX {
         let advice = "look for slow disks and links with `riftmesh raft status`";
-        add(
-            Code::LeaderUnstable,
-            format!("a leader was elected {elections} times in {RECENT}"),
-            advice,
-        );
+        let summary = format!("a leader was elected {elections} times in {RECENT}");
+        add(Code::LeaderUnstable, summary, advice);
     }
     if let Some(warning) = &observed.authority {
-        add(
-            Code::AuthorityExpiring,
-            warning.clone(),
-            "`riftmesh cert rotate-ca`",
-        );
+        let advice = "`riftmesh cert rotate-ca`";
+        add(Code::AuthorityExpiring, warning.clone(), advice);
     }
     if let Some(error) = &memory.webhook_error {
         let advice = "check the receiver, or `riftmesh config set notify.webhook @FILE`";
-        add(
-            Code::WebhookFailing,
-            format!("the webhook cannot be notified: {error}"),
-            advice,
-        );
+        let summary = format!("the webhook cannot be notified: {error}");
+        add(Code::WebhookFailing, summary, advice);
     }
     found
 }
@@ -96,19 +81,15 @@ fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
     };
     let nodes = facts.nodes.iter();
     let lost = nodes.filter(|node| facts.observed.voters.contains(&node.id) && !node.is_present());
-    let finding = RuleFinding::new(Code::AutopilotBlocked, CLUSTER, summary, advice);
+    let finding = RuleFinding::overall(Code::AutopilotBlocked, summary, advice);
     Some(finding.caused_by(lost.map(NodeFacts::absence)))
 }
 
 fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
     let invalid = facts.observed.invalid_settings.iter().map(|(key, error)| {
         let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
-        RuleFinding::new(
-            Code::SettingInvalid,
-            key,
-            format!("{key} cannot be used: {error}"),
-            advice,
-        )
+        let summary = format!("{key} cannot be used: {error}");
+        RuleFinding::new(Code::SettingInvalid, key, summary, advice)
     });
     invalid.collect()
 }
@@ -116,5 +97,5 @@ fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
 /// Returns the only problem that a worker knows when it reaches no voter.
 pub fn no_voter_answers(why: &str) -> ProblemEntry {
     let summary = format!("no voter answers this node: {why}");
-    RuleFinding::new(Code::NoQuorum, CLUSTER, summary, QUORUM_ADVICE).into_problem()
+    RuleFinding::overall(Code::NoQuorum, summary, QUORUM_ADVICE).into_problem()
 }

@@ -8,7 +8,6 @@ use riftmesh_statemachine::files::{FileLoss, Loser};
 
 use super::{CLUSTER, FIRST_ANSWERS};
 use crate::monitoring::health::facts::HealthFacts;
-use crate::monitoring::health::memory::HealthMemory;
 use crate::monitoring::health::tracker::RuleFinding;
 
 /// The time that stores get to copy a new file, or to begin a repair.
@@ -19,12 +18,11 @@ const LOSERS_MAX: usize = 16;
 /// The lost part of all bytes that is a warning. A rental that vanishes often takes its last seconds of work along.
 const WARNING_PERCENT: u64 = 10;
 
-pub fn findings(facts: &HealthFacts, _: &HealthMemory) -> Vec<RuleFinding> {
+pub fn findings(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
+    // A voter that has just started does not know yet who runs.
     let found = lost(facts).chain(full_stores(facts));
-    found
-        .chain(at_risk(facts))
-        .chain(backup_old(facts))
-        .collect()
+    let found = found.map(|finding| finding.unless_moving((), FIRST_ANSWERS));
+    found.chain(at_risk(facts)).chain(backup_old(facts))
 }
 
 /// Names every loss, except those for which the workload has better words.
@@ -59,16 +57,8 @@ fn loss_of(loser: &Loser, loss: &FileLoss, all_bytes: u64) -> RuleFinding {
     let advice = format!(
         "start the nodes that are down, `rsync -rt` the `files/` of a backup into a voter's `blobs/`, or {cure}"
     );
-    let finding = RuleFinding::new(
-        Code::DataLost,
-        subject.trim_end_matches('/'),
-        summary,
-        advice,
-    );
-    // A voter that has just started does not know yet who runs.
-    finding
-        .with_severity(severity)
-        .unless_moving((), FIRST_ANSWERS)
+    let subject = subject.trim_end_matches('/');
+    RuleFinding::new(Code::DataLost, subject, summary, advice).with_severity(severity)
 }
 
 fn full_stores(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
@@ -82,20 +72,15 @@ fn full_stores(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
         (Severity::Note, "new files go to other stores")
     };
     let advice = "delete jobs, lower `learning.keep-games`, or start it or another node with a larger `--store`";
-    survey
-        .full_stores()
-        .filter_map(move |(store, bytes, budget)| {
-            let name = &facts.nodes.iter().find(|node| node.id == store)?.name;
-            let (bytes, budget) = (bytes as f64 / 1e6, budget as f64 / 1e6);
-            let summary = format!("{name} stores {bytes:.1} MB of its {budget:.1} MB; {effect}");
-            let finding = RuleFinding::new(Code::StoreFull, name, summary, advice);
-            let finding = finding.caused_by([(Code::DiskFull, name.clone())]);
-            Some(
-                finding
-                    .with_severity(severity)
-                    .unless_moving((), FIRST_ANSWERS),
-            )
-        })
+    let full = survey.full_stores();
+    full.filter_map(move |(store, bytes, budget)| {
+        let name = &facts.nodes.iter().find(|node| node.id == store)?.name;
+        let (bytes, budget) = (bytes as f64 / 1e6, budget as f64 / 1e6);
+        let summary = format!("{name} stores {bytes:.1} MB of its {budget:.1} MB; {effect}");
+        let finding = RuleFinding::new(Code::StoreFull, name, summary, advice);
+        let finding = finding.caused_by([(Code::DiskFull, name.clone())]);
+        Some(finding.with_severity(severity))
+    })
 }
 
 fn at_risk(facts: &HealthFacts) -> Option<RuleFinding> {
@@ -115,24 +100,16 @@ fn at_risk(facts: &HealthFacts) -> Option<RuleFinding> {
         )
     };
     let summary = format!("too few copies of {}: {why}", facts.at_risk);
-    Some(RuleFinding::new(Code::DataAtRisk, CLUSTER, summary, advice).unless_moving((), COPY_TIME))
+    Some(RuleFinding::overall(Code::DataAtRisk, summary, advice).unless_moving((), COPY_TIME))
 }
 
 fn backup_old(facts: &HealthFacts) -> Option<RuleFinding> {
     let age_max = facts.settings.backup_age?;
-    let summary = match facts
-        .settings
-        .backed_up
-        .map(|date| facts.observed.date.since(date))
-    {
-        Some(age) if age <= age_max => return None,
+    let summary = match facts.settings.backed_up {
+        Some(date) if facts.observed.date.since(date) <= age_max => return None,
         Some(_) => format!("the newest backup is older than {age_max}"),
         None => "there is no backup yet".to_owned(),
     };
-    Some(RuleFinding::new(
-        Code::BackupOld,
-        CLUSTER,
-        summary,
-        "`riftmesh backup create DIR`, and check the timer that should run it",
-    ))
+    let advice = "`riftmesh backup create DIR`, and check the timer that should run it";
+    Some(RuleFinding::overall(Code::BackupOld, summary, advice))
 }

@@ -2,7 +2,6 @@
 
 use riftmesh_api::problem::{ProblemKind as Code, Severity};
 
-use super::CLUSTER;
 use crate::monitoring::health::facts::{HealthFacts, NodeFacts};
 use crate::monitoring::health::memory::HealthMemory;
 use crate::monitoring::health::tracker::{ProblemKey, RuleFinding};
@@ -32,7 +31,7 @@ fn no_workers(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding>
     let has_worked = |node: &NodeFacts| memory.past(node).is_some_and(|past| past.slots > 0);
     let idle =
         (facts.nodes.iter()).filter(|node| has_worked(node) && !memory.is_forgotten(facts, node));
-    let finding = RuleFinding::new(Code::NoWorkers, CLUSTER, summary, advice);
+    let finding = RuleFinding::overall(Code::NoWorkers, summary, advice);
     Some(finding.caused_by(idle.map(reason_to_be_idle)))
 }
 
@@ -59,16 +58,12 @@ fn most_slots_gone(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFin
         [only] => only.name.clone(),
         many => format!("{} workers", many.len()),
     };
-    let summary = format!(
-        "{missing} of {} slots are gone: {who} vanished without a drain or a leave",
-        missing + left
-    );
+    let all = missing + left;
+    let summary =
+        format!("{missing} of {all} slots are gone: {who} vanished without a drain or a leave");
     let advice = "`riftmesh members --state suspect,down` lists the machines to restart or replace; if they are gone \
         on purpose, `riftmesh silence add worker-gone --for 72h --reason intended`";
-    let finding = RuleFinding::new(Code::WorkerGone, CLUSTER, summary, advice);
-    Some(
-        finding
-            .with_severity(Severity::Warning)
-            .caused_by(gone.into_iter().map(NodeFacts::absence)),
-    )
+    let finding = RuleFinding::overall(Code::WorkerGone, summary, advice);
+    let causes = gone.into_iter().map(NodeFacts::absence);
+    Some(finding.with_severity(Severity::Warning).caused_by(causes))
 }

@@ -22,18 +22,13 @@ pub const CLUSTER: &str = "cluster";
 pub const FIRST_ANSWERS: Millis = Millis::from_secs(10);
 
 pub fn apply(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
-    let groups = [
-        cluster::findings,
-        files::findings,
-        fleet::findings,
-        nodes::findings,
-        progress::findings,
-    ];
-    groups
-        .iter()
-        .flat_map(|group| group(facts, memory))
-        .chain(facts.workload.iter().cloned())
-        .collect()
+    let mut found = cluster::findings(facts, memory);
+    found.extend(files::findings(facts));
+    found.extend(fleet::findings(facts, memory));
+    found.extend(nodes::findings(facts, memory));
+    found.extend(progress::findings(facts, memory));
+    found.extend_from_slice(&facts.workload);
+    found
 }
 
 /// Returns the time for which a voter must watch to find a problem. Before that, it cannot say that one is over.

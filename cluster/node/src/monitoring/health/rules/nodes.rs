@@ -43,11 +43,8 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             node,
             target,
         };
-        found.extend(
-            [rules.absence(), rules.flapping(), rules.disk_full()]
-                .into_iter()
-                .flatten(),
-        );
+        let always = [rules.absence(), rules.flapping(), rules.disk_full()];
+        found.extend(always.into_iter().flatten());
         if node.is_present() {
             let machine = [
                 rules.not_allowed(),
@@ -58,13 +55,8 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             ];
             found.extend(machine.into_iter().flatten());
             // Each of these explains those after it.
-            found.extend(
-                rules
-                    .drained()
-                    .or_else(|| rules.fault())
-                    .or_else(|| rules.cooldown())
-                    .or_else(|| rules.idle_gpu()),
-            );
+            let faulty = rules.drained().or_else(|| rules.fault());
+            found.extend(faulty.or_else(|| rules.cooldown().or_else(|| rules.idle_gpu())));
         }
     }
     found
@@ -72,27 +64,19 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
 
 /// True if the name can be pasted into a shell. Workers choose their own names.
 fn is_plain(name: &str) -> bool {
-    name.starts_with(char::is_alphanumeric)
-        && name
-            .chars()
-            .all(|c| c.is_alphanumeric() || "-_.".contains(c))
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.".contains(c);
+    name.starts_with(char::is_alphanumeric) && name.chars().all(is_plain)
 }
 
 /// Returns the offset of the voter whose clock is nearest to the median of all nodes. This voter's own clock cannot be
 /// the reference, because it may be the wrong one.
 fn cluster_clock(facts: &HealthFacts, memory: &HealthMemory) -> i64 {
-    let mut all: Vec<_> = memory
-        .vitals
-        .values()
-        .map(|reading| reading.clock_ahead_ms)
-        .collect();
+    let mut all = Vec::from_iter(memory.vitals.values().map(|it| it.clock_ahead_ms));
     all.sort_unstable();
     let median = all.get(all.len() / 2).copied().unwrap_or(0);
     let voters = facts.nodes.iter().filter(|node| node.role == Role::Voter);
     let offsets = voters.filter_map(|node| Some(memory.vitals.get(&node.id)?.clock_ahead_ms));
-    offsets
-        .min_by_key(|offset| offset.abs_diff(median))
-        .unwrap_or(0)
+    offsets.min_by_key(|it| it.abs_diff(median)).unwrap_or(0)
 }
 
 struct NodeRules<'a> {
@@ -105,26 +89,17 @@ struct NodeRules<'a> {
 impl NodeRules<'_> {
     /// Puts the node's name before `predicate`, and replaces `NODE` in `advice`.
     fn finding(&self, code: Code, predicate: &str, advice: &str) -> RuleFinding {
-        let name = &self.node.name;
-        RuleFinding::new(
-            code,
-            name,
-            format!("{name} {predicate}"),
-            advice.replace("NODE", &self.target),
-        )
+        let (name, advice) = (&self.node.name, advice.replace("NODE", &self.target));
+        RuleFinding::new(code, name, format!("{name} {predicate}"), advice)
     }
 
     /// Only a note if no tasks are withheld, because a store that keeps only games and networks may be intended.
     fn not_allowed(&self) -> Option<RuleFinding> {
         let (rights, offers) = self.node.withheld.as_ref()?;
-        let predicate = format!("offers to {offers}, which its token does not allow");
-        let options = rights.and(offers).options();
-        let advice = format!(
-            "if you trust it, `riftmesh node allow {} {options}`",
-            self.target
-        );
-        let summary = format!("{} {predicate}", self.node.name);
-        let finding = RuleFinding::new(Code::NotAllowed, &self.node.name, summary, advice);
+        let (name, target, options) = (&self.node.name, &self.target, rights.and(offers).options());
+        let summary = format!("{name} offers to {offers}, which its token does not allow");
+        let advice = format!("if you trust it, `riftmesh node allow {target} {options}`");
+        let finding = RuleFinding::new(Code::NotAllowed, name, summary, advice);
         if offers.tasks.is_empty() {
             return Some(finding.with_severity(Severity::Note));
         }
@@ -132,10 +107,7 @@ impl NodeRules<'_> {
     }
 
     fn vitals(&self) -> Option<&Vitals> {
-        self.memory
-            .vitals
-            .get(&self.node.id)
-            .map(|reading| &reading.vitals)
+        Some(&self.memory.vitals.get(&self.node.id)?.vitals)
     }
 
     fn absence(&self) -> Option<RuleFinding> {
@@ -168,59 +140,38 @@ impl NodeRules<'_> {
     }
 
     fn flapping(&self) -> Option<RuleFinding> {
-        let returns = self
-            .memory
-            .past(self.node)
-            .map_or(0, |past| past.returns.len());
+        let returns = self.memory.past(self.node)?.returns.len();
         (returns > RETURNS_MAX).then(|| {
             let what = format!("stopped answering and came back {returns} times in {RECENT}");
-            self.finding(
-                Code::LinkFlapping,
-                &what,
-                "check its link and load: `riftmesh mesh ping NODE`",
-            )
-            .caused_by([self.node.absence()])
+            let advice = "check its link and load: `riftmesh mesh ping NODE`";
+            let finding = self.finding(Code::LinkFlapping, &what, advice);
+            finding.caused_by([self.node.absence()])
         })
     }
 
     fn disk_full(&self) -> Option<RuleFinding> {
-        let chosen = self.facts.settings.disk_reserve_mib;
+        let (chosen, disk) = (self.facts.settings.disk_reserve_mib, self.vitals()?.disk()?);
         let is_watched = self.node.is_present() || self.node.role == Role::Voter;
-        let disk = self
-            .vitals()?
-            .disk()
-            .filter(|disk| is_watched && disk.is_short(chosen))?;
-        let (free, reserve) = (disk.free >> 20, disk.reserve(chosen).div_ceil(1 << 20));
-        let what =
-            format!("has {free} MiB of disk space left, less than the reserve of {reserve} MiB");
-        Some(self.finding(
-            Code::DiskFull,
-            &what,
-            "make room; it takes no jobs or copies until then, and `riftmesh data risk` shows what it stores",
-        ))
-    }
-
-    fn blobs_unreadable(&self) -> Option<RuleFinding> {
-        self.vitals()?.cannot_list_blobs.then(|| {
-            self.finding(
-                Code::BlobsUnreadable,
-                "cannot list its folder `blobs`, so it neither copies nor checks files",
-                "`riftmesh node logs NODE` names the folder; mend its rights or its disk",
-            )
+        (is_watched && disk.is_short(chosen)).then(|| {
+            let (free, reserve) = (disk.free >> 20, disk.reserve(chosen).div_ceil(1 << 20));
+            let what = format!("has {free} MiB of disk space left, less than the reserve of {reserve} MiB");
+            let advice = "make room; it takes no jobs or copies until then, and `riftmesh data risk` shows what it stores";
+            self.finding(Code::DiskFull, &what, advice)
         })
     }
 
+    fn blobs_unreadable(&self) -> Option<RuleFinding> {
+        let what = "cannot list its folder `blobs`, so it neither copies nor checks files";
+        let advice = "`riftmesh node logs NODE` names the folder; mend its rights or its disk";
+        let cannot_list = self.vitals()?.cannot_list_blobs;
+        cannot_list.then(|| self.finding(Code::BlobsUnreadable, what, advice))
+    }
+
     fn disk_slow(&self) -> Option<RuleFinding> {
-        let median = self
-            .vitals()?
-            .sync_median
-            .filter(|median| *median >= SYNC_MAX)?;
+        let median = self.vitals()?.sync_median.filter(|it| *it >= SYNC_MAX)?;
         let what = format!("needs {median} for a typical write to its log");
-        Some(self.finding(
-            Code::DiskSlow,
-            &what,
-            "give it a faster disk, or `riftmesh raft remove-voter NODE`",
-        ))
+        let advice = "give it a faster disk, or `riftmesh raft remove-voter NODE`";
+        Some(self.finding(Code::DiskSlow, &what, advice))
     }
 
     fn clock_skew(&self, reference: i64) -> Option<RuleFinding> {
@@ -229,19 +180,14 @@ impl NodeRules<'_> {
         (skew > CLOCK_SKEW_MAX).then(|| {
             let direction = if ahead > reference { "ahead" } else { "behind" };
             let what = format!("has a clock that is {skew} {direction}; certificates depend on it");
-            self.finding(
-                Code::ClockSkew,
-                &what,
-                "on its machine: `timedatectl set-ntp true`",
-            )
+            let advice = "on its machine: `timedatectl set-ntp true`";
+            self.finding(Code::ClockSkew, &what, advice)
         })
     }
 
     fn certificate(&self) -> Option<RuleFinding> {
-        let expires = self
-            .vitals()
-            .map(|vitals| vitals.certificate)
-            .or(self.node.certificate)?;
+        let reported = self.vitals().map(|vitals| vitals.certificate);
+        let expires = reported.or(self.node.certificate)?;
         let (what, advice) = match expires.since(self.facts.observed.date) {
             left if left >= EXPIRY_WARNING => return None,
             Millis(0) => (
@@ -259,44 +205,32 @@ impl NodeRules<'_> {
     fn api_certificate(&self) -> Option<RuleFinding> {
         let validity = self.memory.vitals.get(&self.node.id)?.api_certificate?;
         let warning = validity.warning(self.facts.observed.date)?;
-        Some(self.finding(
-            Code::CertificateExpiring,
-            &format!("serves HTTPS with a certificate that {warning}"),
-            "on its machine, replace the files of `--api-cert` and `--api-cert-key`; it needs no restart",
-        ))
+        let what = format!("serves HTTPS with a certificate that {warning}");
+        let advice = "on its machine, replace the files of `--api-cert` and `--api-cert-key`; it needs no restart";
+        Some(self.finding(Code::CertificateExpiring, &what, advice))
     }
 
     fn drained(&self) -> Option<RuleFinding> {
         let reason = &self.facts.open_drain(self.node)?.reason;
         let what = format!("is drained, and its games of the last day do not train: {reason}");
-        Some(self.finding(
-            Code::NodeDrained,
-            &what,
-            "repair it, then `riftmesh node undrain NODE`",
-        ))
+        let advice = "repair it, then `riftmesh node undrain NODE`";
+        Some(self.finding(Code::NodeDrained, &what, advice))
     }
 
     fn fault(&self) -> Option<RuleFinding> {
         let fault = self.memory.evidence.faults.get(&self.node.id)?;
-        let obstacle =
-            drain_obstacle(self.facts).map(|why| format!("; it is not drained, because {why}"));
-        let what = format!(
-            "is faulty: {}{}",
-            fault.reason,
-            obstacle.unwrap_or_default()
-        );
-        Some(self.finding(
-            fault.code,
-            &what,
-            "`riftmesh node drain NODE` also keeps its games out of training",
-        ))
+        let mut what = format!("is faulty: {}", fault.reason);
+        if let Some(why) = drain_obstacle(self.facts) {
+            what += &format!("; it is not drained, because {why}");
+        }
+        let advice = "`riftmesh node drain NODE` also keeps its games out of training";
+        Some(self.finding(fault.code, &what, advice))
     }
 
     fn cooldown(&self) -> Option<RuleFinding> {
-        self.node
-            .session
-            .as_ref()
-            .filter(|_| !self.node.draining && self.disk_full().is_none())?;
+        if self.node.session.is_none() || self.node.draining || self.disk_full().is_some() {
+            return None;
+        }
         let what = match (&self.node.gossip.cooldown, &self.node.cooldown) {
             (Some(why), _) => format!("takes no jobs: {why}"),
             (None, Some(trial)) if trial.left == Millis(0) => {
@@ -307,25 +241,15 @@ impl NodeRules<'_> {
             }
             (None, None) => return None,
         };
-        Some(self.finding(
-            Code::NodeCooldown,
-            &what,
-            "it tries again by itself; `riftmesh node logs NODE` has the errors",
-        ))
+        let advice = "it tries again by itself; `riftmesh node logs NODE` has the errors";
+        Some(self.finding(Code::NodeCooldown, &what, advice))
     }
 
     fn idle_gpu(&self) -> Option<RuleFinding> {
-        let session = self
-            .node
-            .session
-            .as_ref()
-            .filter(|session| session.record.cuda && self.node.gets_jobs())?;
+        let session = self.node.session.as_ref();
+        let session = session.filter(|session| session.record.cuda && self.node.gets_jobs())?;
         let ready = self.facts.ready(|kind| session.record.takes(kind));
-        let is_unused = self
-            .node
-            .gossip
-            .gpu_percent
-            .is_some_and(|busy| busy < GPU_IDLE_PERCENT);
+        let is_unused = matches!(self.node.gossip.gpu_percent, Some(..GPU_IDLE_PERCENT));
         let why = match session.jobs.first() {
             _ if ready == 0 => return None,
             None => {
@@ -335,11 +259,8 @@ impl NodeRules<'_> {
             Some(_) => return None,
         };
         let what = format!("has an idle GPU beside {ready} ready job(s): {why}");
-        let finding = self.finding(
-            Code::GpuIdle,
-            &what,
-            "compare `riftmesh job list --state ready` with `riftmesh node show NODE`",
-        );
+        let advice = "compare `riftmesh job list --state ready` with `riftmesh node show NODE`";
+        let finding = self.finding(Code::GpuIdle, &what, advice);
         // Short jobs can pass between two checks.
         let progress = session.jobs.is_empty().then_some(self.node.done);
         Some(finding.unless_moving(progress, time_to_find(Code::GpuIdle, &self.facts.settings)))

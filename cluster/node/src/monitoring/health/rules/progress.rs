@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::Millis;
+use riftmesh_statemachine::waiting::UnschedulableJobs;
 
-use super::{CLUSTER, time_to_find};
+use super::time_to_find;
 use crate::monitoring::health::facts::{HealthFacts, NodeFacts};
 use crate::monitoring::health::memory::HealthMemory;
 use crate::monitoring::health::tracker::RuleFinding;
@@ -30,40 +31,24 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
 }
 
 fn unschedulable(facts: &HealthFacts) -> Option<RuleFinding> {
-    let jobs = facts.unschedulable.as_ref()?;
-    let summary = format!(
-        "{} ready job(s) fit no worker, such as {}",
-        jobs.jobs, jobs.first
-    );
-    let advice = format!("`riftmesh job show {}` says what is needed", jobs.first);
-    Some(RuleFinding::new(
-        Code::JobsUnschedulable,
-        CLUSTER,
-        summary,
-        advice,
-    ))
+    let UnschedulableJobs { jobs, first, .. } = facts.unschedulable.as_ref()?;
+    let summary = format!("{jobs} ready job(s) fit no worker, such as {first}");
+    let advice = format!("`riftmesh job show {first}` says what is needed");
+    let finding = RuleFinding::overall(Code::JobsUnschedulable, summary, advice);
+    Some(finding)
 }
 
 fn full_rooms(facts: &HealthFacts) -> Option<RuleFinding> {
     let rooms = facts.task_rooms.iter();
     let full = rooms.filter(|room| room.used + ROOM_BYTES_MIN > room.limit);
     let largest = full.clone().max_by_key(|room| room.used)?;
-    let summary = format!(
-        "{} tenant(s) have no room for more jobs; {:?} has the most, {} MiB",
-        full.count(),
-        largest.tenant,
-        largest.used >> 20
-    );
+    let (count, tenant, mib) = (full.count(), &largest.tenant, largest.used >> 20);
+    let summary =
+        format!("{count} tenant(s) have no room for more jobs; {tenant:?} has the most, {mib} MiB");
     let advice = format!(
-        "`riftmesh job delete` some of `riftmesh job tasks --tenant {:?}`, and submit with a shorter `--keep`",
-        largest.tenant
+        "`riftmesh job delete` some of `riftmesh job tasks --tenant {tenant:?}`, and submit with a shorter `--keep`"
     );
-    Some(RuleFinding::new(
-        Code::ResultsFull,
-        CLUSTER,
-        summary,
-        advice,
-    ))
+    Some(RuleFinding::overall(Code::ResultsFull, summary, advice))
 }
 
 fn full_file_rooms(facts: &HealthFacts) -> Option<RuleFinding> {
@@ -72,25 +57,16 @@ fn full_file_rooms(facts: &HealthFacts) -> Option<RuleFinding> {
         "{} tenant(s), such as {tenant:?}, have no room for more files; new tasks are refused, and queued ones may wait",
         facts.full_file_rooms.len()
     );
-    Some(RuleFinding::new(
-        Code::ResultsFull,
-        "files",
-        summary,
-        cause.to_string(),
-    ))
+    let (code, advice) = (Code::ResultsFull, cause.to_string());
+    Some(RuleFinding::new(code, "files", summary, advice))
 }
 
 fn dead_jobs(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
-    let recent = facts
-        .dead
-        .iter()
-        .filter(|(_, died)| facts.now.since(*died) < DEATH_SHOWN);
+    let dead = facts.dead.iter();
+    let recent = dead.filter(|(_, died)| facts.now.since(*died) < DEATH_SHOWN);
     recent.map(|(dead, _)| {
-        let (name, kind) = (&dead.configuration, dead.kind);
-        let summary = format!(
-            "{} {kind} job(s) of {name} died, and none has completed since",
-            dead.jobs
-        );
+        let (jobs, name, kind) = (dead.jobs, &dead.configuration, dead.kind);
+        let summary = format!("{jobs} {kind} job(s) of {name} died, and none has completed since");
         let advice = format!("`riftmesh job show {}` says why", dead.newest);
         RuleFinding::new(Code::JobsDead, &format!("{name}/{kind}"), summary, advice)
     })
@@ -98,23 +74,14 @@ fn dead_jobs(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
 
 fn stalled_jobs(facts: &HealthFacts) -> Vec<RuleFinding> {
     let after = time_to_find(Code::JobStalled, &facts.settings);
-    let names: BTreeMap<_, _> = facts
-        .nodes
-        .iter()
-        .map(|node| (node.id, &node.name))
-        .collect();
+    let names = BTreeMap::from_iter(facts.nodes.iter().map(|node| (node.id, &node.name)));
     let jobs = facts.running.iter().filter_map(|job| {
         let (id, lease) = (job.id.to_string(), job.state.lease()?);
-        let node = names.get(&lease.node)?;
-        let summary = format!(
-            "{} job {id} on {node} has made no progress for over {after}",
-            job.spec.kind()?
-        );
+        let (node, kind) = (names.get(&lease.node)?, job.spec.kind()?);
+        let summary = format!("{kind} job {id} on {node} has made no progress for over {after}");
         let advice = format!("`riftmesh job release {id}` puts it back in the queue");
-        Some(
-            RuleFinding::new(Code::JobStalled, &id, summary, advice)
-                .unless_moving((lease.token.0, facts.observed.progress.of(job)), after),
-        )
+        let finding = RuleFinding::new(Code::JobStalled, &id, summary, advice);
+        Some(finding.unless_moving((lease.token.0, facts.observed.progress.of(job)), after))
     });
     jobs.collect()
 }
@@ -133,19 +100,12 @@ fn uncopied_outputs(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
 fn growing_queue(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
     let (used, slots) = facts.slots();
     // The scheduler's backlog rises with the fleet.
-    let (from, to) = memory
-        .queue_growth()
-        .filter(|(from, to)| to - from > 2 * slots)?;
+    let (from, to) = (memory.queue_growth()).filter(|(from, to)| to - from > 2 * slots)?;
     let summary = format!(
         "jobs arrive faster than they start: the ready jobs rose from {from} to {to} in {}, with {used} of {slots} \
          slots in use",
         facts.settings.stalled_after
     );
     let advice = "add workers or submit less; `riftmesh queue status` shows whose jobs wait";
-    Some(RuleFinding::new(
-        Code::QueueGrowing,
-        CLUSTER,
-        summary,
-        advice,
-    ))
+    Some(RuleFinding::overall(Code::QueueGrowing, summary, advice))
 }
