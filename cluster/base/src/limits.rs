@@ -38,7 +38,7 @@ pub const NOTE_BYTES_MAX: usize = 1 << 10;
 /// job that kills its workers.
 pub const LOSSES_MAX: u32 = 10;
 
-/// The interval between a worker's keep-alives. `cluster/node/src/jobs/sessions` says what happens when they stop.
+/// The interval between a worker's keep-alives. `cluster/node/src/jobs/sessions.rs` says what happens when they stop.
 pub const KEEPALIVE_EVERY: Millis = Millis(2_000);
 /// A session silent for longer than this is expired by the leader.
 pub const SESSION_TTL: Millis = Millis(30_000);

@@ -7,18 +7,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use riftmesh_base::ConfigurationName;
+use riftmesh_httpd::answer::Responder;
+use riftmesh_httpd::route::Route;
 use serde_json::Value;
 
 use crate::cluster::scheduler::Planner;
 use crate::files::BlobAccess;
 use crate::http::HttpHandlers;
 use crate::monitoring::workload_view::{VoterServices, WorkloadView};
-use crate::peers::client::factory::ClientFactory;
+use crate::peers::client::ClientFactory;
 use crate::runtime::background::Background;
 use crate::runtime::settings::SettingSpec;
 use crate::worker::handler::JobHandler;
-use riftmesh_httpd::answer::Responder;
-use riftmesh_httpd::route::Route;
 
 /// The work that a cluster does. All its nodes must have the same.
 pub trait Workload: Send + Sync + 'static {

@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::ConfigurationName;
+use riftmesh_node::monitoring::health::facts::{HealthFacts, NodeFacts};
+use riftmesh_node::monitoring::health::rules::time_to_find;
+use riftmesh_node::monitoring::health::tracker::RuleFinding;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::bounds::GAME_FILES_MAX;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
@@ -11,9 +14,6 @@ use riftmesh_statemachine::query::{JobCount, JobFilter};
 
 use crate::planner::fleet::runs_planned_jobs;
 use crate::promotion::lineage::losses_in_a_row;
-use riftmesh_node::monitoring::health::facts::{HealthFacts, NodeFacts};
-use riftmesh_node::monitoring::health::rules::time_to_find;
-use riftmesh_node::monitoring::health::tracker::RuleFinding;
 
 /// Learning stands still after this many rejections in a row.
 const REJECTIONS_MAX: usize = 20;

@@ -3,23 +3,23 @@
 use std::sync::Arc;
 
 use riftmesh_base::ConfigurationName;
-use riftmesh_learning::games::segment::{MERGED_MAGIC, SEGMENT_MAGIC};
-use riftmesh_rules::Configuration;
-use serde_json::{Value, json};
-
-use super::data::merger::SegmentMerger;
-use super::data::recorder::CurveRecorder;
-use super::planner::driver::LoopPlanner;
-use super::planner::keys;
-use super::planner::start::StartOptions;
-use super::queries::LearningView;
-use super::runner::handler::LearningJobs;
 use riftmesh_httpd::route::Route;
+use riftmesh_learning::games::segment::{MERGED_MAGIC, SEGMENT_MAGIC};
 use riftmesh_node::cluster::scheduler::Planner;
 use riftmesh_node::monitoring::workload_view::{VoterServices, WorkloadView};
 use riftmesh_node::runtime::settings::{SettingRegistry, SettingSpec};
 use riftmesh_node::worker::handler::JobHandler;
 use riftmesh_node::workload::{NodeServices, Workload};
+use riftmesh_rules::Configuration;
+use serde_json::{Value, json};
+
+use crate::data::merger::SegmentMerger;
+use crate::data::recorder::CurveRecorder;
+use crate::planner::driver::LoopPlanner;
+use crate::planner::keys;
+use crate::planner::start::StartOptions;
+use crate::queries::LearningView;
+use crate::runner::handler::LearningJobs;
 
 /// RingRift's learning loop.
 #[derive(Debug, Clone, Default)]

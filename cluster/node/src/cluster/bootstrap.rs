@@ -10,8 +10,7 @@ use riftmesh_raft::{BootstrapDecision, RaftNode, SeedFact, decide_bootstrap};
 use riftmesh_transport::link::{Lane, SharedLink, Target};
 use tokio::time::{Instant, sleep};
 
-use crate::peers::protocol::call;
-use crate::peers::protocol::{Request, Response};
+use crate::peers::protocol::{Request, Response, call};
 use crate::runtime::config::NodeConfig;
 use crate::runtime::config::hosts::{HostList, SHORT_TTL};
 use crate::runtime::config::reach::NodeAddresses;

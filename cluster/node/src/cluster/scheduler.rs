@@ -9,7 +9,6 @@ use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::JobPhase;
-
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::trust::TrustVerb;
@@ -19,8 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::roster;
 use crate::peers::client::NodeClient;
-use crate::runtime::background::leadership::Leadership;
-use crate::runtime::background::watchdog::{Watchdog, WatchedLoop};
+use crate::runtime::background::{Leadership, Watchdog, WatchedLoop};
 
 /// The minimum interval between rounds. Followers check for leadership at this interval too.
 const ROUND: Duration = Duration::from_millis(250);

@@ -1,25 +1,27 @@
-//! Starts the loops that keep a node's files and watch its disk.
+//! Starts the loops that keep a node's files, and that watch its disk and its data directory.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::Role;
+use riftmesh_storage::DataDir;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::Parts;
-use crate::files::keeper::{FileKeeper, KeeperConfig};
+use super::{GENERATION_FILE, Parts};
+use crate::files::keeper::{FileKeeper, KeeperConfig, TableClient};
 use crate::files::routes::FileHandler;
 use crate::files::scrub::Scrubber;
-use crate::files::table_client::TableClient;
-use crate::peers::client::factory::ClientFactory;
+use crate::peers::client::ClientFactory;
 use crate::peers::protocol::files::FilePolicy;
 use crate::runtime::disk::{DiskSpace, ballast};
 use crate::worker::WorkerDevices;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+const DELETION_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Parts {
     pub(super) fn start_files(&self, clients: &ClientFactory) -> Arc<FileHandler> {
@@ -78,5 +80,30 @@ async fn pause_while_short(
         let space = spawn_blocking(move || DiskSpace::of(&dir)).await;
         devices.set_disk_short(matches!(space, Ok(Some(space)) if space.is_short(reserve)));
         sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Completes with the reason to exit once a part of the directory is gone. Open files stay writable, so a voter would
+/// otherwise go on acknowledging entries that no restart can find.
+pub(super) fn directory_deleted(data: &DataDir) -> impl Future<Output = String> + use<> {
+    let lost =
+        "put the data directory back, or start a new node on an empty one and retire this one";
+    let harmless = "start the node again, and it goes on without those files";
+    let mut parts = vec![
+        (data.path().join(GENERATION_FILE), lost),
+        (data.raft(), lost),
+        (data.blobs(), harmless),
+    ];
+    parts.retain(|(part, _)| part.exists());
+    async move {
+        loop {
+            sleep(DELETION_INTERVAL).await;
+            for (part, advice) in &parts {
+                if matches!(tokio::fs::try_exists(part).await, Ok(false)) {
+                    let part = part.display();
+                    return format!("{part} was deleted or moved while the node ran; {advice}");
+                }
+            }
+        }
     }
 }

@@ -1,15 +1,11 @@
 //! Assembles a node: opens its data directory, starts each component on its runtime, and stops them in order.
 
-pub mod api;
-mod data_watch;
 pub mod exit_evidence;
 mod files;
-mod gpus;
-mod monitoring;
-mod programs;
 mod router;
 mod routes;
 mod voter;
+mod worker;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,6 +15,9 @@ use anyhow::Context;
 use rand::RngExt;
 use riftmesh_api::answers::{Query, ReadConsistency};
 use riftmesh_base::{ClusterId, Millis, NodeId};
+use riftmesh_httpd::answer::Responder;
+use riftmesh_httpd::listener::OwnedListener;
+use riftmesh_httpd::metrics::http::HttpMetrics;
 use riftmesh_membership::{
     AdvertisedRole, GenerationFile, Membership, MembershipSettings, NodeMetadata, PeerFile, Seeds,
 };
@@ -35,18 +34,13 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::router::{NodeHandler, NonVoterService};
-use super::http::HttpHandlers;
-use super::trust::{
-    self, AuthorityRing, CertificateKeeper, Issuer, RightsSource, poll_authorities,
-    poll_revocations,
-};
-use super::worker::{AgentConfig, WorkerAgent, WorkerDevices};
 use crate::cluster::founding;
 use crate::cluster::restart::Restarts;
 use crate::files::BlobAccess;
 use crate::files::routes::FileHandler;
+use crate::http::HttpHandlers;
 use crate::http::commands::CommandHandler;
-use crate::http::events::Watchers;
+use crate::http::event_stream::Watchers;
 use crate::http::mesh::MeshHandler;
 use crate::jobs::sessions::LiveProgress;
 use crate::monitoring::hardware;
@@ -54,27 +48,26 @@ use crate::monitoring::health::VitalsService;
 use crate::monitoring::inspector::Inspector;
 use crate::monitoring::metrics::node::NodeMetrics;
 use crate::monitoring::workload_view::VoterServices;
-use crate::peers::client::LocalService;
-use crate::peers::client::factory::ClientFactory;
+use crate::peers::client::{ClientFactory, LocalService};
 use crate::peers::dial_back;
 use crate::peers::gossip::event_log::MeshLog;
 use crate::peers::gossip::metadata::{MetadataBody, PROTOCOLS};
-use crate::peers::gossip::view::Gossip;
-use crate::peers::gossip::{SharedMesh, duplicates};
+use crate::peers::gossip::{Gossip, SharedMesh, duplicates};
 use crate::peers::protocol::files::FilePolicy;
 use crate::queries::{QueryHandler, QueryService};
 use crate::runtime::background::Background;
 use crate::runtime::config::NodeConfig;
-use crate::runtime::config::address_watch;
-use crate::runtime::config::reach::NodeAddresses;
+use crate::runtime::config::reach::{self, NodeAddresses};
 use crate::runtime::executable;
 use crate::runtime::logging::recent as recent_log;
 use crate::runtime::settings::SettingRegistry;
+use crate::trust::{
+    self, AuthorityRing, CertificateKeeper, Issuer, RightsSource, poll_authorities,
+    poll_revocations,
+};
 use crate::worker::executor::ProcessExecutor;
+use crate::worker::{AgentConfig, WorkerAgent, WorkerDevices};
 use crate::workload::{NodeServices, Workload};
-use riftmesh_httpd::answer::Responder;
-use riftmesh_httpd::listener::OwnedListener;
-use riftmesh_httpd::metrics::http::HttpMetrics;
 
 /// The file in the data directory that holds the restart counter.
 pub(super) const GENERATION_FILE: &str = "generation";
@@ -146,10 +139,10 @@ pub async fn start(
         // A founder that has lost its log must not begin a second one beside the voters that it has met.
         config.bootstrap_expect = (!data.path().join(PEERS_FILE).exists()).then_some(1);
     }
-    let gpus = gpus::start(config.clone(), workload.jobs(), data.path().to_owned());
+    let gpus = worker::start_gpus(config.clone(), workload.jobs(), data.path().to_owned());
     let gpus = work.spawn(gpus).await??;
     config.gpu_memory_mib = gpus.memory_mib;
-    let api = work.spawn(api::bind(config.clone())).await??;
+    let api = work.spawn(routes::bind_api(config.clone())).await??;
     let identity = trust::obtain(&config, &mut data).await?;
     work.spawn(recent_log::keep_in(data.path()));
     config.dial_out = dial_back::needs_relay(&config, &reach, &identity.credential).await?;
@@ -267,13 +260,13 @@ pub async fn start(
     background.spawn(Arc::clone(&restarts).confirm());
     let addresses = parts.reach.to_watch();
     background.fail_on(async move {
-        address_watch::lost(|| addresses.iter().copied().any(address_watch::is_local)).await;
-        address_watch::exit_message(addresses[0])
+        reach::address_lost(|| addresses.iter().copied().any(reach::is_local)).await;
+        reach::exit_message(addresses[0])
     });
     let dir = parts.data.path().to_owned();
     let duplicate = duplicates::wait_for_duplicate(membership, raft.clone(), dir);
     background.fail_on(duplicate);
-    background.fail_on(data_watch::deleted(&parts.data));
+    background.fail_on(files::directory_deleted(&parts.data));
     Ok(Node {
         departure: parts.serve_http(routes, listener, api),
         raft,

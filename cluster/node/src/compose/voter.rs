@@ -1,4 +1,5 @@
-//! Starts the components that only voters run: Raft, the client service, the scheduler and the health checks.
+//! Starts the components that only voters run: Raft, the client service, the scheduler, the health checks, the event
+//! recorder and the sampling of the cluster's metrics.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,11 +19,13 @@ use crate::cluster::scheduler::Scheduler;
 use crate::files::surveyor::Surveyor;
 use crate::jobs::archive::ArchiveKeeper;
 use crate::jobs::pager;
+use crate::monitoring::event_history::recorder::{self, KeyUses};
 use crate::monitoring::event_history::store::EventStore;
 use crate::monitoring::health::{HealthDriver, HealthMonitor, Notifier};
+use crate::monitoring::inspector::InspectedVoter;
+use crate::monitoring::metrics::cluster::VoterMetrics;
 use crate::monitoring::workload_view::VoterServices;
-use crate::peers::client::NodeClient;
-use crate::peers::client::factory::ClientFactory;
+use crate::peers::client::{ClientFactory, NodeClient};
 use crate::queries::QueryHandler;
 use crate::runtime::config::name::NAME_SETTING;
 use crate::runtime::settings::first_value;
@@ -197,5 +200,26 @@ async fn admit(client: NodeClient, record: NodeRecord) {
     while let Err(error) = client.commit(Body::AdmitNode(record.clone())).await {
         tracing::debug!(%error, "not in the roster yet");
         tokio::time::sleep(ADMIT_PAUSE).await;
+    }
+}
+
+impl Parts {
+    /// The recorder writes its last batch when the node stops.
+    pub(super) fn start_monitoring(&self, queries: &QueryHandler, key_uses: KeyUses) {
+        let (raft, health) = (&queries.voter.raft, &queries.health);
+        let voter = self.inspector.voter.get_or_init(|| InspectedVoter {
+            raft: raft.clone(),
+            metrics: Arc::new(VoterMetrics::new(raft.clone(), Arc::clone(health))),
+            events: EventStore::new(self.data.path()),
+            health: Arc::clone(health),
+        });
+        let (voter, mesh_events) = (voter.clone(), self.inspector.metrics.mesh_log.read());
+        let sampling = Arc::clone(&voter.metrics).run(Arc::clone(&queries.workload));
+        self.background.spawn(sampling);
+        self.background.spawn_graceful(|stop| async {
+            if let Err(error) = recorder::run(voter, mesh_events, key_uses, stop).await {
+                tracing::error!("stopped recording events: {error:#}");
+            }
+        });
     }
 }

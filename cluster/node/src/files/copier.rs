@@ -11,8 +11,8 @@ use riftmesh_statemachine::files::FileClass;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::inventory::LocalBlob;
-use super::{BlobAccess, collector};
+use super::BlobAccess;
+use super::collector::{self, LocalBlob};
 use crate::peers::protocol::files::CopyOrder;
 
 /// Downloads hide each other's round trips and syncs. A slow or dead holder can take only some of the places.

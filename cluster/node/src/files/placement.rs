@@ -8,8 +8,7 @@ use riftmesh_statemachine::bounds::{COPIES, HOLDERS_MAX};
 use riftmesh_statemachine::files::{FileClass, FileOwner, FileRecord};
 
 use crate::peers::protocol::Holder;
-use crate::peers::protocol::files::CopyOrder;
-use crate::peers::protocol::files::CopyWorth;
+use crate::peers::protocol::files::{CopyOrder, CopyWorth};
 
 /// The holders that one order names.
 const SOURCES_MAX: usize = 4;

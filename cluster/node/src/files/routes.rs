@@ -13,15 +13,14 @@ use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::files::{RiskAnswer, ScrubAnswer};
 use riftmesh_base::BlobHash;
 use riftmesh_base::Scope::{Admin, Read};
-use riftmesh_httpd::answer::Answer;
-use riftmesh_httpd::answer::{AnswerError, FILE, Responder};
+use riftmesh_httpd::answer::{Answer, AnswerError, FILE, Responder};
 use riftmesh_httpd::route::{Route, RouteMaker};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
+use super::keeper::TableClient;
 use super::scrub::Scrubber;
-use super::table_client::TableClient;
 use super::{BlobAccess, BorrowedBlob};
 use crate::peers::answer::{invalid, unavailable};
 use crate::peers::protocol::BlobRight;

@@ -10,8 +10,7 @@ use riftmesh_statemachine::bounds::COPIES;
 use riftmesh_statemachine::files::{FileClass, FileLoss, FileOwner, FileRecord, FileTable};
 
 use super::collector::FILL_HIGH;
-use super::placement::Store;
-use super::placement::{StoreFleet, StoreUse};
+use super::placement::{Store, StoreFleet, StoreUse};
 use crate::peers::protocol::files::CopyOrder;
 
 const ORDERS_MAX: usize = 256;

@@ -21,8 +21,8 @@ use riftmesh_transport::memory::MemoryNetwork;
 use tokio::time::Instant;
 
 use super::BlobAccess;
+use super::collector::Inventory;
 use super::collector::{Collector, Sweep};
-use super::inventory::Inventory;
 use super::placement::{Store, StoreFleet};
 use super::survey::FileSurvey;
 use crate::peers::protocol::files::{CopyWorth, FilePolicy, FileStanding};

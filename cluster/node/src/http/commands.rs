@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use riftmesh_base::LogIndex;
-use riftmesh_base::Millis;
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest};
+use riftmesh_base::{LogIndex, Millis};
+use riftmesh_httpd::answer::{AnswerError, Responder};
 use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 
 use crate::peers::answer::{invalid, refused};
@@ -12,10 +15,6 @@ use crate::peers::client::NodeClient;
 use crate::peers::protocol::{Request, Response};
 use crate::runtime::settings::SettingRegistry;
 use crate::worker::handler::JobHandler;
-use riftmesh_api::answers::Envelope;
-use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest};
-use riftmesh_httpd::answer::{AnswerError, Responder};
-use riftmesh_statemachine::level::LEVEL;
 
 /// Leaves time to answer the user within two seconds.
 pub(super) const DEADLINE: std::time::Duration = Millis(1_550).duration();

@@ -6,15 +6,14 @@ use axum::extract::{FromRequestParts, Query as UrlQuery};
 use axum::http::Uri;
 use axum::http::request::Parts;
 use axum::response::Response;
-use riftmesh_httpd::answer::json;
+use riftmesh_api::answers::{Query, ReadConsistency};
+use riftmesh_httpd::answer::{AnswerError, json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::HttpHandlers;
-use crate::jobs::filter::Viewer;
+use crate::jobs::lookup::Viewer;
 use crate::queries::QueryService;
-use riftmesh_api::answers::{Query, ReadConsistency};
-use riftmesh_httpd::answer::AnswerError;
 
 /// An extractor that answers a `GET` at the requested consistency. It removes `read` from the query string, so it must
 /// precede extractors that parse the rest.

@@ -7,6 +7,8 @@ use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::history::{HistoryAnswer, HistoryPlace, HistoryQuery};
 use riftmesh_base::Scope::Read;
 use riftmesh_base::{ConfigurationName, JobId, Millis};
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_statemachine::job::{JobKind, JobPhase};
 use riftmesh_userio::time::parse_query_time;
 use schemars::JsonSchema;
@@ -15,8 +17,6 @@ use serde::Deserialize;
 use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
 use crate::jobs::lookup::JOBS_LISTED_MAX;
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::route::{Route, RouteMaker};
 
 /// The length of a job list without `limit`.
 const JOBS_LISTED: u32 = 100;

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::HttpHandlers;
-use super::events::{Watchers, as_line};
+use super::event_stream::{Watchers, as_line};
 use crate::peers::gossip::SharedMesh;
 use crate::peers::gossip::event_log::MeshLog;
 

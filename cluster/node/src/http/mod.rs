@@ -6,12 +6,10 @@
 pub(crate) mod commands;
 pub mod consistency;
 pub(crate) mod departure;
-mod event_stream;
-pub(crate) mod events;
+pub(crate) mod event_stream;
 pub mod lists;
 pub(crate) mod mesh;
 pub mod probes;
-mod raft;
 pub(crate) mod restart;
 pub mod routes;
 mod submit;

@@ -11,6 +11,9 @@ use axum::http::StatusCode;
 use axum::routing::{MethodRouter, get};
 use riftmesh_api::answers::{Query, ReadConsistency};
 use riftmesh_base::Millis;
+use riftmesh_httpd::connections;
+use riftmesh_httpd::error::{ApiError, with_json_errors};
+use riftmesh_httpd::route::{Access, Route, RouteMaker};
 use riftmesh_membership::Membership;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -19,9 +22,6 @@ use tokio::time::{Instant, timeout};
 
 use crate::queries::QueryService;
 use crate::runtime::background::Background;
-use riftmesh_httpd::connections;
-use riftmesh_httpd::error::{ApiError, with_json_errors};
-use riftmesh_httpd::route::{Access, Route, RouteMaker};
 
 const LOOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter stays ready for this long after its last contact with a quorum, which covers an election.

@@ -1,35 +1,43 @@
-//! The routes for the cluster's state, orders and certificates.
+//! The routes for the cluster's state, orders, Raft and certificates.
+
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Query as UrlQuery, State};
 use axum::response::Response;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope, LeaderAnswer, LockAnswer,
-    MemberAnswer, Query, QuorumAnswer, SettingAnswer, SettingChangeAnswer, StatusAnswer,
+    MemberAnswer, MemberChangeAnswer, MemberRequest, Query, QuorumAnswer, RaftAnswer,
+    ReadConsistency, SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer,
 };
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::Scope::{self, Admin, Read, Submit};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
-use riftmesh_httpd::answer::{Answer, AnswerError, json};
+use riftmesh_httpd::answer::{Answer, AnswerError, FILE, file, json};
 use riftmesh_httpd::route::{Route, RouteMaker};
+use riftmesh_raft::MemberProgress;
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::trust::JoinTokenView;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::commands::{DEADLINE, failure};
 use super::consistency::{ReadParameter, Reader};
 use super::{HttpHandlers, submit};
 use crate::peers::answer::unavailable;
+use crate::peers::protocol::{self, Request};
 
 /// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
 const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
+
+const SAVE_MAX: Duration = Duration::from_secs(30);
 
 type Node = State<HttpHandlers>;
 
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let groups = [
         cluster_routes,
-        super::raft::routes,
+        raft_routes,
         super::mesh::routes,
         trust_routes,
         super::lists::routes,
@@ -142,4 +150,68 @@ async fn renew_certificate(State(node): Node, Json(()): Json<()>) -> Result<Resp
 async fn rotate_authority(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
     node.certificates.rotate().await?;
     own_certificate(State(node)).await
+}
+
+fn raft_routes(node: &HttpHandlers) -> Vec<Route> {
+    let api = RouteMaker(node.clone());
+    vec![
+        node.route::<RaftAnswer>("/v1/raft", Read, Query::Raft)
+            .summary("Returns this node's Raft status."),
+        api.post("/v1/raft/members", Admin, change_members)
+            .summary("Changes the voters.")
+            .body::<MemberRequest>()
+            .answers::<Envelope<MemberChangeAnswer>>(),
+        api.post("/v1/raft/snapshot", Admin, snapshot)
+            .summary("Takes a snapshot.")
+            .body::<()>()
+            .answers::<Envelope<SnapshotAnswer>>(),
+        api.get("/v1/raft/snapshot", Admin, saved_snapshot)
+            .summary("Downloads a new snapshot.")
+            .query::<ReadParameter>()
+            .answers_with(FILE),
+    ]
+}
+
+/// Takes the next step of a change of the voters.
+async fn change_members(
+    State(node): Node,
+    Json(MemberRequest { order, expected }): Json<MemberRequest>,
+) -> Answer<MemberChangeAnswer> {
+    let request = Request::Members { order, expected };
+    match node.commands.client.ask_leader(request, DEADLINE).await? {
+        protocol::Response::Members {
+            progress,
+            members_index,
+        } => {
+            let done = matches!(progress, MemberProgress::Done(_));
+            let (MemberProgress::Done(said) | MemberProgress::Waiting(said)) = progress;
+            let answer = MemberChangeAnswer {
+                done,
+                said,
+                members_index,
+            };
+            Ok(node.commands.responder.linearizable(answer))
+        }
+        other => Err(failure(other)),
+    }
+}
+
+/// It requires a JSON body, which a web page cannot send to another origin without asking first.
+async fn snapshot(State(node): Node, Json(()): Json<()>) -> Answer<SnapshotAnswer> {
+    let (raft, responder) = (node.commands.own_raft()?, &node.commands.responder);
+    let index = raft.snapshot(DEADLINE).await.map_err(unavailable)?;
+    Ok(responder.linearizable(SnapshotAnswer { index }))
+}
+
+/// The snapshot has everything that was acknowledged before, unless the caller accepts a stale one.
+async fn saved_snapshot(State(node): Node, reader: Reader) -> Result<Response, AnswerError> {
+    let raft = node.commands.own_raft()?;
+    if reader.consistency != ReadConsistency::Stale && raft.linearizable(DEADLINE).await.is_err() {
+        return Err(AnswerError::Unavailable(format!(
+            "{} has no quorum and may be behind; `snapshot save --stale` (`?read=stale`) takes its state as it is",
+            node.commands.responder.name
+        )));
+    }
+    raft.snapshot(SAVE_MAX).await.map_err(unavailable)?;
+    Ok(file(raft.saved().await.map_err(unavailable)?.to_bytes()))
 }

@@ -10,6 +10,9 @@ use riftmesh_api::job_text::{JOB_FILE_BYTES_MAX, JobText, parse_jobs, submission
 use riftmesh_api::orders::{OrderMark, OrderRequest};
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{JobId, LogIndex, Millis, Scope, Seed};
+use riftmesh_httpd::answer::{AnswerError, LINES};
+use riftmesh_httpd::error::ApiError;
+use riftmesh_httpd::route::{JSON, Route, RouteMaker};
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::reply::Reply;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -17,9 +20,6 @@ use serde::Deserialize;
 
 use super::HttpHandlers;
 use crate::peers::answer::refused;
-use riftmesh_httpd::answer::{AnswerError, LINES};
-use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::{JSON, Route, RouteMaker};
 
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let route = RouteMaker(node.clone())

@@ -12,7 +12,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
 use riftmesh_statemachine::job::StoredJob;
 
-use super::filter::{ResolvedFilter, Viewer};
+use super::lookup::{ResolvedFilter, Viewer};
 
 /// Returns one page. `read` loads a batch of the archive. Tasks are never archived, so all of them precede its jobs.
 pub fn search(

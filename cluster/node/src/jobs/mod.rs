@@ -3,7 +3,6 @@
 //! `worker` runs the jobs. Their routes are in `http`, and the leader's answers to workers in `voter`.
 
 pub(crate) mod archive;
-pub(crate) mod filter;
 pub(crate) mod history;
 pub(crate) mod lookup;
 pub(crate) mod pager;

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::files::BlobAccess;
 use crate::peers::client::{NodeClient, deadlines};
-use crate::runtime::background::leadership::whenever_leading;
+use crate::runtime::background::whenever_leading;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The estimated size of a full page. A running array keeps as much again in the state, for the clients that follow it.

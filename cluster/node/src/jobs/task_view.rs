@@ -11,7 +11,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{JobPhase, JobState, StoredJob};
 use riftmesh_statemachine::task::{MemberEnding, Obstacle, TaskEnding, TaskResult};
 
-use super::filter::shown_phase;
+use super::lookup::shown_phase;
 use super::records::{self, node_name};
 use super::sessions::LiveProgress;
 

@@ -7,6 +7,7 @@ use riftmesh_api::dates::rfc3339;
 use riftmesh_api::events::{ChangeEvent, EventId, EventPage, EventPageQuery, JobStatus};
 use riftmesh_api::filter::meets;
 use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, NodeId};
+use riftmesh_httpd::answer::AnswerError;
 use riftmesh_raft::{Change, RaftNode};
 use riftmesh_statemachine::job::{JobPhase, StoredJob};
 use riftmesh_statemachine::order::Ordered;
@@ -16,9 +17,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::event_history::describe::{effect_text, split_variant};
-use crate::jobs::filter::{ResolvedFilter, last_node};
+use crate::jobs::lookup::{ResolvedFilter, last_node};
 use crate::jobs::sessions::LiveProgress;
-use riftmesh_httpd::answer::AnswerError;
 
 /// The number of effects examined for one page, which bounds its size and the time to build it.
 const EFFECTS_MAX: usize = 512;

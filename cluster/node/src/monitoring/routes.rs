@@ -13,6 +13,9 @@ use riftmesh_api::event_history::{StoredEventPage, StoredEventQuery};
 use riftmesh_api::filter::meets;
 use riftmesh_base::Role;
 use riftmesh_base::Scope::{Admin, Read};
+use riftmesh_httpd::answer::{AnswerError, json};
+use riftmesh_httpd::metrics::exposition::CONTENT_TYPE;
+use riftmesh_httpd::route::{Route, RouteMaker};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -20,9 +23,6 @@ use super::inspector::Inspector;
 use crate::peers::answer::invalid;
 use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::Inspection;
-use riftmesh_httpd::answer::{AnswerError, json};
-use riftmesh_httpd::metrics::exposition::CONTENT_TYPE;
-use riftmesh_httpd::route::{Route, RouteMaker};
 
 const DEFAULT_LINES: u16 = 100;
 

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use riftmesh_api::answers::{ProgressAnswer, Query};
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::metrics::exposition::Exposition;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::{Body, State};
 use serde_json::value::RawValue;
@@ -15,8 +17,6 @@ use crate::files::BlobAccess;
 use crate::files::surveyor::Surveyor;
 use crate::jobs::sessions::LiveProgress;
 use crate::peers::gossip::SharedMesh;
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::metrics::exposition::Exposition;
 
 pub trait WorkloadView: WorkloadRules {
     /// Answers a query about models, games or progress, as JSON. It is called on a blocking thread.

@@ -1,7 +1,6 @@
 //! The answer to a query as it travels between nodes, and the errors that every subject gives.
 
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::answer::Responder;
+use riftmesh_httpd::answer::{AnswerError, Responder};
 
 use super::protocol::Response;
 

@@ -16,8 +16,7 @@ use riftmesh_transport::{NodeCredential, QuicLink, QuicSettings};
 use tokio::net::UdpSocket;
 use tokio::time::{sleep, timeout};
 
-use super::protocol::call;
-use super::protocol::{Request, Response};
+use super::protocol::{Request, Response, call};
 use crate::runtime::config::NodeConfig;
 use crate::runtime::config::hosts::SHORT_TTL;
 use crate::runtime::config::reach::{NodeAddresses, any_port_like};

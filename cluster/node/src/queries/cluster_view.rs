@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::answers::ProgressAnswer;
+use riftmesh_api::answers::{
+    Health, JobCounts, LeaderAnswer, MemberAnswer, ProgressAnswer, QuorumAnswer, ReportAnswer,
+    StatusAnswer, VoterAnswer,
+};
 use riftmesh_base::text::printable;
 use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_raft::RaftStatus;
@@ -13,10 +16,6 @@ use riftmesh_statemachine::query::RosterRow;
 use crate::jobs::records::node_name;
 use crate::monitoring::health::{HealthReport, no_voter_answers};
 use crate::peers::gossip::{MemberMetadata, MeshMember, MeshState};
-use riftmesh_api::answers::{
-    Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer, StatusAnswer,
-    VoterAnswer,
-};
 
 /// A voter that has not answered the leader for this long does not count as one more that may fail. Gossip takes far
 /// longer to declare it down.

@@ -8,13 +8,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use riftmesh_api::answers::{
-    AnyJob, CertificatesAnswer, Envelope, MemberAnswer, Query, QuorumAnswer, RaftAnswer,
-    ReadConsistency, ReadMode, VoterAnswer,
+    AnyJob, AuthorityAnswer, CertificatesAnswer, Envelope, LockAnswer, MemberAnswer, Query,
+    QuorumAnswer, RaftAnswer, ReadConsistency, ReadMode, RotationAnswer, SettingAnswer,
+    SettingChangeAnswer, VoterAnswer, WorkAnswer,
 };
 use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::history::{HistoryAnswer, HistoryQuery};
 use riftmesh_api::orders::OrderMark;
-use riftmesh_base::{BlobHash, Millis};
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_httpd::answer::{AnswerError, from_json, to_json};
 use riftmesh_raft::{AutopilotReport, RaftStatus};
 use riftmesh_statemachine::State;
@@ -27,10 +29,9 @@ use tokio::task::spawn_blocking;
 
 use super::cluster_view;
 use super::coalescer::Coalescer;
-use super::records;
-use crate::jobs::filter::Viewer;
 use crate::jobs::history;
-use crate::jobs::lookup::{self, JobPage};
+use crate::jobs::lookup::{self, JobPage, Viewer};
+use crate::jobs::records::{date, node_name};
 use crate::monitoring::event_page;
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::workload_view::{VoterServices, WorkloadView};
@@ -268,15 +269,15 @@ impl QueryHandler {
             | Query::Progress
             | Query::Data(_) => self.workload.answer(query),
             Query::Queue => raw(self.queue(state)),
-            Query::Locks => raw(records::locks(state)),
-            Query::Settings => raw(records::settings(state)),
-            Query::SettingChanges(key) => raw(records::setting_changes(state, key.as_deref())),
+            Query::Locks => raw(locks(state)),
+            Query::Settings => raw(settings(state)),
+            Query::SettingChanges(key) => raw(setting_changes(state, key.as_deref())),
             Query::Tokens => raw(state.join_tokens()),
             Query::Certificates => raw(CertificatesAnswer {
                 certificates: state.certificates().cloned().collect(),
                 revoked: state.revocations().cloned().collect(),
             }),
-            Query::Authority => raw(records::authority(state)),
+            Query::Authority => raw(authority(state)),
             Query::OrderMark => raw(OrderMark {
                 after: raft.read(|index, _| Some(index)),
             }),
@@ -308,7 +309,7 @@ impl QueryHandler {
             let node = member.node;
             member.rights = state.node_rights(node).cloned();
             member.withheld = state.withheld_offers(node);
-            member.work = records::work(state, node, slow.get(&node).copied().unwrap_or(0));
+            member.work = work(state, node, slow.get(&node).copied().unwrap_or(0));
         }
         cluster_view::add_metadata(&mut members, self.voter.mesh.bodies());
         members
@@ -363,4 +364,59 @@ fn is_about_leadership(query: &Query) -> bool {
         query,
         Query::Status | Query::Leader | Query::Quorum | Query::Raft
     )
+}
+
+pub fn work(state: &State, node: NodeId, slow: u64) -> Option<WorkAnswer> {
+    let record = state.node_record(node)?;
+    Some(WorkAnswer {
+        done: record.done,
+        failed: record.failed,
+        lost: record.lost,
+        returned: record.returned,
+        slow,
+        drained_for: crate::monitoring::health::drain_reason(state, node),
+        trouble: record.describe_failures(),
+        rests_for_ms: state.node_cooldown(node).map(|rest| rest.left.0),
+    })
+}
+
+pub(super) fn locks(state: &State) -> Vec<LockAnswer> {
+    let dated = state.locks().map(|lock| LockAnswer {
+        since_date: date(state, lock.since),
+        until_date: date(state, lock.until),
+        record: lock.clone(),
+    });
+    dated.collect()
+}
+
+pub(super) fn settings(state: &State) -> Vec<SettingAnswer> {
+    let dated = state.settings().map(|record| SettingAnswer {
+        changed_date: date(state, record.changed),
+        record: record.clone(),
+    });
+    dated.collect()
+}
+
+pub(super) fn setting_changes(state: &State, key: Option<&str>) -> Vec<SettingChangeAnswer> {
+    let changes = state.setting_changes(key);
+    let dated = changes.map(|change| SettingChangeAnswer {
+        at_date: date(state, change.at),
+        change: change.clone(),
+    });
+    dated.collect()
+}
+
+pub(super) fn authority(state: &State) -> AuthorityAnswer {
+    let names = |nodes: Vec<NodeId>| nodes.iter().map(|it| node_name(state, *it)).collect();
+    let trusted = state.authorities().into_iter();
+    AuthorityAnswer {
+        trusted: trusted.map(|known| known.fingerprint).collect(),
+        rotation: state.rotation(wall_clock()).map(|rotation| RotationAnswer {
+            next: rotation.next.fingerprint,
+            phase: rotation.phase,
+            begun: rotation.begun,
+            done: names(rotation.done),
+            awaited: names(rotation.awaited),
+        }),
+    }
 }

@@ -3,7 +3,6 @@
 mod cluster_view;
 mod coalescer;
 mod handler;
-mod records;
 mod service;
 
 pub use self::handler::QueryHandler;

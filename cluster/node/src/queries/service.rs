@@ -12,10 +12,8 @@ use serde::de::DeserializeOwned;
 
 use super::cluster_view;
 use super::handler::{FORWARD_TIMEOUT, QueryHandler};
-use crate::jobs::filter::Viewer;
-use crate::jobs::lookup::JobPage;
-use crate::peers::answer::no_tasks;
-use crate::peers::answer::{Answer, invalid, unavailable, unconfirmed};
+use crate::jobs::lookup::{JobPage, Viewer};
+use crate::peers::answer::{Answer, invalid, no_tasks, unavailable, unconfirmed};
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::gossip::SharedMesh;
 use crate::peers::protocol::{Request, Response, is_lookup};

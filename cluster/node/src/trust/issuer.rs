@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use riftmesh_api::client::CallFailure;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis, NodeId, Role};
@@ -20,7 +21,6 @@ use riftmesh_transport::{JoinHandler, KeyRequest, Peer, Refused, RejectedPeers};
 use super::ring::AuthorityRing;
 use crate::peers::client::NodeClient;
 use crate::peers::protocol::{JoinReply, JoinRequest, Response, SecretText};
-use riftmesh_api::client::CallFailure;
 
 /// The timeout for committing a token use. The joining node then retries.
 const COMMIT_MAX: Duration = Duration::from_secs(8);

@@ -1,4 +1,5 @@
-//! Renews the node's certificate at half of its lifetime, or on an operator's request.
+//! Renews the node's certificate at half of its lifetime or on an operator's request, and obtains that of its HTTPS
+//! listener.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,22 +7,23 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::bail;
+use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis};
+use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_httpd::certificate_files::ChainValidity;
+use riftmesh_httpd::tls::{ServerCertifier, ServerTls, certify_server};
 use riftmesh_statemachine::rotation::RotationPhase;
-use riftmesh_transport::{NodeCredential, QuicLink, RejectedPeers};
+use riftmesh_transport::{NodeCredential, Peer, QuicLink, RejectedPeers};
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
+use super::Issuer;
 use super::join::Identity;
 use super::ring::AuthorityRing;
-use crate::peers::client::NodeClient;
+use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::{Request, Response};
-use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
-use riftmesh_httpd::answer::{AnswerError, to_json};
-use riftmesh_httpd::certificate_files::ChainValidity;
-use riftmesh_httpd::tls::ServerTls;
 
 const AUTHORITY_WARNING: Millis = Millis::from_secs(180 * 24 * 3_600);
 /// The interval for rereading the wall clock, which may jump.
@@ -30,7 +32,6 @@ const RETRY_MAX: Duration = Duration::from_secs(3_600);
 const RETRY_MIN: Duration = Duration::from_secs(10);
 /// The timeout for a renewal, which leaves time to answer an operator within two seconds.
 const RENEWAL_MAX: Duration = Duration::from_millis(1_500);
-
 const WARN_EVERY: Millis = Millis::from_secs(24 * 3_600);
 
 /// Expiry times, in milliseconds since the Unix epoch.
@@ -244,6 +245,46 @@ impl CertificateKeeper {
 pub(super) fn fingerprints(credential: &NodeCredential) -> Vec<BlobHash> {
     let authorities = credential.authorities();
     authorities.iter().map(|one| BlobHash::of(one)).collect()
+}
+
+impl Issuer {
+    /// Certifies a worker's listener for the address from which it connects. If the worker could choose its names, it
+    /// could pose as a voter and collect keys.
+    pub fn server_certificate(&self, from: Peer, request: &[u8]) -> Response {
+        let names = [from.address.ip().to_string()];
+        match certify_server(&self.ring.present(), request, &names) {
+            Ok(certificate) => Response::Renewed { certificate },
+            Err(error) => Response::invalid(error),
+        }
+    }
+}
+
+impl CertificateKeeper {
+    pub async fn authorities_pem(&self) -> String {
+        self.credential.lock().await.authorities_pem()
+    }
+}
+
+impl ServerCertifier for CertificateKeeper {
+    /// `names` count only on a node that holds the authority. Others ask a voter.
+    async fn certify(&self, request: Vec<u8>, names: &[String]) -> anyhow::Result<Vec<u8>> {
+        let client = match &self.renewal {
+            Renewal::Own(ring) => return Ok(certify_server(&ring.present(), &request, names)?),
+            Renewal::Voters(client) => client,
+        };
+        let request = Request::ServerCertificate { request };
+        match client.ask_any(request, deadlines::QUERY).await? {
+            Response::Renewed { certificate } => Ok(certificate),
+            other => bail!("unexpected answer {other:?}"),
+        }
+    }
+
+    /// Returns a value that changes whenever the node's certificate is renewed or its authorities change.
+    async fn version(&self) -> BlobHash {
+        let credential = self.credential.lock().await;
+        let version = (credential.expires(), credential.authorities());
+        BlobHash::of(&riftmesh_base::encode(&version))
+    }
 }
 
 #[cfg(test)]

@@ -6,11 +6,10 @@ use anyhow::bail;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
-
 use riftmesh_statemachine::trust::rights::NodeRights;
 use tokio::time::sleep;
 
-use super::watch::{CHECK_INTERVAL, POLL_INTERVAL};
+use super::rotation::{CHECK_INTERVAL, POLL_INTERVAL};
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::{BlobRight, Request, Response};
 

@@ -1,33 +1,35 @@
 //! A node's part in rotating the certificate authority: it updates its trust store, renews its certificate under the
 //! new authority, and reports each phase.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, Role};
+use riftmesh_base::{BlobHash, NodeId, Role};
+use riftmesh_httpd::answer::AnswerError;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::bounds::AUTHORITY_BYTES_MAX;
+use riftmesh_statemachine::bounds::{AUTHORITY_BYTES_MAX, REVOCATIONS_MAX};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::rotation::{AuthorityChange, RotationPhase, RotationVerb};
 use riftmesh_statemachine::trust::TrustVerb;
-use riftmesh_transport::NodeCredential;
+use riftmesh_transport::{NodeCredential, QuicLink};
 use tokio::time::sleep;
 
-use super::keeper::fingerprints;
-use super::keeper::{CertificateKeeper, Expiries, Renewal};
-use super::watch::{CHECK_INTERVAL, POLL_INTERVAL};
+use super::keeper::{CertificateKeeper, Expiries, Renewal, fingerprints};
 use crate::peers::answer::invalid;
-use crate::peers::client::NodeClient;
+use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::{AuthorityState, Request, Response};
-use riftmesh_httpd::answer::AnswerError;
 
 const TRUSTED_MAX: usize = 2;
 const CURRENT_MAX: Duration = Duration::from_secs(2);
 /// The timeout for starting a rotation, which leaves time to answer the operator within two seconds.
 const BEGIN_MAX: Duration = Duration::from_millis(1_400);
+
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(15);
 
 pub fn authority_state(state: &State) -> AuthorityState {
     let (rotation, trusted) = (state.rotation(wall_clock()), state.authorities());
@@ -275,5 +277,55 @@ impl CertificateKeeper {
         let body = Body::Trust(TrustVerb::Rotate(RotationVerb::Begin(change)));
         client.propose(body, BEGIN_MAX).await?;
         Ok(())
+    }
+}
+
+/// Keeps the QUIC endpoint's revocation list current. Voters read it from the state, and workers poll the voters.
+pub async fn watch_revocations(raft: RaftNode, link: Arc<QuicLink>) {
+    loop {
+        link.revoke(raft.read(|_, state| state.revocations().map(|known| known.node).collect()));
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Polls the voters for revocations. The last list stays in force while no voter responds.
+pub async fn poll_revocations(client: NodeClient, link: Arc<QuicLink>) {
+    let mut known = BTreeSet::new();
+    loop {
+        match client.ask_any(Request::Revoked, deadlines::COMMAND).await {
+            Ok(Response::Revoked { nodes }) if nodes.len() <= REVOCATIONS_MAX => {
+                merge_revocations(&mut known, nodes);
+                link.revoke(known.clone());
+            }
+            Ok(other) => tracing::warn!(?other, "unexpected list of revoked nodes"),
+            Err(error) => tracing::debug!(%error, "cannot fetch the revocation list"),
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Merges an answer into `known`, because revocations are permanent and the voter may be stale. If the union exceeds
+/// the state's own limit, keeps only the new answer.
+fn merge_revocations(known: &mut BTreeSet<NodeId>, nodes: Vec<NodeId>) {
+    known.extend(&nodes);
+    if known.len() > REVOCATIONS_MAX {
+        *known = nodes.into_iter().collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn revocations_are_permanent() {
+        let mut known = BTreeSet::new();
+        merge_revocations(&mut known, vec![NodeId(5), NodeId(6)]);
+        merge_revocations(&mut known, vec![NodeId(5)]);
+        merge_revocations(&mut known, vec![]);
+        assert_eq!(known, BTreeSet::from([NodeId(5), NodeId(6)]));
+        let others: Vec<_> = (10..).map(NodeId).take(REVOCATIONS_MAX).collect();
+        merge_revocations(&mut known, others.clone());
+        assert_eq!(known, BTreeSet::from_iter(others));
     }
 }

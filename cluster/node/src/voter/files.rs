@@ -1,14 +1,23 @@
-//! A voter's answers about files.
+//! A voter's answers about files, and the leader's checks that no command loses a file and that no file is accepted for
+//! which there is no room.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use riftmesh_base::text::printable;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_statemachine::State;
+use riftmesh_statemachine::bounds::GAME_FILES_MAX;
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::data::DataVerb;
+use riftmesh_statemachine::files::{FileClass, FileVerb};
+use riftmesh_statemachine::task::{NewUpload, TaskVerb, Uploader};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 
 use super::{Checked, VoterService};
+use crate::files::survey::FileSurvey;
 use crate::files::surveyor::uncopied;
 use crate::peers::protocol::files::FileRequest;
 use crate::peers::protocol::{Holder, Located, Response};
@@ -86,4 +95,136 @@ impl VoterService {
         });
         Ok(Response::Located { blobs })
     }
+}
+
+/// Keeps other removals waiting, so that two nodes cannot each be removed for the other's copy.
+type RemovalTurn = Option<OwnedSemaphorePermit>;
+
+impl VoterService {
+    /// Checks a command's effect on the files. Keep the result until the command is applied.
+    pub(super) async fn keep_files(&self, body: &mut Body) -> Checked<RemovalTurn> {
+        match body {
+            Body::ForgetNode { node } => return self.check_removal(*node).await,
+            // A node of version 0.2.0 gives up the last copies of old games for room.
+            Body::Files {
+                verb: FileVerb::Drop { old, .. },
+                ..
+            } => old.clear(),
+            Body::Data {
+                configuration,
+                verb: DataVerb::Import(_),
+            } if self.raft.read(|_, it| it.is_ledger_full(configuration)) => {
+                let reason = format!(
+                    "{configuration} has {GAME_FILES_MAX} files of games; lower `learning.keep-games`"
+                );
+                return Err(Response::Invalid { reason });
+            }
+            _ => {
+                if let Some((class, bytes)) = self.raft.read(|_, state| new_bytes(state, body)) {
+                    self.check_room(class, bytes).await?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Refuses the removal of a node that has the last copy of a file.
+    pub(super) async fn check_removal(&self, node: NodeId) -> Checked<RemovalTurn> {
+        let turn = Arc::clone(&self.risk_turns).acquire_owned().await.ok();
+        self.catch_up().await?;
+        self.refuse_if(move |state, survey| {
+            let loss = survey.loss(state, &BTreeSet::from([node]));
+            let name = printable(&state.node(node)?.record.name);
+
+            (!loss.is_empty()).then(|| {
+                format!(
+                    "{name} has the last copy of {loss}; run and drain it until stores have copied them, or add \
+                     --lose-files (the order `lose-copies`)"
+                )
+            })
+        })
+        .await?;
+        Ok(turn)
+    }
+
+    /// Returns the limit for the `next` files of an upload that has `bytes` in all.
+    pub(super) async fn quota_for(
+        &self,
+        by: &Uploader,
+        next: &[NewUpload],
+        bytes: u64,
+    ) -> Checked<u64> {
+        let limit = || {
+            self.raft.read(|_, state| match by {
+                Uploader::Tenant(_) => Some(state.task_quota()),
+                Uploader::Attempt { job, token } => state.attempt_quota(*job, *token, next, bytes),
+            })
+        };
+        if let Some(limit) = limit() {
+            return Ok(limit);
+        }
+        // This refusal ends the job, so only a leader with the present state may give it.
+        self.catch_up().await?;
+        let reason = format!(
+            "they take {} MiB, and the tenant's whole quota is {} MiB; raise `tasks.quota-mib`",
+            bytes.div_ceil(1 << 20),
+            self.raft.read(|_, state| state.full_task_quota()) >> 20
+        );
+        limit().ok_or(Response::Invalid { reason })
+    }
+
+    async fn check_room(&self, class: FileClass, bytes: u64) -> Checked {
+        self.ensure_leader()?;
+        self.refuse_if(move |_, survey| {
+            let room = survey.room(class);
+            (bytes > room).then(|| {
+                format!(
+                    "the stores are full: they have room for {} kB, and this needs {} kB; delete jobs, lower \
+                     `learning.keep-games`, or start a node with a larger `--store`; `riftmesh data risk` lists them",
+                    room / 1_000,
+                    bytes.div_ceil(1_000)
+                )
+            })
+        })
+        .await
+    }
+
+    /// Refuses a command if `reason` finds one. It runs on a thread that may block.
+    async fn refuse_if(
+        &self,
+        reason: impl FnOnce(&State, &FileSurvey) -> Option<String> + Send + 'static,
+    ) -> Checked {
+        let (files, raft) = (Arc::clone(&self.answers.voter.files), self.raft.clone());
+        let found = spawn_blocking(move || {
+            let survey = files.current();
+            raft.read(|_, state| reason(state, &survey))
+        });
+        let found = found.await.map_err(|_| self.not_leader())?;
+        found.map_or(Ok(()), |reason| Err(Response::Invalid { reason }))
+    }
+}
+
+/// Returns the class and the size of the new files that a user brings. The outputs of jobs and the pages of arrays are
+/// not among them, because their work has been accepted.
+fn new_bytes(state: &State, body: &Body) -> Option<(FileClass, u64)> {
+    let (class, files) = match body {
+        Body::Task(TaskVerb::Upload {
+            by: Uploader::Tenant(_),
+            files,
+            quota,
+            ..
+        }) if *quota < u64::MAX => (
+            FileClass::Task,
+            files.iter().map(|file| (file.hash, file.bytes)).collect(),
+        ),
+        Body::Data {
+            verb: DataVerb::Import(record),
+            ..
+        } => (FileClass::Games, vec![(record.hash, record.bytes)]),
+        Body::RegisterModel { model, .. } => (FileClass::Network, vec![(model.hash, model.bytes)]),
+        _ => return None,
+    };
+    let new = (files.into_iter()).filter(|(file, _)| state.holders(*file).is_empty());
+    let bytes = new.map(|(_, bytes)| bytes).fold(0, u64::saturating_add);
+    (bytes > 0).then_some((class, bytes))
 }

@@ -9,8 +9,6 @@ mod admission;
 mod authorize;
 mod exchange;
 mod files;
-mod keep_alive;
-mod keeping;
 pub mod old_levels;
 #[cfg(test)]
 mod tests;
@@ -20,6 +18,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use riftmesh_base::{Clock, LogIndex, Millis, NodeId};
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::context::{current_trace, is_requested};
 use riftmesh_raft::{MemberError, MemberOrder, ProposeError, RaftNode};
 use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::{Body, Command};
@@ -34,12 +34,10 @@ use tokio::task::spawn_blocking;
 
 pub use self::admission::Admission;
 use self::admission::error_bytes_max;
-use super::queries::QueryHandler;
-use super::trust::{Issuer, authority_state, blob_right, keys_response};
 use crate::cluster::bootstrap::Introductions;
 use crate::jobs::sessions::KeepAlives;
 use crate::jobs::waiting_room::WaitingRoom;
-use crate::monitoring::event_history::key_uses::KeyUses;
+use crate::monitoring::event_history::recorder::KeyUses;
 use crate::monitoring::event_history::store::EventStore;
 use crate::peers::answer::to_response;
 use crate::peers::client::{Caller, LocalService};
@@ -47,8 +45,8 @@ use crate::peers::dial_back;
 use crate::peers::gossip::SharedMesh;
 use crate::peers::protocol::files::FileRequest;
 use crate::peers::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response};
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::context::{current_trace, is_requested};
+use crate::queries::QueryHandler;
+use crate::trust::{Issuer, authority_state, blob_right, keys_response};
 
 /// The timeout for committing a command. The client then retries.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);

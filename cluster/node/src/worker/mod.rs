@@ -13,9 +13,7 @@ pub mod handler;
 pub mod offer;
 mod process;
 pub mod programs;
-mod runner_output;
 mod session;
-mod stall;
 mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -28,6 +26,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use riftmesh_api::client::CallFailure;
 use riftmesh_base::SessionId;
 use riftmesh_base::limits::KEEPALIVE_EVERY;
 use riftmesh_statemachine::command::{Body, Loss};
@@ -50,7 +49,6 @@ use crate::peers::client::{ExchangeError, NodeClient, deadlines};
 use crate::peers::protocol::WORK_WAIT;
 use crate::peers::protocol::exchange::{Exchanged, Room};
 use crate::runtime::background::ticks;
-use riftmesh_api::client::CallFailure;
 
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);
 

@@ -5,13 +5,12 @@ use riftmesh_api::client::CallFailure;
 use riftmesh_api::data::{DataQuery, GameFile, SegmentList};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_httpd::answer::from_json;
-use riftmesh_statemachine::Body;
-use riftmesh_statemachine::data::DataVerb;
-use serde::de::DeserializeOwned;
-
 use riftmesh_node::peers::client::NodeClient;
 use riftmesh_node::peers::gossip::SharedMesh;
 use riftmesh_node::peers::protocol::{Holder, Request, Response};
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::data::DataVerb;
+use serde::de::DeserializeOwned;
 
 pub(super) async fn ask<T: DeserializeOwned>(
     client: &NodeClient,

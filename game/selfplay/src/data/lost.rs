@@ -2,12 +2,12 @@
 
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_api::problem::{ProblemKind, Severity};
-use riftmesh_statemachine::State;
-
-use super::retention::losses;
 use riftmesh_node::monitoring::health::facts::HealthFacts;
 use riftmesh_node::monitoring::health::rules::FIRST_ANSWERS;
 use riftmesh_node::monitoring::health::tracker::RuleFinding;
+use riftmesh_statemachine::State;
+
+use super::retention::losses;
 
 /// The lost part of a window that is a warning. A rental that vanishes often takes its last seconds of games along.
 const WARNING_PERCENT: u64 = 10;

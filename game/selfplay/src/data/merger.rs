@@ -10,6 +10,8 @@ use std::time::Duration;
 use riftmesh_api::data::{DataQuery, GameFile};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::games::segment::merge;
+use riftmesh_node::files::BlobAccess;
+use riftmesh_node::peers::client::NodeClient;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::bounds::MERGES_MAX;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
@@ -18,8 +20,6 @@ use tokio::time::sleep;
 
 use super::fetch::{ask, change};
 use super::window::UsableFiles;
-use riftmesh_node::files::BlobAccess;
-use riftmesh_node::peers::client::NodeClient;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The newest files stay as they are, because waiting jobs may name them by hash.

@@ -1,7 +1,6 @@
 //! Finds the model that a request names.
 
 use riftmesh_api::answers::ModelAnswer;
-
 use riftmesh_httpd::answer::AnswerError;
 
 /// Finds a model by hash prefix, number, `champion` or `latest`, each optionally followed by `:CONFIGURATION`. Each

@@ -2,6 +2,7 @@
 
 use riftmesh_api::data::{DataQuery, DataSummary};
 use riftmesh_base::ConfigurationName;
+use riftmesh_httpd::answer::AnswerError;
 use riftmesh_node::monitoring::workload_view::VoterServices;
 use riftmesh_node::peers::answer::unavailable;
 use riftmesh_statemachine::State;
@@ -11,7 +12,6 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::ratings::RatingCache;
 use super::window::UsableFiles;
 use super::{curves, merger};
-use riftmesh_httpd::answer::AnswerError;
 
 /// Returns the answer as JSON. A configuration without data has an empty answer.
 pub fn answer(

@@ -11,6 +11,8 @@ use riftmesh_learning::games::replay::replay;
 use riftmesh_learning::games::segment::SegmentIndex;
 use riftmesh_learning::net::checkpoint::{Manifest, read_manifest_bytes};
 use riftmesh_node::monitoring::workload_view::VoterServices;
+use riftmesh_node::peers::client::NodeClient;
+use riftmesh_node::runtime::background::Leadership;
 use riftmesh_rules::{Configuration, RuleOptions, VictoryRule};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::curves::{CURVE_LOSSES, CurveSample, GameTally};
@@ -21,8 +23,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fetch::{change, reachable};
 use super::ratings::{RatingInput, Ratings};
-use riftmesh_node::peers::client::NodeClient;
-use riftmesh_node::runtime::background::leadership::Leadership;
 
 /// A new model or champion gets a point after at most this time.
 const INTERVAL: Duration = Duration::from_secs(3);

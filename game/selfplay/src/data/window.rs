@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use riftmesh_api::data::{GameFile, SegmentList};
 use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId, Role};
+use riftmesh_node::monitoring::health::ExcludedGames;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::data::NO_JOB;
 use riftmesh_statemachine::query::SegmentEntry;
-
-use riftmesh_node::monitoring::health::ExcludedGames;
 
 /// The number of hashes that fit a training payload. Each takes 64 digits, quotes and a comma.
 const NAMED_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;

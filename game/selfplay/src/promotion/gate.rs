@@ -3,12 +3,13 @@
 //! Successive networks can exploit each other's weaknesses while getting worse overall. The [baseline](super::baseline)
 //! matches reveal this. Every champion nearly always beats random play, so the heuristic is the more sensitive test.
 
-use super::baseline::{BaselineOpponent, BaselineStatus, score};
-use crate::planner::plan::{LoopFacts, ModelFact, is_binding};
-use crate::planner::settings::LoopSettings;
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::note::{ModelReason, Regression};
 use riftmesh_statemachine::query::PairView;
+
+use super::baseline::{BaselineOpponent, BaselineStatus, score};
+use crate::planner::plan::{LoopFacts, ModelFact, is_binding};
+use crate::planner::settings::LoopSettings;
 
 /// The decision whether to request a verdict on a candidate.
 #[derive(Debug, Clone, PartialEq, Eq)]

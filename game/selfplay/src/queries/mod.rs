@@ -1,7 +1,5 @@
 //! Answers the queries about models, games and progress, from a voter's state.
 
-mod facts;
-mod metrics;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,27 +7,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, Query};
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
-use riftmesh_node::peers::answer::{invalid, unavailable};
-use riftmesh_node::runtime::mutex::Mutex;
-use riftmesh_statemachine::models::ModelState;
-use riftmesh_statemachine::{Body, State};
-use serde_json::value::{RawValue, to_raw_value};
-
-use self::facts::RatedConfiguration;
-use super::data::naming::named;
-use super::data::ratings::{RatingCache, milli};
-use super::data::{self};
-use super::planner::effort::efforts;
-use super::planner::overview::overview;
-use super::planner::round::RoundInput;
-use super::problems;
-use super::promotion::lineage;
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::metrics::exposition::Exposition;
 use riftmesh_node::jobs::records;
 use riftmesh_node::monitoring::health::facts::{HealthFacts, WorkloadRules};
 use riftmesh_node::monitoring::health::tracker::RuleFinding;
 use riftmesh_node::monitoring::workload_view::{VoterServices, WorkloadView};
+use riftmesh_node::peers::answer::{invalid, unavailable};
+use riftmesh_node::runtime::mutex::Mutex;
+use riftmesh_statemachine::models::ModelState;
+use riftmesh_statemachine::{Body, State};
+use serde_json::value::{RawValue, to_raw_value};
+
+use self::progress::RatedConfiguration;
+use crate::data::naming::named;
+use crate::data::ratings::{RatingCache, milli};
+use crate::planner::effort::efforts;
+use crate::planner::overview::overview;
+use crate::planner::round::RoundInput;
+use crate::promotion::lineage;
+use crate::{data, problems};
 
 pub struct LearningView {
     voter: VoterServices,
@@ -142,7 +139,7 @@ impl WorkloadView for LearningView {
     }
 
     fn write_metrics(&self, out: &mut Exposition) {
-        metrics::write_learning(out, &self.progress());
+        progress::write_learning(out, &self.progress());
     }
 }
 

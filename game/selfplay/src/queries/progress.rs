@@ -1,24 +1,23 @@
-//! Answers the `progress` query. The only I/O is reading the latest model's manifest from the local disk.
+//! The progress of learning, as an answer and as metrics. The only I/O is reading the latest model's manifest from the
+//! local disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use riftmesh_base::ConfigurationName;
-use riftmesh_base::Millis;
+use riftmesh_api::answers::{ChampionAnswer, ProgressAnswer, RunningAnswer, VerdictAnswer};
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
+use riftmesh_base::{ConfigurationName, Millis};
+use riftmesh_httpd::metrics::exposition::Exposition;
+use riftmesh_node::files::BlobAccess;
 use riftmesh_node::monitoring::workload_view::VoterServices;
-use riftmesh_statemachine::job::JobPhase;
-use riftmesh_statemachine::job::{JobKind, Output, Player, StoredJob};
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::job::{JobKind, JobPhase, Output, Player, StoredJob};
 use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
-use riftmesh_statemachine::query::JobFilter;
+use riftmesh_statemachine::query::{JobFilter, LedgerTotals};
 
-use super::facts::RatedConfiguration;
-use crate::data::ratings::RatingCache;
-use crate::data::ratings::{Ratings, milli};
+use crate::data::ratings::{RatingCache, Ratings, milli};
 use crate::planner::overview::overview;
 use crate::planner::round::RoundInput;
-use riftmesh_api::answers::{ChampionAnswer, ProgressAnswer, RunningAnswer, VerdictAnswer};
-use riftmesh_node::files::BlobAccess;
 
 /// The prefix of the manifest metrics to show: each head's mean loss over the last training steps.
 const LOSS_PREFIX: &str = "training_";
@@ -179,4 +178,69 @@ fn losses(model: &StoredModel, blobs: &BlobAccess) -> Vec<(String, f64)> {
     Vec::from_iter(metrics.filter_map(|(name, value)| {
         Some((name.strip_prefix(LOSS_PREFIX)?.to_owned(), value.as_f64()?))
     }))
+}
+
+pub struct RatedConfiguration {
+    pub name: ConfigurationName,
+    /// The models, oldest first.
+    pub models: Vec<StoredModel>,
+    pub ledger: LedgerTotals,
+    pub ratings: Arc<Ratings>,
+}
+
+impl RatedConfiguration {
+    pub fn all(raft: &RaftNode, ratings: &RatingCache) -> Vec<Self> {
+        let names = raft.read(|_, state| state.configurations().cloned().collect::<Vec<_>>());
+        let copy = |name: ConfigurationName| {
+            let (models, ledger) =
+                raft.read(|_, it| (it.models_with_holders(&name).collect(), it.ledger(&name)));
+            let ratings = ratings.get(raft, &name);
+            Self {
+                name,
+                models,
+                ledger,
+                ratings,
+            }
+        };
+        names.into_iter().map(copy).collect()
+    }
+}
+
+/// Returns a sample for each configuration that has the value.
+fn each(
+    all: &[ProgressAnswer],
+    read: fn(&ProgressAnswer) -> Option<f64>,
+) -> impl Iterator<Item = (String, f64)> {
+    all.iter()
+        .filter_map(move |of| Some((of.configuration.to_string(), read(of)?)))
+}
+
+pub fn write_learning(out: &mut Exposition, all: &[ProgressAnswer]) {
+    out.counter("riftmesh_games_total", "Accepted self-play games.")
+        .by("configuration", each(all, |of| Some(of.games as f64)));
+    out.counter("riftmesh_rows_total", "Accepted training rows.")
+        .by("configuration", each(all, |of| Some(of.rows as f64)));
+    let mut family = out.gauge("riftmesh_training_loss", "Losses of the newest network.");
+    for progress in all {
+        let name = progress.configuration.to_string();
+        for (head, loss) in &progress.losses {
+            family.sample(&[("configuration", &name), ("head", head)], *loss);
+        }
+    }
+    let numbers = each(all, |of| Some(f64::from(of.champion.as_ref()?.number)));
+    out.gauge("riftmesh_champion_number", "The champion's model number.")
+        .by("configuration", numbers);
+    let ratings = each(all, |of| {
+        Some(of.champion.as_ref()?.rating_milli_elo? as f64 / 1e3)
+    });
+    out.gauge("riftmesh_champion_elo", "Elo over the first champion.")
+        .by("configuration", ratings);
+    let errors = each(all, |of| {
+        Some(of.champion.as_ref()?.standard_error_milli_elo? as f64 / 1e3)
+    });
+    out.gauge(
+        "riftmesh_champion_error_elo",
+        "The rating's standard error.",
+    )
+    .by("configuration", errors);
 }

@@ -13,8 +13,17 @@ use riftmesh_api::data::{
 };
 use riftmesh_base::Scope::{Admin, Read};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_httpd::answer::{AnswerError, FILE, json};
+use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::segment::Segment;
+use riftmesh_node::files::BorrowedBlob;
+use riftmesh_node::files::routes::file_response;
+use riftmesh_node::http::HttpHandlers;
+use riftmesh_node::http::consistency::{ReadParameter, Reader};
+use riftmesh_node::peers::answer::{invalid, unavailable};
+use riftmesh_node::peers::client::deadlines;
+use riftmesh_node::peers::protocol::Located;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::job::SegmentRecord;
@@ -28,15 +37,6 @@ use super::models::{ModelHandler, require_file};
 use crate::data::curves;
 use crate::data::fetch::change;
 use crate::data::latest_game::{GameAnswer, latest_game};
-use riftmesh_httpd::answer::{AnswerError, FILE, json};
-use riftmesh_httpd::route::{Route, RouteMaker};
-use riftmesh_node::files::BorrowedBlob;
-use riftmesh_node::files::routes::file_response;
-use riftmesh_node::http::HttpHandlers;
-use riftmesh_node::http::consistency::{ReadParameter, Reader};
-use riftmesh_node::peers::answer::{invalid, unavailable};
-use riftmesh_node::peers::client::deadlines;
-use riftmesh_node::peers::protocol::Located;
 
 /// The files of games that are decoded at a time.
 const DECODERS_MAX: usize = 2;

@@ -1,8 +1,6 @@
 //! The routes for games, models, matches and moves, and the pages.
 
-mod board;
 mod data;
-mod matches;
 mod models;
 pub mod pages;
 pub mod play;
@@ -10,10 +8,11 @@ mod registry;
 
 use std::sync::Arc;
 
-use self::models::ModelHandler;
-use super::planner::start::StartOptions;
 use riftmesh_httpd::route::Route;
 use riftmesh_node::workload::NodeServices;
+
+use self::models::ModelHandler;
+use crate::planner::start::StartOptions;
 
 pub(crate) fn all(node: &NodeServices, start: &StartOptions) -> Vec<Route> {
     let models = Arc::new(ModelHandler {

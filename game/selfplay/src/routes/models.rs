@@ -1,33 +1,44 @@
-//! Imports models that were trained outside the cluster, and exports registered models.
+//! Imports models that were trained outside the cluster, exports registered models, and submits requested matches.
 
 use std::sync::Arc;
 
-use axum::http::{HeaderMap, header::CONTENT_TYPE};
+use axum::http::HeaderMap;
+use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
-use riftmesh_base::{BlobHash, ConfigurationName, Millis};
-use riftmesh_httpd::answer::FILE;
+use riftmesh_api::answers::{
+    MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadConsistency,
+    SettingAnswer,
+};
+use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis};
+use riftmesh_httpd::answer::{Answer, AnswerError, FILE, Responder};
 use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
 use riftmesh_learning::net::compatibility::check_compatible;
+use riftmesh_node::files::BlobAccess;
 use riftmesh_node::peers::answer::invalid;
+use riftmesh_node::peers::client::NodeClient;
+use riftmesh_node::peers::protocol::Holder;
+use riftmesh_node::queries::QueryService;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::ModelRecord;
 use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::terms::JobRequest;
 
-use super::matches::not_learned;
+use crate::planner::jobs::{job_spec, match_payload};
+use crate::planner::list::LearningList;
+use crate::planner::settings::LoopSettings;
 use crate::planner::start::StartOptions;
-use riftmesh_api::answers::{
-    ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadConsistency,
-};
-use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
-use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
-use riftmesh_node::files::BlobAccess;
-use riftmesh_node::peers::client::NodeClient;
-use riftmesh_node::peers::protocol::Holder;
-use riftmesh_node::queries::QueryService;
+use crate::runner::judge::{job_sizes, match_terms, seating};
 
 /// The timeout for registering a model once its files are stored, or for submitting a match.
 pub const DEADLINE: std::time::Duration = Millis(1_550).duration();
+
+/// Requested matches run before the learning loop's jobs, because a user is waiting.
+const PRIORITY: u8 = 200;
+const GAMES_MAX: u32 = 10_000;
+/// Games per job. Small, so that a match spreads evenly over the slots.
+const GAMES_PER_JOB: u32 = 20;
 
 pub struct ModelHandler {
     pub responder: Responder,
@@ -149,4 +160,48 @@ fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
 /// Returns the error for an import that failed without effect, for a reason other than the model.
 fn unavailable(error: impl std::fmt::Display) -> AnswerError {
     AnswerError::Unavailable(format!("the network could not be imported: {error:#}"))
+}
+
+pub(crate) fn not_learned(name: &ConfigurationName) -> AnswerError {
+    AnswerError::Invalid(format!(
+        "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
+    ))
+}
+
+impl ModelHandler {
+    async fn loop_settings(&self, name: &ConfigurationName) -> Result<LoopSettings, AnswerError> {
+        let settings: Vec<SettingAnswer> = self.queries.get(Query::Settings).await?;
+        let list = LearningList::new(settings.iter().map(|setting| &setting.record));
+        let entry = list.or_start(&self.start).entry(name);
+        Ok(entry.ok_or_else(|| not_learned(name))?.settings)
+    }
+
+    pub async fn submit_match(&self, request: MatchRequest) -> Answer<Vec<JobId>> {
+        let (name, games) = (&request.configuration, request.games);
+        let (candidate, opponent) = (&request.candidate, &request.opponent);
+        let settings = &self.loop_settings(name).await?;
+        if candidate == opponent {
+            return Err(invalid("a player cannot play against itself"));
+        }
+        if !(1..=GAMES_MAX).contains(&games) {
+            let why = format!("a match takes 1 to {GAMES_MAX} games, not {games}");
+            return Err(invalid(why));
+        }
+        let configuration = Configuration::try_from(name).map_err(|_| not_learned(name))?;
+        let jobs = games.div_ceil(GAMES_PER_JOB).into();
+        let sizes = job_sizes(configuration, seating(candidate, opponent), games, jobs);
+        let jobs = sizes.into_iter().enumerate().map(|(chunk, games)| {
+            let key = format!("asked/{}/{chunk}", request.key);
+            let payload = match_payload(settings, candidate.clone(), opponent.clone(), games);
+            JobRequest {
+                spec: job_spec(settings, &payload, PRIORITY, key),
+                terms: match_terms(candidate, opponent),
+            }
+        });
+        let body = Body::submit_with(jobs.collect(), false);
+        match self.client.propose(body, DEADLINE).await? {
+            Reply::Submitted { jobs } => Ok(self.responder.linearizable(jobs)),
+            other => Err(AnswerError::Unknown(format!("unexpected answer {other:?}"))),
+        }
+    }
 }

@@ -5,7 +5,6 @@
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{Access, Route, RouteMaker};
 
@@ -104,7 +103,7 @@ pub fn play_routes() -> Vec<Route> {
             .answers_with(CSS)
             .answers_with(JAVASCRIPT)
             .answers_with(SVG),
-        super::board::route(),
+        super::play::board_route(),
     ]
 }
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context;
+use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::handler::Handler;
@@ -20,14 +21,14 @@ use riftmesh_api::play::{
     AnalysisAnswer, AnalysisRequest, PlayersAnswer, PredictAnswer, PredictRequest,
 };
 use riftmesh_base::Scope;
+use riftmesh_httpd::error::ApiError;
+use riftmesh_httpd::route::{Route, RouteMaker};
+use riftmesh_play::board::{BoardRequest, BoardView, describe};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
-
-use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::{Route, RouteMaker};
 
 /// The header with which a node passes on a key's limit on simulations. It can only lower a limit.
 pub const SIMULATIONS_HEADER: &str = "riftmesh-simulations-max";
@@ -35,7 +36,6 @@ pub const SIMULATIONS_HEADER: &str = "riftmesh-simulations-max";
 pub const MOVE_BYTES_MAX: usize = 256 << 10;
 /// The body limit of `/v1/predict`, enough for 1,024 crowded positions of the largest board.
 pub const PREDICT_BYTES_MAX: usize = 3 << 20;
-
 /// The most requests forwarded at once. Each occupies a blocking thread.
 const FORWARDED_MAX: usize = 64;
 const ANSWER_BYTES_MAX: u64 = 64 << 20;
@@ -44,6 +44,8 @@ const START_DEADLINE: Duration = Duration::from_secs(20);
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 /// The time without requests after which the child is stopped to free its memory.
 const IDLE_MAX: Duration = Duration::from_secs(600);
+
+const BOARD_BYTES_MAX: usize = 256 << 10;
 
 /// Returns the routes that nodes and `riftmesh serve` share, with the given handlers.
 pub fn routes_with<A: 'static, B: 'static, C: 'static, S: Clone + Send + Sync + 'static>(
@@ -230,4 +232,23 @@ impl ServeChild {
             last_used: Instant::now(),
         })
     }
+}
+
+/// Returns the route from which the page at `/play` draws a game. It keeps no state.
+pub(super) fn board_route() -> Route {
+    RouteMaker(())
+        .post("/v1/board", Scope::Play, board)
+        .summary("Describes a game's position and legal choices.")
+        .body::<BoardRequest>()
+        .body_limit(BOARD_BYTES_MAX)
+        .answers::<BoardView>()
+}
+
+async fn board(Json(request): Json<BoardRequest>) -> Result<Json<BoardView>, ApiError> {
+    let described = tokio::task::spawn_blocking(move || describe(&request)).await;
+    let status = StatusCode::INTERNAL_SERVER_ERROR;
+    let described = described.map_err(|why| ApiError::new(status, "internal", why.to_string()))?;
+    described.map(Json).map_err(|reason| {
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid-position", reason)
+    })
 }

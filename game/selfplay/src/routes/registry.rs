@@ -14,16 +14,16 @@ use riftmesh_api::filter::meets;
 use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
 use riftmesh_base::Scope::{Admin, Read, Submit};
 use riftmesh_base::{BlobHash, ConfigurationName, JobId};
-use riftmesh_statemachine::models::ModelState;
-use schemars::JsonSchema;
-use serde::Deserialize;
-
-use super::models::{ModelHandler, require_file};
 use riftmesh_httpd::answer::{Answer, AnswerError, FILE, file, from_json, json, to_json};
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_node::http::HttpHandlers;
 use riftmesh_node::http::consistency::{ReadParameter, Reader};
 use riftmesh_node::http::lists::Since;
+use riftmesh_statemachine::models::ModelState;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::models::{ModelHandler, require_file};
 
 type Models = State<Arc<ModelHandler>>;
 

@@ -1,6 +1,9 @@
 //! Passes a node from one process to the next, and puts a new build on trial in between.
 
 use std::ffi::OsString;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,15 +13,16 @@ use anyhow::{Context, ensure};
 use riftmesh_api::restart::{RestartPhase, RestartReport};
 use riftmesh_base::text::printable;
 use riftmesh_base::{BlobHash, Millis};
+use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::path::if_present;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Child;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
-use super::sent::SentBuilds;
 use crate::runtime::config::NodeConfig;
-use crate::runtime::executable;
+use crate::runtime::executable::{self, BUILDS};
 
 /// The exit code of `node run --trial` once it has reached a quorum. Success would prove nothing: `true` has it too.
 pub const PROVEN_EXIT_CODE: u8 = 6;
@@ -26,6 +30,9 @@ const STATE_VARIABLE: &str = "RIFTMESH_HANDOVER";
 const INSTALLED_VARIABLE: &str = "RIFTMESH_INSTALLED";
 const CHECK_MAX: Duration = Duration::from_secs(60);
 const ERROR_CHARS_MAX: usize = 1_000;
+
+/// The file with two hashes: that of the binary to run, and that of the installed one which it stands in for.
+const CHOICE: &str = "chosen";
 
 /// The facts that a node's process leaves to the next one. That may be of any later build, so fields can only be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -215,6 +222,85 @@ fn started_file() -> std::io::Result<PathBuf> {
     Ok(link.unwrap_or(own))
 }
 
+/// The folder of the sent binaries, each named by its hash. It is in the data directory, because a service can write
+/// nowhere else.
+pub struct SentBuilds(PathBuf);
+
+impl SentBuilds {
+    pub fn of(dir: &Path) -> Self {
+        Self(dir.join(BUILDS))
+    }
+
+    pub fn path(&self, hash: BlobHash) -> PathBuf {
+        self.0.join(hash.to_string())
+    }
+
+    /// Copies a download into the folder, and makes it executable.
+    pub fn store(&self, hash: BlobHash, download: &Path) -> anyhow::Result<()> {
+        let (path, part) = (self.path(hash), self.0.join("sent.part"));
+        let stored = || {
+            fs::create_dir_all(&self.0)?;
+            let mut file = File::create(&part)?;
+            io::copy(&mut File::open(download)?, &mut file)?;
+            file.set_permissions(Permissions::from_mode(0o700))?;
+            file.sync_all()?;
+            ensure!(hash_of(&part)? == hash, "it is damaged");
+            Ok(fs::rename(&part, &path)?)
+        };
+        stored().with_context(|| format!("cannot store {}", path.display()))
+    }
+
+    /// Makes later starts run `sent`, or the installed binary again.
+    pub fn choose(&self, sent: Option<BlobHash>, installed: &Path) -> anyhow::Result<()> {
+        let file = self.0.join(CHOICE);
+        let changed = match sent {
+            Some(sent) => {
+                let text = format!("{sent} {}\n", hash_of(installed)?);
+                write_file(&file, text.as_bytes(), Replace::AnyFile)
+            }
+            None if file.exists() => fs::remove_file(&file),
+            None => Ok(()),
+        };
+        changed.with_context(|| format!("cannot change {}", file.display()))
+    }
+
+    /// Returns the chosen binary, unless the operator has installed another one since.
+    pub fn chosen(&self, installed: &Path) -> anyhow::Result<Option<BlobHash>> {
+        let read = || {
+            let Some(text) = if_present(fs::read_to_string(self.0.join(CHOICE)))? else {
+                return Ok(None);
+            };
+            let hashes = text.trim().split_once(' ');
+            let (sent, replaced) = hashes.context("its record is damaged")?;
+            if hash_of(installed)? != replaced.parse()? {
+                return Ok(None);
+            }
+            let sent = sent.parse()?;
+            ensure!(hash_of(&self.path(sent))? == sent, "it is damaged");
+            Ok(Some(sent))
+        };
+        let folder = self.0.display();
+        read().with_context(|| format!("cannot use the binary of the last rollout; delete {folder} to run the installed one"))
+    }
+
+    /// Deletes the other binaries. One that cannot be deleted only takes room until the next restart.
+    pub fn keep_only(&self, kept: &[Option<BlobHash>]) {
+        for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+            let hash = entry.file_name().to_string_lossy().parse().ok();
+            if hash.is_some() && !kept.contains(&hash) {
+                fs::remove_file(entry.path()).ok();
+            }
+        }
+    }
+}
+
+fn hash_of(path: &Path) -> anyhow::Result<BlobHash> {
+    let mut hasher = blake3::Hasher::new();
+    let read = File::open(path).and_then(|file| hasher.update_reader(file).map(drop));
+    read.with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(BlobHash(hasher.finalize().into()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -229,5 +315,27 @@ mod tests {
         let read: Handover = serde_json::from_str(&golden).unwrap();
         assert_eq!(read.sent, Some(BlobHash([7; 32])));
         assert_eq!(serde_json::to_string(&read).unwrap(), golden);
+    }
+
+    #[test]
+    fn a_sent_binary_stands_in_until_another_is_installed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (installed, download) = (dir.path().join("installed"), dir.path().join("download"));
+        fs::write(&installed, "old").unwrap();
+        fs::write(&download, "new").unwrap();
+        let (builds, new) = (SentBuilds::of(dir.path()), BlobHash::of(b"new"));
+        assert!(builds.store(BlobHash::of(b"other"), &download).is_err());
+        builds.store(new, &download).unwrap();
+        assert_eq!(builds.chosen(&installed).unwrap(), None);
+
+        builds.choose(Some(new), &installed).unwrap();
+        let record = fs::read_to_string(dir.path().join("builds/chosen")).unwrap();
+        assert_eq!(record, format!("{new} {}\n", BlobHash::of(b"old")));
+        assert_eq!(builds.chosen(&installed).unwrap(), Some(new));
+
+        fs::write(builds.path(new), "rotten").unwrap();
+        assert!(builds.chosen(&installed).is_err());
+        fs::write(&installed, "newer").unwrap();
+        assert_eq!(builds.chosen(&installed).unwrap(), None);
     }
 }

@@ -4,14 +4,12 @@
 //! as a child until it reaches a quorum. It then executes the new build, or else the old one. The process id stays.
 
 mod handover;
-mod sent;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use riftmesh_api::restart::{
     RestartAnswer, RestartOrder, RestartPhase, RestartReport, SignedBuild,
 };
@@ -21,9 +19,8 @@ use riftmesh_transport::authority::has_signed_build;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
-use self::handover::Candidate;
+use self::handover::{Candidate, SentBuilds};
 pub use self::handover::{Handover, PROVEN_EXIT_CODE};
-use self::sent::SentBuilds;
 use crate::files::{BlobAccess, BlobPin};
 use crate::runtime::config::NodeConfig;
 use crate::runtime::mutex::Mutex;

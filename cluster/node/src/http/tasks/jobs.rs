@@ -1,4 +1,4 @@
-//! The routes that read, wait for and change tasks.
+//! The routes that read, wait for and change tasks, and the one for their stored events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,11 +6,12 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State as Extract};
 use riftmesh_api::answers::Envelope;
+use riftmesh_api::event_history::PAGE_EVENTS_MAX;
 use riftmesh_api::filter::{ListFilter, meets};
 use riftmesh_api::orders::{Order, OrderMark, OrderRequest};
 use riftmesh_api::tasks::{
-    EndedTasks, OfferedTask, ResultPage, TASKS_NAMED_MAX, TaskFilter, TaskJob, TaskList, TaskRef,
-    WAIT_MAX, WaitRequest, WhyAnswer,
+    EndedTasks, OfferedTask, ResultPage, TASKS_NAMED_MAX, TaskEvent, TaskEventFilter,
+    TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, WAIT_MAX, WaitRequest, WhyAnswer,
 };
 use riftmesh_base::Scope::{Read, Submit};
 use riftmesh_base::{JobId, Seed};
@@ -25,15 +26,22 @@ use riftmesh_userio::time::parse_query_time;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
 
 use super::results::INLINE_BYTES_MAX;
-use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
-use crate::jobs::filter::{ResolvedFilter, shown_phase};
+use super::{
+    Answer, CONFIRM_INTERVAL, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid,
+    unavailable,
+};
+use crate::jobs::lookup::{ResolvedFilter, shown_phase};
 use crate::jobs::task_view::{self, array_counts, check_index, describe, has_ended};
 
 /// The time for which a waiting request watches a job before it asks a quorum.
 const WATCH_FIRST: Duration = Duration::from_millis(20);
 const LISTED_DEFAULT: usize = 100;
+
+/// The interval at which a waiting request reads the events. They are written as often.
+const EVENTS_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -96,6 +104,11 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
             .summary("Deletes a finished task with its results and files.")
             .body::<TaskChange>()
             .answers::<Envelope<JobId>>(),
+        api.get("/v1/tasks/events", Read, events)
+            .summary("Returns the next events of tasks.")
+            .query::<TaskEventFilter>()
+            .query::<WaitParameter>()
+            .answers::<Envelope<TaskEventPage>>(),
     ]
 }
 
@@ -295,4 +308,40 @@ async fn delete(
     node.propose(Body::Task(TaskVerb::Delete { job: id }))
         .await?;
     Ok(node.responder.linearizable(id))
+}
+
+async fn events(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Wait(wait): Wait,
+    Query(filter): Query<TaskEventFilter>,
+) -> Answer<TaskEventPage> {
+    let limit = filter.limit.unwrap_or(PAGE_EVENTS_MAX);
+    if !(1..=PAGE_EVENTS_MAX).contains(&limit) {
+        return Err(invalid(format!("`limit` is 1 to {PAGE_EVENTS_MAX}")));
+    }
+    let (now, began) = (node.confirmed().await?.applied(), Instant::now());
+    let (mut after, mut confirmed) = (filter.after.unwrap_or(now.into()), began);
+    if after.index > now {
+        let why = format!("the position {after} is from another cluster, or from before a restore");
+        return Err(AnswerError::Refused(why));
+    }
+    let voter = node.inspector.require_voter("list events")?;
+    loop {
+        let (store, viewer, task) = (voter.events.clone(), viewer.clone(), filter.task.clone());
+        let wanted = move |event: &TaskEvent| {
+            viewer.sees(&event.tenant) && task.as_ref().is_none_or(|task| *task == event.task)
+        };
+        let page = spawn_blocking(move || store.task_page(after, limit, wanted)).await;
+        let page = page.map_err(unavailable)?.map_err(unavailable)?;
+        if !page.events.is_empty() || page.more || page.gap || began.elapsed() >= wait {
+            return Ok(node.responder.linearizable(page));
+        }
+        after = page.cursor;
+        sleep(EVENTS_INTERVAL).await;
+        if confirmed.elapsed() >= CONFIRM_INTERVAL {
+            node.confirmed().await?;
+            confirmed = Instant::now();
+        }
+    }
 }

@@ -1,11 +1,9 @@
 //! The routes of users' tasks. Only voters serve them, because a rented worker must not read every tenant's results.
 
-mod events;
 mod files;
 mod jobs;
 mod lookup;
 mod results;
-mod stored;
 mod submit;
 mod text;
 
@@ -29,12 +27,12 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-pub use self::stored::RecentReads;
+pub use self::results::RecentReads;
 use super::HttpHandlers;
 use super::commands::{CommandHandler, applied};
 use super::consistency::take_parameter;
 use crate::files::BlobAccess;
-use crate::jobs::filter::Viewer;
+use crate::jobs::lookup::Viewer;
 use crate::jobs::sessions::LiveProgress;
 use crate::monitoring::inspector::Inspector;
 use crate::peers::answer::{invalid, no_tasks, refused, unavailable};
@@ -65,8 +63,7 @@ pub struct TaskHandler {
 pub fn routes(handler: &Arc<TaskHandler>, node: &HttpHandlers) -> Vec<Route> {
     let groups = [submit::routes, jobs::routes, files::routes];
     let routes = groups.iter().flat_map(|group| group(handler));
-    let single = [events::route(handler), lookup::route(handler, node)];
-    routes.chain(single).collect()
+    routes.chain([lookup::route(handler, node)]).collect()
 }
 
 impl TaskHandler {

@@ -13,7 +13,7 @@ use riftmesh_statemachine::trust::keys::KeyRecord;
 use riftmesh_statemachine::{Effect, State};
 use serde_json::{Value, json};
 
-use crate::monitoring::metrics::job_context::JobContext;
+use crate::monitoring::metrics::jobs::JobContext;
 
 /// Returns an event that concerns no node.
 pub fn event(time: Millis, kind: EventKind, what: &str, text: String) -> StoredEvent {

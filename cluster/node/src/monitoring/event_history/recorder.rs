@@ -12,22 +12,29 @@ use riftmesh_api::problem::ProblemEntry;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{LogIndex, Millis, NodeId, Term};
 use riftmesh_raft::{Change, RaftStatus};
-use riftmesh_statemachine::State;
+use riftmesh_statemachine::{Effect, State};
+use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::allowance::EventAllowance;
 use super::describe;
-use super::key_uses::KeyUses;
 use super::store::RecordedUpTo;
 use super::tasks::{TaskEventLine, task_events};
 use crate::monitoring::inspector::InspectedVoter;
-use crate::monitoring::metrics::job_context::JobContext;
+use crate::monitoring::metrics::jobs::JobContext;
 use crate::peers::gossip::event_log::MeshReader;
+use crate::runtime::mutex::Mutex;
 
 const BATCH_TIME: Duration = Duration::from_millis(100);
 const BATCH_ENTRIES_MAX: usize = 256;
+/// The events that are stored without a pause.
+const BURST: u64 = 30_000;
+const EVENTS_PER_MILLISECOND: u64 = 1;
+const SUMMARY_EVERY: Millis = Millis::from_secs(5);
+
+/// The most events that wait for a recorder whose disk is slow.
+const WAITING_MAX: usize = 4_096;
 
 struct Recording {
     voter: InspectedVoter,
@@ -254,4 +261,112 @@ fn name_of(voter: &InspectedVoter, node: NodeId) -> Option<String> {
     let listed = |_, state: &State| Some(state.node(node)?.record.name.clone());
     let seen = || Some(voter.health.mesh.member(node)?.name).filter(|name| !name.is_empty());
     voter.raft.read(listed).or_else(seen)
+}
+
+/// Limits the rate of the events that every job has (ready, granted and done), by a token bucket that fills with the
+/// dates of the entries.
+///
+/// A busy queue would otherwise push everything else out of the history within a minute, and spend more time on its
+/// events than on its jobs. The archive still has every job.
+#[derive(Default)]
+pub struct EventAllowance {
+    used: u64,
+    at: Millis,
+    /// The time of the first event that was left out since the last summary, and their number.
+    left_out: Option<(Millis, u64)>,
+}
+
+impl EventAllowance {
+    pub fn admits(&mut self, effect: &Effect, time: Millis) -> bool {
+        use Effect::{JobDone, JobGranted, JobReady};
+        if !matches!(effect, JobReady { .. } | JobGranted { .. } | JobDone { .. }) {
+            return true;
+        }
+        let passed = time.since(std::mem::replace(&mut self.at, time));
+        let regained = passed.0.saturating_mul(EVENTS_PER_MILLISECOND);
+        self.used = self.used.saturating_sub(regained);
+        let has_room = self.used < BURST;
+        if has_room {
+            self.used += 1;
+        } else {
+            self.left_out.get_or_insert((time, 0)).1 += 1;
+        }
+        has_room
+    }
+
+    /// Returns the event that stands for those that were left out, when it is due.
+    pub fn summary(&mut self, now: Millis) -> Option<StoredEvent> {
+        let is_due = |(from, _): &mut (Millis, u64)| now.0.abs_diff(from.0) >= SUMMARY_EVERY.0;
+        let (from, count) = self.left_out.take_if(is_due)?;
+        let text = format!(
+            "{count} routine events of a busy queue were left out; see `riftmesh job history`"
+        );
+        Some(StoredEvent {
+            detail: json!({ "from_unix_ms": from, "events": count }),
+            ..describe::event(now, EventKind::Job, "events-left-out", text)
+        })
+    }
+}
+
+/// Hands the orders that came with an API key from the leader to its recorder. The log has no field for the key, so no
+/// other voter can record it. Clones share them.
+#[derive(Clone, Default)]
+pub struct KeyUses(Arc<Mutex<Waiting>>);
+
+#[derive(Default)]
+struct Waiting {
+    events: Vec<StoredEvent>,
+    /// The time of the first event that found no room.
+    lost_from: Option<Millis>,
+}
+
+impl KeyUses {
+    /// Adds an event without waiting for the disk.
+    pub fn add(&self, event: StoredEvent) {
+        let mut waiting = self.0.lock();
+        if waiting.events.len() < WAITING_MAX {
+            waiting.events.push(event);
+        } else {
+            waiting.lost_from.get_or_insert(event.unix_ms);
+        }
+    }
+
+    /// Removes and returns the events, followed by a gap if some were dropped.
+    pub fn take(&self) -> Vec<StoredEvent> {
+        let mut waiting = std::mem::take(&mut *self.0.lock());
+        if let Some(from) = waiting.lost_from {
+            let why = "orders came faster than they were written";
+            waiting.events.push(describe::gap(from, wall_clock(), why));
+        }
+        waiting.events
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::JobId;
+
+    use super::*;
+
+    #[test]
+    fn only_routine_events_are_left_out_and_a_summary_counts_them() {
+        let (mut allowance, job) = (EventAllowance::default(), JobId(1));
+        let mut stored = |effect, count: u64, time| {
+            (0..count)
+                .filter(|_| allowance.admits(&effect, Millis(time)))
+                .count() as u64
+        };
+        assert_eq!(stored(Effect::JobDone { job }, BURST + 7, 0), BURST);
+        assert_eq!(stored(Effect::JobDead { job }, 9, 0), 9);
+        assert_eq!(stored(Effect::JobReady { job }, 1_002, 1_000), 1_000);
+        assert!(allowance.summary(Millis(1_000)).is_none());
+        assert!(
+            allowance
+                .summary(SUMMARY_EVERY)
+                .unwrap()
+                .text
+                .starts_with("9 routine")
+        );
+        assert!(allowance.summary(SUMMARY_EVERY).is_none());
+    }
 }

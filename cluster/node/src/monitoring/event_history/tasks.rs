@@ -8,8 +8,7 @@ use riftmesh_base::{JobId, LogIndex, Millis};
 use riftmesh_statemachine::{Effect, State};
 use serde::{Deserialize, Serialize};
 
-use super::folder::Pick;
-use super::store::EventStore;
+use super::store::{EventStore, Pick};
 use crate::jobs::task_view::array_counts;
 
 /// More than two lines.

@@ -14,7 +14,7 @@ use riftmesh_statemachine::attempt::{AttemptEnd, JobAttempt};
 use riftmesh_statemachine::job::{DeviceNeed, JobPhase, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 
-use super::drains::DrainRecord;
+use super::actions::DrainRecord;
 
 /// The number of jobs that are examined in each state, newest first.
 const JOBS_MAX: usize = 2_000;

@@ -16,7 +16,7 @@ use riftmesh_statemachine::task::TenantRoom;
 use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_statemachine::waiting::UnschedulableJobs;
 
-use super::drains::DrainRecord;
+use super::actions::DrainRecord;
 use super::rules::COPY_TIME;
 use super::settings::HealthSettings;
 use super::tracker::{ProblemKey, RuleFinding};

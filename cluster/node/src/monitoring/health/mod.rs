@@ -5,14 +5,10 @@
 //! setting, and the state keeps it in a table of its own.
 
 mod actions;
-mod drains;
-mod driver;
 mod evidence;
 pub mod facts;
 mod memory;
-mod message;
 mod monitor;
-mod notified;
 mod notifier;
 pub mod rules;
 pub(crate) mod seal;
@@ -26,8 +22,8 @@ pub mod webhook_routes;
 #[cfg(any(test, feature = "simulation"))]
 pub mod world;
 
-pub use self::drains::{ExcludedGames, drain_reason};
-pub(crate) use self::driver::HealthDriver;
+pub use self::actions::{ExcludedGames, drain_reason};
+pub(crate) use self::monitor::HealthDriver;
 pub use self::monitor::{HealthMonitor, HealthReport};
 pub use self::notifier::Notifier;
 pub use self::rules::no_voter_answers;

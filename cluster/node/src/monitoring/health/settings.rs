@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 
 use riftmesh_api::files::BACKUP_RECORD;
-use riftmesh_api::problem::SILENCE_PREFIX;
-use riftmesh_api::problem::{ProblemKind, Silence, SilenceEntry, WEBHOOK_SETTING};
+use riftmesh_api::problem::{ProblemKind, SILENCE_PREFIX, Silence, SilenceEntry, WEBHOOK_SETTING};
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::setting::{Expected, SettingRecord};
 
-use super::drains::{self, DrainRecord};
-use super::message::MessageFormat;
-use super::notified::{self, NotifiedRecord};
+use super::actions::{self, DrainRecord};
+use super::notifier::{self, NotifiedRecord};
 use super::seal;
+use super::webhook::MessageFormat;
 use crate::runtime::disk::chosen_reserve;
-use crate::runtime::settings::setting_write;
-use crate::runtime::settings::{Setting, SettingRole, SettingSpec, SettingValue, declare};
+use crate::runtime::settings::{
+    Setting, SettingRole, SettingSpec, SettingValue, declare, setting_write,
+};
 
 declare! {
     /// The address that is notified of problems. `config set` reads it from a file and has it encrypted.
@@ -49,13 +49,13 @@ declare! {
     };
     /// The leader's drains of one node. The value `trusted` clears them, and lets the node's games train again.
     const DRAINED: RecordKind = RecordKind {
-        prefix: drains::PREFIX,
+        prefix: actions::PREFIX,
         error: "expected a node's id, and the value `trusted`",
         is_valid: |record| DrainRecord::read(record).is_some(),
     };
     /// The problems of one code that the webhook was notified of.
     const NOTIFIED: RecordKind = RecordKind {
-        prefix: notified::PREFIX,
+        prefix: notifier::PREFIX,
         error: "only the leader writes this setting",
         is_valid: |record| NotifiedRecord::read(record).is_some(),
     };

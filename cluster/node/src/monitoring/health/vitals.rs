@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, Role};
+use riftmesh_httpd::certificate_files::ChainValidity;
 use riftmesh_raft::RaftNode;
 use riftmesh_transport::link::BoxFuture;
 use tokio::sync::Semaphore;
@@ -17,7 +18,6 @@ use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::{Request, Response, Vitals};
 use crate::runtime::disk::DiskSpace;
 use crate::trust::CertificateKeeper;
-use riftmesh_httpd::certificate_files::ChainValidity;
 
 /// The empty file in a voter's data directory that exists from telling of a lost quorum until telling of its return.
 pub const OUTAGE_FILE: &str = "outage-told";

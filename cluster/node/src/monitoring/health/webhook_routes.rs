@@ -9,6 +9,8 @@ use axum::extract::rejection::JsonRejection;
 use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::problem::{SealAnswer, SealRequest};
 use riftmesh_base::Scope;
+use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
+use riftmesh_httpd::route::{Route, RouteMaker};
 use tokio::sync::Semaphore;
 
 use super::seal;
@@ -17,8 +19,6 @@ use super::webhook::Webhook;
 use crate::monitoring::inspector::Inspector;
 use crate::peers::answer::invalid;
 use crate::trust::AuthorityRing;
-use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
-use riftmesh_httpd::route::{Route, RouteMaker};
 
 struct Sender {
     responder: Responder,

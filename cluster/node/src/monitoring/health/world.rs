@@ -20,14 +20,13 @@ use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Body, Command, State};
 
-use super::facts::WorkloadRules;
-use crate::monitoring::health::actions;
-use crate::monitoring::health::evidence::RecentAttempts;
-use crate::monitoring::health::facts::{GossipFacts, HealthFacts, VoterObservations};
-use crate::monitoring::health::memory::HealthMemory;
-use crate::monitoring::health::notified::{NewsPlanner, ProblemNews};
-use crate::monitoring::health::settings::leader_write;
-use crate::monitoring::health::vitals::VitalsReading;
+use super::actions;
+use super::evidence::RecentAttempts;
+use super::facts::{GossipFacts, HealthFacts, VoterObservations, WorkloadRules};
+use super::memory::HealthMemory;
+use super::notifier::{NewsPlanner, ProblemNews};
+use super::settings::leader_write;
+use super::vitals::VitalsReading;
 use crate::peers::gossip::MeshState;
 use crate::runtime::settings::SettingRegistry;
 

@@ -1,25 +1,28 @@
-//! The metrics of the whole cluster. Only the leader exports them, so that sums over all targets are right.
+//! A voter's metrics. Only the leader exports those of the whole cluster, so that sums over all targets are right.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use riftmesh_api::problem::{ProblemEntry, ProblemKind, Severity};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, Term};
+use riftmesh_httpd::metrics::exposition::{Exposition, LATENCIES};
 use riftmesh_raft::{RaftNode, RaftStatus};
 use riftmesh_statemachine::State;
+use riftmesh_statemachine::files::FileClass;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::query::QueueView;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::jobs::{JobMetrics, kind_label, kinds};
-use super::{consensus, files, problems};
+use crate::files::survey::{ClassTotals, FileSurvey};
 use crate::monitoring::health::HealthMonitor;
+use crate::monitoring::health::settings::HealthSettings;
 use crate::monitoring::workload_view::WorkloadView;
-use crate::runtime::background::leadership::whenever_leading;
+use crate::runtime::background::whenever_leading;
 use crate::runtime::mutex::Mutex;
-use riftmesh_httpd::metrics::exposition::Exposition;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 pub struct VoterMetrics {
@@ -55,8 +58,8 @@ impl VoterMetrics {
     pub fn finish(&self, mut out: Exposition) -> Result<String, prometheus::Error> {
         let status = self.raft.status();
         let leader_changes = self.leader_changes.load(Ordering::Relaxed);
-        consensus::write(&mut out, &self.raft, &status, leader_changes);
-        problems::write(&mut out, &self.health.current(), status.leads());
+        write_consensus(&mut out, &self.raft, &status, leader_changes);
+        write_problems(&mut out, &self.health.current(), status.leads());
         let sample = self.sample.lock().clone();
         let sample = sample.filter(|(term, _)| status.leads() && *term == status.term);
         Ok(out.text()? + sample.as_ref().map_or("", |(_, text)| text))
@@ -82,7 +85,7 @@ impl VoterMetrics {
         let (mut out, status) = (Exposition::default(), self.raft.status());
         self.write_state(&mut out, &status);
         let survey = self.health.files.current();
-        self.raft.read(|_, it| files::write(&mut out, &survey, it));
+        self.raft.read(|_, it| write_files(&mut out, &survey, it));
         workload.write_metrics(&mut out);
         self.jobs().write(&mut out);
         Ok((status.term, out.text()?.into()))
@@ -161,5 +164,103 @@ fn write_tenants(out: &mut Exposition, state: &State, queue: &QueueView) {
     for ((tenant, kind), jobs) in state.ready_counts() {
         let kind = kind_label(kind);
         family.sample(&[("kind", &kind), ("tenant", &tenant)], jobs as f64);
+    }
+}
+
+/// Adds the Raft metrics to a scrape, without reading the log or the state.
+fn write_consensus(
+    out: &mut Exposition,
+    raft: &RaftNode,
+    status: &RaftStatus,
+    leader_changes: u64,
+) {
+    out.gauge("riftmesh_raft_term", "The current term.")
+        .value(status.term.0 as f64);
+    out.gauge("riftmesh_raft_is_leader", "1 if this node leads a quorum.")
+        .value(f64::from(status.leads()));
+    out.gauge("riftmesh_raft_has_leader", "1 if this node hears a leader.")
+        .value(f64::from(status.has_quorum));
+    out.counter(
+        "riftmesh_raft_leader_changes_total",
+        "New leaders that this node has seen, including the first.",
+    )
+    .value(leader_changes as f64);
+    let indexes = [
+        ("appended", status.last_log),
+        ("committed", status.committed),
+        ("applied", status.applied),
+        ("snapshot", status.snapshot),
+    ];
+    let indexes = indexes.map(|(stage, index)| (stage, index.unwrap_or_default().0 as f64));
+    out.gauge("riftmesh_raft_index", "The last entry at each stage.")
+        .by("stage", indexes);
+    out.histogram(
+        "riftmesh_raft_sync_duration_seconds",
+        "Time of a log write, including fsync.",
+        LATENCIES,
+    )
+    .sample(&[], &raft.sync_latency());
+    out.histogram(
+        "riftmesh_raft_commit_duration_seconds",
+        "Time from proposing a command to its reply, while this node led.",
+        LATENCIES,
+    )
+    .sample(&[], &raft.commit_latency());
+}
+
+/// Adds the metrics of files, their copies and backups.
+fn write_files(out: &mut Exposition, survey: &FileSurvey, state: &State) {
+    let by_class = |figure: fn(ClassTotals) -> u64| {
+        let totals = |class| survey.classes.get(&class).copied().unwrap_or_default();
+        FileClass::ALL.map(|class| (class.name(), figure(totals(class)) as f64))
+    };
+    out.gauge("riftmesh_files", "Files that the cluster keeps.")
+        .by("class", by_class(|totals| totals.files));
+    out.gauge("riftmesh_files_bytes", "Their size, for one copy of each.")
+        .by("class", by_class(|totals| totals.bytes));
+    out.gauge("riftmesh_files_at_risk", "Files that too few stores hold.")
+        .by("class", by_class(|totals| totals.at_risk));
+    out.gauge("riftmesh_files_lost", "Files that no running node holds.")
+        .by("class", by_class(|totals| totals.lost));
+    let held = (survey.stores()).map(|(store, bytes, _)| (store.to_string(), bytes as f64));
+    let help = "The size of the files that a store holds.";
+    out.gauge("riftmesh_store_bytes", help).by("store", held);
+    let budgets = (survey.stores()).map(|(store, _, budget)| (store.to_string(), budget as f64));
+    let help = "The bytes that a store can use.";
+    out.gauge("riftmesh_store_budget_bytes", help)
+        .by("store", budgets);
+    let backed_up = HealthSettings::of(state).backed_up.unwrap_or_default();
+    out.gauge(
+        "riftmesh_backup_timestamp_seconds",
+        "The date of the newest backup, or 0.",
+    )
+    .value(backed_up.duration().as_secs_f64());
+}
+
+/// The problems that every voter exports, because they may leave the cluster without a leader.
+const WITHOUT_LEADER: [ProblemKind; 2] = [ProblemKind::NoQuorum, ProblemKind::ConsensusFailed];
+/// The problems whose severity is not that of their code.
+const OTHER_SEVERITIES: [(ProblemKind, Severity); 4] = [
+    (ProblemKind::StoreFull, Severity::Note),
+    (ProblemKind::WorkerGone, Severity::Warning),
+    (ProblemKind::DataLost, Severity::Warning),
+    (ProblemKind::DataLost, Severity::Note),
+];
+
+/// Adds the problems of `status` as a gauge, on which the alert rules are built.
+fn write_problems(out: &mut Exposition, problems: &[ProblemEntry], leads: bool) {
+    let mut family = out.gauge("riftmesh_problems", "Problems that are not silenced.");
+    let codes: &[_] = if leads {
+        &ProblemKind::ALL
+    } else {
+        &WITHOUT_LEADER
+    };
+    let usual = codes.iter().map(|code| (*code, code.severity()));
+    for (code, severity) in usual.chain(OTHER_SEVERITIES.into_iter().filter(|_| leads)) {
+        let counts = |problem: &&ProblemEntry| {
+            (problem.code, problem.severity) == (code, severity) && problem.silenced.is_none()
+        };
+        let labels = [("code", code.name()), ("severity", severity.name())];
+        family.sample(&labels, problems.iter().filter(counts).count() as f64);
     }
 }

@@ -4,9 +4,5 @@
 //! scrape costs the same however large the state is.
 
 pub(crate) mod cluster;
-pub(crate) mod consensus;
-mod files;
-pub(crate) mod job_context;
 pub(crate) mod jobs;
 pub(crate) mod node;
-mod problems;

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use riftmesh_api::answers::{DeviceReport, LoadReport};
 use riftmesh_base::NodeId;
+use riftmesh_httpd::metrics::exposition::Exposition;
+use riftmesh_httpd::metrics::http::HttpMetrics;
+use riftmesh_httpd::metrics::process::write_process;
 use riftmesh_transport::QuicLink;
 
 use crate::peers::gossip::event_log::MeshLog;
@@ -14,9 +17,6 @@ use crate::runtime::disk::DiskSpace;
 use crate::trust::CertificateKeeper;
 use crate::worker::WorkerDevices;
 use crate::worker::wire::DeviceTotals;
-use riftmesh_httpd::metrics::exposition::Exposition;
-use riftmesh_httpd::metrics::http::HttpMetrics;
-use riftmesh_httpd::metrics::process::write_process;
 
 const MIB: f64 = 1_048_576.0;
 

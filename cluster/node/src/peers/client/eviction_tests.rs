@@ -9,7 +9,7 @@ use riftmesh_base::{Seed, SessionId};
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec};
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
-use riftmesh_statemachine::{Batch, Bounds, State};
+use riftmesh_statemachine::{Batch, Bounds, Command, State};
 use riftmesh_transport::memory::MemoryNetwork;
 
 use super::*;

@@ -1,29 +1,33 @@
 //! The node-to-node client. It calls voters over QUIC, authenticated by this node's certificate.
 
-mod exchange;
-pub mod factory;
-pub mod keyed;
 mod rounds;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
-use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
+use riftmesh_api::client::CallFailure;
+use riftmesh_api::orders::Levels;
+use riftmesh_base::{
+    BlobHash, ConfigurationName, FencingToken, JobId, LogIndex, NodeId, SessionId,
+};
+use riftmesh_httpd::context::current_key;
+use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::{Body, Sequence};
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
 use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
 
-pub use self::exchange::ExchangeError;
 use self::rounds::{Attempt, Next, Rounds, attempt_timeout};
-use super::protocol::call;
-use super::protocol::{Holder, Located, Request, Response};
+use super::gossip::SharedMesh;
+use super::protocol::exchange::{Exchange, Exchanged};
+use super::protocol::{GrantProgress, Holder, KeyedRequest, Located, Request, Response, call};
+use crate::runtime::config::hosts::HostList;
 use crate::runtime::mutex::Mutex;
-use riftmesh_api::client::CallFailure;
-use riftmesh_api::orders::Levels;
 
 /// Handles requests in this process, if this node is a voter.
 pub trait LocalService: Send + Sync + 'static {
@@ -216,7 +220,7 @@ impl NodeClient {
         let begin = Instant::now();
         let end = begin + deadline;
         let mut rounds = Rounds::new(request, begin, end);
-        let request = &*keyed::attach(request);
+        let request = &*with_key(request);
         let mut attempts = FuturesUnordered::new();
         loop {
             let until = match rounds.next(Instant::now()) {
@@ -342,3 +346,140 @@ mod tests;
 
 #[cfg(test)]
 mod eviction_tests;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ExchangeError {
+    /// The session has ended, or holds jobs that the worker cannot learn of.
+    #[error("{0}")]
+    SessionLost(String),
+    /// The exchange may be repeated.
+    #[error(transparent)]
+    Call(CallFailure),
+}
+
+impl From<CallFailure> for ExchangeError {
+    fn from(failure: CallFailure) -> Self {
+        match failure {
+            CallFailure::Refused(over @ Refusal::SessionOver(_)) => {
+                Self::SessionLost(over.to_string())
+            }
+            other => Self::Call(other),
+        }
+    }
+}
+
+impl NodeClient {
+    /// Reports endings and claims jobs. An exchange that waits for work gets an empty answer when `hurry` is cancelled.
+    pub async fn exchange(
+        &self,
+        mut exchange: Exchange,
+        hurry: &CancellationToken,
+    ) -> Result<Exchanged, ExchangeError> {
+        let (session, may_wait) = (exchange.session, exchange.may_wait());
+        // During a rollout, the leader may be of a build that cannot decode what a later level has added.
+        if let Some(needed @ 10..) = exchange.endings.iter().map(Body::first_level).max() {
+            let level = self.level(needed, deadlines::COMMAND).await?;
+            let endings = exchange.endings.into_iter();
+            exchange.endings = endings.map(|body| body.at_level(level)).collect();
+        }
+        let answer = tokio::select! {
+            biased;
+            answer = self.ask_leader(Request::Exchange(exchange), deadlines::COMMAND) => answer?,
+            () = hurry.cancelled(), if may_wait => return Ok(Exchanged::default()),
+        };
+        match answer {
+            Response::Exchanged(answer) => Ok(answer),
+            Response::SessionOver => {
+                Err(CallFailure::Refused(Refusal::SessionOver(session)).into())
+            }
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// Returns the cluster's level. It asks a voter unless the level is known to have reached `wanted`.
+    pub(crate) async fn level(&self, wanted: u32, deadline: Duration) -> Result<u32, CallFailure> {
+        let known = self.level.load(Ordering::Relaxed);
+        if known >= wanted {
+            return Ok(known);
+        }
+        match self.ask_any(Request::Level, deadline).await? {
+            Response::Level { at, .. } => {
+                self.level.fetch_max(at, Ordering::Relaxed);
+                Ok(at)
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub async fn keep_alive(
+        &self,
+        session: SessionId,
+        held: &[(JobId, FencingToken)],
+        progress: GrantProgress,
+    ) -> Result<Response, CallFailure> {
+        let held = held.to_vec();
+        let request = Request::KeepAlive {
+            session,
+            held,
+            progress,
+        };
+        self.ask_leader(request, deadlines::KEEPALIVE).await
+    }
+}
+
+/// Attaches the API key of the current HTTP request, if there is one, to a request that changes the cluster. The leader
+/// decides what the key may change.
+fn with_key(request: &Request) -> Cow<'_, Request> {
+    let Some(key) = current_key() else {
+        return Cow::Borrowed(request);
+    };
+    let request = match request.clone() {
+        Request::Propose(command) => KeyedRequest::Propose(command),
+        Request::Members { order, expected } => KeyedRequest::Members { order, expected },
+        other => return Cow::Owned(other),
+    };
+    Cow::Owned(Request::Keyed { key, request })
+}
+
+/// Creates clients with distinct ids, so that their commands do not queue behind one another.
+#[derive(Clone)]
+pub struct ClientFactory {
+    pub(crate) node: NodeId,
+    pub(crate) mesh: SharedMesh,
+    pub(crate) link: SharedLink,
+    pub(crate) seeds: HostList,
+    pub(crate) own: Option<(Arc<dyn LocalService>, RaftNode)>,
+}
+
+impl ClientFactory {
+    pub fn make(&self) -> NodeClient {
+        let local = self.own.clone().map(|(service, _)| (self.node, service));
+        let directory = Arc::new(self.clone());
+        NodeClient::new(Arc::clone(&self.link), directory, local, rand::random())
+    }
+
+    /// Returns `None` on a worker.
+    pub(crate) fn raft(&self) -> Option<RaftNode> {
+        self.own.as_ref().map(|(_, raft)| raft.clone())
+    }
+}
+
+/// Lists the voters known from gossip and from Raft, falling back to the seeds.
+impl VoterDirectory for ClientFactory {
+    fn voters(&self) -> Vec<Target> {
+        let mut targets = self.mesh.voters();
+        for member in self.own.iter().flat_map(|(_, raft)| raft.status().members) {
+            if member.voter
+                && self.mesh.address_of(member.node).is_none()
+                && let Ok(address) = member.address.parse()
+            {
+                let node = Some(member.node);
+                targets.push(Target { node, address });
+            }
+        }
+        if targets.is_empty() {
+            targets.extend(self.seeds.addresses().into_iter().map(Target::any_node_at));
+        }
+        targets
+    }
+}

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use riftmesh_api::answers::is_confirmed;
+use riftmesh_api::client::CallFailure;
 use riftmesh_raft::MemberOrder;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_transport::link::{Lane, Target};
 use tokio::time::Instant;
 
 use crate::peers::protocol::{Request, Response, is_lookup};
-use riftmesh_api::answers::is_confirmed;
-use riftmesh_api::client::CallFailure;
 
 /// The timeout for one attempt. Afterwards the same voter may be retried, because the request may have been lost.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2_500);

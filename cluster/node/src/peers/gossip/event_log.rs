@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use riftmesh_api::answers::{MeshHappening, MeshLine};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_membership::{Membership, NodeState, NodeView};
 use tokio::sync::watch;
-
-use riftmesh_api::answers::{MeshHappening, MeshLine};
 
 const LINES_MAX: usize = 1_024;
 

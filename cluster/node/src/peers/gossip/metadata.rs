@@ -4,13 +4,11 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, bail, ensure};
+use riftmesh_api::answers::{DeviceReport, NodeReport, ProtocolRange};
 use riftmesh_base::limits::ZONE_BYTES_MAX;
 use riftmesh_membership::BODY_BYTES_MAX;
 use riftmesh_statemachine::bounds::{LABEL_BYTES_MAX, LABELS_MAX};
-
 use serde::{Deserialize, Serialize};
-
-use riftmesh_api::answers::{DeviceReport, NodeReport, ProtocolRange};
 
 /// The encoding version of a [`MetadataBody`] without a cooldown reason. Older builds can read it.
 const BODY_VERSION: u16 = 1;

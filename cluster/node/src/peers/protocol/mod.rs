@@ -11,15 +11,18 @@ pub mod trace;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use riftmesh_api::answers::Query;
+use riftmesh_api::filter::JobListQuery;
+use riftmesh_api::keys::{ApiKey, KeyList};
+use riftmesh_api::restart::RestartOrder;
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, Millis,
     NodeId, SessionId, Term,
 };
+use riftmesh_httpd::certificate_files::ChainValidity;
 use riftmesh_raft::{MemberOrder, MemberProgress, SeedFact};
-use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::command::Command;
+use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::form::added;
-
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_statemachine::trust::rights::NodeRights;
@@ -29,11 +32,6 @@ use serde::{Deserialize, Serialize, Serializer};
 use zeroize::Zeroizing;
 
 use crate::runtime::disk::DiskSpace;
-use riftmesh_api::answers::Query;
-use riftmesh_api::filter::JobListQuery;
-use riftmesh_api::keys::{ApiKey, KeyList};
-use riftmesh_api::restart::RestartOrder;
-use riftmesh_httpd::certificate_files::ChainValidity;
 
 /// The work done and the total work of each grant that has reported any.
 pub type GrantProgress = BTreeMap<FencingToken, (u64, u64)>;

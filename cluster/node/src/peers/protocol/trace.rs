@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use riftmesh_base::TraceId;
+use riftmesh_httpd::context::{current_trace, is_requested};
 use riftmesh_raft::{Change, RaftNode};
 use riftmesh_statemachine::Effect;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::submission::JobOption;
-
-use riftmesh_httpd::context::{current_trace, is_requested};
 
 /// Records the current trace in the jobs that `body` submits.
 pub fn attach(body: &mut Body) {

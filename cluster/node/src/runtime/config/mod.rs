@@ -1,6 +1,5 @@
 //! A node's startup settings, and the addresses that follow from them.
 
-pub mod address_watch;
 pub mod hosts;
 pub mod name;
 pub mod reach;

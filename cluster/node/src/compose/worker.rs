@@ -1,18 +1,68 @@
-//! Starts the runners of a node's GPUs. The node's own process never computes on a GPU.
+//! Assembles the parts that run users' programs and answer about them, and starts the runners of the GPUs. The node's
+//! own process never computes on a GPU.
 
-use std::path::PathBuf;
+use std::path::{PathBuf, absolute};
 use std::sync::Arc;
 
 use anyhow::Context;
 use futures::future::try_join_all;
+use riftmesh_api::owner_key::key_folders;
+use riftmesh_httpd::route::Route;
+use tokio::sync::Semaphore;
 
+use super::Parts;
+use crate::http::tasks::{self, TaskHandler};
 use crate::monitoring::hardware::device_at;
+use crate::peers::client::ClientFactory;
 use crate::runtime::config::NodeConfig;
 use crate::worker::handler::JobHandler;
+use crate::worker::programs::{ProgramConfig, Programs};
 use crate::worker::{WarmRunner, WorkerDevices};
+use crate::workload::NodeServices;
 
 /// The folder in the data directory that holds compiled and tuned kernels.
 const KERNELS: &str = "kernels";
+
+impl Parts {
+    /// Returns the runner of the node's programs, if it offers any.
+    pub(super) fn programs(
+        &self,
+        clients: &ClientFactory,
+    ) -> anyhow::Result<Option<Arc<Programs>>> {
+        let config = &self.config;
+        if config.tasks.is_empty() {
+            return Ok(None);
+        }
+        let mut secrets = Vec::from_iter(config.credential.clone());
+        secrets.extend((config.api.iter().flat_map(|api| &api.files)).map(|(_, key)| key.clone()));
+        secrets.extend(config.join_file.clone());
+        secrets.extend(key_folders());
+        let config = ProgramConfig {
+            offers: config.tasks.clone(),
+            dir: absolute(self.data.path())?,
+            secrets: secrets.iter().map(absolute).collect::<Result<_, _>>()?,
+            policy: self.file_policy.subscribe(),
+        };
+        let (blobs, logs) = (Arc::clone(&self.blobs), self.inspector.task_logs.clone());
+        let programs = Programs::new(config, blobs, logs, clients.make());
+        Ok(Some(Arc::new(programs)))
+    }
+
+    pub(super) fn task_routes(&self, services: &NodeServices) -> Vec<Route> {
+        let handler = TaskHandler {
+            responder: self.responder.clone(),
+            progress: self.progress.clone(),
+            raft: services.clients.raft(),
+            client: services.clients.make(),
+            blobs: Arc::clone(&self.blobs),
+            commands: Arc::clone(&services.handlers.commands),
+            inspector: Arc::clone(&self.inspector),
+            uploads: Semaphore::new(tasks::UPLOADS_AT_ONCE),
+            recent: tasks::RecentReads::default(),
+        };
+        tasks::routes(&Arc::new(handler), &services.handlers)
+    }
+}
 
 pub(super) struct TestedDevices {
     pub devices: Arc<WorkerDevices>,
@@ -26,7 +76,7 @@ pub(super) struct TestedDevices {
 /// otherwise return every job that it claims.
 ///
 /// Must run on the runtime of the worker agent, because a runner dies with the thread that started it.
-pub(super) async fn start(
+pub(super) async fn start_gpus(
     config: NodeConfig,
     handler: Arc<dyn JobHandler>,
     dir: PathBuf,
