@@ -160,7 +160,8 @@ async fn pause_for_disk(ending: impl Future, next: Handover) -> NodeEnd {
 fn runtime(name: &str) -> anyhow::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(2).thread_name(name).enable_all();
-    (builder.build()).with_context(|| format!("cannot start the {name} threads"))
+    let runtime = builder.build();
+    runtime.with_context(|| format!("cannot start the {name} threads"))
 }
 
 /// Aborts on uncaught panics. A clean crash and restart is safer than running without one of the tasks

@@ -107,8 +107,8 @@ fn nothing_learned(
 ) -> Option<RuleFinding> {
     let code = Code::NothingLearned;
     let champion = state.champion(name).and_then(|it| state.model(name, it));
-    let later =
-        (state.models(name)).filter(|model| champion.is_none_or(|it| model.number > it.number));
+    let models = state.models(name);
+    let later = models.filter(|model| champion.is_none_or(|it| model.number > it.number));
     if let rejections @ REJECTIONS_MAX.. = losses_in_a_row(later) {
         let summary =
             format!("{name} gets no stronger: {rejections} candidates in a row were rejected");

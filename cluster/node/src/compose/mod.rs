@@ -496,7 +496,8 @@ impl Node {
 
     async fn reaches_quorum(&self) -> bool {
         if let Some(raft) = &self.raft
-            && (raft.status().members.iter()).any(|member| member.node == raft.node())
+            && let members = raft.status().members
+            && members.iter().any(|member| member.node == raft.node())
         {
             // Another voter would answer a query in its place.
             return raft.linearizable(READ_TIMEOUT).await.is_ok();
@@ -516,8 +517,8 @@ impl Node {
             return std::future::pending().await;
         };
         let (start, devices) = (Instant::now().into_std(), &self.parts.devices);
-        let is_idle =
-            || (devices.idle_since(start)).is_some_and(|it| it.elapsed() >= limit.duration());
+        let is_long_ago = |since: std::time::Instant| since.elapsed() >= limit.duration();
+        let is_idle = || devices.idle_since(start).is_some_and(is_long_ago);
         let mut has_warned = false;
         loop {
             sleep(IDLE_CHECK_INTERVAL).await;

@@ -101,7 +101,9 @@ pub(super) async fn bind_api(config: NodeConfig) -> anyhow::Result<Option<BoundA
         config.role == Role::Voter || config.credential.is_some() || names.is_empty(),
         "--api-name needs --credential: a worker is certified only for the address from which it reaches the voters; for other names give --api-cert"
     );
-    let own = (api.files).map(|(chain, key)| ServerTls::from_files(&chain, &key));
+    let own = api
+        .files
+        .map(|(chain, key)| ServerTls::from_files(&chain, &key));
     let own_certificate = own.transpose().context("--api-cert")?;
     let listener = TcpListener::bind(address).await.with_context(|| {
         format!("cannot serve HTTPS at {address}; stop what uses it or give another --api")

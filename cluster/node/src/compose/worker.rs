@@ -34,7 +34,8 @@ impl Parts {
             return Ok(None);
         }
         let mut secrets = Vec::from_iter(config.credential.clone());
-        secrets.extend((config.api.iter().flat_map(|api| &api.files)).map(|(_, key)| key.clone()));
+        let api_files = config.api.iter().flat_map(|api| &api.files);
+        secrets.extend(api_files.map(|(_, key)| key.clone()));
         secrets.extend(config.join_file.clone());
         secrets.extend(key_folders());
         let config = ProgramConfig {

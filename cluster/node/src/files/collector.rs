@@ -221,7 +221,8 @@ impl Inventory {
         let listing = store.list()?;
         let is_gone = |blob: &BlobHash, _: &mut _| listing.blobs.binary_search(blob).is_err();
         let mut changed = Vec::from_iter(self.blobs.extract_if(.., is_gone).map(|(blob, _)| blob));
-        changed.extend((listing.blobs.into_iter()).filter(|blob| self.add(store, *blob)));
+        let listed = listing.blobs.into_iter();
+        changed.extend(listed.filter(|blob| self.add(store, *blob)));
         let leftovers = listing.leftovers.into_iter().filter_map(|(hash, path)| {
             let bytes = path.metadata().ok()?.len();
             Some(Leftover { hash, path, bytes })

@@ -60,7 +60,9 @@ impl Copier {
     pub fn plan(&mut self, orders: Vec<CopyOrder>) {
         let ordered: BTreeSet<_> = orders.iter().map(|order| order.file).collect();
         self.tried.retain(|file, _| ordered.contains(file));
-        let unordered = (self.running).extract_if(.., |file, _| !ordered.contains(file));
+        let unordered = self
+            .running
+            .extract_if(.., |file, _| !ordered.contains(file));
         unordered.for_each(|(_, download)| download.task.abort());
         self.waiting = orders;
     }

@@ -75,7 +75,8 @@ impl BlobAccess {
         let permit = timeout(BORROW_WAIT, Arc::clone(&self.borrowed).acquire_owned()).await;
         let permit = permit.context("this node is busy passing on other files; try again")??;
         // The store removes files with such names when it is opened, so a crash leaves nothing behind.
-        (blob.path).set_extension(format!("{:x}.borrowed", rand::random::<u64>()));
+        let extension = format!("{:x}.borrowed", rand::random::<u64>());
+        blob.path.set_extension(extension);
         blob.download = Some((TempPath::try_from_path(&blob.path)?, permit));
         let _partial = TempPath::try_from_path(BlobFetch::partial_path(&blob.path))?;
         let fetch = BlobFetch::new(hash, &blob.path, SILENCE_MAX);
@@ -211,7 +212,8 @@ impl BlobAccess {
         loop {
             let tried = async {
                 locate(client, configuration, &open, &mut places).await?;
-                (self.try_each(&open, &places, &mut silent, &mut obtained)).await
+                self.try_each(&open, &places, &mut silent, &mut obtained)
+                    .await
             };
             let tried = tried.await;
             let partial = open.iter().map(|blob| self.partial_bytes(blob));

@@ -73,7 +73,8 @@ impl Scrubber {
 
     async fn wait_until_due(&self, policy: &mut watch::Receiver<Option<FilePolicy>>) {
         loop {
-            let every = (policy.borrow_and_update()).map(|it| it.scrub_every.duration());
+            let known = *policy.borrow_and_update();
+            let every = known.map(|it| it.scrub_every.duration());
             let mark = self.mark.clone();
             let age = spawn_blocking(move || super::file_age(&mark)).await;
             // A mark that is missing or in the future makes the scrub due.

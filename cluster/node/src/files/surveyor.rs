@@ -129,7 +129,9 @@ impl Surveyor {
             }
             FileRequest::Holdings { after } => {
                 let table = state.file_table();
-                let held = (table.after(after)).filter(|(_, it)| it.holders.contains(&node));
+                let held = table
+                    .after(after)
+                    .filter(|(_, it)| it.holders.contains(&node));
                 FileResponse::Holdings(held.map(|(file, _)| file).take(HOLDINGS_MAX).collect())
             }
             FileRequest::EarlierCheckpoint { job } => {
@@ -208,7 +210,8 @@ fn with_stores(mut answer: RiskAnswer, state: &State, survey: &FileSurvey) -> Ri
     for store in &survey.fleet.stores {
         let mut row = StoreAnswer::default();
         row.node = store.node;
-        row.name = (state.node(store.node)).map_or_default(|it| it.record.name.clone());
+        let entry = state.node(store.node);
+        row.name = entry.map_or_default(|it| it.record.name.clone());
         row.zone.clone_from(&store.zone);
         row.is_up = survey.fleet.is_running(store.node);
         (row.files, row.bytes) = survey.held.get(&store.node).copied().unwrap_or_default();

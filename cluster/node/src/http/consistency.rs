@@ -42,8 +42,8 @@ impl FromRequestParts<HttpHandlers> for Reader {
         parts: &mut Parts,
         node: &HttpHandlers,
     ) -> Result<Self, AnswerError> {
-        let mut viewer = None;
-        if (parts.headers.get_all("prefer").iter()).any(|it| it == "tasks") {
+        let (preferences, mut viewer) = (parts.headers.get_all("prefer"), None);
+        if preferences.iter().any(|it| it == "tasks") {
             viewer = Viewer::from_request_parts(parts, node).await.ok();
         }
         Ok(Self {

@@ -140,7 +140,8 @@ async fn job_events(
 fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, AnswerError> {
     let value = headers.get("last-event-id").filter(|it| !it.is_empty());
     let id = value.map(|value| String::from_utf8_lossy(value.as_bytes()).parse());
-    (id.transpose()).map_err(|error| invalid(format!("Last-Event-ID: {error}")))
+    id.transpose()
+        .map_err(|error| invalid(format!("Last-Event-ID: {error}")))
 }
 
 /// Starts a stream. A missing quorum is an event and not an error, because browsers give up after an error status.
@@ -311,7 +312,9 @@ impl Watchers {
     /// Counts a stream as open until the permit is dropped.
     pub(super) fn admit(&self) -> Result<OwnedSemaphorePermit, AnswerError> {
         let full = format!("{WATCHERS_MAX} clients are already watching this node");
-        (Arc::clone(&self.0).try_acquire_owned()).map_err(|_| unavailable(full))
+        Arc::clone(&self.0)
+            .try_acquire_owned()
+            .map_err(|_| unavailable(full))
     }
 
     /// Streams state changes from now, or from after the entry `after`, until the node stops.

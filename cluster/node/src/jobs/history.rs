@@ -175,7 +175,8 @@ impl Scan<'_> {
             // Batches are in the order in which their jobs ended, and record no nodes.
             let is_hopeless =
                 !self.filter.admits_node(None) || jobs().all(|job| job.changed < self.filter.since);
-            next = (walked.next).filter(|_| !is_hopeless || self.skip_through.is_some());
+            let goes_on = !is_hopeless || self.skip_through.is_some();
+            next = walked.next.filter(|_| goes_on);
         }
         self.page.next = match (next, self.skip_through) {
             (None, Some(job)) => {

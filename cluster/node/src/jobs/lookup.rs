@@ -155,7 +155,9 @@ impl Viewer {
             }
             members.into_iter().rev().chain([job])
         };
-        let visible = (state.kept_tasks(before)).filter(|job| self.sees(&job.terms.tenant));
+        let visible = state
+            .kept_tasks(before)
+            .filter(|job| self.sees(&job.terms.tenant));
         let jobs = visible.flat_map(with_members);
         jobs.filter(|job| filter.admits(state, job))
     }

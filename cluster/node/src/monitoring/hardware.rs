@@ -58,7 +58,10 @@ impl Gauges {
         let share = self.share.since_last(cores).filter(|_| cores < all);
         let busy = share.map_or(self.system.global_cpu_usage().into(), |it| it * 100.0);
         NodeReport {
-            devices: (self.nvml.as_ref()).map_or_default(|nvml| devices(nvml, &self.gpus)),
+            devices: self
+                .nvml
+                .as_ref()
+                .map_or_default(|nvml| devices(nvml, &self.gpus)),
             load: LoadReport {
                 cores,
                 cpu_percent: percent(busy),

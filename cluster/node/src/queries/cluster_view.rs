@@ -41,7 +41,8 @@ pub fn completed(
 
 pub fn leader(state: &State, status: &RaftStatus, confirmed: bool) -> LeaderAnswer {
     let confirmed = confirmed && status.leader.is_some();
-    let member = (status.members.iter()).find(|it| Some(it.node) == status.leader);
+    let mut members = status.members.iter();
+    let member = members.find(|member| Some(member.node) == status.leader);
     LeaderAnswer {
         node: status.leader,
         name: status.leader.map(|node| node_name(state, node)),

@@ -190,7 +190,8 @@ impl CertificateKeeper {
         let renewed = match &self.renewal {
             Renewal::Own(ring) => {
                 let (node, role) = (credential.node(), credential.facts().role);
-                let issued = (ring.present()).issue(node, role, CERTIFICATE_LIFETIME, now)?;
+                let authority = ring.present();
+                let issued = authority.issue(node, role, CERTIFICATE_LIFETIME, now)?;
                 issued.trusting(&credential.authorities())?
             }
             Renewal::Voters(client) => {

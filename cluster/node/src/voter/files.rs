@@ -224,7 +224,9 @@ fn new_bytes(state: &State, body: &Body) -> Option<(FileClass, u64)> {
         Body::RegisterModel { model, .. } => (FileClass::Network, vec![(model.hash, model.bytes)]),
         _ => return None,
     };
-    let new = (files.into_iter()).filter(|(file, _)| state.holders(*file).is_empty());
+    let new = files
+        .into_iter()
+        .filter(|(file, _)| state.holders(*file).is_empty());
     let bytes = new.map(|(_, bytes)| bytes).fold(0, u64::saturating_add);
     (bytes > 0).then_some((class, bytes))
 }

@@ -223,7 +223,9 @@ impl WorkerDevices {
     pub fn set_disk_short(&self, is_short: bool) {
         for state in self.states.lock().iter_mut() {
             if std::mem::replace(&mut state.is_disk_short, is_short) && !is_short {
-                (state.cooldown).take_if(|it| it.fault == MachineFault::NoSpace);
+                state
+                    .cooldown
+                    .take_if(|it| it.fault == MachineFault::NoSpace);
             }
         }
     }

@@ -54,7 +54,7 @@ impl GrantRunner {
     /// job has ended and the scratch directory is removed.
     pub async fn run(self, mut signal: Signal) -> Body {
         let (job, token) = self.lease();
-        let scratch = (self.worker.dir.join(WORK_DIR)).join(format!("{job}-{token}"));
+        let scratch = self.worker.dir.join(format!("{WORK_DIR}/{job}-{token}"));
         let executed = self.execute(&scratch, &mut signal).await;
         if let Err(error) = std::fs::remove_dir_all(&scratch) {
             tracing::debug!(%error, path = %scratch.display(), "cannot remove the scratch directory");
@@ -105,7 +105,7 @@ impl GrantRunner {
                 return Ok(self.cannot_run(MachineFault::CannotStart, &format!("{error:#}")));
             }
         };
-        let pid = child.runner().pid();
+        let pid = child.runner().pid;
         tracing::info!(job = %job.grant.job, pid, "job process started");
         let is_over =
             |signal: &GrantSignal| matches!(signal, GrantSignal::Over | GrantSignal::Leaving(_));
@@ -357,11 +357,8 @@ async fn fetch_checkpoint(
     from: &JobCheckpoint,
 ) -> Option<(PathBuf, Vec<BlobPin>)> {
     let (job, configuration) = (local.grant.job, local.grant.spec.configuration());
-    match (local
-        .blobs
-        .obtain(local.client, configuration, &[from.blob]))
-    .await
-    {
+    let (blobs, wanted) = (local.blobs, [from.blob]);
+    match blobs.obtain(local.client, configuration, &wanted).await {
         Ok(mut obtained) => {
             tracing::info!(%job, %from, "resuming the job from a checkpoint");
             Some((obtained.files.remove(&from.blob)?, obtained.pins))

@@ -111,7 +111,7 @@ pub enum RunnerUse {
 /// A running child. Dropping it kills the process.
 #[derive(Debug)]
 pub struct RunnerProcess {
-    pid: Option<u32>,
+    pub pid: Option<u32>,
     is_warm: bool,
     // Open for as long as the child may live: its end of file tells the child that the node is gone.
     stdin: tokio::sync::Mutex<ChildStdin>,
@@ -163,10 +163,6 @@ impl RunnerProcess {
         }))
     }
 
-    pub fn pid(&self) -> Option<u32> {
-        self.pid
-    }
-
     pub fn output(&self) -> &RunnerOutput {
         &self.output
     }
@@ -216,13 +212,15 @@ impl RunnerProcess {
     /// Waits for the process once its output has ended. Returns the outcome for the jobs that got no last line.
     pub async fn ended(&self) -> ChildEnd {
         let mut exit = self.exit.lock().await;
-        let end = match (exit.end.clone(), self.output.fault()) {
+        let has_spoken = self.output.0.lock().has_spoken;
+        let fault = self.output.0.lock().fault.clone();
+        let end = match (exit.end.clone(), fault) {
             (Some(end), _) => end,
             (None, Some(end)) => {
                 exit.kill().await;
                 end
             }
-            (None, None) => exit.explain(self.is_warm, self.output.has_spoken()).await,
+            (None, None) => exit.explain(self.is_warm, has_spoken).await,
         };
         exit.end.insert(end).clone()
     }
@@ -311,7 +309,8 @@ impl RunningJob {
     /// Returns the outcome that the job's `last` line means. If the runner ends with the job, waits for it to exit.
     pub async fn end(&mut self, last: Option<ChildLine>) -> ChildEnd {
         let Some(end) = last.and_then(ChildEnd::of) else {
-            let is_blameless = self.runner.is_warm && !self.runner.output.suspects(self.token);
+            let suspect = self.runner.output.0.lock().suspect;
+            let is_blameless = self.runner.is_warm && suspect != Some(self.token.0);
             return match self.runner.ended().await {
                 ChildEnd::Lost { reason } if is_blameless => ChildEnd::LostWithOthers(reason),
                 end => end,
@@ -379,7 +378,7 @@ struct Heard {
     is_closed: bool,
     /// The outcome for all jobs, if the runner gave one or broke the protocol.
     fault: Option<ChildEnd>,
-    /// The newest job at the time at which the runner ended by itself.
+    /// The newest job at the time at which the runner ended by itself, and so the likeliest cause.
     suspect: Option<u64>,
     /// The GPU's PCI address, once it has passed the self-test.
     ready: Option<Option<String>>,
@@ -455,19 +454,6 @@ impl RunnerOutput {
     /// True if the runner can take no more jobs.
     pub fn is_closed(&self) -> bool {
         self.0.lock().is_closed
-    }
-
-    pub fn has_spoken(&self) -> bool {
-        self.0.lock().has_spoken
-    }
-
-    pub fn fault(&self) -> Option<ChildEnd> {
-        self.0.lock().fault.clone()
-    }
-
-    /// True if the runner ended by itself, and this job was its newest and so the likeliest cause.
-    pub fn suspects(&self, token: FencingToken) -> bool {
-        self.0.lock().suspect == Some(token.0)
     }
 
     /// Returns `Some` once the GPU has passed the self-test, with its PCI address if that is known.

@@ -64,7 +64,7 @@ impl WarmRunner {
         let process = RunnerProcess::start(&self.program, RunnerUse::Warm)?;
         tracing::info!(
             device = self.name,
-            pid = process.pid(),
+            pid = process.pid,
             "runner started; its first self-test compiles kernels, which can take minutes"
         );
         let mut state = self.state.lock();

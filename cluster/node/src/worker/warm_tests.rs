@@ -100,7 +100,7 @@ async fn a_job_that_does_not_stop_costs_the_process_and_the_next_job_starts_anot
     let ended = end(&mut two).await;
     assert_matches!(ended, ChildEnd::LostWithOthers(_));
     let mut three = start(&runner, 3).await;
-    assert_ne!(three.runner().pid(), two.runner().pid());
+    assert_ne!(three.runner().pid, two.runner().pid);
     drop((one, two));
     assert_eq!(three.next_line().await, Some(ChildLine::Working));
     assert_eq!(runner.totals().batches, 4);

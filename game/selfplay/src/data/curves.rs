@@ -92,7 +92,9 @@ fn present_rate(points: &[CurvePoint], total: fn(&CurvePoint) -> u64) -> Option<
 
 /// Returns the growth per second of a `total`.
 fn rate(point: &CurvePoint, earlier: &[CurvePoint], total: fn(&CurvePoint) -> u64) -> Option<f64> {
-    let from = (earlier.iter()).rfind(|from| point.at.since(from.at) >= RATE_SPAN);
+    let from = earlier
+        .iter()
+        .rfind(|from| point.at.since(from.at) >= RATE_SPAN);
     let from = from.or(earlier.first()).filter(|from| from.at < point.at)?;
     let seconds = point.at.since(from.at).duration().as_secs_f64();
     Some(total(point).saturating_sub(total(from)) as f64 / seconds)
@@ -131,7 +133,9 @@ fn describe(
         sampled_games: recent.games,
         moves_per_game: (recent.games > 0).then(|| recent.moves as f64 / f64::from(recent.games)),
         wins_by_seat: recent.wins.into_iter().take(players).collect(),
-        endings: (endings.map(|(rule, games)| (rule.name().to_owned(), games))).collect(),
+        endings: endings
+            .map(|(rule, games)| (rule.name().to_owned(), games))
+            .collect(),
     }
 }
 

@@ -63,7 +63,8 @@ impl RatingInput {
     pub fn of(state: &State, name: &ConfigurationName) -> Self {
         let samples = state.curve(name).iter().map(|point| &point.sample);
         let mut recorded = samples.flat_map(|it| it.champion.zip(it.rating)).peekable();
-        let models = (state.models(name)).map(|entry| (entry.record.hash, Contender::of(entry)));
+        let models = state.models(name);
+        let models = models.map(|entry| (entry.record.hash, Contender::of(entry)));
         Self {
             name: name.clone(),
             pairs: state.pairs(name),
@@ -121,8 +122,8 @@ impl RatingInput {
             (is_tested, -row.elo_error as i64)
         });
         // A model's last row stays.
-        let rows = (places.into_iter()).filter_map(|(row, at)| Some((row.number?, at)));
-        let (rows, input) = (rows.collect(), self);
+        let numbered = |(row, at): (&RatingRow, usize)| Some((row.number?, at));
+        let (rows, input) = (places.into_iter().filter_map(numbered).collect(), self);
         Ratings { input, table, rows }
     }
 

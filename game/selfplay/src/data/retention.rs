@@ -127,7 +127,8 @@ pub fn losses(state: &State, lost: &BTreeSet<BlobHash>) -> Vec<ConfigurationLoss
         return Vec::new();
     }
     let list = LearningList::of(state);
-    let losses = (state.configurations()).map(|name| loss(state, name, &list, lost));
+    let names = state.configurations();
+    let losses = names.map(|name| loss(state, name, &list, lost));
     let is_harmed = |loss: &ConfigurationLoss| {
         loss.lost_window_rows + loss.lost_old_rows > 0 || !loss.lost_networks.is_empty()
     };

@@ -158,7 +158,10 @@ impl WorkloadRules for LearningView {
     }
 
     fn review(&self) {
-        let round = (self.voter.raft).read(|_, state| RoundInput::of(state, &BTreeSet::new()));
+        let round = self
+            .voter
+            .raft
+            .read(|_, state| RoundInput::of(state, &BTreeSet::new()));
         let all = overview(&round).into_iter();
         let due = all.filter(|(_, one)| one.rows_to_training == Some(0));
         *self.trainings_due.lock() = due.map(|(name, _)| name).collect();

@@ -41,7 +41,8 @@ pub fn all(voter: &VoterServices, ratings: &RatingCache) -> Vec<ProgressAnswer> 
     for view in RatedConfiguration::all(raft, ratings) {
         let is_own = |job: &&Arc<StoredJob>| job.spec.configuration() == Some(&view.name);
         let running = Vec::from_iter(running.iter().filter(is_own).map(Arc::as_ref));
-        let champion = (view.models.iter()).find(|it| it.state == ModelState::Promoted);
+        let (models, latest) = (&view.models, view.models.last());
+        let champion = models.iter().find(|it| it.state == ModelState::Promoted);
         let answer = ProgressAnswer {
             phase: phase(&running),
             games: view.ledger.games,
@@ -50,7 +51,7 @@ pub fn all(voter: &VoterServices, ratings: &RatingCache) -> Vec<ProgressAnswer> 
             champion: champion.map(|model| champion_answer(model, &view.ratings)),
             verdicts: view.models.iter().filter_map(verdict).collect(),
             last_match: matches.iter().find(is_own).and_then(|job| last_match(job)),
-            losses: (view.models.last()).map_or_default(|model| losses(model, &voter.blobs)),
+            losses: latest.map_or_default(|model| losses(model, &voter.blobs)),
             ..not_started(view.name.clone(), now.0)
         };
         answers.insert(view.name, answer);

@@ -123,7 +123,10 @@ impl ModelParameters {
             ModelState::Superseded => ModelPhase::Superseded,
             ModelState::RolledBack { .. } => ModelPhase::RolledBack,
         };
-        let changed = (model.changed_date.clone()).and_then(|date| Since::try_from(date).ok());
+        let changed = model
+            .changed_date
+            .clone()
+            .and_then(|date| Since::try_from(date).ok());
         // Dates in answers are cut to whole seconds.
         let second = |date: Since| date.0.0 / 1_000;
         meets(self.state, Some(phase))

@@ -171,7 +171,8 @@ impl Restarts {
                 spawn_blocking(move || builds.choose(handover.sent, &handover.installed)).await;
             let error = stored.unwrap_or_else(|error| Err(error.into())).err();
             if is_rollout {
-                (self.handover).send_modify(|it| it.note(RestartPhase::Done, error));
+                self.handover
+                    .send_modify(|it| it.note(RestartPhase::Done, error));
             } else if let Some(error) = error {
                 tracing::warn!("{error:#}");
             }

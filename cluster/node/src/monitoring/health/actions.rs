@@ -74,7 +74,8 @@ fn drain_one(facts: &HealthFacts, memory: &HealthMemory) -> Option<[Body; 2]> {
     let (node, fault) = faulty.min_by_key(|(node, fault)| (!node.draining, fault.code))?;
     let (node, grace) = (node.id, Some(Millis(0)));
     let record = facts.settings.drained.get(&node).cloned();
-    let write = (record.unwrap_or_default()).open(node, &fault.reason, facts.now);
+    let record = record.unwrap_or_default();
+    let write = record.open(node, &fault.reason, facts.now);
     Some([Body::DrainNode { node, grace }, write])
 }
 
@@ -88,7 +89,9 @@ fn tidy_drains(facts: &HealthFacts) -> Vec<Body> {
         }
     }
     if records.len() > RECORDS_MAX {
-        let oldest = (records.iter()).min_by_key(|(_, it)| (it.is_open(), it.changed));
+        let oldest = records
+            .iter()
+            .min_by_key(|(_, it)| (it.is_open(), it.changed));
         bodies.extend(oldest.map(|(node, record)| record.delete(*node)));
     }
     bodies

@@ -151,7 +151,8 @@ fn fails_sound_jobs(
         let completer = completed.get(&job.id);
         attempt.end == AttemptEnd::Done || completer.is_some_and(|node| *node != attempt.node)
     });
-    let failed = (judged.take(ATTEMPTS_JUDGED)).filter(|(_, it)| it.end.is_failure());
+    let latest = judged.take(ATTEMPTS_JUDGED);
+    let failed = latest.filter(|(_, it)| it.end.is_failure());
     let failed = BTreeMap::from_iter(failed.map(|(job, it)| (job.id, cause(job, it))));
     let (count, (job, end)) = (failed.len(), failed.last_key_value()?);
     (count >= FAILURES_MIN).then(|| NodeFault {

@@ -214,7 +214,8 @@ fn nodes(state: &State, observed: &VoterObservations) -> Vec<NodeFacts> {
             done: state.node_record(id).map_or(0, |record| record.done),
             cooldown: state.node_cooldown(id),
             certificate: state.certificate_expiry(id),
-            withheld: (state.withheld_offers(id))
+            withheld: state
+                .withheld_offers(id)
                 .and_then(|offers| Some((state.node_rights(id)?.clone(), offers))),
             gossip: observed.gossip.get(&id).cloned().unwrap_or_default(),
         }

@@ -101,7 +101,8 @@ impl HealthMonitor {
     /// Applies the rules to the present state. `confirmed` is true if a quorum has just confirmed it.
     pub fn report(&self, confirmed: bool) -> HealthReport {
         let (facts, memory) = (self.facts(confirmed), self.memory());
-        let forgotten = (facts.nodes.iter()).filter(|it| memory.is_forgotten(&facts, it));
+        let nodes = facts.nodes.iter();
+        let forgotten = nodes.filter(|node| memory.is_forgotten(&facts, node));
         HealthReport {
             problems: memory.problems(&facts),
             silences: facts.settings.silences(facts.now),

@@ -333,7 +333,12 @@ impl NewsPlanner {
         for problem in problems.iter().filter(|problem| is_due(problem, settings)) {
             let (code, began) = (problem.code, date.since(Millis(problem.age_ms)));
             let is_leaders = !matches!(code, ProblemKind::NoQuorum | ProblemKind::WebhookFailing);
-            if is_leaders && (notified.entry(code).or_default()).add(&problem.subject, began) {
+            if is_leaders
+                && notified
+                    .entry(code)
+                    .or_default()
+                    .add(&problem.subject, began)
+            {
                 news.firing.push(problem.clone());
             }
         }
@@ -363,8 +368,8 @@ pub fn should_report_outage(own: NodeId, others: &[(NodeId, Vitals)], overdue: M
     /// Longer than a delivery can take.
     const TURN: Millis = Millis::from_secs(30);
     let earlier = others.iter().filter(|(node, _)| *node < own).count() as u64;
-    let is_needless = (others.iter()).any(|(_, it)| it.has_quorum || it.reported_outage);
-    !is_needless && overdue.0 >= earlier * TURN.0
+    let is_needless = |(_, other): &(_, Vitals)| other.has_quorum || other.reported_outage;
+    !others.iter().any(is_needless) && overdue.0 >= earlier * TURN.0
 }
 
 #[cfg(test)]

@@ -132,7 +132,9 @@ impl HealthSettings {
         let backup = state.setting(BACKUP_RECORD);
         let silences = records().filter_map(|record| Some((read_silence(record)?, record.clone())));
         Self {
-            webhook: (WEBHOOK.read_or_default(state)).and(state.setting(WEBHOOK.key).cloned()),
+            webhook: WEBHOOK
+                .read_or_default(state)
+                .and(state.setting(WEBHOOK.key).cloned()),
             format: FORMAT.read_or_default(state),
             notify_after: NOTIFY_AFTER.read_or_default(state),
             stalled_after: STALLED_AFTER.read_or_default(state),

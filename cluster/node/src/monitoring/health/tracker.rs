@@ -116,14 +116,15 @@ impl ProblemTracker {
     /// Ages the findings that still stand, and drops the others.
     pub fn update(&mut self, findings: &[RuleFinding], facts: &HealthFacts) {
         let now = facts.observed.uptime;
-        let step = (facts.observed.has_quorum).then(|| now.since(self.updated));
+        let has_quorum = facts.observed.has_quorum;
+        let step = has_quorum.then_some(now.since(self.updated));
         let standing = findings.iter().map(|finding| {
             let before = self.standing(finding);
-            let mut it = before.unwrap_or_default();
-            it.progress = finding.progress;
-            it.held += before.and(step).unwrap_or_default();
-            it.since = (it.held >= finding.after).then(|| it.since.unwrap_or(now));
-            (finding.key.clone(), it)
+            let mut next = before.unwrap_or_default();
+            next.progress = finding.progress;
+            next.held += before.and(step).unwrap_or_default();
+            next.since = (next.held >= finding.after).then(|| next.since.unwrap_or(now));
+            (finding.key.clone(), next)
         });
         self.standing = standing.collect();
         self.updated = now;
@@ -141,7 +142,9 @@ impl ProblemTracker {
             let standing = self.standing(&finding).unwrap_or_default();
             let silenced = finding.silence(&silences).cloned();
             let mut problem = (standing.held >= finding.after).then(|| finding.into_problem())?;
-            let seen = (standing.since).map_or_default(|since| observed.uptime.since(since));
+            let seen = observed
+                .uptime
+                .since(standing.since.unwrap_or(observed.uptime));
             // A problem that was reported may be older than this process.
             let record = facts.settings.notified.get(&problem.code);
             let began = record.and_then(|record| record.subjects.get(&problem.subject));

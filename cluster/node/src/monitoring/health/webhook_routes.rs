@@ -56,14 +56,17 @@ pub fn routes(
 async fn send(State(sender): State<Arc<Sender>>, Json(()): Json<()>) -> Answer<String> {
     let name = &sender.responder.name;
     let voter = sender.inspector.require_voter("notify the webhook")?;
-    let (settings, cluster) = (voter.raft).read(|_, it| (HealthSettings::of(it), it.cluster()));
+    let settings = voter.raft.read(|_, state| HealthSettings::of(state));
     let unset = "no webhook is set; `riftmesh config set notify.webhook @FILE` sets one";
-    let setting = (settings.webhook).ok_or_else(|| AnswerError::NotFound(unset.to_owned()))?;
+    let Some(setting) = &settings.webhook else {
+        return Err(AnswerError::NotFound(unset.to_owned()));
+    };
     let failed =
         |why: String| AnswerError::Refused(format!("{name} cannot notify the webhook: {why}"));
     let webhook = seal::open(sender.ring.as_ref(), &setting.value).map_err(failed)?;
     let turn = Arc::clone(&sender.turn).try_acquire_owned();
     let turn = turn.map_err(|_| failed("another test is still running".to_owned()))?;
+    let cluster = voter.raft.read(|_, state| state.cluster());
     let cluster = cluster.map_or_default(|cluster| cluster.to_string());
     let format = settings.format.unwrap_or_else(|| webhook.format());
     let message = format.render_test(&cluster, name);
@@ -90,7 +93,8 @@ async fn seal_address(
     let expected =
         "expected one address that begins with https:// or http://, of at most 2048 bytes";
     let webhook = webhook.ok_or_else(|| invalid(expected))?;
-    let sealed = (sender.ring.as_ref()).and_then(|ring| seal::seal(&ring.present(), &webhook));
+    let ring = sender.ring.as_ref();
+    let sealed = ring.and_then(|ring| seal::seal(&ring.present(), &webhook));
     let why = "this node has no credential to encrypt the address with; ask a voter";
     let sealed = sealed.ok_or_else(|| invalid(why))?;
     let answer = SealAnswer { sealed };

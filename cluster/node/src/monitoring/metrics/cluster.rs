@@ -222,10 +222,11 @@ fn write_files(out: &mut Exposition, survey: &FileSurvey, state: &State) {
         .by("class", by_class(|totals| totals.at_risk));
     out.gauge("riftmesh_files_lost", "Files that no running node holds.")
         .by("class", by_class(|totals| totals.lost));
-    let held = (survey.stores()).map(|(store, bytes, _)| (store.to_string(), bytes as f64));
+    let stores = || survey.stores();
+    let held = stores().map(|(store, bytes, _)| (store.to_string(), bytes as f64));
     let help = "The size of the files that a store holds.";
     out.gauge("riftmesh_store_bytes", help).by("store", held);
-    let budgets = (survey.stores()).map(|(store, _, budget)| (store.to_string(), budget as f64));
+    let budgets = stores().map(|(store, _, budget)| (store.to_string(), budget as f64));
     let help = "The bytes that a store can use.";
     out.gauge("riftmesh_store_budget_bytes", help)
         .by("store", budgets);

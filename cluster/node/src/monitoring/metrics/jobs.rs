@@ -230,7 +230,8 @@ impl JobContext {
 
     fn running(state: &State, job: JobId, at: Millis) -> Option<Self> {
         // The record of an array's member ends with it, so only some of its effects could be counted.
-        let record = (state.job_record(job)).filter(|it| it.spec.member().is_none())?;
+        let record = state.job_record(job);
+        let record = record.filter(|record| record.spec.member().is_none())?;
         let ended = state.attempts(job).iter().map(|one| (one.began, one.node));
         let current = record.state.lease().map(|lease| (lease.since, lease.node));
         let holder = ended.chain(current).rfind(|(began, _)| *began <= at);

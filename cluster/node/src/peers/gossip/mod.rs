@@ -137,7 +137,10 @@ impl Gossip {
                 AdvertisedRole::Worker => Role::Worker,
             }),
             address: node.address,
-            advertised: (node.metadata.as_ref()).map_or_default(|it| it.advertised.clone()),
+            advertised: node
+                .metadata
+                .as_ref()
+                .map_or_default(|it| it.advertised.clone()),
             relay: node.relay,
             state: match node.state {
                 NodeState::Alive => MeshState::Up,

@@ -100,7 +100,8 @@ fn uncopied_outputs(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
 fn growing_queue(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
     let (used, slots) = facts.slots();
     // The scheduler's backlog rises with the fleet.
-    let (from, to) = (memory.queue_growth()).filter(|(from, to)| to - from > 2 * slots)?;
+    let growth = memory.queue_growth();
+    let (from, to) = growth.filter(|(from, to)| to - from > 2 * slots)?;
     let summary = format!(
         "jobs arrive faster than they start: the ready jobs rose from {from} to {to} in {}, with {used} of {slots} \
          slots in use",
