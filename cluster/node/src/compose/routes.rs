@@ -83,41 +83,7 @@ impl Parts {
         self.work.spawn(listener.serve(router));
         departure
     }
-}
 
-pub(super) struct BoundApi {
-    listener: TcpListener,
-    own_certificate: Option<ServerTls>,
-    names: Vec<String>,
-}
-
-/// Binds the listener, if the node has one. It is called early, so that a mistake does not use up a join token.
-pub(super) async fn bind_api(config: NodeConfig) -> anyhow::Result<Option<BoundApi>> {
-    let Some(api) = config.api else {
-        return Ok(None);
-    };
-    let (address, mut names) = (api.address, api.names);
-    ensure!(
-        config.role == Role::Voter || config.credential.is_some() || names.is_empty(),
-        "--api-name needs --credential: a worker is certified only for the address from which it reaches the voters; for other names give --api-cert"
-    );
-    let own = api
-        .files
-        .map(|(chain, key)| ServerTls::from_files(&chain, &key));
-    let own_certificate = own.transpose().context("--api-cert")?;
-    let listener = TcpListener::bind(address).await.with_context(|| {
-        format!("cannot serve HTTPS at {address}; stop what uses it or give another --api")
-    })?;
-    names.extend(local_names(address.ip()));
-    tracing::info!(%address, "listening for HTTPS");
-    Ok(Some(BoundApi {
-        listener,
-        own_certificate,
-        names,
-    }))
-}
-
-impl Parts {
     /// Returns the guard that the node's listeners share, and the routes about keys.
     pub(super) fn guard(&self, clients: &ClientFactory) -> (Guard, Vec<Route>) {
         let _on_work = self.work.enter();
@@ -154,4 +120,36 @@ impl Parts {
         let serving = connections::serve_tls(api.listener, router, connections::limit(), tls);
         self.work.spawn(serving);
     }
+}
+
+pub(super) struct BoundApi {
+    listener: TcpListener,
+    own_certificate: Option<ServerTls>,
+    names: Vec<String>,
+}
+
+/// Binds the listener, if the node has one. It is called early, so that a mistake does not use up a join token.
+pub(super) async fn bind_api(config: NodeConfig) -> anyhow::Result<Option<BoundApi>> {
+    let Some(api) = config.api else {
+        return Ok(None);
+    };
+    let (address, mut names) = (api.address, api.names);
+    ensure!(
+        config.role == Role::Voter || config.credential.is_some() || names.is_empty(),
+        "--api-name needs --credential: a worker is certified only for the address from which it reaches the voters; for other names give --api-cert"
+    );
+    let own = api
+        .files
+        .map(|(chain, key)| ServerTls::from_files(&chain, &key));
+    let own_certificate = own.transpose().context("--api-cert")?;
+    let listener = TcpListener::bind(address).await.with_context(|| {
+        format!("cannot serve HTTPS at {address}; stop what uses it or give another --api")
+    })?;
+    names.extend(local_names(address.ip()));
+    tracing::info!(%address, "listening for HTTPS");
+    Ok(Some(BoundApi {
+        listener,
+        own_certificate,
+        names,
+    }))
 }

@@ -172,6 +172,25 @@ impl Parts {
             }
         });
     }
+
+    /// The recorder writes its last batch when the node stops.
+    pub(super) fn start_monitoring(&self, queries: &QueryHandler, key_uses: KeyUses) {
+        let (raft, health) = (&queries.voter.raft, &queries.health);
+        let voter = self.inspector.voter.get_or_init(|| InspectedVoter {
+            raft: raft.clone(),
+            metrics: Arc::new(VoterMetrics::new(raft.clone(), Arc::clone(health))),
+            events: EventStore::new(self.data.path()),
+            health: Arc::clone(health),
+        });
+        let (voter, mesh_events) = (voter.clone(), self.inspector.metrics.mesh_log.read());
+        let sampling = Arc::clone(&voter.metrics).run(Arc::clone(&queries.workload));
+        self.background.spawn(sampling);
+        self.background.spawn_graceful(|stop| async {
+            if let Err(error) = recorder::run(voter, mesh_events, key_uses, stop).await {
+                tracing::error!("stopped recording events: {error:#}");
+            }
+        });
+    }
 }
 
 /// Passes addresses from gossip to Raft, because those in the log may be outdated.
@@ -200,26 +219,5 @@ async fn admit(client: NodeClient, record: NodeRecord) {
     while let Err(error) = client.commit(Body::AdmitNode(record.clone())).await {
         tracing::debug!(%error, "not in the roster yet");
         tokio::time::sleep(ADMIT_PAUSE).await;
-    }
-}
-
-impl Parts {
-    /// The recorder writes its last batch when the node stops.
-    pub(super) fn start_monitoring(&self, queries: &QueryHandler, key_uses: KeyUses) {
-        let (raft, health) = (&queries.voter.raft, &queries.health);
-        let voter = self.inspector.voter.get_or_init(|| InspectedVoter {
-            raft: raft.clone(),
-            metrics: Arc::new(VoterMetrics::new(raft.clone(), Arc::clone(health))),
-            events: EventStore::new(self.data.path()),
-            health: Arc::clone(health),
-        });
-        let (voter, mesh_events) = (voter.clone(), self.inspector.metrics.mesh_log.read());
-        let sampling = Arc::clone(&voter.metrics).run(Arc::clone(&queries.workload));
-        self.background.spawn(sampling);
-        self.background.spawn_graceful(|stop| async {
-            if let Err(error) = recorder::run(voter, mesh_events, key_uses, stop).await {
-                tracing::error!("stopped recording events: {error:#}");
-            }
-        });
     }
 }

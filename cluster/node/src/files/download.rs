@@ -148,21 +148,7 @@ impl BlobAccess {
         }
         Err(missing.into())
     }
-}
 
-#[derive(Debug, Default)]
-pub struct Obtained {
-    /// Segments and weights.
-    pub files: BTreeMap<BlobHash, PathBuf>,
-    /// Manifests, by the model they belong to.
-    pub manifests: BTreeMap<BlobHash, PathBuf>,
-    /// Segments that no node could serve.
-    pub missing: BTreeSet<BlobHash>,
-    /// The pins keep the files on this disk.
-    pub pins: Vec<BlobPin>,
-}
-
-impl BlobAccess {
     /// Locates blobs, and downloads the ones that are missing locally.
     pub async fn obtain(
         &self,
@@ -325,6 +311,18 @@ impl BlobAccess {
         }
         Ok(obtained)
     }
+}
+
+#[derive(Debug, Default)]
+pub struct Obtained {
+    /// Segments and weights.
+    pub files: BTreeMap<BlobHash, PathBuf>,
+    /// Manifests, by the model they belong to.
+    pub manifests: BTreeMap<BlobHash, PathBuf>,
+    /// Segments that no node could serve.
+    pub missing: BTreeSet<BlobHash>,
+    /// The pins keep the files on this disk.
+    pub pins: Vec<BlobPin>,
 }
 
 /// Updates the places of all `wanted` blobs. A file that was merged since the last call has left the ledger, but its

@@ -209,6 +209,19 @@ impl BlobAccess {
         }
         self.store.read(hash).map_err(|error| error.to_string())
     }
+
+    pub(super) fn remembered(&self) -> MutexGuard<'_, Remembered> {
+        self.remembered.lock()
+    }
+
+    /// Notes a batch of the archive, which tells it from a user's file that begins like it.
+    pub(crate) fn note_batch(&self, link: ArchiveLink) {
+        self.remembered().batches.insert(link.number, link.hash);
+    }
+
+    pub(crate) fn cannot_list(&self) -> bool {
+        self.remembered().cannot_list
+    }
 }
 
 /// What a node knows about its blobs beyond what its disk shows. It is forgotten at a restart, to the safe side.
@@ -250,20 +263,5 @@ impl Remembered {
     /// False if the archive's batch with this number is known to be another blob.
     pub fn may_be_batch(&self, blob: BlobHash, number: u64) -> bool {
         self.batches.get(&number).is_none_or(|known| *known == blob)
-    }
-}
-
-impl BlobAccess {
-    pub(super) fn remembered(&self) -> MutexGuard<'_, Remembered> {
-        self.remembered.lock()
-    }
-
-    /// Notes a batch of the archive, which tells it from a user's file that begins like it.
-    pub(crate) fn note_batch(&self, link: ArchiveLink) {
-        self.remembered().batches.insert(link.number, link.hash);
-    }
-
-    pub(crate) fn cannot_list(&self) -> bool {
-        self.remembered().cannot_list
     }
 }

@@ -240,6 +240,10 @@ impl CertificateKeeper {
         let (node, mode) = (facts.name.node, ReadMode::Stale);
         to_json(&Envelope::without_state(node, &self.name, mode, answer))
     }
+
+    pub async fn authorities_pem(&self) -> String {
+        self.credential.lock().await.authorities_pem()
+    }
 }
 
 /// Returns the fingerprints of the authorities that a credential trusts.
@@ -257,12 +261,6 @@ impl Issuer {
             Ok(certificate) => Response::Renewed { certificate },
             Err(error) => Response::invalid(error),
         }
-    }
-}
-
-impl CertificateKeeper {
-    pub async fn authorities_pem(&self) -> String {
-        self.credential.lock().await.authorities_pem()
     }
 }
 

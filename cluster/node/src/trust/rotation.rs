@@ -169,7 +169,7 @@ impl CertificateKeeper {
             ensure!(
                 ring.switch(wanted),
                 "this node lacks the key of authority {}: copy `authority.credential` (or `.next`) from a voter's \
-                data directory and start it with that as --credential",
+                 data directory and start it with that as --credential",
                 wanted.short()
             );
         }

@@ -157,9 +157,7 @@ impl VoterService {
             _ => Err(self.not_leader()),
         }
     }
-}
 
-impl VoterService {
     /// Acks a keep-alive, which lets the worker run for one TTL from when it sent the request.
     ///
     /// A new leader may already exist and not know of this ack. It expires a silent session one TTL plus the grace

@@ -95,12 +95,7 @@ impl VoterService {
         });
         Ok(Response::Located { blobs })
     }
-}
 
-/// Keeps other removals waiting, so that two nodes cannot each be removed for the other's copy.
-type RemovalTurn = Option<OwnedSemaphorePermit>;
-
-impl VoterService {
     /// Checks a command's effect on the files. Keep the result until the command is applied.
     pub(super) async fn keep_files(&self, body: &mut Body) -> Checked<RemovalTurn> {
         match body {
@@ -203,6 +198,9 @@ impl VoterService {
         found.map_or(Ok(()), |reason| Err(Response::Invalid { reason }))
     }
 }
+
+/// Keeps other removals waiting, so that two nodes cannot each be removed for the other's copy.
+type RemovalTurn = Option<OwnedSemaphorePermit>;
 
 /// Returns the class and the size of the new files that a user brings. The outputs of jobs and the pages of arrays are
 /// not among them, because their work has been accepted.

@@ -142,33 +142,7 @@ impl ModelHandler {
             Err(error) => Err(error),
         }
     }
-}
 
-/// Requires the binary content type, which a web page cannot send to another origin without asking first.
-pub fn require_file(headers: &HeaderMap, what: &str) -> Result<(), AnswerError> {
-    let is_file = headers.get(CONTENT_TYPE).is_some_and(|kind| kind == FILE);
-    is_file.ok_or_else(|| invalid(format!("a {what} is sent as {FILE}")))
-}
-
-fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
-    let checkpoint = Checkpoint::from_bytes(manifest, weights).map_err(invalid)?;
-    let configuration = Configuration::try_from(&checkpoint.manifest.configuration);
-    check_compatible(&checkpoint, configuration.map_err(invalid)?).map_err(invalid)?;
-    Ok(checkpoint.manifest)
-}
-
-/// Returns the error for an import that failed without effect, for a reason other than the model.
-fn unavailable(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Unavailable(format!("the network could not be imported: {error:#}"))
-}
-
-pub(crate) fn not_learned(name: &ConfigurationName) -> AnswerError {
-    AnswerError::Invalid(format!(
-        "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
-    ))
-}
-
-impl ModelHandler {
     async fn loop_settings(&self, name: &ConfigurationName) -> Result<LoopSettings, AnswerError> {
         let settings: Vec<SettingAnswer> = self.queries.get(Query::Settings).await?;
         let list = LearningList::new(settings.iter().map(|setting| &setting.record));
@@ -204,4 +178,28 @@ impl ModelHandler {
             other => Err(AnswerError::Unknown(format!("unexpected answer {other:?}"))),
         }
     }
+}
+
+/// Requires the binary content type, which a web page cannot send to another origin without asking first.
+pub fn require_file(headers: &HeaderMap, what: &str) -> Result<(), AnswerError> {
+    let is_file = headers.get(CONTENT_TYPE).is_some_and(|kind| kind == FILE);
+    is_file.ok_or_else(|| invalid(format!("a {what} is sent as {FILE}")))
+}
+
+fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
+    let checkpoint = Checkpoint::from_bytes(manifest, weights).map_err(invalid)?;
+    let configuration = Configuration::try_from(&checkpoint.manifest.configuration);
+    check_compatible(&checkpoint, configuration.map_err(invalid)?).map_err(invalid)?;
+    Ok(checkpoint.manifest)
+}
+
+/// Returns the error for an import that failed without effect, for a reason other than the model.
+fn unavailable(error: impl std::fmt::Display) -> AnswerError {
+    AnswerError::Unavailable(format!("the network could not be imported: {error:#}"))
+}
+
+pub(crate) fn not_learned(name: &ConfigurationName) -> AnswerError {
+    AnswerError::Invalid(format!(
+        "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
+    ))
 }

@@ -220,28 +220,7 @@ impl TaskHandler {
         });
         read.await.map_err(unavailable)?
     }
-}
 
-/// The latest reads, because a client fetches the files of a folder and the members of an array one by one.
-pub struct RecentReads {
-    manifests: RecentFiles<FolderManifest>,
-    pages: RecentFiles<Vec<MemberEnding>>,
-    pieces: RecentFiles<BorrowedBlob>,
-}
-
-impl Default for RecentReads {
-    fn default() -> Self {
-        Self {
-            manifests: RecentFiles::new(FILES_KEPT, LIFE),
-            pages: RecentFiles::new(FILES_KEPT, LIFE),
-            pieces: RecentFiles::new(FILES_KEPT, LIFE),
-        }
-    }
-}
-
-type Shared<T> = Result<Arc<T>, AnswerError>;
-
-impl TaskHandler {
     pub(super) async fn locate<'a>(
         &self,
         state: &'a State,
@@ -338,3 +317,22 @@ impl TaskHandler {
         decoded.await.map_err(unavailable)?
     }
 }
+
+/// The latest reads, because a client fetches the files of a folder and the members of an array one by one.
+pub struct RecentReads {
+    manifests: RecentFiles<FolderManifest>,
+    pages: RecentFiles<Vec<MemberEnding>>,
+    pieces: RecentFiles<BorrowedBlob>,
+}
+
+impl Default for RecentReads {
+    fn default() -> Self {
+        Self {
+            manifests: RecentFiles::new(FILES_KEPT, LIFE),
+            pages: RecentFiles::new(FILES_KEPT, LIFE),
+            pieces: RecentFiles::new(FILES_KEPT, LIFE),
+        }
+    }
+}
+
+type Shared<T> = Result<Arc<T>, AnswerError>;

@@ -316,59 +316,7 @@ impl NodeClient {
         let is_it = |leader: &mut Holder| leader.address == target.address;
         self.leader.lock().take_if(is_it);
     }
-}
 
-/// The failure of a request without side effects whose answer is of the wrong type.
-pub(crate) fn misread(answer: &dyn std::fmt::Debug) -> CallFailure {
-    CallFailure::Unavailable(format!("unexpected answer {answer:?}"))
-}
-
-fn unexpected(answer: &Response) -> CallFailure {
-    CallFailure::Unknown(format!("unexpected answer {answer:?}"))
-}
-
-pub mod deadlines {
-    use riftmesh_base::limits::KEEPALIVE_EVERY;
-
-    use super::Duration;
-
-    /// For a keep-alive. Shorter than the keep-alive interval.
-    pub const KEEPALIVE: Duration = Duration::from_millis(1_800);
-    const _: () = assert!(KEEPALIVE.as_millis() < KEEPALIVE_EVERY.0 as u128);
-    /// For a command whose loss costs only time.
-    pub const COMMAND: Duration = Duration::from_secs(10);
-    /// For a user's query, which must be answered within 2 s.
-    pub const QUERY: Duration = Duration::from_millis(1_500);
-}
-
-#[cfg(test)]
-mod tests;
-
-#[cfg(test)]
-mod eviction_tests;
-
-#[derive(Debug, thiserror::Error)]
-pub enum ExchangeError {
-    /// The session has ended, or holds jobs that the worker cannot learn of.
-    #[error("{0}")]
-    SessionLost(String),
-    /// The exchange may be repeated.
-    #[error(transparent)]
-    Call(CallFailure),
-}
-
-impl From<CallFailure> for ExchangeError {
-    fn from(failure: CallFailure) -> Self {
-        match failure {
-            CallFailure::Refused(over @ Refusal::SessionOver(_)) => {
-                Self::SessionLost(over.to_string())
-            }
-            other => Self::Call(other),
-        }
-    }
-}
-
-impl NodeClient {
     /// Reports endings and claims jobs. An exchange that waits for work gets an empty answer when `hurry` is cancelled.
     pub async fn exchange(
         &self,
@@ -424,6 +372,56 @@ impl NodeClient {
             progress,
         };
         self.ask_leader(request, deadlines::KEEPALIVE).await
+    }
+}
+
+/// The failure of a request without side effects whose answer is of the wrong type.
+pub(crate) fn misread(answer: &dyn std::fmt::Debug) -> CallFailure {
+    CallFailure::Unavailable(format!("unexpected answer {answer:?}"))
+}
+
+fn unexpected(answer: &Response) -> CallFailure {
+    CallFailure::Unknown(format!("unexpected answer {answer:?}"))
+}
+
+pub mod deadlines {
+    use riftmesh_base::limits::KEEPALIVE_EVERY;
+
+    use super::Duration;
+
+    /// For a keep-alive. Shorter than the keep-alive interval.
+    pub const KEEPALIVE: Duration = Duration::from_millis(1_800);
+    const _: () = assert!(KEEPALIVE.as_millis() < KEEPALIVE_EVERY.0 as u128);
+    /// For a command whose loss costs only time.
+    pub const COMMAND: Duration = Duration::from_secs(10);
+    /// For a user's query, which must be answered within 2 s.
+    pub const QUERY: Duration = Duration::from_millis(1_500);
+}
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+mod eviction_tests;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ExchangeError {
+    /// The session has ended, or holds jobs that the worker cannot learn of.
+    #[error("{0}")]
+    SessionLost(String),
+    /// The exchange may be repeated.
+    #[error(transparent)]
+    Call(CallFailure),
+}
+
+impl From<CallFailure> for ExchangeError {
+    fn from(failure: CallFailure) -> Self {
+        match failure {
+            CallFailure::Refused(over @ Refusal::SessionOver(_)) => {
+                Self::SessionLost(over.to_string())
+            }
+            other => Self::Call(other),
+        }
     }
 }
 
