@@ -10,8 +10,7 @@ use riftmesh_raft::{BootstrapDecision, RaftNode, SeedFact, decide_bootstrap};
 use riftmesh_transport::link::{Lane, SharedLink, Target};
 use tokio::time::{Instant, sleep};
 
-use crate::peers::protocol::call;
-use crate::peers::protocol::{Request, Response};
+use crate::peers::protocol::{Request, Response, call};
 use crate::runtime::config::NodeConfig;
 use crate::runtime::config::hosts::{HostList, SHORT_TTL};
 use crate::runtime::config::reach::NodeAddresses;
@@ -58,21 +57,16 @@ impl Introductions {
 
     pub fn own(&self, raft: &RaftNode) -> SeedFact {
         let status = raft.status();
-        let heard = self
-            .fresh()
-            .into_iter()
-            .map(|fact| fact.node)
-            .chain([self.node])
-            .collect();
+        let heard = self.fresh().into_iter().map(|fact| fact.node);
         SeedFact {
             node: self.node,
             address: self.address.clone(),
             expect: self.expect,
             seeds: self.seeds.clone(),
             cluster: Some(self.cluster),
-            voters: super::voters(&status).into_iter().collect(),
+            voters: crate::peers::voters(&status).into_iter().collect(),
             has_data: status.initialised,
-            heard,
+            heard: heard.chain([self.node]).collect(),
         }
     }
 

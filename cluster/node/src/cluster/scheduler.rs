@@ -9,7 +9,6 @@ use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::JobPhase;
-
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::trust::TrustVerb;
@@ -19,8 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::roster;
 use crate::peers::client::NodeClient;
-use crate::runtime::background::leadership::Leadership;
-use crate::runtime::background::watchdog::{Watchdog, WatchedLoop};
+use crate::runtime::background::{Leadership, Watchdog, WatchedLoop};
 
 /// The minimum interval between rounds. Followers check for leadership at this interval too.
 const ROUND: Duration = Duration::from_millis(250);
@@ -69,11 +67,8 @@ impl Proposer {
             return false;
         }
         let words = body.to_string();
-        match self
-            .raft
-            .propose(Command { origin: None, body }, PROPOSE_TIMEOUT)
-            .await
-        {
+        let command = Command { origin: None, body };
+        match self.raft.propose(command, PROPOSE_TIMEOUT).await {
             Ok((_, Reply::Refused(refusal))) => {
                 tracing::warn!(%refusal, command = words, "a scheduler command was refused");
                 if let (Some(jobs), Refusal::Full { retry_after, .. }) = (jobs, refusal) {
@@ -167,7 +162,7 @@ impl Scheduler {
 
     /// Raises the level by one if it can. Returns true if the voters know no higher one.
     async fn raise_level(&self, proposer: &Proposer) -> bool {
-        let voters = super::voters(&self.raft.status());
+        let voters = crate::peers::voters(&self.raft.status());
         let (level, is_listed) = self.raft.read(|_, state| {
             let listed = |voter: &NodeId| state.node(*voter).is_some();
             (state.level(), voters.iter().all(listed))

@@ -3,16 +3,17 @@
 //! Each sweep touches the named files, so a file's time says how long it has been unnamed, also across a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis};
 use riftmesh_raft::mutants::ApplyMutant;
-use riftmesh_storage::StorageError;
+use riftmesh_statemachine::archive::ArchiveBatch;
+use riftmesh_storage::{BlobStore, StorageError};
 use tokio::time::Instant;
 
-use super::BlobAccess;
-use super::inventory::Inventory;
+use super::{BlobAccess, file_age};
 use crate::peers::protocol::files::{CopyWorth, FilePolicy, FileStanding};
 
 /// A node makes room once its files take `FILL_HIGH` percent of its budget, until they take `FILL_LOW` percent.
@@ -47,10 +48,8 @@ pub fn bytes_in_use(
         None => blobs.is_pinned(*blob) || is_fresh(blob),
     });
     let in_use = in_use.filter_map(|(blob, _)| inventory.blobs.get(blob));
-    in_use
-        .filter(|blob| blob.batch.is_none())
-        .map(|blob| blob.bytes)
-        .sum()
+    let in_use = in_use.filter(|blob| blob.batch.is_none());
+    in_use.map(|blob| blob.bytes).sum()
 }
 
 /// Returns the bytes to free if the files take `used` of `budget`.
@@ -73,7 +72,6 @@ pub struct Sweep {
     pub policy: FilePolicy,
     pub standings: Vec<(BlobHash, Option<FileStanding>)>,
     pub excess: u64,
-    pub now: Millis,
     /// A moment before the standings were asked for.
     pub asked: Instant,
 }
@@ -87,34 +85,31 @@ impl Collector {
         inventory: &mut Inventory,
         mut sweep: Sweep,
     ) -> Result<BTreeMap<BlobHash, CopyWorth>, StorageError> {
+        let now = wall_clock();
         // Another task may delete a file at any time. The next look at the disk notices that.
-        let age = |blob: &BlobHash| Some(sweep.now.since(blobs.store.last_use(blob).ok()?));
+        let age = |blob: &BlobHash| Some(now.since(blobs.store.last_use(blob).ok()?));
         let (mut named, mut unnamed) = (Vec::new(), Vec::new());
         for (blob, standing) in std::mem::take(&mut sweep.standings) {
             let Some(age) = age(&blob) else { continue };
             let batch = inventory.blobs.get(&blob).and_then(|local| local.batch);
             match (standing, batch) {
                 (_, Some(number)) if number > sweep.policy.archive_trimmed => {}
-                (Some(standing), _) => {
+                (Some(mut standing), _) => {
                     blobs.remembered().settle(blob);
                     if age.duration() >= sweep_interval(&sweep.policy) / 2 {
                         drop(blobs.store.touch(&blob));
                     }
-                    let worth = if ApplyMutant::DropUnasked.is_planted() {
-                        CopyWorth::Cache
-                    } else {
-                        standing.worth
-                    };
-                    named.push((FileStanding { worth, ..standing }, blob));
+                    if ApplyMutant::DropUnasked.is_planted() {
+                        standing.worth = CopyWorth::Cache;
+                    }
+                    named.push((standing, blob));
                 }
                 (None, Some(_)) => unnamed.push((Millis(u64::MAX), blob)),
                 (None, None) => unnamed.push((age, blob)),
             }
         }
-        let before = std::mem::replace(
-            &mut self.unnamed,
-            unnamed.iter().map(|(_, blob)| *blob).collect(),
-        );
+        let found = unnamed.iter().map(|(_, blob)| *blob).collect();
+        let before = std::mem::replace(&mut self.unnamed, found);
         unnamed.sort_unstable();
         let is_due = |age: Millis, excess: u64| {
             sweep.policy.keep_unnamed.is_some_and(|keep| age >= keep)
@@ -122,16 +117,11 @@ impl Collector {
         };
         let (mut excess, mut removed) = (sweep.excess, 0);
         for leftover in std::mem::take(&mut inventory.leftovers) {
-            let modified = leftover.path.metadata().and_then(|file| file.modified());
-            let age = modified
-                .ok()
-                .and_then(|at| at.elapsed().ok())
-                .unwrap_or_default();
+            let age = file_age(&leftover.path).unwrap_or_default();
             let is_replaced = inventory.blobs.contains_key(&leftover.hash);
+            let delete = || std::fs::remove_file(&leftover.path).is_ok();
             if (is_replaced || is_due(age.into(), excess))
-                && blobs.unless_pinned(leftover.hash, || {
-                    std::fs::remove_file(&leftover.path).is_ok()
-                }) == Some(true)
+                && blobs.unless_pinned(leftover.hash, delete) == Some(true)
             {
                 excess = excess.saturating_sub(leftover.bytes);
             }
@@ -148,15 +138,9 @@ impl Collector {
             }
         }
         // The next sweep can delete the files that this one has only just found unnamed.
-        let next = self
-            .unnamed
-            .difference(&before)
-            .filter(|blob| age(blob).is_some_and(|age| age >= OUTPUT_AGE_MAX));
-        excess = excess.saturating_sub(
-            next.filter_map(|blob| inventory.blobs.get(blob))
-                .map(|blob| blob.bytes)
-                .sum(),
-        );
+        let next = self.unnamed.difference(&before);
+        let next = next.filter(|blob| age(blob).is_some_and(|age| age >= OUTPUT_AGE_MAX));
+        excess = excess.saturating_sub(next.map(|blob| inventory.size(blob)).sum());
         named.retain(|(standing, blob)| {
             standing.worth < CopyWorth::Needed && !blobs.is_pinned(*blob)
         });
@@ -166,8 +150,7 @@ impl Collector {
             if excess == 0 {
                 break;
             } else if standing.worth.is_listed() {
-                excess = excess
-                    .saturating_sub(inventory.blobs.get(&blob).map_or(0, |local| local.bytes));
+                excess = excess.saturating_sub(inventory.size(&blob));
                 listed.insert(blob, standing.worth);
             } else if remove(blobs, blob)? {
                 excess = excess.saturating_sub(inventory.forget(blob));
@@ -187,19 +170,99 @@ pub fn remove(blobs: &BlobAccess, blob: BlobHash) -> Result<bool, StorageError> 
     removed.transpose().map(|removed| removed.is_some())
 }
 
-impl Sweep {
-    pub fn new(
-        policy: FilePolicy,
-        standings: Vec<(BlobHash, Option<FileStanding>)>,
-        excess: u64,
-        asked: Instant,
-    ) -> Self {
-        Self {
-            policy,
-            standings,
-            excess,
-            now: wall_clock(),
-            asked,
+#[derive(Debug, Clone, Copy)]
+pub struct LocalBlob {
+    pub bytes: u64,
+    /// The archive batch number that the blob's first bytes claim. A user's file can begin with anything.
+    number: Option<u64>,
+    /// Its number, if it is a batch of this node's archive.
+    pub batch: Option<u64>,
+}
+
+impl LocalBlob {
+    pub fn read(store: &BlobStore, blob: BlobHash) -> Result<Self, StorageError> {
+        let (bytes, start) = store.peek(&blob)?;
+        let number = ArchiveBatch::number_in(&start);
+        Ok(Self {
+            bytes,
+            number,
+            batch: number,
+        })
+    }
+
+    /// True if it can be the file that a worker has registered with this size. The limits in bytes rely on the size.
+    pub fn is_fit(self, registered_bytes: u64) -> bool {
+        self.bytes >= registered_bytes
+    }
+}
+
+/// A partial download or a damaged blob.
+#[derive(Debug, Clone)]
+pub struct Leftover {
+    pub hash: BlobHash,
+    pub path: PathBuf,
+    pub bytes: u64,
+}
+
+/// The contents of the blob store at the last look, and the copies since. Looking again costs a listing of names, so
+/// deleted files are noticed within seconds.
+#[derive(Debug, Default)]
+pub struct Inventory {
+    pub blobs: BTreeMap<BlobHash, LocalBlob>,
+    pub leftovers: Vec<Leftover>,
+    /// The size of all blobs and leftovers.
+    pub bytes: u64,
+    pub archive_bytes: u64,
+}
+
+impl Inventory {
+    /// Looks at the disk, and returns the blobs that have appeared or vanished.
+    pub fn refresh(&mut self, store: &BlobStore) -> Result<Vec<BlobHash>, StorageError> {
+        let listing = store.list()?;
+        let is_gone = |blob: &BlobHash, _: &mut _| listing.blobs.binary_search(blob).is_err();
+        let mut changed = Vec::from_iter(self.blobs.extract_if(.., is_gone).map(|(blob, _)| blob));
+        let listed = listing.blobs.into_iter();
+        changed.extend(listed.filter(|blob| self.add(store, *blob)));
+        let leftovers = listing.leftovers.into_iter().filter_map(|(hash, path)| {
+            let bytes = path.metadata().ok()?.len();
+            Some(Leftover { hash, path, bytes })
+        });
+        self.leftovers = leftovers.collect();
+        let sizes = self.blobs.values().map(|blob| blob.bytes);
+        self.bytes = sizes.chain(self.leftovers.iter().map(|it| it.bytes)).sum();
+        Ok(changed)
+    }
+
+    /// Decides which of the blobs that begin like a batch with some number are one.
+    pub fn find_archive(&mut self, is_batch: impl Fn(BlobHash, u64) -> bool) {
+        for (hash, blob) in &mut self.blobs {
+            blob.batch = blob.number.filter(|number| is_batch(*hash, *number));
         }
+        let batches = self.blobs.values().filter(|blob| blob.batch.is_some());
+        self.archive_bytes = batches.map(|blob| blob.bytes).sum();
+    }
+
+    /// Notes a blob, and returns true if it is new. One that cannot be read now is tried at the next look.
+    pub fn add(&mut self, store: &BlobStore, blob: BlobHash) -> bool {
+        if self.blobs.contains_key(&blob) {
+            return false;
+        }
+        let Ok(local) = LocalBlob::read(store, blob) else {
+            return false;
+        };
+        self.blobs.insert(blob, local);
+        self.bytes += local.bytes;
+        true
+    }
+
+    pub fn size(&self, blob: &BlobHash) -> u64 {
+        self.blobs.get(blob).map_or(0, |blob| blob.bytes)
+    }
+
+    /// Notes that this node has deleted a blob, and returns its size.
+    pub fn forget(&mut self, blob: BlobHash) -> u64 {
+        let bytes = self.blobs.remove(&blob).map_or(0, |blob| blob.bytes);
+        self.bytes = self.bytes.saturating_sub(bytes);
+        bytes
     }
 }

@@ -9,26 +9,29 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use riftmesh_base::BlobHash;
+use anyhow::bail;
+use riftmesh_api::client::CallFailure;
+use riftmesh_api::files::RiskAnswer;
+use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
+use riftmesh_statemachine::bounds::FILES_NAMED_MAX;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::BlobAccess;
-use super::collector::{self, Collector, Sweep};
+use super::collector::{self, Collector, Inventory, Sweep};
 use super::copier::Copier;
-
-use super::inventory::Inventory;
-use super::table_client::TableClient;
-use crate::peers::client::deadlines;
+use crate::peers::client::{NodeClient, deadlines, misread};
+use crate::peers::protocol::files::{
+    CopyWorth, FilePlan, FilePolicy, FileRequest, FileResponse, FileStanding,
+};
+use crate::peers::protocol::{LOCATE_BLOBS_MAX, Request, Response};
 use crate::runtime::disk::DiskSpace;
-
-use crate::peers::protocol::files::{CopyWorth, FilePlan, FilePolicy, FileStanding};
 
 /// The interval at which a store asks for orders. A stopping worker waits for it.
 const STORE_INTERVAL: Duration = Duration::from_millis(300);
@@ -42,6 +45,10 @@ const REST_FACTOR: u32 = 30;
 const VERIFIED_BYTES_MAX: u64 = 256 << 20;
 /// A voter without `--store` uses a fifth of its disk, up to this.
 const DEFAULT_BUDGET_MAX: u64 = 50 << 30;
+
+/// The longest wait of a stopping node for one answer. It spans an election.
+const STOPPING_WAIT: Duration = Duration::from_secs(3);
+const HAND_OVER_INTERVAL: Duration = Duration::from_millis(200);
 
 pub struct KeeperConfig {
     pub record: NodeRecord,
@@ -105,9 +112,8 @@ impl FileKeeper {
         let mut has_failed = false;
         loop {
             let raft = self.config.raft.clone();
-            let seen = raft
-                .as_ref()
-                .map(|raft| raft.read(|_, state| state.uploads_revision()));
+            let revision = |raft: &RaftNode| raft.read(|_, state| state.uploads_revision());
+            let seen = raft.as_ref().map(revision);
             let outcome = self.round().await;
             if let Err(error) = &outcome
                 && !has_failed
@@ -115,12 +121,12 @@ impl FileKeeper {
                 tracing::info!("cannot keep this node's files just now: {error:#}");
             }
             has_failed = outcome.is_err();
-            let next = Instant::now()
-                + if self.is_store() {
-                    STORE_INTERVAL
-                } else {
-                    IDLE_INTERVAL
-                };
+            let interval = if self.is_store() {
+                STORE_INTERVAL
+            } else {
+                IDLE_INTERVAL
+            };
+            let next = Instant::now() + interval;
             let mut uploaded = std::pin::pin!(async {
                 let is_new = |state: &State| Some(state.uploads_revision()) != seen;
                 Some(raft?.wait_until(IDLE_INTERVAL, is_new).await)
@@ -166,23 +172,18 @@ impl FileKeeper {
             // A worker with slots registers when it opens a session, and a voter when it starts.
             if self.config.store.is_some() && self.config.record.role == Role::Worker {
                 let body = Body::AdmitNode(self.config.record.clone());
-                self.table.client.propose(body, deadlines::COMMAND).await?;
+                self.table.client.commit(body).await?;
             }
             return Ok(());
         }
         self.offer(&plan).await?;
-        self.is_awaited = plan
-            .copies
-            .iter()
-            .any(|order| order.class == FileClass::Task);
+        self.is_awaited = plan.copies.iter().any(|it| it.class == FileClass::Task);
         self.copier.plan(plan.copies);
         if self.is_sweep_due(&policy) {
             self.sweep(policy).await?;
         } else if !self.changed.is_empty() {
-            let standings = self
-                .table
-                .standings(&Vec::from_iter(self.changed.iter().copied()))
-                .await?;
+            let changed = Vec::from_iter(self.changed.iter().copied());
+            let standings = self.table.standings(&changed).await?;
             self.reconcile(&standings).await?;
         }
         Ok(())
@@ -202,38 +203,30 @@ impl FileKeeper {
     }
 
     fn excess(&self) -> u64 {
-        collector::excess(
-            self.for_table(self.inventory.bytes),
-            self.for_table(self.budget),
-        )
+        let [used, budget] = [self.inventory.bytes, self.budget].map(|it| self.for_table(it));
+        collector::excess(used, budget)
     }
 
     /// Lists the disk, and sets the budget to what it has room for.
     async fn look(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
         let begin = Instant::now();
         let dir = self.config.dir.clone();
-        let (changed, space) = self
-            .on_disk(move |blobs, inventory, _| {
-                (inventory.refresh(&blobs.store), DiskSpace::of(&dir))
-            })
-            .await?;
+        let looked = self.on_disk(move |blobs, inventory, _| {
+            (inventory.refresh(&blobs.store), DiskSpace::of(&dir))
+        });
+        let (changed, space) = looked.await?;
         let could_list = !replace(&mut self.blobs.remembered().cannot_list, changed.is_err());
         if let (true, Err(error)) = (could_list, &changed) {
             tracing::error!(%error, "cannot list this node's files");
         }
         self.changed.extend(changed?);
         self.find_archive();
-        let usual = space.map_or(DEFAULT_BUDGET_MAX, |space| {
-            (space.total / 5).min(DEFAULT_BUDGET_MAX)
-        });
-        let chosen = self
-            .config
-            .store
-            .unwrap_or(if self.is_store() { usual } else { u64::MAX });
+        let usual = DEFAULT_BUDGET_MAX.min(space.map_or(u64::MAX, |space| space.total / 5));
+        let chosen = self.config.store.or(self.is_store().then_some(usual));
         let room = space.map(|space| {
             (self.inventory.bytes + space.free).saturating_sub(space.reserve(policy.reserve_mib))
         });
-        self.budget = chosen.min(room.unwrap_or(u64::MAX));
+        self.budget = chosen.into_iter().chain(room).min().unwrap_or(u64::MAX);
         self.next_look = Instant::now() + (begin.elapsed() * REST_FACTOR).max(LOOK_INTERVAL);
         Ok(())
     }
@@ -273,12 +266,10 @@ impl FileKeeper {
 
     fn is_sweep_due(&self, policy: &FilePolicy) -> bool {
         self.swept.is_none_or(|(at, took)| {
-            let rest = match self.excess() {
-                0 if self.bytes_in_use <= self.budget / 10 => collector::sweep_interval(policy),
-                _ => (took * REST_FACTOR)
-                    .max(LOOK_INTERVAL)
-                    .min(collector::sweep_interval(policy)),
-            };
+            let mut rest = collector::sweep_interval(policy);
+            if self.excess() > 0 || self.bytes_in_use > self.budget / 10 {
+                rest = rest.min((took * REST_FACTOR).max(LOOK_INTERVAL));
+            }
             // Uploads can fill a small store between two looks.
             let has_grown = self.blobs.remembered().new_bytes > self.budget / 10;
             (has_grown && at.elapsed() >= took) || at.elapsed() >= rest
@@ -290,22 +281,20 @@ impl FileKeeper {
         &mut self,
         standings: &[(BlobHash, Option<FileStanding>)],
     ) -> anyhow::Result<()> {
-        let (mut found, mut lost, mut postponed, mut verified) =
-            (Vec::new(), Vec::new(), BTreeSet::new(), 0);
+        let (mut found, mut lost, mut verified) = (Vec::new(), Vec::new(), 0);
+        let mut postponed = BTreeSet::new();
         for &(file, standing) in standings {
-            match (
-                standing.map(|standing| standing.worth),
-                self.inventory.blobs.get(&file),
-            ) {
-                (Some(worth), None) if worth.is_listed() && self.blobs.local(&file).is_none() => {
+            let Some(FileStanding { worth, bytes, .. }) = standing else {
+                continue;
+            };
+            match (worth, self.inventory.blobs.get(&file)) {
+                (_, None) if worth.is_listed() && self.blobs.local(&file).is_none() => {
                     lost.push(file)
                 }
-                (Some(CopyWorth::Wanted), Some(_)) if verified >= VERIFIED_BYTES_MAX => {
+                (CopyWorth::Wanted, Some(_)) if verified >= VERIFIED_BYTES_MAX => {
                     postponed.extend([file])
                 }
-                (Some(CopyWorth::Wanted), Some(local))
-                    if standing.is_some_and(|standing| local.is_fit(standing.bytes)) =>
-                {
+                (CopyWorth::Wanted, Some(local)) if local.is_fit(bytes) => {
                     verified += local.bytes;
                     self.blobs.set_damaged_aside(vec![file]).await;
                     found.extend(self.blobs.local(&file).map(|_| file));
@@ -334,19 +323,20 @@ impl FileKeeper {
         // A voter that has just started may have caught up only now.
         self.find_archive();
         self.reconcile(&standings).await?;
-        let (bytes_in_use, standings) = self
-            .on_disk(|blobs, inventory, _| {
-                (
-                    collector::bytes_in_use(blobs, inventory, &standings),
-                    standings,
-                )
-            })
-            .await?;
+        let measured = self.on_disk(|blobs, inventory, _| {
+            let bytes = collector::bytes_in_use(blobs, inventory, &standings);
+            (bytes, standings)
+        });
+        let (bytes_in_use, standings) = measured.await?;
         self.bytes_in_use = bytes_in_use;
-        let sweep = Sweep::new(policy, standings, self.excess(), begin);
-        let listed = self
-            .on_disk(|blobs, inventory, collector| collector.sweep(blobs, inventory, sweep))
-            .await?;
+        let sweep = Sweep {
+            policy,
+            standings,
+            excess: self.excess(),
+            asked: begin,
+        };
+        let listed = self.on_disk(|blobs, inventory, it| it.sweep(blobs, inventory, sweep));
+        let listed = listed.await?;
         self.swept = Some((Instant::now(), begin.elapsed()));
         self.give_up(listed?).await
     }
@@ -354,9 +344,8 @@ impl FileKeeper {
     /// Asks the log to drop these copies, and deletes those for which it has agreed.
     async fn give_up(&mut self, copies: BTreeMap<BlobHash, CopyWorth>) -> anyhow::Result<()> {
         let spare = Vec::from_iter(copies.keys().copied());
-        self.table
-            .change_lists((&spare, &[]), |spare, old| FileVerb::Drop { spare, old })
-            .await?;
+        let verb = |spare, old| FileVerb::Drop { spare, old };
+        self.table.change_lists((&spare, &[]), verb).await?;
         let mut removed = 0;
         for (file, standing) in self.table.standings(&spare).await? {
             match standing.map(|standing| standing.worth) {
@@ -364,14 +353,12 @@ impl FileKeeper {
                 Some(CopyWorth::Wanted) if copies[&file] == CopyWorth::Spare => {
                     self.changed.extend([file])
                 }
-                Some(worth)
-                    if !worth.is_listed()
-                        && self
-                            .on_disk(move |blobs, _, _| collector::remove(blobs, file))
-                            .await?? =>
-                {
-                    self.inventory.forget(file);
-                    removed += 1;
+                Some(worth) if !worth.is_listed() => {
+                    let removal = self.on_disk(move |blobs, _, _| collector::remove(blobs, file));
+                    if removal.await?? {
+                        self.inventory.forget(file);
+                        removed += 1;
+                    }
                 }
                 _ => {}
             }
@@ -392,5 +379,142 @@ impl FileKeeper {
         (outcome, (self.inventory, self.collector)) =
             spawn_blocking(move || (work(&blobs, &mut lent.0, &mut lent.1), lent)).await?;
         Ok(outcome)
+    }
+}
+
+/// A node's calls about its own rows in the table of files.
+pub struct TableClient {
+    pub node: NodeId,
+    pub client: NodeClient,
+}
+
+impl TableClient {
+    async fn ask(
+        &self,
+        request: FileRequest,
+        within: Duration,
+    ) -> Result<FileResponse, CallFailure> {
+        match self.client.ask_any(Request::Files(request), within).await? {
+            Response::Files(response) => Ok(response),
+            other => Err(misread(&other)),
+        }
+    }
+
+    pub(super) async fn plan(&self) -> anyhow::Result<FilePlan> {
+        match self.ask(FileRequest::Plan, deadlines::QUERY).await? {
+            FileResponse::Plan(plan) => Ok(plan),
+            other => bail!("unexpected answer {other:?}"),
+        }
+    }
+
+    pub(super) async fn standings(
+        &self,
+        blobs: &[BlobHash],
+    ) -> anyhow::Result<Vec<(BlobHash, Option<FileStanding>)>> {
+        let mut all = Vec::with_capacity(blobs.len());
+        for chunk in blobs.chunks(LOCATE_BLOBS_MAX) {
+            let blobs = chunk.to_vec();
+            let request = FileRequest::Standings { blobs };
+            match self.ask(request, deadlines::COMMAND).await? {
+                FileResponse::Standings(found) => all.extend(chunk.iter().copied().zip(found)),
+                other => bail!("unexpected answer {other:?}"),
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn holdings(&self) -> anyhow::Result<Vec<BlobHash>> {
+        let mut all = Vec::new();
+        loop {
+            let after = all.last().copied();
+            let request = FileRequest::Holdings { after };
+            match self.ask(request, deadlines::COMMAND).await? {
+                FileResponse::Holdings(page) if page.is_empty() => return Ok(all),
+                FileResponse::Holdings(page) => all.extend(page),
+                other => bail!("unexpected answer {other:?}"),
+            }
+        }
+    }
+
+    /// Returns what would be lost `without` some nodes. Needs a quorum.
+    pub async fn losses(&self, without: Vec<NodeId>) -> Result<RiskAnswer, CallFailure> {
+        self.risk(FileRequest::Losses { without }, deadlines::QUERY)
+            .await
+    }
+
+    async fn own_risk(&self, deadline: Duration) -> Result<RiskAnswer, CallFailure> {
+        let without = vec![self.node];
+        self.risk(FileRequest::Risk { without }, deadline).await
+    }
+
+    async fn risk(
+        &self,
+        request: FileRequest,
+        within: Duration,
+    ) -> Result<RiskAnswer, CallFailure> {
+        match self.ask(request, within).await? {
+            FileResponse::Risk(answer) => Ok(answer),
+            other => Err(misread(&other)),
+        }
+    }
+
+    pub(super) async fn change(&self, verb: FileVerb) -> anyhow::Result<()> {
+        let node = self.node;
+        Ok(self.client.commit(Body::Files { node, verb }).await?)
+    }
+
+    /// Proposes `verb` for two lists of any length.
+    pub(super) async fn change_lists(
+        &self,
+        (first, second): (&[BlobHash], &[BlobHash]),
+        verb: impl Fn(Vec<BlobHash>, Vec<BlobHash>) -> FileVerb,
+    ) -> anyhow::Result<()> {
+        let [mut first, mut second] = [first, second].map(|list| list.chunks(FILES_NAMED_MAX));
+        while first.len() + second.len() > 0 {
+            let parts = [first.next(), second.next()];
+            let [first, second] = parts.map(|part| part.unwrap_or_default().to_vec());
+            self.change(verb(first, second)).await?;
+        }
+        Ok(())
+    }
+
+    /// Reports files that this node has, and listed ones that it lacks.
+    pub(super) async fn report(&self, found: &[BlobHash], lost: &[BlobHash]) -> anyhow::Result<()> {
+        let verb = |found, lost| FileVerb::Report { found, lost };
+        self.change_lists((found, lost), verb).await
+    }
+
+    /// Waits until stores have fetched the files that only this node has, but not beyond `end`. A question that gets no
+    /// answer is repeated once if copying was under way, and otherwise while the cluster `may_answer`.
+    pub async fn hand_over(&self, end: Instant, may_answer: impl Fn() -> bool) {
+        let mut was_copying = false;
+        loop {
+            let left = end.saturating_duration_since(Instant::now());
+            let may_wait = || Instant::now() + 2 * HAND_OVER_INTERVAL < end;
+            match self.own_risk(left.min(STOPPING_WAIT)).await {
+                Ok(risk) if risk.copying > 0 && may_wait() => was_copying = true,
+                Ok(risk) if risk.sole_copies == 0 => return,
+                Ok(risk) => {
+                    let files = risk.sole_copies;
+                    return tracing::warn!(files, "no other running node has some files");
+                }
+                Err(_) if (was_copying || may_answer()) && may_wait() => was_copying = false,
+                Err(error) => {
+                    return tracing::warn!(%error, "cannot tell whether other nodes have this node's files");
+                }
+            }
+            sleep(HAND_OVER_INTERVAL).await;
+        }
+    }
+
+    /// Returns why this node must not vanish now, if it must not.
+    pub async fn reason_to_stay(&self) -> Option<String> {
+        match self.own_risk(STOPPING_WAIT).await {
+            Ok(risk) if risk.needed_copies == 0 => None,
+            Ok(_) => Some("no running store has some of its files".to_owned()),
+            Err(error) => Some(format!(
+                "it cannot tell whether other nodes have its files: {error}"
+            )),
+        }
     }
 }

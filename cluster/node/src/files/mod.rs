@@ -5,40 +5,37 @@
 mod collector;
 mod copier;
 mod download;
-mod gather;
-mod inventory;
 pub(crate) mod keeper;
 mod placement;
 mod recent;
-mod remembered;
 pub mod routes;
 pub(crate) mod scrub;
 pub mod survey;
 #[cfg(test)]
 mod survey_tests;
 pub mod surveyor;
-pub(crate) mod table_client;
 #[cfg(test)]
 mod tests;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, MutexGuard, Weak};
+use std::time::Duration;
 
 use riftmesh_base::{BlobHash, NodeId, Role};
+use riftmesh_statemachine::archive::ArchiveLink;
 use riftmesh_storage::{BlobStore, StorageError};
 use riftmesh_transport::BlobFetch;
 use riftmesh_transport::link::SharedLink;
 use tokio::sync::Semaphore;
-
-use crate::peers::protocol::Holder;
+use tokio::time::Instant;
 
 pub use self::download::BorrowedBlob;
 pub use self::recent::RecentFiles;
-use self::remembered::Remembered;
 pub use self::uploads::NewFiles;
 use crate::peers::gossip::SharedMesh;
+use crate::peers::protocol::Holder;
 use crate::runtime::mutex::Mutex;
 
 /// The downloads for readers that may be on this disk at once.
@@ -49,6 +46,11 @@ const BORROWED_MAX: usize = 16;
 pub struct BlobPin(Arc<tokio::sync::Mutex<()>>);
 
 type Pins = BTreeMap<BlobHash, Weak<tokio::sync::Mutex<()>>>;
+
+/// Returns the time since a file was written, unless it is missing or its time is in the future. It blocks.
+fn file_age(path: &Path) -> Option<Duration> {
+    path.metadata().ok()?.modified().ok()?.elapsed().ok()
+}
 
 /// The local blob store, plus downloads from other nodes.
 pub struct BlobAccess {
@@ -64,7 +66,6 @@ pub struct BlobAccess {
 
 impl BlobAccess {
     pub fn new(store: Arc<BlobStore>, link: SharedLink, node: NodeId) -> Self {
-        let borrowed = Arc::new(Semaphore::new(BORROWED_MAX));
         Self {
             store,
             link,
@@ -72,17 +73,15 @@ impl BlobAccess {
             mesh: None,
             pins: Mutex::default(),
             remembered: Mutex::default(),
-            borrowed,
+            borrowed: Arc::new(Semaphore::new(BORROWED_MAX)),
         }
     }
 
     /// Lets it tell which nodes run.
     #[must_use]
     pub fn with_mesh(self, mesh: SharedMesh) -> Self {
-        Self {
-            mesh: Some(mesh),
-            ..self
-        }
+        let mesh = Some(mesh);
+        Self { mesh, ..self }
     }
 
     pub(crate) fn pin(&self, hash: BlobHash) -> BlobPin {
@@ -105,9 +104,8 @@ impl BlobAccess {
     /// Runs `work` if the blob is not pinned, and lets nobody pin it meanwhile.
     fn unless_pinned<T>(&self, hash: BlobHash, work: impl FnOnce() -> T) -> Option<T> {
         let pins = self.pins.lock();
-        pins.get(&hash)
-            .is_none_or(|pin| pin.strong_count() == 0)
-            .then(work)
+        let is_free = pins.get(&hash).is_none_or(|pin| pin.strong_count() == 0);
+        is_free.then(work)
     }
 
     /// True if a directory could not be synced. The store then rejects writes until the process restarts.
@@ -117,9 +115,7 @@ impl BlobAccess {
 
     /// True if this node has no blob at all. It lists the store.
     pub fn is_empty(&self) -> bool {
-        self.store
-            .list()
-            .is_ok_and(|listing| listing.blobs.is_empty())
+        self.store.list().is_ok_and(|it| it.blobs.is_empty())
     }
 
     pub fn local(&self, hash: &BlobHash) -> Option<PathBuf> {
@@ -132,10 +128,8 @@ impl BlobAccess {
         if file.len() > bytes_max {
             return None;
         }
-        self.store
-            .read(hash)
-            .map_err(|error| tracing::warn!(%error, "a blob cannot be read"))
-            .ok()
+        let warn = |error| tracing::warn!(%error, "a blob cannot be read");
+        self.store.read(hash).map_err(warn).ok()
     }
 
     pub async fn keep(&self, file: PathBuf) -> anyhow::Result<(BlobHash, u64)> {
@@ -163,27 +157,22 @@ impl BlobAccess {
 
     /// Returns the nodes that gossip has not lost, and this one.
     pub fn running_nodes(&self) -> BTreeSet<NodeId> {
-        let members = self.mesh.iter().flat_map(|mesh| mesh.members());
-        let running = members.filter(|it| !it.state.is_gone());
+        let running = self.mesh.iter().flat_map(|mesh| mesh.running());
         running.map(|it| it.node).chain([self.node]).collect()
     }
 
     /// Returns the size of the archive's batches on this disk. It blocks.
     pub(crate) fn archive_bytes(&self) -> Result<u64, StorageError> {
-        let mut inventory = inventory::Inventory::default();
+        let mut inventory = collector::Inventory::default();
         inventory.refresh(&self.store)?;
         inventory.find_archive(|_, _| true);
         Ok(inventory.archive_bytes)
     }
 
     pub fn running_voters(&self) -> Vec<Holder> {
-        let members = self.mesh.iter().flat_map(|mesh| mesh.members());
-        let voters = members.filter(|it| it.role == Some(Role::Voter) && !it.state.is_gone());
-        let holders = voters.map(|it| Holder {
-            node: it.node,
-            address: it.address,
-        });
-        holders.collect()
+        let running = self.mesh.iter().flat_map(|mesh| mesh.running());
+        let voters = running.filter(|it| it.role == Some(Role::Voter));
+        voters.map(|it| it.holder()).collect()
     }
 
     /// Returns the bytes of a blob that broken downloads have left.
@@ -197,17 +186,17 @@ impl BlobAccess {
     pub async fn set_damaged_aside(&self, blobs: Vec<BlobHash>) -> usize {
         let store = Arc::clone(&self.store);
         let looked = tokio::task::spawn_blocking(move || {
-            let damaged = blobs.iter().filter(|blob| match store.verify(blob) {
-                Ok(()) => false,
-                Err(error) => {
-                    let is_bad = matches!(error, StorageError::Damaged { .. })
-                        || (store.contains(blob) && store.verify(blob).is_err());
-                    let is_moved = is_bad && store.set_aside(blob).is_ok();
-                    if is_moved {
-                        tracing::error!(%error, "a file on this disk is damaged and was set aside");
-                    }
-                    is_moved
+            let damaged = blobs.iter().filter(|blob| {
+                let Err(error) = store.verify(blob) else {
+                    return false;
+                };
+                let is_bad = matches!(error, StorageError::Damaged { .. })
+                    || (store.contains(blob) && store.verify(blob).is_err());
+                let is_moved = is_bad && store.set_aside(blob).is_ok();
+                if is_moved {
+                    tracing::error!(%error, "a file on this disk is damaged and was set aside");
                 }
+                is_moved
             });
             damaged.count()
         });
@@ -219,5 +208,60 @@ impl BlobAccess {
             return Err("it is not on this node".to_owned());
         }
         self.store.read(hash).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn remembered(&self) -> MutexGuard<'_, Remembered> {
+        self.remembered.lock()
+    }
+
+    /// Notes a batch of the archive, which tells it from a user's file that begins like it.
+    pub(crate) fn note_batch(&self, link: ArchiveLink) {
+        self.remembered().batches.insert(link.number, link.hash);
+    }
+
+    pub(crate) fn cannot_list(&self) -> bool {
+        self.remembered().cannot_list
+    }
+}
+
+/// What a node knows about its blobs beyond what its disk shows. It is forgotten at a restart, to the safe side.
+#[derive(Debug, Default)]
+pub(super) struct Remembered {
+    /// The blobs for which no command is on its way, and since when. If the state does not name one, it was deleted.
+    settled: BTreeMap<BlobHash, Instant>,
+    /// The batches of the archive that this voter has found in its chain, by number.
+    batches: BTreeMap<u64, BlobHash>,
+    /// The bytes that were stored here, and not downloaded, since the last sweep.
+    pub new_bytes: u64,
+    pub cannot_list: bool,
+}
+
+impl Remembered {
+    /// Notes a blob that a command is about to name.
+    pub fn note_new(&mut self, blob: BlobHash, bytes: u64) {
+        self.settled.remove(&blob);
+        self.new_bytes += bytes;
+    }
+
+    /// Notes that the state has named a blob, or has refused it.
+    pub fn settle(&mut self, blob: BlobHash) {
+        self.settled.insert(blob, Instant::now());
+    }
+
+    /// True if an answer of the state to a question from `asked` is the last word on the blob.
+    pub fn is_settled(&self, blob: BlobHash, asked: Instant) -> bool {
+        self.settled.get(&blob).is_some_and(|since| *since < asked)
+    }
+
+    /// Forgets the blobs that were not on the disk at `listed`, and the batches up to `trimmed`.
+    pub fn tidy(&mut self, is_stored: impl Fn(&BlobHash) -> bool, listed: Instant, trimmed: u64) {
+        self.settled
+            .retain(|blob, since| is_stored(blob) || *since >= listed);
+        self.batches = self.batches.split_off(&trimmed.saturating_add(1));
+    }
+
+    /// False if the archive's batch with this number is known to be another blob.
+    pub fn may_be_batch(&self, blob: BlobHash, number: u64) -> bool {
+        self.batches.get(&number).is_none_or(|known| *known == blob)
     }
 }

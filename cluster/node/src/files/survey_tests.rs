@@ -21,8 +21,8 @@ use riftmesh_transport::memory::MemoryNetwork;
 use tokio::time::Instant;
 
 use super::BlobAccess;
+use super::collector::Inventory;
 use super::collector::{Collector, Sweep};
-use super::inventory::Inventory;
 use super::placement::{Store, StoreFleet};
 use super::survey::FileSurvey;
 use crate::peers::protocol::files::{CopyWorth, FilePolicy, FileStanding};
@@ -514,7 +514,12 @@ fn room_is_made_from_the_least_valuable_files() {
             .sweep(
                 &blobs,
                 &mut inventory,
-                Sweep::new(policy, standings, excess, Instant::now()),
+                Sweep {
+                    policy,
+                    standings,
+                    excess,
+                    asked: Instant::now(),
+                },
             )
             .unwrap();
         let deleted: BTreeSet<_> = before

@@ -9,25 +9,28 @@ use axum::body::Body;
 use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
-use futures::stream::{self, StreamExt};
-use riftmesh_api::answers::{Envelope, EventLine, Query, ReadConsistency};
+use bytes::Bytes;
+use futures::Stream;
+use futures::stream::{self, BoxStream, StreamExt};
+use riftmesh_api::answers::{EventLine, Query, ReadConsistency};
+use riftmesh_api::dates::rfc3339;
 use riftmesh_api::events::{EventId, EventPage, EventPageQuery, JobStatus, StreamEvent};
 use riftmesh_api::filter::ListFilter;
-use riftmesh_base::{ConfigurationName, JobId, Millis, Scope};
-use riftmesh_statemachine::job::{JobKind, JobPhase};
-use schemars::JsonSchema;
-use serde::Deserialize;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep};
-
-use super::HttpHandlers;
-use super::events::Watchers;
-use super::lists::Since;
-use crate::peers::answer::{invalid, unavailable, unconfirmed};
-use crate::queries::QueryService;
+use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, Scope};
 use riftmesh_httpd::answer::{AnswerError, LINES, from_json, live_stream};
 use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::{EVENT_STREAM, Route, RouteMaker};
+use riftmesh_raft::{Change, RaftNode};
+use riftmesh_statemachine::job::{JobKind, JobPhase};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep};
+
+use super::HttpHandlers;
+use super::lists::Since;
+use crate::peers::answer::{invalid, unavailable, unconfirmed};
+use crate::queries::QueryService;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// The interval between reads of all running jobs. Workers report progress every two seconds.
@@ -36,6 +39,8 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
 /// The age of a voter's state beyond which its streams count as out of contact.
 const STALENESS_MAX: Millis = Millis::from_secs(3);
+
+const WATCHERS_MAX: usize = 64;
 
 /// Server-sent events and JSON lines each have their own limit of streams.
 type Streams = State<(HttpHandlers, Watchers, Watchers)>;
@@ -103,9 +108,8 @@ async fn cluster_events(
         return Ok(live_stream(LINES, Body::from_stream(lines)));
     }
     if let Some(state @ (JobPhase::Waiting | JobPhase::Delayed)) = state {
-        let reason =
-            format!("no event announces that a job is {state}; ask /v1/jobs?state={state}");
-        return Err(AnswerError::Invalid(reason));
+        let why = format!("no event announces that a job is {state}; ask /v1/jobs?state={state}");
+        return Err(invalid(why));
     }
     let oldest = since.map(|_| riftmesh_base::LogIndex(0).into());
     let after = last_event_id(&headers)?.or(after).or(oldest);
@@ -134,12 +138,10 @@ async fn job_events(
 }
 
 fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, AnswerError> {
-    let value = headers
-        .get("last-event-id")
-        .filter(|value| !value.is_empty());
+    let value = headers.get("last-event-id").filter(|it| !it.is_empty());
     let id = value.map(|value| String::from_utf8_lossy(value.as_bytes()).parse());
     id.transpose()
-        .map_err(|error| AnswerError::Invalid(format!("Last-Event-ID: {error}")))
+        .map_err(|error| invalid(format!("Last-Event-ID: {error}")))
 }
 
 /// Starts a stream. A missing quorum is an event and not an error, because browsers give up after an error status.
@@ -188,10 +190,8 @@ impl Poller {
             }
             if began.elapsed() >= KEEP_ALIVE_EVERY {
                 // The id lets a filtered stream resume from here instead of from its last match.
-                return Some(format!(
-                    ": keep-alive\n{}\n",
-                    id_line(self.position.query.after)
-                ));
+                let id = id_line(self.position.query.after);
+                return Some(format!(": keep-alive\n{id}\n"));
             }
         }
         None
@@ -205,20 +205,16 @@ impl Poller {
         };
         let query = Query::Events(self.position.query.clone());
         let events = match self.queries.answer(query, consistency).await {
-            Ok(json) => {
-                let page: Envelope<EventPage> = from_json(&json)?;
-                self.position.advance(page.answer)?
+            Ok(json) => self.position.advance(from_json(&json)?.answer)?,
+            Err(error) if error == unconfirmed() => {
+                let reason = "no quorum of voters answers";
+                self.position.interrupt(reason.to_owned())
             }
-            Err(error) if error == unconfirmed() => self
-                .position
-                .interrupt("no quorum of voters answers".to_owned()),
             Err(AnswerError::Unavailable(reason)) => self.position.interrupt(reason),
             Err(error) => return Err(error),
         };
-        events
-            .iter()
-            .map(|(id, event)| encode(*id, event).map_err(unavailable))
-            .collect()
+        let texts = events.iter().map(|(id, event)| encode(*id, event));
+        texts.collect::<Result<_, _>>().map_err(unavailable)
     }
 }
 
@@ -230,11 +226,8 @@ fn id_line(id: Option<EventId>) -> String {
 fn encode(id: Option<EventId>, event: &StreamEvent) -> serde_json::Result<String> {
     let fields = serde_json::to_value(event)?;
     let name = fields["event"].as_str().unwrap_or_default();
-    Ok(format!(
-        "{}event: {name}\ndata: {}\n\n",
-        id_line(id),
-        fields["data"]
-    ))
+    let (id, data) = (id_line(id), &fields["data"]);
+    Ok(format!("{id}event: {name}\ndata: {data}\n\n"))
 }
 
 /// Events, each with the position from which a client resumes after it.
@@ -274,9 +267,9 @@ impl Position {
             events.push((self.query.after.or(next), StreamEvent::Live {}));
         }
         events.extend(page.gap.then_some((next, StreamEvent::Gap {})));
-        let changes = page.changes.into_iter();
-        events
-            .extend(changes.map(|change| (Some(change.id), StreamEvent::Change(Box::new(change)))));
+        for change in page.changes {
+            events.push((Some(change.id), StreamEvent::Change(Box::new(change))));
+        }
         (self.query.after, self.has_more) = (Some(page.next), page.more);
         let Some(jobs) = page.jobs else {
             return Ok(events);
@@ -302,8 +295,71 @@ impl Position {
     }
 }
 
+/// A stream of newline-terminated JSON values.
+pub type Lines = BoxStream<'static, Result<Bytes, !>>;
+
+/// Limits the number of open streams, and streams the changes of a voter's state as JSON lines.
+#[derive(Clone)]
+pub struct Watchers(Arc<Semaphore>);
+
+impl Default for Watchers {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(WATCHERS_MAX)))
+    }
+}
+
+impl Watchers {
+    /// Counts a stream as open until the permit is dropped.
+    pub(super) fn admit(&self) -> Result<OwnedSemaphorePermit, AnswerError> {
+        let full = format!("{WATCHERS_MAX} clients are already watching this node");
+        Arc::clone(&self.0)
+            .try_acquire_owned()
+            .map_err(|_| unavailable(full))
+    }
+
+    /// Streams state changes from now, or from after the entry `after`, until the node stops.
+    pub fn watch(&self, raft: &RaftNode, after: Option<LogIndex>) -> Result<Lines, AnswerError> {
+        let place = self.admit()?;
+        let watching = (raft.subscribe(after), place);
+        let changes = stream::unfold(watching, |(mut watch, place)| async move {
+            Some((watch.next().await?, (watch, place)))
+        });
+        Ok(lines(changes).boxed())
+    }
+}
+
+fn lines(
+    changes: impl Stream<Item = Change> + Send,
+) -> impl Stream<Item = Result<Bytes, !>> + Send {
+    changes.filter_map(|change| async move {
+        let line = match change {
+            Change::Applied {
+                index,
+                at,
+                date,
+                effects,
+            } => EventLine::Applied {
+                index,
+                effects: effects.to_vec(),
+                at,
+                date: date.and_then(rfc3339),
+            },
+            Change::Gap => EventLine::Gap,
+        };
+        as_line(&line)
+    })
+}
+
+pub fn as_line<T: Serialize>(value: &T) -> Option<Result<Bytes, !>> {
+    let log = |error| tracing::error!(%error, "an event cannot be written as JSON");
+    let line = serde_json::to_string(value).map_err(log).ok()?;
+    Some(Ok(Bytes::from(line + "\n")))
+}
+
 #[cfg(test)]
 mod tests {
+    use riftmesh_base::{JobId, Millis};
+    use riftmesh_statemachine::Effect;
     use serde_json::json;
 
     use super::*;
@@ -348,5 +404,34 @@ mod tests {
             names,
             ["live", "progress", "unavailable", "live", "progress", "end"]
         );
+    }
+
+    #[tokio::test]
+    async fn each_change_is_one_json_line() {
+        let effect = Effect::JobReady { job: JobId(3) };
+        let changes = [
+            Change::Applied {
+                index: LogIndex(7),
+                at: Millis(9),
+                date: None,
+                effects: vec![effect.clone()].into(),
+            },
+            Change::Gap,
+        ];
+        let streamed: Vec<_> = lines(stream::iter(changes)).collect().await;
+        let streamed: Vec<EventLine> = streamed
+            .into_iter()
+            .map(|Ok(line)| {
+                assert_eq!(line.iter().filter(|byte| **byte == b'\n').count(), 1);
+                serde_json::from_slice(&line).unwrap()
+            })
+            .collect();
+        let first = EventLine::Applied {
+            index: LogIndex(7),
+            effects: vec![effect],
+            at: Millis(9),
+            date: None,
+        };
+        assert_eq!(streamed, [first, EventLine::Gap]);
     }
 }

@@ -8,13 +8,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use riftmesh_api::answers::{
-    AnyJob, CertificatesAnswer, Envelope, MemberAnswer, Query, QuorumAnswer, RaftAnswer,
-    ReadConsistency, ReadMode, VoterAnswer,
+    AnyJob, AuthorityAnswer, CertificatesAnswer, Envelope, LockAnswer, MemberAnswer, Query,
+    QuorumAnswer, RaftAnswer, ReadConsistency, ReadMode, RotationAnswer, SettingAnswer,
+    SettingChangeAnswer, VoterAnswer, WorkAnswer,
 };
 use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::history::{HistoryAnswer, HistoryQuery};
 use riftmesh_api::orders::OrderMark;
-use riftmesh_base::{BlobHash, Millis};
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_httpd::answer::{AnswerError, from_json, to_json};
 use riftmesh_raft::{AutopilotReport, RaftStatus};
 use riftmesh_statemachine::State;
@@ -25,14 +27,11 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
-use super::cluster_view::{self, ClusterView};
+use super::cluster_view;
 use super::coalescer::Coalescer;
-use super::records;
-use crate::files::BlobAccess;
-use crate::jobs::filter::Viewer;
 use crate::jobs::history;
-use crate::jobs::lookup::{self, JobPage};
-use crate::jobs::sessions::LiveProgress;
+use crate::jobs::lookup::{self, JobPage, Viewer};
+use crate::jobs::records::{date, node_name};
 use crate::monitoring::event_page;
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::workload_view::{VoterServices, WorkloadView};
@@ -54,10 +53,10 @@ const CONCURRENCY: usize = 4;
 
 pub struct QueryHandler {
     name: String,
-    voter: VoterServices,
-    autopilot: watch::Receiver<AutopilotReport>,
-    workload: Arc<dyn WorkloadView>,
-    health: Arc<HealthMonitor>,
+    pub(crate) voter: VoterServices,
+    pub(crate) workload: Arc<dyn WorkloadView>,
+    /// The monitor of problems, which the caller must drive.
+    pub(crate) health: Arc<HealthMonitor>,
     /// It is set after construction, because the client depends on this value.
     pub(crate) client: OnceLock<Arc<NodeClient>>,
     permits: Semaphore,
@@ -75,40 +74,21 @@ impl QueryHandler {
         autopilot: watch::Receiver<AutopilotReport>,
     ) -> Self {
         let health = HealthMonitor::new(
-            Arc::clone(&voter.files),
+            voter.clone(),
             expires,
-            autopilot.clone(),
+            autopilot,
             settings,
             workload.clone(),
-            voter.progress.clone(),
         );
         Self {
             name,
             voter,
-            autopilot,
             workload,
             health: Arc::new(health),
             client: OnceLock::new(),
             permits: Semaphore::new(CONCURRENCY),
             coalescers: Mutex::default(),
         }
-    }
-
-    /// Returns the monitor of problems, which the caller must drive.
-    pub fn health(&self) -> Arc<HealthMonitor> {
-        Arc::clone(&self.health)
-    }
-
-    pub(crate) fn blobs(&self) -> Arc<BlobAccess> {
-        Arc::clone(&self.voter.blobs)
-    }
-
-    pub(crate) fn progress(&self) -> &LiveProgress {
-        &self.voter.progress
-    }
-
-    pub fn workload(&self) -> Arc<dyn WorkloadView> {
-        Arc::clone(&self.workload)
     }
 
     pub async fn answer(self: &Arc<Self>, query: Query) -> Answer {
@@ -128,7 +108,7 @@ impl QueryHandler {
         let mode = self.confirm().await;
         let _permit = self.permits.acquire().await.map_err(unavailable)?;
         self.build(mode, move |own, state| {
-            let jobs = lookup::list(state, own.progress(), &query, None)?;
+            let jobs = lookup::list(state, &own.voter.progress, &query, None)?;
             raw(JobPage::first(&jobs).map_err(unavailable)?)
         })
         .await
@@ -183,16 +163,11 @@ impl QueryHandler {
                 Query::Status | Query::Quorum if is_confirmed => self.voters_at_leader().await,
                 _ => None,
             };
-            self.build(mode, move |own, state| {
-                own.body(
-                    state,
-                    &query,
-                    mode,
-                    viewer.as_ref(),
-                    &at_leader.unwrap_or_default(),
-                )
-            })
-            .await
+            let at_leader = at_leader.unwrap_or_default();
+            let body = move |own: &Self, state: &State| {
+                own.body(state, &query, mode, viewer.as_ref(), &at_leader)
+            };
+            self.build(mode, body).await
         };
         if let Some(coalescer) = coalescer {
             return coalescer.get(answer).await;
@@ -217,10 +192,8 @@ impl QueryHandler {
     async fn voters_at_leader(&self) -> Option<Vec<VoterAnswer>> {
         let status = self.voter.raft.status();
         let leader = status.leader.filter(|leader| *leader != status.node)?;
-        let target = Target {
-            node: Some(leader),
-            address: self.voter.mesh.address_of(leader)?,
-        };
+        let (node, address) = (Some(leader), self.voter.mesh.address_of(leader)?);
+        let target = Target { node, address };
         let (client, request) = (self.client.get()?, Request::Query(Query::Quorum));
         let Response::Answer { json } = client.ask_one(target, &request, FORWARD_TIMEOUT).await?
         else {
@@ -261,27 +234,19 @@ impl QueryHandler {
         viewer: Option<&Viewer>,
         at_leader: &[VoterAnswer],
     ) -> Body {
-        let VoterServices {
-            raft,
-            mesh,
-            progress,
-            ..
-        } = &self.voter;
+        let (raft, mesh, progress) = (&self.voter.raft, &self.voter.mesh, &self.voter.progress);
         let confirmed = mode == ReadMode::Linearizable;
         let status = || cluster_view::completed(raft.status(), &mesh.members(), at_leader);
         match query {
-            Query::Status => {
-                let view = ClusterView {
-                    state,
-                    now: state.now() + self.time_since_entry(),
-                    status: &status(),
-                    confirmed,
-                    mesh: &self.seen(state),
-                    report: self.health.report(confirmed),
-                    progress: self.workload.progress(),
-                };
-                raw(view.status())
-            }
+            Query::Status => raw(cluster_view::status(
+                state,
+                state.now() + self.time_since_entry(),
+                &status(),
+                confirmed,
+                &self.seen(state),
+                self.health.report(confirmed),
+                self.workload.progress(),
+            )),
             Query::Leader => raw(cluster_view::leader(state, &status(), confirmed)),
             Query::Quorum => {
                 let members = mesh.members();
@@ -304,15 +269,15 @@ impl QueryHandler {
             | Query::Progress
             | Query::Data(_) => self.workload.answer(query),
             Query::Queue => raw(self.queue(state)),
-            Query::Locks => raw(records::locks(state)),
-            Query::Settings => raw(records::settings(state)),
-            Query::SettingChanges(key) => raw(records::setting_changes(state, key.as_deref())),
+            Query::Locks => raw(locks(state)),
+            Query::Settings => raw(settings(state)),
+            Query::SettingChanges(key) => raw(setting_changes(state, key.as_deref())),
             Query::Tokens => raw(state.join_tokens()),
             Query::Certificates => raw(CertificatesAnswer {
                 certificates: state.certificates().cloned().collect(),
                 revoked: state.revocations().cloned().collect(),
             }),
-            Query::Authority => raw(records::authority(state)),
+            Query::Authority => raw(authority(state)),
             Query::OrderMark => raw(OrderMark {
                 after: raft.read(|index, _| Some(index)),
             }),
@@ -332,7 +297,7 @@ impl QueryHandler {
         RaftAnswer {
             names: named.collect(),
             status,
-            autopilot: self.autopilot.borrow().clone(),
+            autopilot: self.health.autopilot.borrow().clone(),
         }
     }
 
@@ -344,7 +309,7 @@ impl QueryHandler {
             let node = member.node;
             member.rights = state.node_rights(node).cloned();
             member.withheld = state.withheld_offers(node);
-            member.work = records::work(state, node, slow.get(&node).copied().unwrap_or(0));
+            member.work = work(state, node, slow.get(&node).copied().unwrap_or(0));
         }
         cluster_view::add_metadata(&mut members, self.voter.mesh.bodies());
         members
@@ -383,7 +348,7 @@ impl QueryHandler {
             })
         };
         let page = history::search(state, query, filter, viewer, read)?;
-        Ok(page.filter_map(|job| lookup::describe(state, self.progress(), &job)))
+        Ok(page.filter_map(|job| lookup::describe(state, &self.voter.progress, &job)))
     }
 }
 
@@ -399,4 +364,59 @@ fn is_about_leadership(query: &Query) -> bool {
         query,
         Query::Status | Query::Leader | Query::Quorum | Query::Raft
     )
+}
+
+pub fn work(state: &State, node: NodeId, slow: u64) -> Option<WorkAnswer> {
+    let record = state.node_record(node)?;
+    Some(WorkAnswer {
+        done: record.done,
+        failed: record.failed,
+        lost: record.lost,
+        returned: record.returned,
+        slow,
+        drained_for: crate::monitoring::health::drain_reason(state, node),
+        trouble: record.describe_failures(),
+        rests_for_ms: state.node_cooldown(node).map(|rest| rest.left.0),
+    })
+}
+
+pub(super) fn locks(state: &State) -> Vec<LockAnswer> {
+    let dated = state.locks().map(|lock| LockAnswer {
+        since_date: date(state, lock.since),
+        until_date: date(state, lock.until),
+        record: lock.clone(),
+    });
+    dated.collect()
+}
+
+pub(super) fn settings(state: &State) -> Vec<SettingAnswer> {
+    let dated = state.settings().map(|record| SettingAnswer {
+        changed_date: date(state, record.changed),
+        record: record.clone(),
+    });
+    dated.collect()
+}
+
+pub(super) fn setting_changes(state: &State, key: Option<&str>) -> Vec<SettingChangeAnswer> {
+    let changes = state.setting_changes(key);
+    let dated = changes.map(|change| SettingChangeAnswer {
+        at_date: date(state, change.at),
+        change: change.clone(),
+    });
+    dated.collect()
+}
+
+pub(super) fn authority(state: &State) -> AuthorityAnswer {
+    let names = |nodes: Vec<NodeId>| nodes.iter().map(|it| node_name(state, *it)).collect();
+    let trusted = state.authorities().into_iter();
+    AuthorityAnswer {
+        trusted: trusted.map(|known| known.fingerprint).collect(),
+        rotation: state.rotation(wall_clock()).map(|rotation| RotationAnswer {
+            next: rotation.next.fingerprint,
+            phase: rotation.phase,
+            begun: rotation.begun,
+            done: names(rotation.done),
+            awaited: names(rotation.awaited),
+        }),
+    }
 }

@@ -6,11 +6,10 @@ use anyhow::bail;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
-
 use riftmesh_statemachine::trust::rights::NodeRights;
 use tokio::time::sleep;
 
-use super::watch::{CHECK_INTERVAL, POLL_INTERVAL};
+use super::rotation::{CHECK_INTERVAL, POLL_INTERVAL};
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::{BlobRight, Request, Response};
 
@@ -50,21 +49,16 @@ pub async fn blob_right(raft: &RaftNode, node: NodeId, blob: BlobHash) -> BlobRi
 }
 
 pub struct RightsSource {
-    client: NodeClient,
-    raft: Option<RaftNode>,
+    pub client: NodeClient,
+    /// `None` on a worker, which asks the voters.
+    pub raft: Option<RaftNode>,
 }
 
 impl RightsSource {
-    pub fn new(client: NodeClient, raft: Option<RaftNode>) -> Self {
-        Self { client, raft }
-    }
-
     /// Returns `None` below level 10, where nodes have no rights and a voter may not know the request.
     async fn ask(&self, request: Request) -> anyhow::Result<Option<Response>> {
         match self.client.level(10, deadlines::COMMAND).await? {
-            10.. => Ok(Some(
-                self.client.ask_any(request, deadlines::COMMAND).await?,
-            )),
+            10.. => Ok(Some(self.client.ask_patiently(request).await?)),
             9 => Ok(None),
             _ => bail!("the voter that answered has no state yet"),
         }

@@ -1,18 +1,20 @@
-//! The leader's side of a worker's [`Exchange`].
+//! The leader's side of a worker's [`Exchange`] and keep-alive.
 
 use std::time::Duration;
 
+use riftmesh_base::{FencingToken, JobId, SessionId};
 use riftmesh_raft::mutants::ApplyMutant;
+use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
-use riftmesh_statemachine::job::GrantedJob;
+use riftmesh_statemachine::job::{GrantedJob, JobState};
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::waiting::IdleWorker;
 use tokio::time::{Instant, sleep_until};
 
-use super::{PROPOSE_TIMEOUT, VoterService};
+use super::{Checked, PROPOSE_TIMEOUT, VoterService};
 use crate::peers::client::Caller;
 use crate::peers::protocol::exchange::{ENDINGS_MAX, Exchange, Exchanged};
-use crate::peers::protocol::{Request, Response};
+use crate::peers::protocol::{GrantProgress, Request, Response};
 
 /// The pause after a worker was woken in vain for the second time. It doubles, because each claim is a log entry.
 const VAIN_CLAIM_PAUSE: Duration = Duration::from_millis(10);
@@ -28,18 +30,12 @@ impl VoterService {
         }
     }
 
-    async fn try_exchange(
-        &self,
-        caller: Caller,
-        mut exchange: Exchange,
-    ) -> Result<Exchanged, Response> {
+    async fn try_exchange(&self, caller: Caller, mut exchange: Exchange) -> Checked<Exchanged> {
         if exchange.may_wait() {
             // A worker without jobs takes the answer as an ack, for the reasons given at `keep_alive`.
             self.keep_alives.heard(exchange.session);
         }
-        if !self.raft.leads() {
-            return Err(self.not_leader());
-        }
+        self.ensure_leader()?;
         if exchange.endings.len() > ENDINGS_MAX {
             let count = exchange.endings.len();
             let reason = format!("{count} endings at once: {ENDINGS_MAX} are allowed");
@@ -51,13 +47,12 @@ impl VoterService {
         }
         // The room does not allow for grants that the worker has yet to see.
         exchange.room.take_if(|_| !unseen.is_empty());
-        let refused = if exchange.may_wait() {
-            self.wait_and_claim(caller, &exchange)
-                .await
-                .map(|()| Vec::new())
+        let mut refused = Vec::new();
+        if exchange.may_wait() {
+            self.wait_and_claim(caller, &exchange).await?;
         } else {
-            Box::pin(self.commit_exchange(caller, &exchange)).await
-        }?;
+            refused = Box::pin(self.commit_exchange(caller, &exchange)).await?;
+        }
         let jobs = self.unseen_grants(&exchange).await?;
         Ok(self.exchanged(refused, jobs))
     }
@@ -70,7 +65,7 @@ impl VoterService {
         }
     }
 
-    async fn unseen_grants(&self, exchange: &Exchange) -> Result<Vec<GrantedJob>, Response> {
+    async fn unseen_grants(&self, exchange: &Exchange) -> Checked<Vec<GrantedJob>> {
         let read = || {
             let (session, seen) = (exchange.session, exchange.seen);
             self.raft.read(|applied, state| {
@@ -87,7 +82,7 @@ impl VoterService {
     }
 
     /// Returns after a grant, at the end of the wait, or when the worker calls again.
-    async fn wait_and_claim(&self, caller: Caller, exchange: &Exchange) -> Result<(), Response> {
+    async fn wait_and_claim(&self, caller: Caller, exchange: &Exchange) -> Checked {
         let end = self.waiting.end_of_wait(exchange.extra_wait());
         let node = self.node_of(caller);
         let Some(room) = &exchange.room else {
@@ -114,11 +109,7 @@ impl VoterService {
             }
             pause = VAIN_CLAIM_PAUSE.max(pause * 2);
         }
-        if self.raft.leads() {
-            Ok(())
-        } else {
-            Err(self.not_leader())
-        }
+        self.ensure_leader()
     }
 
     /// Returns the refused endings. A refusal affects neither the other endings nor the claim.
@@ -126,7 +117,7 @@ impl VoterService {
         &self,
         caller: Caller,
         exchange: &Exchange,
-    ) -> Result<Vec<(usize, Refusal)>, Response> {
+    ) -> Checked<Vec<(usize, Refusal)>> {
         let (mut commands, mut positions, mut refused) = (Vec::new(), Vec::new(), Vec::new());
         for (position, body) in exchange.endings.iter().enumerate() {
             match self.checked(caller, body.clone()).await {
@@ -158,11 +149,66 @@ impl VoterService {
     }
 
     /// Applies the rules for a proposal of its own to a command of an exchange.
-    async fn checked(&self, caller: Caller, body: Body) -> Result<Command, Response> {
-        let proposal = Request::Propose(Command { origin: None, body });
-        match self.authorize(caller, proposal).await? {
+    async fn checked(&self, caller: Caller, body: Body) -> Checked<Command> {
+        let proposal = Request::repeatable(body);
+        self.authorize(caller, &proposal).await?;
+        match proposal {
             Request::Propose(command) => self.prepare(caller, command).await,
             _ => Err(self.not_leader()),
         }
+    }
+
+    /// Acks a keep-alive, which lets the worker run for one TTL from when it sent the request.
+    ///
+    /// A new leader may already exist and not know of this ack. It expires a silent session one TTL plus the grace
+    /// period after its election, which came after this leader's last quorum ack. That ack is at most an election
+    /// timeout old, which is less than the grace period, so no job runs twice.
+    pub(super) async fn keep_alive(
+        &self,
+        session: SessionId,
+        held: &[(JobId, FencingToken)],
+        progress: &GrantProgress,
+    ) -> Checked<Response> {
+        // Record it even without a quorum, so that the session survives if the quorum returns.
+        self.keep_alives.heard(session);
+        self.ensure_leader()?;
+        let look = |_, state: &State| self.check_leases(state, session, held, progress);
+        let response = self.raft.read(look);
+        if matches!(&response, Response::KeptAlive { stop, .. } if stop.is_empty()) {
+            return Ok(response);
+        }
+        // Stop jobs only after a read barrier, because a new leader may not have applied all entries.
+        self.confirm().await?;
+        Ok(self.raft.read(look))
+    }
+
+    /// Records the progress of the leases that the session really holds, and says which jobs must stop or save.
+    fn check_leases(
+        &self,
+        state: &State,
+        session: SessionId,
+        held: &[(JobId, FencingToken)],
+        progress: &GrantProgress,
+    ) -> Response {
+        if state.session_node(session).is_none() {
+            return Response::SessionOver;
+        }
+        let (mut stop, mut save, mut valid) = (Vec::new(), Vec::new(), GrantProgress::new());
+        for &(job, token) in held {
+            let record = state.job_record(job).filter(|record| {
+                let lease = record.state.lease();
+                lease.is_some_and(|lease| (lease.session, lease.token) == (session, token))
+            });
+            if let (Some(_), Some(&(done, total))) = (record, progress.get(&token)) {
+                valid.insert(token, (done, total.max(done)));
+            }
+            match record.map(|record| &record.state) {
+                Some(JobState::Leased(_)) if state.must_save(job, token) => save.push(job),
+                Some(JobState::Leased(_)) => {}
+                _ => stop.push(job),
+            }
+        }
+        self.answers.voter.progress.report(session, valid);
+        Response::KeptAlive { stop, save }
     }
 }

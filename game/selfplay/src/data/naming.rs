@@ -1,7 +1,6 @@
 //! Finds the model that a request names.
 
 use riftmesh_api::answers::ModelAnswer;
-
 use riftmesh_httpd::answer::AnswerError;
 
 /// Finds a model by hash prefix, number, `champion` or `latest`, each optionally followed by `:CONFIGURATION`. Each
@@ -24,9 +23,7 @@ pub fn named<'a>(models: &'a [ModelAnswer], wanted: &str) -> Result<&'a ModelAns
         })
     })?;
     let hash = first.entry.record.hash;
-    match found
-        .find(|other| other.configuration != first.configuration && other.entry.record.hash != hash)
-    {
+    match found.find(|it| it.configuration != first.configuration && it.entry.record.hash != hash) {
         None => Ok(first),
         Some(other) => Err(AnswerError::Invalid(format!(
             "several configurations have a model `{name}`: name one, such as {name}:{} or {name}:{}",

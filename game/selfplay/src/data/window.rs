@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use riftmesh_api::data::{GameFile, SegmentList};
 use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId, Role};
+use riftmesh_node::monitoring::health::ExcludedGames;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::data::NO_JOB;
 use riftmesh_statemachine::query::SegmentEntry;
-
-use riftmesh_node::monitoring::health::ExcludedGames;
 
 /// The number of hashes that fit a training payload. Each takes 64 digits, quotes and a comma.
 const NAMED_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;
@@ -47,11 +46,12 @@ impl<'a> UsableFiles<'a> {
 
     /// Returns true if a running node has the file and its games are trusted.
     pub fn contains(&self, entry: &SegmentEntry) -> bool {
-        self.state
-            .holders(entry.record.hash)
-            .iter()
-            .any(|node| self.running.contains(node))
-            && !self.excluded.contains(entry)
+        self.holders(entry).next().is_some() && !self.excluded.contains(entry)
+    }
+
+    fn holders(&self, entry: &SegmentEntry) -> impl Iterator<Item = NodeId> {
+        let holders = self.state.holders(entry.record.hash).into_iter();
+        holders.filter(|node| self.running.contains(node))
     }
 
     /// Returns the files that `list` names, oldest first.
@@ -70,11 +70,6 @@ impl<'a> UsableFiles<'a> {
     }
 
     pub fn describe(&self, entry: &SegmentEntry) -> GameFile {
-        let holders = self
-            .state
-            .holders(entry.record.hash)
-            .into_iter()
-            .filter(|node| self.running.contains(node));
         GameFile {
             hash: entry.record.hash,
             serial: entry.serial,
@@ -83,7 +78,7 @@ impl<'a> UsableFiles<'a> {
             bytes: entry.record.bytes,
             model: entry.record.model,
             origin: entry.record.holder,
-            holders: holders.take(HOLDERS_LISTED).collect(),
+            holders: self.holders(entry).take(HOLDERS_LISTED).collect(),
         }
     }
 }
@@ -102,20 +97,14 @@ pub fn training_inputs(
     rows: u64,
     gone: &BTreeSet<NodeId>,
 ) -> TrainingInputs {
-    let list = SegmentList {
-        last: state.ledger(name).segments,
-        rows,
-    };
+    let last = state.ledger(name).segments;
+    let list = SegmentList { last, rows };
     let window = UsableFiles::of(state, gone).listed(name, list);
     // Merged files and imports, which have no job, are always named as a list.
-    if window.len() > NAMED_MAX || window.iter().any(|entry| entry.job == NO_JOB) {
-        return TrainingInputs {
-            segments: Vec::new(),
-            list: Some(list),
-        };
-    }
+    let is_listed = window.len() > NAMED_MAX || window.iter().any(|entry| entry.job == NO_JOB);
+    let named = window.iter().filter(|_| !is_listed);
     TrainingInputs {
-        segments: window.iter().map(|entry| entry.record.hash).collect(),
-        list: None,
+        segments: named.map(|entry| entry.record.hash).collect(),
+        list: is_listed.then_some(list),
     }
 }

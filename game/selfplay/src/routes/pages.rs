@@ -5,7 +5,6 @@
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{Access, Route, RouteMaker};
 
@@ -104,7 +103,7 @@ pub fn play_routes() -> Vec<Route> {
             .answers_with(CSS)
             .answers_with(JAVASCRIPT)
             .answers_with(SVG),
-        super::board::route(),
+        super::play::board_route(),
     ]
 }
 
@@ -117,14 +116,11 @@ fn page(path: &'static str, summary: &'static str, html: &'static str) -> Route 
 }
 
 async fn asset(Path(path): Path<String>) -> Result<Response, ApiError> {
-    match ASSETS.iter().find(|(known, ..)| *known == path) {
-        Some((_, content_type, text)) => Ok(respond(content_type, text)),
-        None => Err(ApiError::new(
-            StatusCode::NOT_FOUND,
-            "not-found",
-            "the pages have no such file",
-        )),
-    }
+    let Some((_, content_type, text)) = ASSETS.iter().find(|(known, ..)| *known == path) else {
+        let why = "the pages have no such file";
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "not-found", why));
+    };
+    Ok(respond(content_type, text))
 }
 
 fn respond(content_type: &'static str, text: &'static str) -> Response {

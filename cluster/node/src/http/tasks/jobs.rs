@@ -1,4 +1,4 @@
-//! The routes that read, wait for and change tasks.
+//! The routes that read, wait for and change tasks, and the one for their stored events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,11 +6,12 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State as Extract};
 use riftmesh_api::answers::Envelope;
+use riftmesh_api::event_history::PAGE_EVENTS_MAX;
 use riftmesh_api::filter::{ListFilter, meets};
 use riftmesh_api::orders::{Order, OrderMark, OrderRequest};
 use riftmesh_api::tasks::{
-    EndedTasks, OfferedTask, ResultPage, TASKS_NAMED_MAX, TaskFilter, TaskJob, TaskList, TaskRef,
-    WAIT_MAX, WaitRequest, WhyAnswer,
+    EndedTasks, OfferedTask, ResultPage, TASKS_NAMED_MAX, TaskEvent, TaskEventFilter,
+    TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, WAIT_MAX, WaitRequest, WhyAnswer,
 };
 use riftmesh_base::Scope::{Read, Submit};
 use riftmesh_base::{JobId, Seed};
@@ -25,15 +26,22 @@ use riftmesh_userio::time::parse_query_time;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
 
 use super::results::INLINE_BYTES_MAX;
-use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
-use crate::jobs::filter::{ResolvedFilter, shown_phase};
+use super::{
+    Answer, CONFIRM_INTERVAL, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid,
+    unavailable,
+};
+use crate::jobs::lookup::{ResolvedFilter, shown_phase};
 use crate::jobs::task_view::{self, array_counts, check_index, describe, has_ended};
 
 /// The time for which a waiting request watches a job before it asks a quorum.
 const WATCH_FIRST: Duration = Duration::from_millis(20);
 const LISTED_DEFAULT: usize = 100;
+
+/// The interval at which a waiting request reads the events. They are written as often.
+const EVENTS_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -96,6 +104,11 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
             .summary("Deletes a finished task with its results and files.")
             .body::<TaskChange>()
             .answers::<Envelope<JobId>>(),
+        api.get("/v1/tasks/events", Read, events)
+            .summary("Returns the next events of tasks.")
+            .query::<TaskEventFilter>()
+            .query::<WaitParameter>()
+            .answers::<Envelope<TaskEventPage>>(),
     ]
 }
 
@@ -108,16 +121,12 @@ async fn list(
     if !(1..=TASKS_NAMED_MAX).contains(&limit) {
         return Err(invalid(format!("`limit` is 1 to {TASKS_NAMED_MAX}")));
     }
+    let since = given.since.as_deref().map(parse_query_time);
     let filter = ListFilter {
         state: given.state,
         tenant: given.tenant.clone(),
         node: given.node.clone(),
-        since: given
-            .since
-            .as_deref()
-            .map(parse_query_time)
-            .transpose()
-            .map_err(invalid)?,
+        since: since.transpose().map_err(invalid)?,
         ..ListFilter::default()
     };
     let state = node.confirmed().await?;
@@ -127,19 +136,12 @@ async fn list(
         let mut jobs = viewer.tasks(&state, &filter, given.before).filter(|job| {
             meets(given.task.as_deref(), job.spec.task.name())
                 && meets(given.name.as_ref(), job.spec.unique_key.as_ref())
-                && given
-                    .status
-                    .is_none_or(|status| status == shown_phase(&state, job).into())
+                && meets(given.status, Some(shown_phase(&state, job).into()))
         });
-        let (page, mut list) = (
-            Vec::from_iter(jobs.by_ref().take(limit)),
-            TaskList::default(),
-        );
+        let page = Vec::from_iter(jobs.by_ref().take(limit));
+        let mut list = TaskList::default();
         list.next = jobs.next().and(page.last()).map(|last| last.id);
-        list.jobs = page
-            .iter()
-            .map(|job| describe(&state, &progress, job))
-            .collect();
+        list.jobs = Vec::from_iter(page.iter().map(|job| describe(&state, &progress, job)));
         list
     });
     let mut list = listed.await.map_err(unavailable)?;
@@ -208,10 +210,7 @@ async fn show(
     check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
     let job = TaskRef::new(id, index);
     let state = node.until(wait, |state| has_ended(state, job)).await?;
-    let job = node
-        .described(&viewer, &state, job, INLINE_BYTES_MAX)
-        .await?;
-    Ok(node.responder.linearizable(job))
+    node.described(&viewer, &state, job, INLINE_BYTES_MAX).await
 }
 
 async fn results(
@@ -228,9 +227,8 @@ async fn results(
     };
     let state = node.until(wait, is_news).await?;
     let (job, mut page) = (viewer.find(&state, id)?, ResultPage::default());
-    let run = state
-        .array(id)
-        .ok_or_else(|| invalid(format!("{id} is no array; its result is in the job itself")))?;
+    let no_array = || invalid(format!("{id} is no array; its result is in the job itself"));
+    let run = state.array(id).ok_or_else(no_array)?;
     if cursor > run.results() {
         return Err(invalid(format!("{id} has only {} results", run.results())));
     }
@@ -292,9 +290,8 @@ async fn order(
     viewer.find(&node.confirmed().await?, id)?;
     let number = |client| Seed(client).derive(&format!("{order:?}"), 0).0;
     let client = body.client.map_or_else(rand::random, number);
-    node.commands
-        .order(OrderRequest { client, order }, OrderMark { after: None })
-        .await?;
+    let (request, mark) = (OrderRequest { client, order }, OrderMark { after: None });
+    node.commands.order(request, mark).await?;
     let state = node.confirmed().await;
     let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
     let job = node.with_result(&state, viewer.find(&state, id)?).await?;
@@ -311,4 +308,40 @@ async fn delete(
     node.propose(Body::Task(TaskVerb::Delete { job: id }))
         .await?;
     Ok(node.responder.linearizable(id))
+}
+
+async fn events(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Wait(wait): Wait,
+    Query(filter): Query<TaskEventFilter>,
+) -> Answer<TaskEventPage> {
+    let limit = filter.limit.unwrap_or(PAGE_EVENTS_MAX);
+    if !(1..=PAGE_EVENTS_MAX).contains(&limit) {
+        return Err(invalid(format!("`limit` is 1 to {PAGE_EVENTS_MAX}")));
+    }
+    let (now, began) = (node.confirmed().await?.applied(), Instant::now());
+    let (mut after, mut confirmed) = (filter.after.unwrap_or(now.into()), began);
+    if after.index > now {
+        let why = format!("the position {after} is from another cluster, or from before a restore");
+        return Err(AnswerError::Refused(why));
+    }
+    let voter = node.inspector.require_voter("list events")?;
+    loop {
+        let (store, viewer, task) = (voter.events.clone(), viewer.clone(), filter.task.clone());
+        let wanted = move |event: &TaskEvent| {
+            viewer.sees(&event.tenant) && task.as_ref().is_none_or(|task| *task == event.task)
+        };
+        let page = spawn_blocking(move || store.task_page(after, limit, wanted)).await;
+        let page = page.map_err(unavailable)?.map_err(unavailable)?;
+        if !page.events.is_empty() || page.more || page.gap || began.elapsed() >= wait {
+            return Ok(node.responder.linearizable(page));
+        }
+        after = page.cursor;
+        sleep(EVENTS_INTERVAL).await;
+        if confirmed.elapsed() >= CONFIRM_INTERVAL {
+            node.confirmed().await?;
+            confirmed = Instant::now();
+        }
+    }
 }

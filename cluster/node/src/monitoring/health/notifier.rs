@@ -1,28 +1,37 @@
-//! Sends messages to the webhook: the leader for all problems but one, and a remaining voter for a lost quorum.
+//! Sends messages to the webhook: the leader for all problems but one, and a remaining voter for a lost quorum. The
+//! leader records in the state what it has sent, so that the next leader does not repeat it.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use riftmesh_api::client::CallFailure;
-use riftmesh_api::problem::ProblemKind;
-use riftmesh_base::Millis;
+use riftmesh_api::problem::{ProblemEntry, ProblemKind};
 use riftmesh_base::time::wall_clock;
+use riftmesh_base::{Millis, NodeId};
+use riftmesh_statemachine::bounds::SETTING_BYTES_MAX;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::setting::SettingRecord;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::driver::CHECK_EVERY;
-use super::notified::{NewsPlanner, ProblemNews, is_due, is_over, should_report_outage};
-use super::rules::CLUSTER;
+use super::monitor::CHECK_EVERY;
+use super::rules::{CLUSTER, time_to_find};
 use super::settings::{HealthSettings, leader_write};
+use super::tracker::ProblemKey;
 use super::vitals::{self, OUTAGE_FILE};
 use super::webhook::{DeliveryFailure, Webhook};
 use super::{HealthMonitor, seal};
-use crate::peers::client::{NodeClient, deadlines};
-use crate::runtime::background::leadership::Leadership;
+use crate::peers::client::NodeClient;
+use crate::peers::protocol::Vitals;
+use crate::runtime::background::Leadership;
 use crate::trust::AuthorityRing;
+
+/// The prefix of the records' keys. A problem code follows.
+pub const PREFIX: &str = "health.told.";
 
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The first and the longest pause after an unanswered delivery, because a slow receiver gets every repeat.
@@ -92,11 +101,7 @@ impl Notifier {
             }
             // A successful test message clears the error, and so ends the pause.
             let has_failed = self.monitor.memory().webhook_error.is_some();
-            if !has_failed
-                || self
-                    .backoff
-                    .is_none_or(|(failed, pause)| failed.elapsed() >= pause)
-            {
+            if !has_failed || self.backoff.is_none_or(|(at, pause)| at.elapsed() >= pause) {
                 let outcome = self.tell(&webhook, &settings).await;
                 self.note(outcome.err());
             }
@@ -117,16 +122,12 @@ impl Notifier {
 
     /// Seals the address with the present authority, if that has changed.
     async fn reseal(&self, setting: &SettingRecord, webhook: &Webhook) {
-        let sealed = self
-            .ring
-            .as_ref()
-            .and_then(|ring| seal::seal(&ring.present(), webhook));
-        if sealed
-            .as_ref()
-            .is_some_and(|sealed| *sealed != setting.value)
+        if let Some(ring) = &self.ring
+            && let Some(sealed) = seal::seal(&ring.present(), webhook)
+            && sealed != setting.value
         {
-            let write = leader_write(setting.key.clone(), sealed, Some(setting.revision));
-            if let Err(error) = self.client.propose(write, deadlines::COMMAND).await {
+            let write = leader_write(setting.key.clone(), Some(sealed), Some(setting.revision));
+            if let Err(error) = self.client.commit(write).await {
                 tracing::warn!(%error, "cannot seal the webhook's address with the new authority");
             }
         }
@@ -137,12 +138,9 @@ impl Notifier {
         self.monitor.memory().webhook_error = failure.map(|failure| {
             let pause = pause_after(&failure, last);
             self.backoff = Some((Instant::now(), pause));
-            tracing::warn!(
-                error = failure.reason,
-                "cannot notify the webhook; retrying in {}",
-                Millis::from(pause)
-            );
-            failure.reason
+            let (error, pause) = (failure.reason, Millis::from(pause));
+            tracing::warn!(error, "cannot notify the webhook; retrying in {pause}");
+            error
         });
     }
 
@@ -160,15 +158,14 @@ impl Notifier {
             return Ok(());
         }
         if !self.unrecorded.is_empty() {
-            return Err("the last message cannot be recorded in the settings"
-                .to_owned()
-                .into());
+            let reason = "the last message cannot be recorded in the settings";
+            return Err(reason.to_owned().into());
         }
-        let uptime = self.monitor.started.elapsed().into();
-        if let Some((news, writes)) =
-            self.planner
-                .plan(&self.monitor.current(), settings, uptime, wall_clock())
-        {
+        let (uptime, problems) = (
+            self.monitor.started.elapsed().into(),
+            self.monitor.current(),
+        );
+        if let Some((news, writes)) = self.planner.plan(&problems, settings, uptime, wall_clock()) {
             // Sending comes first: if the leader dies in between, a repeated message is better than none.
             self.send(webhook, settings, &news).await?;
             self.unrecorded = writes;
@@ -179,10 +176,10 @@ impl Notifier {
 
     async fn record(&mut self) {
         while let Some(write) = self.unrecorded.last() {
-            match self.client.propose(write.clone(), deadlines::COMMAND).await {
+            match self.client.commit(write.clone()).await {
                 Err(CallFailure::Refused(Refusal::Full { .. })) => return,
                 // Any other refusal means that a newer write, or an earlier try of this one, came first.
-                Ok(_) | Err(CallFailure::Refused(_)) => drop(self.unrecorded.pop()),
+                Ok(()) | Err(CallFailure::Refused(_)) => drop(self.unrecorded.pop()),
                 Err(_) => return,
             }
         }
@@ -191,37 +188,25 @@ impl Notifier {
     /// Returns the news of a lost or regained quorum, if this voter is the one to tell it.
     async fn outage_news(&mut self, settings: &HealthSettings) -> Option<ProblemNews> {
         let problems = self.monitor.current();
-        let Some(outage) = problems
-            .iter()
-            .find(|problem| problem.code == ProblemKind::NoQuorum)
-        else {
+        let Some(outage) = problems.iter().find(|it| it.code == ProblemKind::NoQuorum) else {
             let is_back = self.is_outage_reported
                 && is_over(self.last_without_quorum.elapsed().into(), settings);
-            let resolved = vec![(ProblemKind::NoQuorum, CLUSTER.to_owned())];
-            return is_back.then_some(ProblemNews {
+            return is_back.then(|| ProblemNews {
                 firing: Vec::new(),
-                resolved,
+                resolved: vec![(ProblemKind::NoQuorum, CLUSTER.to_owned())],
             });
         };
         self.last_without_quorum = Instant::now();
         if self.is_outage_reported || !is_due(outage, settings) {
             return None;
         }
-        let (own, voters, client) = (
-            self.monitor.raft.node(),
-            self.monitor.voters(),
-            &self.client,
-        );
+        let (own, voters) = (self.monitor.raft.node(), self.monitor.voters());
         let mut others = self.monitor.mesh.members();
         others.retain(|member| member.node != own && voters.contains(&member.node));
-        let calls = others.into_iter().map(|member| async move {
-            Some((member.node, vitals::ask(client, &member).await?.vitals))
-        });
-        let answers: Vec<_> = futures::future::join_all(calls)
-            .await
-            .into_iter()
-            .flatten()
-            .collect();
+        let readings = join_all(others.iter().map(|it| vitals::ask(&self.client, it))).await;
+        let answers = others.iter().zip(readings);
+        let answers =
+            Vec::from_iter(answers.filter_map(|(it, read)| Some((it.node, read?.vitals))));
         let overdue = Millis(outage.age_ms).since(settings.notify_after);
         should_report_outage(own, &answers, overdue).then(|| ProblemNews {
             firing: vec![outage.clone()],
@@ -248,19 +233,14 @@ impl Notifier {
         settings: &HealthSettings,
         news: &ProblemNews,
     ) -> Result<(), DeliveryFailure> {
-        let cluster = self
-            .monitor
-            .raft
-            .read(|_, state| state.cluster())
-            .map(|cluster| cluster.to_string());
+        let cluster = self.monitor.raft.read(|_, state| state.cluster());
+        let cluster = cluster.map_or_default(|cluster| cluster.to_string());
         let format = settings.format.unwrap_or_else(|| webhook.format());
-        let message = format.render(&cluster.unwrap_or_default(), &self.name, news);
-        webhook.deliver(message).await?;
-        tracing::info!(
-            firing = news.firing.len(),
-            resolved = news.resolved.len(),
-            "notified the webhook"
-        );
+        webhook
+            .deliver(format.render(&cluster, &self.name, news))
+            .await?;
+        let (firing, resolved) = (news.firing.len(), news.resolved.len());
+        tracing::info!(firing, resolved, "notified the webhook");
         Ok(())
     }
 }
@@ -274,6 +254,122 @@ fn pause_after(failure: &DeliveryFailure, last: Option<Duration>) -> Duration {
     };
     let own = (last.unwrap_or_default() * 2).clamp(first, longest);
     own.max(failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX))
+}
+
+/// The problems of one code that were reported and are not yet over.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NotifiedRecord {
+    /// The subjects, each with the wall-clock time at which its problem began.
+    pub subjects: BTreeMap<String, Millis>,
+    revision: Option<u64>,
+}
+
+impl NotifiedRecord {
+    /// Parses a stored record. Returns `None` if it has another key or an invalid value.
+    pub fn read(setting: &SettingRecord) -> Option<(ProblemKind, Self)> {
+        let code = setting.key.strip_prefix(PREFIX)?.parse().ok()?;
+        let subjects = serde_json::from_str(&setting.value).ok()?;
+        let revision = Some(setting.revision);
+        Some((code, Self { subjects, revision }))
+    }
+
+    /// Adds a subject. Returns false if it is known, or must wait because the record is full.
+    fn add(&mut self, subject: &str, since: Millis) -> bool {
+        if self.subjects.contains_key(subject) {
+            return false;
+        }
+        self.subjects.insert(subject.to_owned(), since);
+        let fits = self.value().is_some_and(|it| it.len() <= SETTING_BYTES_MAX);
+        if !fits {
+            self.subjects.remove(subject);
+        }
+        fits
+    }
+
+    fn value(&self) -> Option<String> {
+        (!self.subjects.is_empty()).then(|| json!(self.subjects).to_string())
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProblemNews {
+    pub firing: Vec<ProblemEntry>,
+    pub resolved: Vec<ProblemKey>,
+}
+
+/// Finds the news during one leader's term.
+#[derive(Debug, Default)]
+pub struct NewsPlanner {
+    /// The uptime since which each reported problem has been absent.
+    absent: BTreeMap<ProblemKey, Millis>,
+}
+
+impl NewsPlanner {
+    /// Returns the news, if any, and the commands to propose once it is delivered. `date` is the wall clock.
+    pub fn plan(
+        &mut self,
+        problems: &[ProblemEntry],
+        settings: &HealthSettings,
+        uptime: Millis,
+        date: Millis,
+    ) -> Option<(ProblemNews, Vec<Body>)> {
+        let (mut news, mut notified) = (ProblemNews::default(), settings.notified.clone());
+        let before = std::mem::take(&mut self.absent);
+        for (code, record) in &mut notified {
+            let can_tell = uptime >= time_to_find(*code, settings);
+            record.subjects.retain(|subject, _| {
+                let is_it = |it: &ProblemEntry| it.code == *code && it.subject == *subject;
+                if !can_tell || problems.iter().any(is_it) {
+                    return true;
+                }
+                let key = (*code, subject.clone());
+                let since = before.get(&key).copied().unwrap_or(uptime);
+                self.absent.insert(key.clone(), since);
+                let is_over = is_over(uptime.since(since), settings);
+                news.resolved.extend(is_over.then_some(key));
+                !is_over
+            });
+        }
+        for problem in problems.iter().filter(|problem| is_due(problem, settings)) {
+            let (code, began) = (problem.code, date.since(Millis(problem.age_ms)));
+            let is_leaders = !matches!(code, ProblemKind::NoQuorum | ProblemKind::WebhookFailing);
+            if is_leaders
+                && notified
+                    .entry(code)
+                    .or_default()
+                    .add(&problem.subject, began)
+            {
+                news.firing.push(problem.clone());
+            }
+        }
+        notified.retain(|code, record| settings.notified.get(code) != Some(record));
+        let writes = notified.iter().map(|(code, record)| {
+            leader_write(format!("{PREFIX}{code}"), record.value(), record.revision)
+        });
+        (news != ProblemNews::default()).then(|| (news, writes.collect()))
+    }
+}
+
+/// True if a problem has stood long enough to be reported.
+pub fn is_due(problem: &ProblemEntry, settings: &HealthSettings) -> bool {
+    problem.needs_attention() && Millis(problem.age_ms) >= settings.notify_after
+}
+
+/// True if a problem has been absent for long enough. One that returns sooner is the same incident.
+pub fn is_over(absence: Millis, settings: &HealthSettings) -> bool {
+    absence + absence >= settings.notify_after
+}
+
+/// True if voter `own` should tell of a lost quorum, given the answers of the other voters that it reaches.
+///
+/// Nothing can be written without a quorum, so the voters take turns in the order of their ids. `overdue` is the time
+/// since the message became due.
+pub fn should_report_outage(own: NodeId, others: &[(NodeId, Vitals)], overdue: Millis) -> bool {
+    /// Longer than a delivery can take.
+    const TURN: Millis = Millis::from_secs(30);
+    let earlier = others.iter().filter(|(node, _)| *node < own).count() as u64;
+    let is_needless = |(_, other): &(_, Vitals)| other.has_quorum || other.reported_outage;
+    !others.iter().any(is_needless) && overdue.0 >= earlier * TURN.0
 }
 
 #[cfg(test)]
@@ -301,5 +397,39 @@ mod tests {
         );
         assert_eq!(pauses(Some(120), false), [120; 7]);
         assert_eq!(pauses(Some(u64::MAX), false), [3_600; 7]);
+    }
+
+    #[test]
+    fn one_voter_reports_an_outage() {
+        let reports = |own, has_quorum, has_reported, seconds| {
+            let other = Vitals {
+                has_quorum,
+                reported_outage: has_reported,
+                ..Vitals::default()
+            };
+            should_report_outage(
+                NodeId(own),
+                &[(NodeId(2), other)],
+                Millis::from_secs(seconds),
+            )
+        };
+        assert!(reports(1, false, false, 0));
+        assert!(!reports(3, false, false, 29));
+        assert!(
+            reports(3, false, false, 30),
+            "the first voter did not get through"
+        );
+        assert!(!reports(1, false, true, 999), "it was reported");
+        assert!(!reports(1, true, false, 999), "the others have a quorum");
+    }
+
+    #[test]
+    fn a_record_always_fits_its_setting() {
+        let mut record = NotifiedRecord::default();
+        let added = (0..300)
+            .filter(|n| record.add(&format!("gpu-\"{n}"), Millis(1 << 41)))
+            .count();
+        assert!((100..300).contains(&added));
+        assert!(record.value().unwrap().len() <= SETTING_BYTES_MAX);
     }
 }

@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 
 use riftmesh_api::files::BACKUP_RECORD;
-use riftmesh_api::problem::SILENCE_PREFIX;
-use riftmesh_api::problem::{ProblemKind, Silence, SilenceEntry, WEBHOOK_SETTING};
+use riftmesh_api::problem::{ProblemKind, SILENCE_PREFIX, Silence, SilenceEntry, WEBHOOK_SETTING};
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::setting::{Expected, SettingRecord, SettingWrite};
+use riftmesh_statemachine::setting::{Expected, SettingRecord};
 
-use super::drains::{self, DrainRecord};
-use super::message::MessageFormat;
-use super::notified::{self, NotifiedRecord};
+use super::actions::{self, DrainRecord};
+use super::notifier::{self, NotifiedRecord};
 use super::seal;
+use super::webhook::MessageFormat;
 use crate::runtime::disk::chosen_reserve;
-use crate::runtime::settings::{Setting, SettingRole, SettingSpec, SettingValue, declare};
+use crate::runtime::settings::{
+    Setting, SettingRole, SettingSpec, SettingValue, declare, setting_write,
+};
 
 declare! {
     /// The address that is notified of problems. `config set` reads it from a file and has it encrypted.
@@ -48,13 +49,13 @@ declare! {
     };
     /// The leader's drains of one node. The value `trusted` clears them, and lets the node's games train again.
     const DRAINED: RecordKind = RecordKind {
-        prefix: drains::PREFIX,
+        prefix: actions::PREFIX,
         error: "expected a node's id, and the value `trusted`",
         is_valid: |record| DrainRecord::read(record).is_some(),
     };
     /// The problems of one code that the webhook was notified of.
     const NOTIFIED: RecordKind = RecordKind {
-        prefix: notified::PREFIX,
+        prefix: notifier::PREFIX,
         error: "only the leader writes this setting",
         is_valid: |record| NotifiedRecord::read(record).is_some(),
     };
@@ -93,9 +94,8 @@ impl SettingValue for SealedAddress {
 
     fn parse(text: &str) -> Result<Self, String> {
         let error = "the address must be encrypted; use `riftmesh config set notify.webhook @FILE`";
-        seal::is_sealed(text)
-            .then_some(Self)
-            .ok_or_else(|| error.to_owned())
+        let sealed = seal::is_sealed(text).then_some(Self);
+        sealed.ok_or_else(|| error.to_owned())
     }
 
     fn text(self) -> Option<String> {
@@ -134,8 +134,7 @@ impl HealthSettings {
         Self {
             webhook: WEBHOOK
                 .read_or_default(state)
-                .and(state.setting(WEBHOOK.key))
-                .cloned(),
+                .and(state.setting(WEBHOOK.key).cloned()),
             format: FORMAT.read_or_default(state),
             notify_after: NOTIFY_AFTER.read_or_default(state),
             stalled_after: STALLED_AFTER.read_or_default(state),
@@ -172,13 +171,8 @@ fn read_silence(record: &SettingRecord) -> Option<Silence> {
 /// Returns the leader's write of a setting that has `revision`, or does not exist if that is `None`. The condition
 /// keeps a former leader's late write from undoing a newer one.
 pub fn leader_write(key: String, value: Option<String>, revision: Option<u64>) -> Body {
-    Body::WriteSetting(SettingWrite {
-        key,
-        value,
-        expected: revision.map_or(Expected::Absent, Expected::Revision),
-        author: "leader".to_owned(),
-        guard: None,
-    })
+    let expected = revision.map_or(Expected::Absent, Expected::Revision);
+    setting_write("leader", key, value, expected)
 }
 
 #[cfg(test)]

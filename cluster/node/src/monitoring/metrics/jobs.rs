@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use riftmesh_base::Millis;
 use riftmesh_base::histogram::DurationHistogram;
-use riftmesh_statemachine::Effect;
-use riftmesh_statemachine::attempt::AttemptEnd;
+use riftmesh_base::{JobId, Millis, NodeId};
+use riftmesh_httpd::metrics::exposition::Exposition;
+use riftmesh_statemachine::attempt::{AttemptEnd, JobAttempt};
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{JobKind, JobPhase};
+use riftmesh_statemachine::{Effect, State};
 
-use super::job_context::JobContext;
-use riftmesh_httpd::metrics::exposition::Exposition;
+use crate::monitoring::event_page::entered_state;
 
 /// The number of waiting-time histograms with a tenant's name. Tenants come and go, so later ones share a label.
 const NAMED_WAITS_MAX: usize = 64;
@@ -65,34 +65,30 @@ pub struct JobMetrics {
 /// Every series that is known in advance starts at zero, because `rate` does not count a series' first value.
 impl Default for JobMetrics {
     fn default() -> Self {
-        let ends = JobPhase::ALL.into_iter().filter(|phase| phase.is_final());
-        let losses = LOSSES.map(|loss| {
-            (
-                if loss.is_return() { "returned" } else { "lost" },
-                loss_label(loss),
-            )
-        });
+        let mut metrics = Self {
+            jobs: BTreeMap::new(),
+            attempts: BTreeMap::new(),
+            waits: BTreeMap::new(),
+            runs: BTreeMap::new(),
+        };
+        let outcome = |loss: Loss| if loss.is_return() { "returned" } else { "lost" };
+        let losses = LOSSES.map(|loss| (outcome(loss), loss_label(loss)));
         // Only a job's first hang is a return.
         let hung_again = ("lost", loss_label(Loss::Stalled));
-        let outcomes = [DONE, FAILED, TIMED_OUT, PREEMPTED, CANCELLED, hung_again]
-            .into_iter()
-            .chain(losses)
-            // From level 9 on these cost no loss.
-            .chain([Loss::Left, Loss::Drained].map(|reason| ("returned", loss_label(reason))));
-        Self {
-            jobs: ends
-                .flat_map(|phase| kinds().map(move |kind| ((kind, phase), 0)))
-                .collect(),
-            attempts: outcomes
-                .flat_map(|(outcome, reason)| kinds().map(move |kind| ((kind, outcome, reason), 0)))
-                .collect(),
-            waits: kinds()
-                .map(|kind| ((kind, String::new()), DurationHistogram::default()))
-                .collect(),
-            runs: kinds()
-                .map(|kind| (kind, DurationHistogram::default()))
-                .collect(),
+        let usual = [DONE, FAILED, TIMED_OUT, PREEMPTED, CANCELLED, hung_again];
+        // From level 9 on these cost no loss.
+        let free = [Loss::Left, Loss::Drained].map(|reason| ("returned", loss_label(reason)));
+        for kind in kinds() {
+            for phase in JobPhase::ALL.into_iter().filter(|phase| phase.is_final()) {
+                metrics.jobs.insert((kind, phase), 0);
+            }
+            for (outcome, reason) in usual.into_iter().chain(losses).chain(free) {
+                metrics.attempts.insert((kind, outcome, reason), 0);
+            }
+            metrics.waits.entry((kind, String::new())).or_default();
+            metrics.runs.entry(kind).or_default();
         }
+        metrics
     }
 }
 
@@ -101,15 +97,13 @@ impl JobMetrics {
         if let Some(waited) = job.waited {
             self.record_wait(job.kind, &job.tenant, waited);
         }
-        if let Some(phase) = final_phase(effect) {
+        if let Some(phase) = entered_state(effect).filter(|phase| phase.is_final()) {
             *self.jobs.entry((job.kind, phase)).or_default() += 1;
         }
         let end = job.attempt.as_ref().map(|attempt| &attempt.end);
         if let Some((outcome, reason)) = attempt_labels(effect, end).filter(|_| !job.is_array) {
-            *self
-                .attempts
-                .entry((job.kind, outcome, reason))
-                .or_default() += 1;
+            let key = (job.kind, outcome, reason);
+            *self.attempts.entry(key).or_default() += 1;
         }
         if let (Effect::JobDone { .. }, Some(attempt)) = (effect, &job.attempt) {
             let took = attempt.ended.since(attempt.began).duration();
@@ -156,15 +150,6 @@ impl JobMetrics {
     }
 }
 
-fn final_phase(effect: &Effect) -> Option<JobPhase> {
-    match effect {
-        Effect::JobDone { .. } => Some(JobPhase::Done),
-        Effect::JobCancelled { .. } => Some(JobPhase::Cancelled),
-        Effect::JobDead { .. } => Some(JobPhase::Dead),
-        _ => None,
-    }
-}
-
 /// Returns the outcome and reason if the effect ends an attempt. A job's error text is never a label.
 fn attempt_labels(effect: &Effect, end: Option<&AttemptEnd>) -> Option<AttemptLabels> {
     Some(match (effect, end) {
@@ -195,6 +180,77 @@ fn loss_label(loss: Loss) -> &'static str {
         Loss::MissingInput => "missing-input",
         Loss::Stalled => "stalled",
     }
+}
+
+/// A job at the time of an effect: what the effect itself does not say about it.
+#[derive(Debug)]
+pub struct JobContext {
+    /// `None` for a named task.
+    pub kind: Option<JobKind>,
+    pub tenant: String,
+    /// An array makes no attempts of its own.
+    pub is_array: bool,
+    pub node: Option<NodeId>,
+    /// The attempt that the effect ended. The state has none below level 8.
+    pub attempt: Option<JobAttempt>,
+    /// The time that the job had waited, if the effect is a grant.
+    pub waited: Option<Millis>,
+}
+
+impl JobContext {
+    /// Returns the context of an effect that starts, concerns or ends an attempt. The state may be ahead of the effect,
+    /// so the attempt is found by the entry's cluster time `at`.
+    pub fn of(state: &State, effect: &Effect, at: Millis) -> Option<Self> {
+        match *effect {
+            Effect::JobGranted { job, .. } => Self::running(state, job, at).map(|running| Self {
+                waited: waited(state, job, at),
+                ..running
+            }),
+            Effect::JobCancelling { job, .. }
+            | Effect::JobCheckpointed { job, .. }
+            | Effect::JobYielding { job, .. } => Self::running(state, job, at),
+            Effect::JobDone { job }
+            | Effect::JobDead { job }
+            | Effect::JobCancelled { job }
+            | Effect::JobFailed { job, .. }
+            | Effect::JobLost { job, .. }
+            | Effect::JobReturned { job, .. }
+            | Effect::JobGaveWay { job, .. } => {
+                let running = Self::running(state, job, at)?;
+                let attempt = state.attempts(job).iter().find(|one| one.ended == at);
+                Some(Self {
+                    node: attempt.map(|attempt| attempt.node),
+                    attempt: attempt.cloned(),
+                    ..running
+                })
+            }
+            _ => None,
+        }
+    }
+
+    fn running(state: &State, job: JobId, at: Millis) -> Option<Self> {
+        // The record of an array's member ends with it, so only some of its effects could be counted.
+        let record = state.job_record(job);
+        let record = record.filter(|record| record.spec.member().is_none())?;
+        let ended = state.attempts(job).iter().map(|one| (one.began, one.node));
+        let current = record.state.lease().map(|lease| (lease.since, lease.node));
+        let holder = ended.chain(current).rfind(|(began, _)| *began <= at);
+        Some(Self {
+            kind: record.spec.kind(),
+            tenant: record.terms.tenant.clone(),
+            is_array: record.spec.array().is_some(),
+            node: holder.map(|(_, node)| node),
+            attempt: None,
+            waited: None,
+        })
+    }
+}
+
+fn waited(state: &State, job: JobId, granted: Millis) -> Option<Millis> {
+    let record = state.job_record(job)?;
+    let earlier = state.attempts(job).iter().filter(|one| one.began < granted);
+    let starts = [record.submitted, record.spec.not_before];
+    Some(granted.since(earlier.map(|one| one.ended).chain(starts).max()?))
 }
 
 #[cfg(test)]

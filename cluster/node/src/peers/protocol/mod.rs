@@ -11,28 +11,27 @@ pub mod trace;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use riftmesh_api::answers::Query;
+use riftmesh_api::filter::JobListQuery;
+use riftmesh_api::keys::{ApiKey, KeyList};
+use riftmesh_api::restart::RestartOrder;
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, Millis,
     NodeId, SessionId, Term,
 };
+use riftmesh_httpd::certificate_files::ChainValidity;
 use riftmesh_raft::{MemberOrder, MemberProgress, SeedFact};
-use riftmesh_statemachine::command::Command;
+use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::form::added;
-
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_transport::TokenSecret;
 use riftmesh_transport::link::{Lane, Target};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use zeroize::Zeroizing;
 
 use crate::runtime::disk::DiskSpace;
-use riftmesh_api::answers::Query;
-use riftmesh_api::filter::JobListQuery;
-use riftmesh_api::keys::{ApiKey, KeyList};
-use riftmesh_api::restart::RestartOrder;
-use riftmesh_httpd::certificate_files::ChainValidity;
 
 /// The work done and the total work of each grant that has reported any.
 pub type GrantProgress = BTreeMap<FencingToken, (u64, u64)>;
@@ -128,6 +127,11 @@ pub enum Request {
 }
 
 impl Request {
+    /// Proposes a command without an origin, so that a retry may apply it again.
+    pub(crate) fn repeatable(body: Body) -> Self {
+        Self::Propose(Command { origin: None, body })
+    }
+
     /// Returns the lane of the call. It decides whether a worker may answer, and whether silence is normal.
     pub fn lane(&self) -> Lane {
         match self {
@@ -171,7 +175,8 @@ pub struct AuthorityState {
 }
 
 /// A string that is redacted in debug output and zeroed on drop.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "String")]
 pub struct SecretText(Zeroizing<String>);
 
 impl SecretText {
@@ -196,12 +201,6 @@ impl std::fmt::Debug for SecretText {
 impl Serialize for SecretText {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.as_str().serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for SecretText {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer).map(Self::from)
     }
 }
 
@@ -310,6 +309,18 @@ pub enum Response {
     /// `None` if no token limits the caller.
     Rights(Option<NodeRights>),
     BlobRight(BlobRight),
+}
+
+impl Response {
+    pub(crate) fn invalid(reason: impl ToString) -> Self {
+        let reason = reason.to_string();
+        Self::Invalid { reason }
+    }
+
+    pub(crate) fn overloaded(retry_after: impl Into<Millis>) -> Self {
+        let retry_after = retry_after.into();
+        Self::Overloaded { retry_after }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
