@@ -10,13 +10,13 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Member, PostcardCodec};
 use riftmesh_base::NodeId;
-use riftmesh_transport::mutex::LinkMutex;
+use riftmesh_base::mutex::Mutex;
 
 use crate::identity::NodeIdentity;
 
 /// The members that foca encoded since the last `take`: all that changed, and possibly others.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct MemberChanges(Arc<LinkMutex<Recorded>>);
+pub(crate) struct MemberChanges(Arc<Mutex<Recorded>>);
 
 #[derive(Debug, Default)]
 struct Recorded {

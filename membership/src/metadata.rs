@@ -10,8 +10,8 @@ use std::sync::{Arc, MutexGuard};
 
 use foca::{BroadcastHandler, Invalidates};
 use riftmesh_base::limits::{MESSAGE_BYTES_MAX, NODE_NAME_BYTES_MAX};
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, DecodeError, NodeId, decode, encode};
-use riftmesh_transport::mutex::LinkMutex;
 use riftmesh_transport::relayed;
 use serde::{Deserialize, Serialize};
 
@@ -208,7 +208,7 @@ impl AnnouncementStore {
 
 /// The announcement store, shared between the agent and foca's broadcast handler.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Announcements(Arc<LinkMutex<AnnouncementStore>>);
+pub(crate) struct Announcements(Arc<Mutex<AnnouncementStore>>);
 
 impl Announcements {
     pub(crate) fn store(&self) -> MutexGuard<'_, AnnouncementStore> {

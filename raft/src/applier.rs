@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{LogIndex, decode, encode};
 use riftmesh_statemachine::{Batch, Effect, State};
-use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_storage::{SavedSnapshot, SnapshotSlot, StorageError};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -36,14 +36,14 @@ struct Shared {
     slot: Arc<dyn SnapshotSlot>,
     disk: Disk,
     /// Last log id of the snapshot in the slot; held while the slot is written.
-    saved: StoreMutex<Option<LogId>>,
+    saved: Mutex<Option<LogId>>,
     /// The highest applied index at which the state was too large for a snapshot, or zero.
     too_large: AtomicU64,
     feed: Feed,
     spans: LogSpans,
     index: watch::Sender<LogIndex>,
     /// The instant at which a timestamped entry was last applied.
-    stamped: StoreMutex<Instant>,
+    stamped: Mutex<Instant>,
 }
 
 /// The state with its last applied entry and membership, which must always change together.
@@ -80,12 +80,12 @@ impl Applier {
             applied: RwLock::new(Arc::new(applied)),
             slot,
             disk,
-            saved: StoreMutex::new(saved),
+            saved: Mutex::new(saved),
             too_large: AtomicU64::new(0),
             feed: Feed::new(index_of(saved)),
             spans: LogSpans::new(index_of(saved)),
             index,
-            stamped: StoreMutex::new(Instant::now()),
+            stamped: Mutex::new(Instant::now()),
         })))
     }
 

@@ -22,8 +22,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rand::RngExt as _;
 use riftmesh_base::NodeId;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_storage::StorageError;
-use riftmesh_storage::mutex::StoreMutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
@@ -254,7 +254,7 @@ struct Contacts {
 pub(crate) struct RunTracker {
     pub node: NodeId,
     pub record: RunRecord,
-    contacts: StoreMutex<Contacts>,
+    contacts: Mutex<Contacts>,
     has_entered: AtomicBool,
     pub copied: watch::Sender<Option<Copied>>,
     /// Notified for an early greeting round, because a peer addressed an unknown run of this node.
@@ -266,7 +266,7 @@ impl RunTracker {
         Self {
             node,
             record,
-            contacts: StoreMutex::default(),
+            contacts: Mutex::default(),
             has_entered: AtomicBool::new(false),
             copied: watch::Sender::new(None),
             greeting_requests: Notify::new(),

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use riftmesh_base::codec::{open, seal};
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{decode, encode};
 use riftmesh_storage::disk::HostDisk;
-use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_storage::{StorageError, durable};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,9 +22,9 @@ struct Shared<T> {
     /// `None` for an in-memory value.
     file: Option<PathBuf>,
     magic: [u8; 4],
-    value: StoreMutex<T>,
+    value: Mutex<T>,
     /// Serializes writers. It is separate from `value` so that reads do not wait for the disk.
-    writing: StoreMutex<()>,
+    writing: Mutex<()>,
 }
 
 impl<T: Serialize + DeserializeOwned + Clone + Default + PartialEq + Send + 'static>
@@ -41,8 +41,8 @@ impl<T: Serialize + DeserializeOwned + Clone + Default + PartialEq + Send + 'sta
         Ok(Self(Arc::new(Shared {
             file: Some(file),
             magic,
-            value: StoreMutex::new(value),
-            writing: StoreMutex::default(),
+            value: Mutex::new(value),
+            writing: Mutex::default(),
         })))
     }
 
@@ -51,8 +51,8 @@ impl<T: Serialize + DeserializeOwned + Clone + Default + PartialEq + Send + 'sta
         Self(Arc::new(Shared {
             file: None,
             magic: self.0.magic,
-            value: StoreMutex::new(self.read(T::clone)),
-            writing: StoreMutex::default(),
+            value: Mutex::new(self.read(T::clone)),
+            writing: Mutex::default(),
         }))
     }
 

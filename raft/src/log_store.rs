@@ -10,8 +10,8 @@ use std::sync::Arc;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{decode, encode};
-use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_storage::{LogEngine, LogOp, PurgePoint, StorageError, SyncTimes};
 use tokio::sync::{Semaphore, oneshot, watch};
 
@@ -38,7 +38,7 @@ struct Shared {
     room: Arc<Semaphore>,
     /// Shared separately with pending ack callbacks. They must not keep the writer alive, because dropping the writer
     /// waits for them.
-    view: Arc<StoreMutex<View>>,
+    view: Arc<Mutex<View>>,
     ends: watch::Sender<LogEnds>,
 }
 
@@ -88,7 +88,7 @@ impl LogStore {
             disk,
             engine,
             room: Arc::new(Semaphore::new(WRITES_WAITING_MAX)),
-            view: Arc::new(StoreMutex::new(view)),
+            view: Arc::new(Mutex::new(view)),
             ends: watch::Sender::default(),
         })))
     }

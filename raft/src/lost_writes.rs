@@ -9,8 +9,8 @@ use std::path::Path;
 
 use openraft::RaftState;
 use riftmesh_base::NodeId;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_storage::StorageError;
-use riftmesh_storage::mutex::StoreMutex;
 use serde::{Deserialize, Serialize};
 
 use crate::durable_value::DurableValue;
@@ -38,7 +38,7 @@ impl Acknowledged {
 
 /// The highest ack that this node received from each follower while it was the leader.
 #[derive(Debug, Default)]
-pub(crate) struct Acknowledgements(StoreMutex<BTreeMap<u64, Acknowledged>>);
+pub(crate) struct Acknowledgements(Mutex<BTreeMap<u64, Acknowledged>>);
 
 impl Acknowledgements {
     pub fn of(&self, follower: u64, leader: Vote) -> Option<Acknowledged> {

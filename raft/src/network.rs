@@ -17,8 +17,8 @@ use openraft::raft::{
     AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, NodeId};
-use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_transport::{CallError, Lane, SharedLink, Target};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -56,11 +56,11 @@ pub(crate) struct Network {
     /// Runs the hashing of snapshots.
     disk: Disk,
     /// The members' addresses from gossip, used when the address in the log fails.
-    seen: Arc<StoreMutex<BTreeMap<u64, Seen>>>,
+    seen: Arc<Mutex<BTreeMap<u64, Seen>>>,
     acknowledged: Arc<Acknowledgements>,
     pub epoch: Epoch,
     /// The nodes that reported this node's epoch as superseded, each with its newer epoch.
-    successors: Arc<StoreMutex<BTreeMap<u64, u64>>>,
+    successors: Arc<Mutex<BTreeMap<u64, u64>>>,
     /// An append is given at least this long, so that a slow disk is not mistaken for a dead peer.
     append_deadline: Duration,
     pub runs: Arc<RunTracker>,

@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 use openraft::errors::{InitializeError, RaftError};
 use riftmesh_base::consensus::{LeaderHint, RaftRole};
 use riftmesh_base::histogram::DurationHistogram;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{Clock, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::{Command, Reply, State};
-use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_transport::SharedLink;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
@@ -62,7 +62,7 @@ pub(crate) struct Inner {
     pub disk: Disk,
     pub amnesia: LostWriteRecord,
     pub proposer: Proposer,
-    pub commits: StoreMutex<DurationHistogram>,
+    pub commits: Mutex<DurationHistogram>,
     pub reads: ReadRounds,
     pub orders: mpsc::Sender<QueuedOrder>,
     pub inbox: SnapshotInbox,
@@ -130,7 +130,7 @@ impl RaftNode {
             node,
             timings,
             proposer: Proposer::start(core.clone(), applier.clone(), Arc::clone(&clock)),
-            commits: StoreMutex::default(),
+            commits: Mutex::default(),
             reads: ReadRounds::start(core.clone()),
             orders,
             core,

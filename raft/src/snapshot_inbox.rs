@@ -11,8 +11,8 @@ use futures::FutureExt as _;
 use futures::future::Shared;
 use openraft::raft::SnapshotResponse;
 use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, LogIndex};
-use riftmesh_storage::mutex::StoreMutex;
 use riftmesh_transport::BoxFuture;
 
 use crate::types::{SnapshotBytes, TypeConfig, Vote};
@@ -24,7 +24,7 @@ type Installation = BoxFuture<'static, Result<SnapshotResponse<TypeConfig>, Stri
 
 /// The snapshot transfer in progress. There is only one leader, so a new transfer replaces the old one.
 #[derive(Default)]
-pub(crate) struct SnapshotInbox(StoreMutex<Option<Transfer>>);
+pub(crate) struct SnapshotInbox(Mutex<Option<Transfer>>);
 
 struct Transfer {
     hash: BlobHash,

@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{LogIndex, Millis};
 use riftmesh_statemachine::Effect;
-use riftmesh_storage::mutex::StoreMutex;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -68,7 +68,7 @@ impl Watch {
 #[derive(Debug)]
 pub(crate) struct Feed {
     live: broadcast::Sender<Change>,
-    buffer: StoreMutex<ReplayBuffer>,
+    buffer: Mutex<ReplayBuffer>,
 }
 
 /// The last changes, oldest first.
@@ -107,7 +107,7 @@ impl Feed {
     pub fn new(index: LogIndex) -> Self {
         Self {
             live: broadcast::Sender::new(CHANGES_KEPT),
-            buffer: StoreMutex::new(ReplayBuffer::starting(index)),
+            buffer: Mutex::new(ReplayBuffer::starting(index)),
         }
     }
 

@@ -11,8 +11,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
-use riftmesh_node::runtime::mutex::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);

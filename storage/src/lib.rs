@@ -13,7 +13,6 @@ pub mod format;
 pub mod inspect;
 pub mod log;
 pub mod memory_log;
-pub mod mutex;
 pub mod panic_guard;
 pub mod segments;
 pub mod sled_log;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::error::Result;
 use crate::log::{LogEngine, LogHead, LogOp, select};
-use crate::mutex::StoreMutex;
+use riftmesh_base::mutex::Mutex;
 
 #[derive(Debug, Clone, Default)]
 struct Content {
@@ -13,12 +13,12 @@ struct Content {
 }
 
 #[derive(Debug, Default)]
-pub struct MemoryLog(StoreMutex<Content>);
+pub struct MemoryLog(Mutex<Content>);
 
 impl Clone for MemoryLog {
     /// Returns an independent copy.
     fn clone(&self) -> Self {
-        Self(StoreMutex::new(self.0.lock().clone()))
+        Self(Mutex::new(self.0.lock().clone()))
     }
 }
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use riftmesh_base::codec::{open, seal, seal_header};
 use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
+use riftmesh_base::mutex::Mutex;
 
 use crate::disk::{FileSystem, HostDisk};
 use crate::durable;
 use crate::error::{Result, StorageError, check_size};
-use crate::mutex::StoreMutex;
 
 const META_MAGIC: [u8; 4] = *b"RMsm";
 const IMAGE_MAGIC: [u8; 4] = *b"RMsi";
@@ -45,7 +45,7 @@ pub struct DiskSnapshots {
     disk: Arc<dyn FileSystem>,
     file: PathBuf,
     /// The error that stopped the slot, if any. The lock is held while the file is replaced.
-    stopped: StoreMutex<Option<String>>,
+    stopped: Mutex<Option<String>>,
 }
 
 impl DiskSnapshots {
@@ -62,7 +62,7 @@ impl DiskSnapshots {
         Ok(Self {
             disk,
             file,
-            stopped: StoreMutex::new(None),
+            stopped: Mutex::new(None),
         })
     }
 
@@ -111,7 +111,7 @@ impl SnapshotSlot for DiskSnapshots {
 }
 
 #[derive(Debug, Default)]
-pub struct MemorySnapshots(StoreMutex<Option<SavedSnapshot>>);
+pub struct MemorySnapshots(Mutex<Option<SavedSnapshot>>);
 
 impl SnapshotSlot for MemorySnapshots {
     fn save(&self, meta: &[u8], image: &[u8]) -> Result<()> {

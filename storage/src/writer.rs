@@ -8,10 +8,10 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::histogram::DurationHistogram;
+use riftmesh_base::mutex::Mutex;
 
 use crate::error::{Result, StorageError};
 use crate::log::{LogEngine, LogOp};
-use crate::mutex::StoreMutex;
 
 /// Called exactly once, on the disk thread, when the changes are durable or have failed. Must not block.
 pub type Ack = Box<dyn FnOnce(Result<()>) + Send>;
@@ -56,14 +56,14 @@ impl Times {
 pub struct LogWriter {
     queue: Option<SyncSender<Request>>,
     queue_max: usize,
-    times: Arc<StoreMutex<Times>>,
+    times: Arc<Mutex<Times>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl LogWriter {
     pub fn start(engine: Arc<dyn LogEngine>, queue_max: usize) -> Result<Self> {
         let (queue, requests) = sync_channel(queue_max);
-        let times = Arc::new(StoreMutex::new(Times::default()));
+        let times = Arc::new(Mutex::new(Times::default()));
         let seen = Arc::clone(&times);
         let thread = thread::Builder::new()
             .name("log-writer".to_owned())
@@ -125,7 +125,7 @@ impl Drop for LogWriter {
     }
 }
 
-fn run(engine: &dyn LogEngine, requests: &Receiver<Request>, times: &StoreMutex<Times>) {
+fn run(engine: &dyn LogEngine, requests: &Receiver<Request>, times: &Mutex<Times>) {
     while let Ok(first) = requests.recv() {
         let (ops, acks) = gather(first, requests);
         let began = Instant::now();
@@ -174,8 +174,8 @@ mod tests {
 
     /// An engine whose writes block until the test lets them succeed or fail.
     struct Gate {
-        permit: StoreMutex<Receiver<bool>>,
-        writes: StoreMutex<Vec<usize>>,
+        permit: Mutex<Receiver<bool>>,
+        writes: Mutex<Vec<usize>>,
     }
 
     impl LogEngine for Gate {
@@ -199,8 +199,8 @@ mod tests {
     fn gated(queue: usize) -> (Arc<Gate>, std::sync::mpsc::Sender<bool>, LogWriter) {
         let (permit, wait) = channel();
         let gate = Arc::new(Gate {
-            permit: StoreMutex::new(wait),
-            writes: StoreMutex::new(Vec::new()),
+            permit: Mutex::new(wait),
+            writes: Mutex::new(Vec::new()),
         });
         let writer = LogWriter::start(gate.clone(), queue).unwrap();
         (gate, permit, writer)

@@ -13,6 +13,7 @@ pub mod game;
 pub mod histogram;
 pub mod ids;
 pub mod limits;
+pub mod mutex;
 pub mod recipe;
 pub mod role;
 mod schema;

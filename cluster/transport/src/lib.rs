@@ -18,7 +18,6 @@ pub mod identity;
 mod key;
 pub mod link;
 pub mod memory;
-pub mod mutex;
 pub mod quic;
 pub mod relayed;
 mod secret;

@@ -31,7 +31,7 @@ use crate::disk::{FileSystem, HostDisk};
 use crate::durable;
 use crate::error::{Doing, Result, StorageError};
 use crate::log::{LogEngine, LogHead, LogOp, select};
-use crate::mutex::StoreMutex;
+use riftmesh_base::mutex::Mutex;
 
 /// The file size at which a new file is started. Purging frees whole files.
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -42,8 +42,8 @@ pub struct SegmentLog {
     disk: Arc<dyn FileSystem>,
     directory: PathBuf,
     segment_bytes: u64,
-    index: StoreMutex<Index>,
-    writer: StoreMutex<Writer>,
+    index: Mutex<Index>,
+    writer: Mutex<Writer>,
 }
 
 #[derive(Debug)]
@@ -107,8 +107,8 @@ impl SegmentLog {
             disk,
             directory: directory.to_owned(),
             segment_bytes,
-            index: StoreMutex::new(found.index),
-            writer: StoreMutex::new(Writer {
+            index: Mutex::new(found.index),
+            writer: Mutex::new(Writer {
                 segment: last.map_or(0, |last| last.place.segment),
                 end: last.map_or(0, |last| last.end),
                 batch: last.map_or(0, |last| last.place.batch + 1),

@@ -28,8 +28,8 @@ use self::writes::{key, pack, parts};
 use crate::directory_swap;
 use crate::error::{Doing, Result, StorageError};
 use crate::log::{LogEngine, LogHead, LogOp};
-use crate::mutex::StoreMutex;
 use crate::panic_guard::catch_panic;
+use riftmesh_base::mutex::Mutex;
 
 pub(crate) use directory::{exists_in, size_on_disk, wait_for_release};
 
@@ -49,7 +49,7 @@ pub struct SledLog {
     path: PathBuf,
     /// None after a rewrite that failed half-way.
     sled: RwLock<Option<OpenSled>>,
-    index: StoreMutex<SledIndex>,
+    index: Mutex<SledIndex>,
     failed: AtomicBool,
     rewrite_bytes: u64,
     /// Set after a failed rewrite, which is not retried until the log is reopened.
@@ -82,7 +82,7 @@ impl SledLog {
             Ok((sled, index))
         })?;
         Ok(Self {
-            index: StoreMutex::new(index),
+            index: Mutex::new(index),
             path: path.to_owned(),
             sled: RwLock::new(Some(sled)),
             failed: AtomicBool::new(false),

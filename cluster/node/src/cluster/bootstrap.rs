@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{ClusterId, NodeId};
 use riftmesh_raft::{BootstrapDecision, RaftNode, SeedFact, decide_bootstrap};
 use riftmesh_transport::link::{Lane, SharedLink, Target};
@@ -14,7 +15,6 @@ use crate::peers::protocol::{Request, Response, call};
 use crate::runtime::config::NodeConfig;
 use crate::runtime::config::hosts::{HostList, SHORT_TTL};
 use crate::runtime::config::reach::NodeAddresses;
-use crate::runtime::mutex::Mutex;
 
 const ROUND: Duration = Duration::from_millis(300);
 const CALL: Duration = Duration::from_millis(1_000);

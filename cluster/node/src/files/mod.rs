@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, NodeId, Role};
 use riftmesh_statemachine::archive::ArchiveLink;
 use riftmesh_storage::{BlobStore, StorageError};
@@ -36,7 +37,6 @@ pub use self::recent::RecentFiles;
 pub use self::uploads::NewFiles;
 use crate::peers::gossip::SharedMesh;
 use crate::peers::protocol::Holder;
-use crate::runtime::mutex::Mutex;
 
 /// The downloads for readers that may be on this disk at once.
 const BORROWED_MAX: usize = 16;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::BlobHash;
+use riftmesh_base::mutex::Mutex;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
-
-use crate::runtime::mutex::Mutex;
 
 type Cell<T> = Arc<OnceCell<Arc<T>>>;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_api::files::{ConfigurationLoss, RiskAnswer, StoreAnswer};
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, Millis, NodeId, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
@@ -18,7 +19,6 @@ use crate::peers::protocol::files::{
     CopyOrder, FilePlan, FilePolicy, FileRequest, FileResponse, FileStanding,
 };
 use crate::runtime::disk::chosen_reserve;
-use crate::runtime::mutex::Mutex;
 use crate::runtime::settings::{Setting, declare};
 
 declare! {

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{Clock, Millis, NodeId, SessionId, Term};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::{Body, Command, Loss};
@@ -39,7 +40,6 @@ use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::gossip::{MeshMember, SharedMesh};
 use crate::peers::protocol::{GrantProgress, Request, Response};
 use crate::runtime::background::{Watchdog, ticks, whenever_leading};
-use crate::runtime::mutex::Mutex;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const PROBES_MAX: usize = 32;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::{Body, Command};
@@ -17,7 +18,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::peers::protocol::WORK_WAIT;
 use crate::peers::protocol::exchange::EXTRA_WAIT_MAX;
-use crate::runtime::mutex::Mutex;
 
 /// Waits end at multiples of this time, because waking the threads for one answer costs more than the answer.
 const WAIT_STEP: Duration = Duration::from_millis(100);

@@ -15,6 +15,7 @@ use riftmesh_api::answers::{
 use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::history::{HistoryAnswer, HistoryQuery};
 use riftmesh_api::orders::OrderMark;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_httpd::answer::{AnswerError, from_json, to_json};
@@ -39,7 +40,6 @@ use crate::peers::answer::{Answer, may_be_behind, unavailable};
 use crate::peers::client::NodeClient;
 use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::{Request, Response};
-use crate::runtime::mutex::Mutex;
 use crate::runtime::settings::SettingRegistry;
 use crate::trust::Expiries;
 

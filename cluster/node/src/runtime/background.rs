@@ -7,14 +7,13 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use riftmesh_base::Term;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_raft::RaftNode;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
-
-use super::mutex::Mutex;
 
 /// The timeout for a new leader's read barrier. The next check retries it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,5 +6,4 @@ pub mod disk;
 pub mod executable;
 pub mod fault;
 pub mod logging;
-pub mod mutex;
 pub mod settings;

@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ClusterId};
 use riftmesh_transport::ClusterAuthority;
 use riftmesh_userio::path::if_present;
-
-use crate::runtime::mutex::Mutex;
 
 /// The file in the data directory that holds the current authority after a rotation. Before that, `--credential` does.
 pub const PRESENT_FILE: &str = "authority.credential";

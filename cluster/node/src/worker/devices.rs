@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use riftmesh_base::FencingToken;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, Needs, TaskSpec};
 
 use super::warm::WarmRunner;
 use super::wire::DeviceTotals;
 use crate::peers::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
 use crate::runtime::fault::MachineFault;
-use crate::runtime::mutex::Mutex;
 
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{DeviceNeed, GrantedJob};
@@ -18,7 +19,6 @@ use super::handler::JobHandler;
 use super::programs::Programs;
 use crate::files::BlobAccess;
 use crate::peers::client::NodeClient;
-use crate::runtime::mutex::Mutex;
 
 pub trait JobExecutor: Send + Sync + 'static {
     /// Prepares for the first job. An error ends the agent.

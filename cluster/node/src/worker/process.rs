@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_base::FencingToken;
+use riftmesh_base::mutex::Mutex;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -21,7 +22,6 @@ use tokio::time::{Instant, timeout};
 use super::wire::{Addressed, ChildLine, DeviceTotals, SAVE_LINE, Saved};
 use crate::runtime::config::JOIN_VARIABLE;
 use crate::runtime::fault::MachineFault;
-use crate::runtime::mutex::Mutex;
 
 /// The number of trailing stderr bytes kept for the error message.
 const STDERR_KEPT: usize = 2_000;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
+use riftmesh_base::mutex::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::process::{ChildEnd, JobProgram, RunnerProcess, RunnerUse};
 use super::wire::DeviceTotals;
-use crate::runtime::mutex::Mutex;
 
 /// The interval between looks at a runner that tests its GPU.
 const TEST_POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::limits::{DATAGRAM_BYTES_MAX, MESSAGE_BYTES_MAX};
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{NodeId, Role, Seed};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::sync::watch;
@@ -26,7 +27,6 @@ use crate::blob::{BlobFetch, BlobSink};
 use crate::link::{
     Attachment, BoxFuture, CallError, Handler, Lane, Link, Peer, Refused, Target, check_size,
 };
-use crate::mutex::LinkMutex;
 use crate::relayed;
 
 /// The retransmission delay after the first loss of a packet. It doubles with each further loss.
@@ -40,7 +40,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// A simulated network within this process. Clones share the same network.
 #[derive(Clone)]
-pub struct MemoryNetwork(Arc<LinkMutex<NetworkState>>);
+pub struct MemoryNetwork(Arc<Mutex<NetworkState>>);
 
 struct NetworkState {
     rng: StdRng,
@@ -68,7 +68,7 @@ struct Endpoint {
 impl MemoryNetwork {
     /// Creates a network with a latency of 0.2 to 2 ms and no loss.
     pub fn new(seed: Seed) -> Self {
-        Self(Arc::new(LinkMutex::new(NetworkState {
+        Self(Arc::new(Mutex::new(NetworkState {
             rng: StdRng::seed_from_u64(seed.0),
             latency: Duration::from_micros(200)..=Duration::from_millis(2),
             loss: 0.0,

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, ConnectionError, RecvStream};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
+use riftmesh_base::mutex::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::chunks::{self, Chunk, ChunkReader, Message};
 use super::frame::{self, FrameError, Kind, Outcome};
 use crate::link::Lane;
-use crate::mutex::LinkMutex;
 
 /// Callers wait when the write queue is full.
 const QUEUE_MAX: usize = 1_024;
@@ -22,7 +22,7 @@ type Answer = Result<(Outcome, Bytes), FrameError>;
 
 pub(super) struct Calls {
     queue: mpsc::Sender<Message>,
-    pending: Arc<LinkMutex<PendingCalls>>,
+    pending: Arc<Mutex<PendingCalls>>,
 }
 
 /// The calls that are waiting for a response, by call number.
@@ -45,7 +45,7 @@ impl Calls {
     ) -> Result<Self, ConnectionError> {
         let (mut send, recv) = connection.open_bi().await?;
         let (queue, messages) = mpsc::channel(QUEUE_MAX);
-        let pending = Arc::<LinkMutex<PendingCalls>>::default();
+        let pending = Arc::<Mutex<PendingCalls>>::default();
         let reader = ResponseReader(Arc::clone(&pending));
         runtime.spawn(async move {
             let written = async {
@@ -131,7 +131,7 @@ impl PendingCalls {
 pub(super) struct PendingCall {
     number: u32,
     answer: oneshot::Receiver<Answer>,
-    pending: Arc<LinkMutex<PendingCalls>>,
+    pending: Arc<Mutex<PendingCalls>>,
 }
 
 impl PendingCall {
@@ -149,7 +149,7 @@ impl Drop for PendingCall {
 }
 
 /// Reads responses and passes them to their callers. Dropping it fails all pending calls.
-struct ResponseReader(Arc<LinkMutex<PendingCalls>>);
+struct ResponseReader(Arc<Mutex<PendingCalls>>);
 
 impl ResponseReader {
     async fn listen(self, recv: RecvStream) {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError};
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ClusterId, NodeId};
 use rustls::pki_types::CertificateDer;
@@ -14,7 +15,6 @@ use super::peer_stats::EndpointStats;
 use super::pool::DialFailure;
 use super::{REJECTED, dial_errors};
 use crate::identity::CertificateFacts;
-use crate::mutex::LinkMutex;
 
 /// The reason for rejecting a peer: a metric label, and a message for both sides.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -163,7 +163,7 @@ fn peer_certificate(connection: &Connection) -> Result<CertificateFacts, Reason>
 
 /// Counts rejected peers by reason. Reasons are static strings, which keeps the map small.
 #[derive(Debug, Default)]
-pub struct RejectedPeers(LinkMutex<BTreeMap<&'static str, u64>>);
+pub struct RejectedPeers(Mutex<BTreeMap<&'static str, u64>>);
 
 impl RejectedPeers {
     pub fn note(&self, reason: &'static str) {

@@ -6,11 +6,10 @@
 
 use std::time::Duration;
 
+use riftmesh_base::mutex::Mutex;
 use tokio::pin;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
-
-use crate::mutex::LinkMutex;
 
 const INITIAL_SLOTS: usize = 4;
 /// Maximum dials waiting for a slot. Gossip can report any number of dead addresses, which would otherwise delay dials
@@ -22,7 +21,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 const SLOW_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) struct DialLimiter {
-    window: LinkMutex<Window>,
+    window: Mutex<Window>,
     freed: Notify,
     waiting: Semaphore,
 }
@@ -53,7 +52,7 @@ impl DialLimiter {
     pub(super) fn new(slots_max: usize) -> Self {
         let slots_max = slots_max.max(1);
         Self {
-            window: LinkMutex::new(Window {
+            window: Mutex::new(Window {
                 slots: INITIAL_SLOTS.min(slots_max),
                 slots_max,
                 taken: 0,

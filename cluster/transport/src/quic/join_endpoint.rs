@@ -14,6 +14,7 @@ use quinn::{
     TokioRuntime, TransportConfig, VarInt,
 };
 use riftmesh_base::limits::JOIN_BYTES_MAX;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, ClusterId};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -26,7 +27,6 @@ use super::relay::canonical;
 use super::{CLOSED, dial_errors, settings};
 use crate::identity::{CredentialError, NodeCredential, NodeName, crypto};
 use crate::link::{CallError, JoinHandler, Refused, Target};
-use crate::mutex::LinkMutex;
 use crate::tls;
 
 pub(super) const JOINS_MAX: usize = 32;
@@ -36,17 +36,17 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct JoinEndpoint {
-    config: LinkMutex<Arc<ServerConfig>>,
+    config: Mutex<Arc<ServerConfig>>,
     /// Credentials for joining nodes that trust a different authority than the issuer of this node's certificate.
-    others: LinkMutex<Vec<NodeCredential>>,
+    others: Mutex<Vec<NodeCredential>>,
     permits: Semaphore,
 }
 
 impl JoinEndpoint {
     pub(super) fn new(credential: &NodeCredential) -> Result<Self, CredentialError> {
         Ok(Self {
-            config: LinkMutex::new(server(&[credential])?),
-            others: LinkMutex::default(),
+            config: Mutex::new(server(&[credential])?),
+            others: Mutex::default(),
             permits: Semaphore::new(JOINS_MAX),
         })
     }

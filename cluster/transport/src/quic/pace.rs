@@ -3,9 +3,8 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use riftmesh_base::mutex::Mutex;
 use tokio::time::{Instant, sleep_until};
-
-use crate::mutex::LinkMutex;
 
 /// The unused time that may be made up for. It covers a round trip and a late timer.
 const CREDIT_MAX: Duration = Duration::from_millis(250);
@@ -15,14 +14,14 @@ const CREDIT_MAX: Duration = Duration::from_millis(250);
 pub(super) struct Pace {
     per_second: NonZeroU64,
     /// The time at which all bytes so far are paid for.
-    paid: LinkMutex<Instant>,
+    paid: Mutex<Instant>,
 }
 
 impl Pace {
     pub(super) fn new(per_second: NonZeroU64) -> Self {
         Self {
             per_second,
-            paid: LinkMutex::new(Instant::now()),
+            paid: Mutex::new(Instant::now()),
         }
     }
 

@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use quinn::Connection;
 use riftmesh_base::NodeId;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::traffic::PeerTraffic;
 use tokio::sync::Semaphore;
 
 use super::CLOSED;
 use crate::link::Lane;
-use crate::mutex::LinkMutex;
 
 /// The maximum number of peers tracked individually, equal to the mesh size limit. At the limit, a disconnected peer's
 /// counts are moved to a shared entry. If all peers are connected, new ones use the shared entry.
@@ -28,9 +28,9 @@ pub struct OversizeCounts {
 
 #[derive(Default)]
 pub(super) struct EndpointStats {
-    peers: LinkMutex<BTreeMap<NodeId, Arc<PeerStats>>>,
+    peers: Mutex<BTreeMap<NodeId, Arc<PeerStats>>>,
     others: Arc<PeerStats>,
-    pub(super) oversize: LinkMutex<OversizeCounts>,
+    pub(super) oversize: Mutex<OversizeCounts>,
 }
 
 impl EndpointStats {
@@ -95,7 +95,7 @@ impl EndpointStats {
 
 #[derive(Default)]
 pub(super) struct PeerStats {
-    tracked: LinkMutex<Tracked>,
+    tracked: Mutex<Tracked>,
     /// The permits that limit the peer's concurrent calls, across all its connections.
     pub(super) calls: OnceLock<LanePermits>,
 }

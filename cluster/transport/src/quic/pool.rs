@@ -10,6 +10,7 @@ use futures::FutureExt;
 use futures::future::Shared;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use riftmesh_base::NodeId;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
@@ -26,7 +27,6 @@ use super::{REJECTED, dial_errors};
 use crate::address_book::{AddressBook, first};
 use crate::identity::{CertificateFacts, NodeName};
 use crate::link::{BoxFuture, CallError, Lane, Target};
-use crate::mutex::LinkMutex;
 use crate::relayed;
 
 /// A connection is dropped from the pool after being unused for this long.
@@ -76,9 +76,9 @@ pub(super) struct Dialled {
     pub(super) traffic: Arc<ConnectionStats>,
     /// The end of the handshake.
     since: Instant,
-    progress: LinkMutex<Progress>,
+    progress: Mutex<Progress>,
     /// The multiplexed stream for small calls, opened on first use.
-    calls: LinkMutex<Option<Arc<Calls>>>,
+    calls: Mutex<Option<Arc<Calls>>>,
     runtime: Handle,
 }
 
@@ -197,13 +197,13 @@ pub(super) struct Pool {
     checks: Arc<CertificateChecks>,
     address_book: Arc<AddressBook>,
     pub(super) ports: Arc<ClosedPorts>,
-    configs: LinkMutex<DialConfigs>,
+    configs: Mutex<DialConfigs>,
     dial_timeout: Duration,
     connections_max: usize,
     gossip_dials: Arc<DialLimiter>,
     /// The runtime for dials and connections, which may differ from the callers' runtimes.
     runtime: Handle,
-    entries: LinkMutex<HashMap<(SocketAddr, Class), Entry>>,
+    entries: Mutex<HashMap<(SocketAddr, Class), Entry>>,
 }
 
 impl Pool {
@@ -221,12 +221,12 @@ impl Pool {
             checks,
             address_book,
             ports,
-            configs: LinkMutex::new(configs),
+            configs: Mutex::new(configs),
             dial_timeout: settings.dial,
             connections_max: settings.connections_dialled_max,
             gossip_dials: Arc::new(DialLimiter::new(settings.gossip_dials_max)),
             runtime: Handle::current(),
-            entries: LinkMutex::new(HashMap::new()),
+            entries: Mutex::new(HashMap::new()),
         }
     }
 
@@ -441,11 +441,11 @@ async fn establish(
     match frame::ask(&connection, Kind::Hello, Bytes::new()).await {
         Ok((Outcome::Done, _)) => Ok(Arc::new(Dialled {
             since: Instant::now(),
-            progress: LinkMutex::new(Progress {
+            progress: Mutex::new(Progress {
                 packets: connection.stats().udp_rx.datagrams,
                 at: Instant::now(),
             }),
-            calls: LinkMutex::default(),
+            calls: Mutex::default(),
             runtime: Handle::current(),
             traffic: checks.peer_stats.of(peer.name.node).open(&connection),
             connection,

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use riftmesh_api::data::{RatingRow, RatingsAnswer, WinCount};
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, ConfigurationName, Engine};
 use riftmesh_learning::matches::ratings::{Pairing, best_measured, rate};
 use riftmesh_learning::matches::stats::MatchScore;
-use riftmesh_node::runtime::mutex::Mutex;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::Player;

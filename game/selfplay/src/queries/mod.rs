@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, Query};
 use riftmesh_api::files::ConfigurationLoss;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::metrics::exposition::Exposition;
@@ -14,7 +15,6 @@ use riftmesh_node::monitoring::health::facts::{HealthFacts, WorkloadRules};
 use riftmesh_node::monitoring::health::tracker::RuleFinding;
 use riftmesh_node::monitoring::workload_view::{VoterServices, WorkloadView};
 use riftmesh_node::peers::answer::{invalid, unavailable};
-use riftmesh_node::runtime::mutex::Mutex;
 use riftmesh_statemachine::models::ModelState;
 use riftmesh_statemachine::{Body, State};
 use serde_json::value::{RawValue, to_raw_value};

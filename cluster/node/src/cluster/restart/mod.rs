@@ -14,6 +14,7 @@ use riftmesh_api::restart::{
     RestartAnswer, RestartOrder, RestartPhase, RestartReport, SignedBuild,
 };
 use riftmesh_base::BlobHash;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 use riftmesh_transport::authority::has_signed_build;
 use tokio::sync::watch;
@@ -23,7 +24,6 @@ use self::handover::{Candidate, SentBuilds};
 pub use self::handover::{Handover, PROVEN_EXIT_CODE};
 use crate::files::{BlobAccess, BlobPin};
 use crate::runtime::config::NodeConfig;
-use crate::runtime::mutex::Mutex;
 use crate::trust::CertificateKeeper;
 
 /// Long enough for a worker to open its session and begin a job.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use riftmesh_api::event_history::{EventKind, StoredEvent};
 use riftmesh_api::problem::ProblemEntry;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{LogIndex, Millis, NodeId, Term};
 use riftmesh_raft::{Change, RaftStatus};
@@ -24,7 +25,6 @@ use super::tasks::{TaskEventLine, task_events};
 use crate::monitoring::inspector::InspectedVoter;
 use crate::monitoring::metrics::jobs::JobContext;
 use crate::peers::gossip::event_log::MeshReader;
-use crate::runtime::mutex::Mutex;
 
 const BATCH_TIME: Duration = Duration::from_millis(100);
 const BATCH_ENTRIES_MAX: usize = 256;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use riftmesh_api::problem::{ProblemEntry, SilenceEntry};
 use riftmesh_base::NodeId;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 use riftmesh_raft::{AutopilotReport, RaftNode};
 use riftmesh_statemachine::command::Body;
@@ -27,7 +28,6 @@ use crate::peers::gossip::{MeshMember, SharedMesh};
 use crate::peers::protocol::{Request, Response};
 use crate::runtime::background::{Background, Leadership};
 use crate::runtime::disk::chosen_reserve;
-use crate::runtime::mutex::Mutex;
 use crate::runtime::settings::SettingRegistry;
 use crate::trust::Expiries;
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use riftmesh_api::problem::{ProblemEntry, ProblemKind, Severity};
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, Term};
 use riftmesh_httpd::metrics::exposition::{Exposition, LATENCIES};
@@ -22,7 +23,6 @@ use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::health::settings::HealthSettings;
 use crate::monitoring::workload_view::WorkloadView;
 use crate::runtime::background::whenever_leading;
-use crate::runtime::mutex::Mutex;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 pub struct VoterMetrics {

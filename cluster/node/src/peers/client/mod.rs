@@ -11,6 +11,7 @@ use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::orders::Levels;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{
     BlobHash, ConfigurationName, FencingToken, JobId, LogIndex, NodeId, SessionId,
 };
@@ -27,7 +28,6 @@ use super::gossip::SharedMesh;
 use super::protocol::exchange::{Exchange, Exchanged};
 use super::protocol::{GrantProgress, Holder, KeyedRequest, Located, Request, Response, call};
 use crate::runtime::config::hosts::HostList;
-use crate::runtime::mutex::Mutex;
 
 /// Handles requests in this process, if this node is a voter.
 pub trait LocalService: Send + Sync + 'static {

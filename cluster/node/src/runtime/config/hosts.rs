@@ -9,11 +9,10 @@ use std::{fmt, io};
 
 use futures::future::join_all;
 use riftmesh_base::HostAddress;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_membership::Membership;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::runtime::mutex::Mutex;
 
 /// The time to wait for the resolver. A later answer still updates the cache.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);

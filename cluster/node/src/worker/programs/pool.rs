@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_base::LogIndex;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_statemachine::job::{TaskGrant, TaskSpec};
 use riftmesh_tasks::process::{Launch, ProgramSlot, reaper};
 use riftmesh_tasks::settings::TaskSettings;
@@ -16,7 +17,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::ProgramConfig;
-use crate::runtime::mutex::Mutex;
 use crate::worker::grant::WORK_DIR;
 
 /// The time for which a warm program is not replaced again for new files beside it, unless they are code or a job

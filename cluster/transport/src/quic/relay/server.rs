@@ -7,12 +7,12 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use quinn::Connection;
 use riftmesh_base::NodeId;
+use riftmesh_base::mutex::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Duration, Instant};
 
 use super::{ARRIVALS_MAX, Arrival, canonical, frame, open, pass};
 use crate::address_book::AddressBook;
-use crate::mutex::LinkMutex;
 use crate::quic::QuicSettings;
 use crate::relayed;
 
@@ -28,7 +28,7 @@ pub(in crate::quic) struct RelayServer {
     pub(super) address_book: Arc<AddressBook>,
     attached_max: usize,
     bytes_per_second: u32,
-    pub(in crate::quic) tunnels: LinkMutex<HashMap<NodeId, Tunnel>>,
+    pub(in crate::quic) tunnels: Mutex<HashMap<NodeId, Tunnel>>,
     arrivals: mpsc::Sender<Arrival>,
     /// Queues this node's own packets for a separate task. Sending them directly could deadlock, because the sender
     /// holds a connection's lock and the tunnel may be that same connection.
@@ -56,7 +56,7 @@ pub(in crate::quic) struct TunnelEnd {
     relay_server: Arc<RelayServer>,
     from: NodeId,
     tunnel: usize,
-    rate_limit: LinkMutex<RateLimit>,
+    rate_limit: Mutex<RateLimit>,
 }
 
 impl RelayServer {
@@ -72,7 +72,7 @@ impl RelayServer {
             address_book,
             attached_max: settings.relay_attached_max,
             bytes_per_second: settings.relay_bytes_per_second,
-            tunnels: LinkMutex::default(),
+            tunnels: Mutex::default(),
             arrivals,
             own,
             over_budget: AtomicU64::new(0),
@@ -111,7 +111,7 @@ impl RelayServer {
             relay_server: Arc::clone(self),
             from,
             tunnel: connection.stable_id(),
-            rate_limit: LinkMutex::new(RateLimit::new(self.bytes_per_second, Instant::now())),
+            rate_limit: Mutex::new(RateLimit::new(self.bytes_per_second, Instant::now())),
         })
     }
 

@@ -14,11 +14,11 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
+use riftmesh_base::mutex::Mutex;
 use tokio::sync::mpsc;
 
 use super::tunnel::Tunnels;
 use super::{ARRIVALS_MAX, Arrival};
-use crate::mutex::LinkMutex;
 use crate::quic::udp::Udp;
 use crate::relayed;
 
@@ -26,7 +26,7 @@ pub(in crate::quic) struct RelaySocket {
     udp: Arc<Udp>,
     takes_ipv6: bool,
     tunnels: Arc<Tunnels>,
-    arrivals: LinkMutex<mpsc::Receiver<Arrival>>,
+    arrivals: Mutex<mpsc::Receiver<Arrival>>,
     sent: Arc<AtomicU64>,
 }
 
@@ -44,7 +44,7 @@ impl RelaySocket {
             takes_ipv6: udp.socket.local_addr().is_ok_and(|own| own.is_ipv6()),
             udp,
             tunnels,
-            arrivals: LinkMutex::new(arrivals),
+            arrivals: Mutex::new(arrivals),
             sent: Arc::default(),
         }
     }

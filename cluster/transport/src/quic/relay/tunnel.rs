@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quinn::{Connection, RecvStream};
 use riftmesh_base::NodeId;
+use riftmesh_base::mutex::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -21,7 +22,6 @@ use super::super::frame::{self as stream_frame, Kind};
 use super::super::pool::{Class, Dialled, Pool};
 use super::{Arrival, FRAME_BYTES_MAX, STREAM_TIMEOUT, frame, open, pass};
 use crate::link::{Attachment, CallError, Target};
-use crate::mutex::LinkMutex;
 use crate::relayed::{self, RelayRoute};
 
 /// Maximum open tunnels. A packet that would need another one is dropped.
@@ -41,7 +41,7 @@ pub(in crate::quic) struct Tunnels {
     pool: OnceLock<Weak<Pool>>,
     relay_server: Arc<super::RelayServer>,
     arrivals: mpsc::Sender<Arrival>,
-    tunnels: LinkMutex<HashMap<SocketAddr, Tunnel>>,
+    tunnels: Mutex<HashMap<SocketAddr, Tunnel>>,
     runtime: Handle,
 }
 
@@ -55,7 +55,7 @@ struct Tunnel {
 }
 
 /// The relay address used for each relayed node. Its responses must appear to come from that same address.
-type RelayAddresses = Arc<LinkMutex<HashMap<NodeId, SocketAddr>>>;
+type RelayAddresses = Arc<Mutex<HashMap<NodeId, SocketAddr>>>;
 
 #[derive(Debug, Clone)]
 enum TunnelState {
@@ -73,7 +73,7 @@ impl Tunnels {
             pool: OnceLock::new(),
             relay_server,
             arrivals,
-            tunnels: LinkMutex::default(),
+            tunnels: Mutex::default(),
             runtime: Handle::current(),
         }
     }
