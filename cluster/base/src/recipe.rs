@@ -17,7 +17,8 @@ pub struct Recipe {
     pub root_visits: u32,
     /// The weight of values against the policy in Gumbel search.
     pub value_weight: u32,
-    /// The care with which Gumbel search takes wins in one turn, and avoids allowing them.
+    /// The care with which Gumbel search takes wins in one turn, and avoids allowing them. Unless it is off, a
+    /// search of two players also counts material.
     pub tactics: Tactics,
     /// The percentage of the budget for a decision that becomes no row.
     pub quick_percent: u32,

@@ -243,9 +243,15 @@ impl Game for Decision {
     }
 
     fn count(&self, logits: &mut [f64], wide_endings: u64) -> Option<f64> {
+        let mut legal = Vec::new();
+        if let Choice::Slide { .. } = self.choices[0] {
+            self.position.legal(&mut legal);
+            legal.dedup_by_key(|action| first_step(*action));
+        }
         let action = |index: usize| match self.choices[index] {
-            Choice::Act(action) => Some(action),
-            Choice::Slide { .. } => None,
+            Choice::Act(action) => action,
+            // The first action that completes a slide stands for all.
+            Choice::Slide { .. } => legal[index],
         };
         material::count(&self.position, action, logits, wide_endings)
     }

@@ -7,7 +7,7 @@ use crate::turns::TurnWalker;
 /// The ends of the own turn that are tried after each move. Every reply is tried, because the result is a proof.
 const ENDINGS: u64 = 16;
 
-/// It examines only the turns that threaten a win with one move or capture, which few do.
+/// A finder examines only the turns that threaten a win with one move or capture, which few do.
 pub(crate) struct ForcingFinder {
     seat: Seat,
     threats: WinFinder,

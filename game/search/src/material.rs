@@ -6,6 +6,7 @@
 
 use riftmesh_rules::{Action, Phase, Position, Seat};
 
+use crate::tree::is_allowed;
 use crate::turns::TurnWalker;
 
 /// The worth of a ring in hand, in eliminated rings. A ring on the board counts nothing.
@@ -19,7 +20,7 @@ const REGION_PRICE: f64 = 1.0;
 const VALUE_PER_RING: f64 = 0.5;
 /// The logit that a move loses for each ring by which it falls short of the best.
 const PRIOR_PER_RING: f64 = 2.0;
-/// No move falls short by more, so the evaluator still tells the rest apart after one that wins.
+/// The most rings by which a move counts as falling short. The best turn may lose, and the others must stay in reach.
 const SHORTFALL_MAX: f64 = 5.0;
 /// The ends of a turn that are counted after each move or capture.
 const ENDINGS: u64 = 8;
@@ -63,19 +64,19 @@ pub fn lead(position: &Position, seat: Seat) -> f64 {
             .fold(0.0, f64::max)
 }
 
-/// Returns the [`lead`] between two turns. The player to move is about to turn a ring in hand into a point.
+/// Returns the [`lead`] between two turns. A turn of the race gains `1 - HAND`, and half of that counts in advance, so
+/// that the lead is the same whoever is to move.
 fn lead_in_race(position: &Position, seat: Seat) -> f64 {
     let sign = |mover| if mover == seat { 1.0 } else { -1.0 };
-    lead(position, seat) + (1.0 - HAND) * position.to_move().map_or(0.0, sign)
+    lead(position, seat) + (1.0 - HAND) / 2.0 * position.to_move().map_or(0.0, sign)
 }
 
-/// Implements [`Game::count`](crate::Game::count) for `position`, with the `action` of each move. A move that is no
-/// single action keeps its logit.
+/// Implements [`Game::count`](crate::Game::count) for `position`, with the `action` of each move.
 ///
 /// With more than two players nobody's own rings are enough to win, and the count misleads.
 pub fn count(
     position: &Position,
-    action: impl Fn(usize) -> Option<Action>,
+    action: impl Fn(usize) -> Action,
     logits: &mut [f64],
     wide_endings: u64,
 ) -> Option<f64> {
@@ -85,44 +86,46 @@ pub fn count(
     }
     let mut lead = lead_in_race(position, seat);
     if position.phase() != Phase::Placement {
-        lead = lower_shortfalls((position, seat), action, logits, u64::MAX).unwrap_or(lead);
-    } else if wide_endings > 0 {
+        lead = lower_shortfalls((position, seat), action, logits, u64::MAX);
+    } else if wide_endings > 0 && !position.swap_open() {
         // The value stays that of the turn's start, like those of the positions with which the search compares it.
         lower_shortfalls((position, seat), action, logits, wide_endings);
     }
     Some(VALUE_PER_RING * if seat == Seat(0) { lead } else { -lead })
 }
 
-/// Lowers the logit of each move by the rings that its best turn gains less than the best of all, whose lead is
-/// returned. Follows the likeliest moves to about `endings` ends in all, and takes the others for the worst.
+/// Lowers the logit of each allowed move by the rings that its best turn gains less than the best of all, whose lead is
+/// returned. Follows the likeliest moves to about `endings` ends in all, and takes the others to keep the present lead.
 fn lower_shortfalls(
     (position, seat): (&Position, Seat),
-    action: impl Fn(usize) -> Option<Action>,
+    action: impl Fn(usize) -> Action,
     logits: &mut [f64],
     endings: u64,
-) -> Option<f64> {
-    let counted = |index| Some((index, action(index).filter(|it| *it != Action::Swap)?));
-    let mut moves: Vec<_> = (0..logits.len()).filter_map(counted).collect();
+) -> f64 {
+    let mut moves: Vec<_> = (0..logits.len()).collect();
+    moves.retain(|index| is_allowed(logits[*index]));
     if endings < u64::MAX {
-        moves.sort_by(|a, b| logits[b.0].total_cmp(&logits[a.0]));
+        moves.sort_by(|a, b| logits[*b].total_cmp(&logits[*a]));
     }
+    let present = lead_in_race(position, seat);
     let (mut walker, mut next) = (TurnWalker::with_endings(ENDINGS), position.clone());
-    let best_after = |&(_, action): &(usize, Action)| {
-        let mut best = f64::NEG_INFINITY;
-        if walker.walked() < endings {
-            next.clone_from(position);
-            next.apply(action);
-            walker.find_end(&next, |end| {
-                best = best.max(lead_in_race(end, seat));
-                false
-            });
+    let best_after = |index: &usize| {
+        if walker.walked() >= endings {
+            return present;
         }
+        let mut best = f64::NEG_INFINITY;
+        next.clone_from(position);
+        next.apply(action(*index));
+        walker.find_end(&next, |end| {
+            best = best.max(lead_in_race(end, seat));
+            false
+        });
         best
     };
     let leads: Vec<_> = moves.iter().map(best_after).collect();
-    let best = leads.iter().copied().reduce(f64::max)?;
-    for ((index, _), lead) in moves.into_iter().zip(leads) {
+    let best = leads.iter().copied().reduce(f64::max).unwrap_or(present);
+    for (index, lead) in moves.into_iter().zip(leads) {
         logits[index] -= PRIOR_PER_RING * (best - lead).min(SHORTFALL_MAX);
     }
-    Some(best)
+    best
 }

@@ -43,8 +43,8 @@ pub struct Search<G: Game> {
     /// The root noise: one Gumbel sample per move, or PUCT's Dirichlet sample (empty if disabled). Unused by minimax.
     noise: Vec<f64>,
     halving: Halving,
-    /// The root's [count](Game::count), once it has been evaluated.
-    root_count: Option<f64>,
+    /// The [count](Game::count) of each evaluated node that has one, the root's first.
+    counts: Vec<(NodeIndex, f64)>,
     /// The leaf reached by each simulation so far.
     leaves: Vec<NodeIndex>,
     /// Nodes waiting for their evaluation.
@@ -128,7 +128,7 @@ impl<G: Game> Search<G> {
             tree,
             noise,
             halving: Halving::default(),
-            root_count: None,
+            counts: Vec::new(),
             leaves: Vec::with_capacity(expected),
             pending: vec![ROOT],
         }
@@ -248,6 +248,14 @@ impl<G: Game> Search<G> {
         for (child, branch) in self.tree.children(ROOT) {
             move_values[branch.edge as usize] = self.tree.edge_values(child);
         }
+        // The evaluator expects the gain or loss of a good move already, so the count of the chosen one is taken back.
+        let change = self
+            .tree
+            .child(ROOT, chosen)
+            .map_or(0.0, |it| self.count_since_root(it));
+        for values in move_values.iter_mut().flatten() {
+            *values = values.with_odds_raised(-change);
+        }
         if let Some(winner) = self.halving.winner {
             let decided =
                 (0..view.logits.len()).filter(|it| *it == chosen || is_open(view.logits[*it]));
@@ -259,7 +267,7 @@ impl<G: Game> Search<G> {
             policy,
             move_values,
             visits: view.visits.to_vec(),
-            values: root.value,
+            values: root.value.with_odds_raised(-change),
             raw_values: root.raw,
             nodes: self.tree.len(),
         }

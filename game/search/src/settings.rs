@@ -4,6 +4,7 @@ use riftmesh_base::game::SIMULATIONS_MAX;
 use riftmesh_base::{Recipe, Tactics};
 use serde::{Deserialize, Serialize};
 
+use crate::game::SiftLimits;
 use crate::transform::ValueTransform;
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -105,6 +106,8 @@ pub struct GumbelSettings {
     pub tactics: Tactics,
     /// The most work for the final check of thorough tactics, in actions that are played.
     pub check_steps: u64,
+    /// True if the final check of a deep search also looks for a win in two turns.
+    pub forces_wins: bool,
     /// Halves the root's moves again and again with doubling budgets, in one tree, so that the search can be stopped at
     /// any time.
     pub deepens: bool,
@@ -125,8 +128,22 @@ impl GumbelSettings {
             tactics: recipe.tactics,
             // Showing that every turn loses takes some 20,000 on a small board, and 400,000 on a large one.
             check_steps: 1_000_000,
+            forces_wins: true,
             deepens: false,
         }
+    }
+
+    /// Returns the limits of a thorough check after this many `simulations`.
+    pub fn final_check(&self, simulations: u32) -> SiftLimits {
+        /// Looking for a win in two turns takes as long as several hundred simulations, so short searches do without.
+        const FORCING_SIMULATIONS: u32 = 128;
+        const FORCING_STEPS_PER_SIMULATION: u64 = 3_000;
+        let mut limits = SiftLimits::thorough(self.check_steps);
+        if self.forces_wins && simulations >= FORCING_SIMULATIONS {
+            let steps = FORCING_STEPS_PER_SIMULATION * u64::from(simulations);
+            limits.forcing_steps = steps.min(limits.steps / 2);
+        }
+        limits
     }
 }
 

@@ -40,13 +40,13 @@ impl SeatValues {
         Self(self.0.map(|value| value * factor))
     }
 
-    /// Raises the odds of seat 0 against seat 1 by these `log_odds`. The result stays uncertain, because a search
-    /// takes 0 and 1 for proofs.
+    /// Raises the odds of seat 0 against seat 1 by these `log_odds`. A certain result stays so.
     pub(crate) fn with_odds_raised(self, log_odds: f64) -> Self {
-        const DOUBT: f64 = 1e-4;
-        let first = (self[0] + DOUBT) * log_odds.clamp(-20.0, 20.0).exp();
-        let chance = first / (first + self[1] + DOUBT);
-        Self::new(&[chance, 1.0 - chance])
+        if log_odds == 0.0 {
+            return self;
+        }
+        let [first, second] = [self[0] * log_odds.exp(), self[1]];
+        Self::new(&[first, second]).scaled(1.0 / (first + second))
     }
 
     /// Swaps the values of seats 0 and 1 if `exchanged` (pie rule).

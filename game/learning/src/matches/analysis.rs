@@ -9,7 +9,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_rules::{Action, Position, notation};
 use riftmesh_search::{
     Algorithm, Evaluation, FORBIDDEN, Game, GumbelSettings, Leaf, Search, SearchSettings,
-    SeatValues, SiftLimits, Sifted, Step, is_allowed, noise,
+    SeatValues, Sifted, Step, is_allowed, noise,
 };
 
 use super::restrictions::{MoveRestrictions, narrow};
@@ -142,11 +142,7 @@ impl Analysis {
         let (root, effort) = (self.root.clone(), self.task.effort);
         let settings = SearchSettings {
             simulations: effort.simulations,
-            algorithm: Algorithm::Gumbel(GumbelSettings {
-                deepens: effort.deepens,
-                check_steps: self.check_steps(),
-                ..GumbelSettings::default()
-            }),
+            algorithm: Algorithm::Gumbel(self.settings()),
         };
         let scale = if effort.varies { NOISE_SCALE } else { 0.0 };
         let noise = noise::gumbel(root.choices().len(), scale, &mut self.rng);
@@ -243,21 +239,23 @@ impl Analysis {
             };
         };
         let outcome = search.outcome();
+        let chosen = self.mistake.unwrap_or(outcome.chosen);
+        let simulations = outcome.visits.iter().sum();
         AnalysisResult {
-            line: self.line(&search.principal_variation(self.mistake.unwrap_or(outcome.chosen))),
+            line: self.line(&search.principal_variation(chosen), simulations),
             probabilities: self.probabilities(&outcome.policy),
             // The root's own mean includes the bad moves that the search tried.
             values: by_seat(outcome.move_values[outcome.chosen].unwrap_or(outcome.raw_values)),
-            simulations: outcome.visits.iter().sum(),
+            simulations,
         }
     }
 
-    fn line(&self, choices: &[Choice]) -> Vec<Action> {
+    fn line(&self, choices: &[Choice], simulations: u32) -> Vec<Action> {
         let (mut line, mut decision) = (self.forced.clone(), self.root.clone());
         for (at, &choice) in choices.iter().enumerate() {
             decision.choose(choice, &mut |action| line.push(action));
             if line.is_empty() {
-                let second = self.second_step(&decision, choices.get(at + 1));
+                let second = self.second_step(&decision, choices.get(at + 1), simulations);
                 if choices.get(at + 1) != Some(&second) {
                     decision.choose(second, &mut |action| line.push(action));
                     break;
@@ -269,10 +267,10 @@ impl Analysis {
 
     /// Returns the second step of a recovery slide, the stack that pays. The search has checked only that one of them
     /// will do, and may have `expected` another or none.
-    fn second_step(&self, slide: &Decision, expected: Option<&Choice>) -> Choice {
+    fn second_step(&self, slide: &Decision, expected: Option<&Choice>, simulations: u32) -> Choice {
         let mut order: Vec<_> = (0..slide.choices().len()).collect();
         order.sort_by_key(|index| Some(&slide.choices()[*index]) != expected);
-        let limits = SiftLimits::thorough(self.check_steps());
+        let limits = self.settings().final_check(simulations);
         if self.task.effort.simulations > 0
             && let Sifted::Safe(kept) | Sifted::Winning(kept) = slide.sift(&order, limits)
         {
@@ -281,12 +279,17 @@ impl Analysis {
         slide.choices()[order[0]]
     }
 
-    /// The work for the final check, which follows the search and cannot be interrupted.
-    fn check_steps(&self) -> u64 {
-        let usual = GumbelSettings::default().check_steps;
-        let allowed =
-            |time: Duration| usual.min(CHECK_STEPS_PER_MS.saturating_mul(time.as_millis() as u64));
-        self.task.effort.time.map_or(usual, allowed)
+    fn settings(&self) -> GumbelSettings {
+        let (usual, effort) = (GumbelSettings::default(), self.task.effort);
+        // The final check follows the search and cannot be interrupted.
+        let in_time = |time: Duration| CHECK_STEPS_PER_MS.saturating_mul(time.as_millis() as u64);
+        GumbelSettings {
+            deepens: effort.deepens,
+            check_steps: effort.time.map_or(u64::MAX, in_time).min(usual.check_steps),
+            // The proof does not know which moves the player may make in its next turn.
+            forces_wins: self.task.restrictions == MoveRestrictions::default(),
+            ..usual
+        }
     }
 
     /// Converts a policy over choices to one over moves. The moves that complete a slide share its probability.

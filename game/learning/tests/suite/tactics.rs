@@ -105,6 +105,7 @@ fn the_policy_of_a_quick_search_holds_only_winning_moves() {
 fn a_lost_position_makes_no_favourite_and_is_reported_as_lost() {
     let decision = parse("RR1;square8;2;A;1;RP;-;-;0::0:0;0;14,2,0/1,17,0;27:1,45:1;/0,7,56,63;/");
     let policy = search(&decision, Tactics::Quick, 4).policy;
+    // The count prefers one move, but none is left over as the only one that was not refuted.
     assert!(policy.iter().all(|share| *share < 0.9), "{policy:?}");
     let outcome = search(&decision, Tactics::Thorough, 4);
     assert_eq!(outcome.move_values[outcome.chosen].unwrap()[0], 0.0);
@@ -175,6 +176,9 @@ fn the_count_changes_neither_the_bare_policy_nor_the_value_of_the_root() {
         Choice::Act(Action::Move { from: 30, to: 32 })
     );
     assert_eq!(searched.raw_values, bare.raw_values);
+    // The search saw nothing below its choice that would change the evaluator's even value.
+    let value = searched.move_values[searched.chosen].unwrap()[0];
+    assert!((value - 0.5).abs() < 0.1, "{value}");
 }
 
 #[test]

@@ -16,14 +16,10 @@ use crate::tree::{EdgeStatistics, NodeIndex, ROOT, is_allowed, is_open};
 
 /// The budget of the first halving of a search that deepens. Each further one doubles the tree.
 const FIRST_BUDGET: u32 = 16;
-/// From this budget on, the count follows all moves of the root, which takes as long as a dozen simulations.
+/// From this budget on, the count also follows the placements of the root, which takes as long as a dozen simulations.
 const WIDE_COUNT_SIMULATIONS: u32 = 32;
 /// The ends of turns that it may see for each simulation.
 const WIDE_COUNT_ENDINGS: u64 = 200;
-/// From this budget on, a thorough search looks for a win in two turns, which takes as long as some hundred.
-const FORCING_SIMULATIONS: u32 = 128;
-/// The steps that it may take for each simulation.
-const FORCING_STEPS: u64 = 3_000;
 
 thread_local! {
     /// All searches of a thread share this memory, so it stays in the processor's cache.
@@ -79,9 +75,14 @@ impl<G: Game> Search<G> {
         }
         let game = self.tree.game(index);
         if let Some(count) = game.count(&mut evaluation.logits, wide_endings) {
-            let change = count - *self.root_count.get_or_insert(count);
-            evaluation.values = evaluation.values.with_odds_raised(change);
+            self.counts.push((index, count));
+            evaluation.values = (evaluation.values).with_odds_raised(self.count_since_root(index));
         }
+    }
+
+    pub(super) fn count_since_root(&self, index: NodeIndex) -> f64 {
+        let own = self.counts.iter().rfind(|(node, _)| *node == index);
+        own.map_or(0.0, |(_, count)| count - self.counts[0].1)
     }
 
     fn plan_halving(&mut self, settings: &GumbelSettings) {
@@ -168,12 +169,7 @@ impl<G: Game> Search<G> {
         {
             self.halving.is_checked = true;
             if settings.tactics == Tactics::Thorough {
-                let mut limits = SiftLimits::thorough(settings.check_steps);
-                if self.simulations >= FORCING_SIMULATIONS {
-                    let steps = FORCING_STEPS * u64::from(self.simulations);
-                    limits.forcing_steps = steps.min(limits.steps / 2);
-                }
-                self.sift(&settings, limits);
+                self.sift(&settings, settings.final_check(self.simulations));
             } else if !self.tree.logits(ROOT).iter().copied().any(is_open) {
                 self.sift(&settings, SiftLimits::quick(1));
             }
