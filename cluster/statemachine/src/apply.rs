@@ -13,7 +13,7 @@ use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::leases::Completion;
 use crate::queue::job::{Output, StoredJob};
 use crate::reply::{Refusal, Reply};
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 impl State {
     /// Returns one reply per command, in order, and the effects.
@@ -33,44 +33,38 @@ impl State {
         self.charge_accounts(batch.now);
         self.head.now = self.head.now.max(batch.now);
         self.record_date(batch.date);
-        let mut context = ApplyContext {
-            now: self.head.now,
-            index,
-            grants: 0,
-            client: None,
-            effects: Vec::new(),
-        };
-        self.wake_delayed(&mut context);
-        self.attempts.end_preferences(context.now);
-        self.expire_locks(&mut context);
-        self.end_cancellations(&mut context);
-        self.expire_preemption(&mut context);
-        self.end_drains(&mut context);
-        self.end_archive_wait(&mut context);
+        self.wake_delayed();
+        self.attempts.end_preferences(self.head.now);
+        self.expire_locks();
+        self.end_cancellations();
+        self.expire_preemption();
+        self.end_drains();
+        self.end_archive_wait();
         self.expire_tasks();
         let mut replies = Vec::with_capacity(batch.commands.len());
         for (ordinal, command) in (0..).zip(&batch.commands) {
-            replies.push(self.apply_one(&mut context, ordinal, command));
+            replies.push(self.apply_one(ordinal, command));
         }
         self.release_attempts_files();
-        self.request_preemption(&mut context);
-        context.effects.retain(|effect| !self.is_quiet(effect));
-        (replies, context.effects)
+        self.request_preemption();
+        self.tokens_issued = 0;
+        let mut effects = std::mem::take(&mut self.effects);
+        effects.retain(|effect| !self.is_quiet(effect));
+        (replies, effects)
     }
 
-    fn apply_one(&mut self, context: &mut ApplyContext, ordinal: u32, command: &Command) -> Reply {
-        context.client = command.origin.map(|origin| origin.client);
+    fn apply_one(&mut self, ordinal: u32, command: &Command) -> Reply {
         let Some(origin) = command.origin else {
-            return self.run(context, &command.body).into_reply(self.level());
+            return self.run(command).into_reply(self.level());
         };
         if let Some(since) = self.clients.forgotten(origin, self.head.bounds.clients_max) {
             return Reply::Refused(Refusal::Forgotten { since });
         }
         match self.clients.seen(origin) {
             Seen::New => {
-                let outcome = self.run(context, &command.body);
+                let outcome = self.run(command);
                 let stored = StoredReply::of(&outcome, self.level());
-                let at = (context.index, ordinal);
+                let at = (self.head.applied, ordinal);
                 self.clients
                     .store(origin, stored, at, self.head.bounds.clients_max);
                 outcome.into_reply(self.level())
@@ -83,24 +77,25 @@ impl State {
         }
     }
 
-    fn run(&mut self, context: &mut ApplyContext, body: &Body) -> Outcome {
-        self.dispatch(context, body)
+    fn run(&mut self, command: &Command) -> Outcome {
+        let client = command.origin.map(|origin| origin.client);
+        self.dispatch(&command.body, client)
             .unwrap_or_else(Outcome::Refused)
     }
 
-    fn dispatch(&mut self, context: &mut ApplyContext, body: &Body) -> Result<Outcome, Cause> {
+    fn dispatch(&mut self, body: &Body, client: Option<u64>) -> Result<Outcome, Cause> {
         self.check_level(body)?;
         let reply = match body {
-            Body::FoundCluster { cluster } => self.found(context, *cluster),
-            Body::AdmitNode(record) => self.admit(context, record),
-            Body::ForgetNode { node } => self.forget_everywhere(context, *node),
-            Body::ExpireSession { session, reason } => self.expire(context, *session, *reason),
+            Body::FoundCluster { cluster } => self.found(*cluster),
+            Body::AdmitNode(record) => self.admit(record),
+            Body::ForgetNode { node } => self.forget_everywhere(*node),
+            Body::ExpireSession { session, reason } => self.expire(*session, *reason, client),
             Body::Claim {
                 session,
                 kinds,
                 jobs_max,
                 ahead,
-            } => return self.claim(context, *session, kinds, *jobs_max, ahead),
+            } => return self.claim(*session, kinds, *jobs_max, ahead),
             Body::Progress {
                 job,
                 token,
@@ -112,7 +107,7 @@ impl State {
                 token,
                 outputs,
                 processor,
-            } => self.complete_and_publish(context, *job, *token, outputs, *processor),
+            } => self.complete_and_publish(*job, *token, outputs, *processor),
             Body::Fail {
                 job,
                 token,
@@ -120,106 +115,99 @@ impl State {
                 retry,
             } => {
                 let end = AttemptEnd::Failed(error.clone());
-                self.fail(context, *job, *token, end, *retry)
+                self.fail(*job, *token, end, *retry)
             }
-            Body::TimedOut { job, token } => {
-                self.fail(context, *job, *token, AttemptEnd::TimedOut, true)
-            }
+            Body::TimedOut { job, token } => self.fail(*job, *token, AttemptEnd::TimedOut, true),
             Body::ReplayDiffered {
                 job,
                 token,
                 difference,
             } => {
                 let end = AttemptEnd::ReplayDiffered(*difference);
-                self.fail(context, *job, *token, end, true)
+                self.fail(*job, *token, end, true)
             }
-            Body::Release { job, token, reason } => self.release(context, *job, *token, *reason),
-            Body::Cancel { job, ordered_at } => self.cancel(context, *job, *ordered_at),
-            Body::Requeue { job, ordered_at } => self.requeue(context, *job, *ordered_at),
+            Body::Release { job, token, reason } => self.release(*job, *token, *reason),
+            Body::Cancel { job, ordered_at } => self.cancel(*job, *ordered_at),
+            Body::Requeue { job, ordered_at } => self.requeue(*job, *ordered_at),
             Body::RegisterModel {
                 configuration,
                 model,
-            } => self.register_model(context, configuration, model),
+            } => self.register_model(configuration, model),
             Body::ReportMatch {
                 id,
                 configuration,
                 result,
-            } => self.report_match(context, *id, configuration, result),
+            } => self.report_match(*id, configuration, result),
             Body::Promote {
                 configuration,
                 model,
                 expected,
-            } => return self.promote(context, configuration, *model, *expected),
+            } => return self.promote(configuration, *model, *expected),
             Body::Rollback {
                 configuration,
                 model,
                 expected,
                 reason,
-            } => self.roll_back(context, configuration, *model, *expected, reason),
-            Body::AddHolder { blob, node } => self.add_holder(context, *blob, *node),
+            } => self.roll_back(configuration, *model, *expected, reason),
+            Body::AddHolder { blob, node } => self.add_holder(*blob, *node),
             Body::Files { node, verb } => self
                 .change_files(*node, verb)
                 .inspect(|_| self.finish_merges()),
             Body::Retain {
                 configuration,
                 retention,
-            } => self.retain(context, configuration, *retention),
+            } => self.retain(configuration, *retention),
             Body::TrimArchive { through } => Ok(self.trim_archive(*through)),
             Body::Data {
                 configuration,
                 verb,
-            } => self.change_data(context, configuration, verb),
+            } => self.change_data(configuration, verb),
             Body::SetQuotas { quotas } => self.set_quotas(quotas),
             Body::ReportTime { session, attempts } => self.report_time(*session, attempts),
             Body::SetWeights { weights } => self.set_weights(weights),
-            Body::Task(verb) => self.change_tasks(context, verb),
+            Body::Task(verb) => self.change_tasks(verb),
             Body::Tick => Ok(Reply::Done),
-            Body::DrainNode { node, grace: None } => self.drain(context, *node, true),
+            Body::DrainNode { node, grace: None } => self.drain(*node, true),
             Body::DrainNode {
                 node,
                 grace: Some(grace),
-            } => self.drain_within(context, *node, *grace),
-            Body::UndrainNode { node } => self.drain(context, *node, false),
-            Body::Lock(verb) => self.lock(context, verb),
-            Body::WriteSetting(write) => self.write_setting(context, write),
-            Body::TakeBack { job, ordered_at } => self.take_back(context, *job, *ordered_at),
+            } => self.drain_within(*node, *grace),
+            Body::UndrainNode { node } => self.drain(*node, false),
+            Body::Lock(verb) => self.lock(verb),
+            Body::WriteSetting(write) => self.write_setting(write),
+            Body::TakeBack { job, ordered_at } => self.take_back(*job, *ordered_at),
             Body::RejectModel {
                 configuration,
                 model,
                 reason,
-            } => self.reject_candidate(context, configuration, *model, reason),
+            } => self.reject_candidate(configuration, *model, reason),
             Body::Submit(submission) => {
-                self.submit(context, self.records_of(submission), submission.ordered_at)
+                self.submit(self.records_of(submission), submission.ordered_at)
             }
             Body::SubmitTasks { owner, jobs } => {
-                let jobs = jobs.iter().map(|job| job.record(*owner, context.now));
+                let jobs = jobs.iter().map(|job| job.record(*owner, self.head.now));
                 let jobs = jobs.collect();
-                self.submit(context, jobs, None)
+                self.submit(jobs, None)
             }
             Body::OpenSession {
                 node,
                 generation,
                 offer,
-            } => self.open_session(context, *node, *generation, offer),
-            Body::SetTenant { tenant, share } => self.set_tenant(context, tenant, *share),
-            Body::UpgradeTo { level, advertised } => self.upgrade(context, *level, advertised),
-            Body::Trust(verb) => self.change_trust(context, verb),
+            } => self.open_session(*node, *generation, offer),
+            Body::SetTenant { tenant, share } => self.set_tenant(tenant, *share),
+            Body::UpgradeTo { level, advertised } => self.upgrade(*level, advertised),
+            Body::Trust(verb) => self.change_trust(verb),
             Body::Checkpoint {
                 job,
                 token,
                 checkpoint,
-            } => self.record_checkpoint(context, *job, *token, checkpoint),
+            } => self.record_checkpoint(*job, *token, checkpoint),
         };
         reply.map(Outcome::Reply)
     }
 
     /// Submits all jobs or none, and creates their configurations.
-    fn submit(
-        &mut self,
-        context: &mut ApplyContext,
-        jobs: Vec<StoredJob>,
-        ordered_at: Option<NodeId>,
-    ) -> Result<Reply, Cause> {
+    fn submit(&mut self, jobs: Vec<StoredJob>, ordered_at: Option<NodeId>) -> Result<Reply, Cause> {
         self.check_new_jobs(&jobs, |fresh| self.check_configurations(fresh))?;
         for job in &jobs {
             // Only jobs that enter were checked for room. Up to level 8 the others create their configurations too, and
@@ -230,33 +218,28 @@ impl State {
                 self.configuration_mut(name)?;
             }
         }
-        Ok(self.enter_submission(context, jobs, ordered_at))
+        Ok(self.enter_submission(jobs, ordered_at))
     }
 
     fn complete_and_publish(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         outputs: &[Output],
         processor: Option<Millis>,
     ) -> Result<Reply, Cause> {
-        match self.complete(context, job, token, outputs, processor)? {
+        match self.complete(job, token, outputs, processor)? {
             Completion::Accepted(None) => Ok(Reply::Done),
             Completion::Accepted(Some(configuration)) => {
-                self.publish(context, &configuration, job, outputs);
+                self.publish(&configuration, job, outputs);
                 Ok(Reply::Done)
             }
             Completion::Ignored(reply) => Ok(reply),
         }
     }
 
-    fn forget_everywhere(
-        &mut self,
-        context: &mut ApplyContext,
-        node: NodeId,
-    ) -> Result<Reply, Cause> {
-        let reply = self.forget(context, node)?;
+    fn forget_everywhere(&mut self, node: NodeId) -> Result<Reply, Cause> {
+        let reply = self.forget(node)?;
         if self.has_level_9() {
             self.files.forget_node(node)
         } else {
@@ -266,16 +249,11 @@ impl State {
         Ok(reply)
     }
 
-    fn add_holder(
-        &mut self,
-        context: &mut ApplyContext,
-        blob: BlobHash,
-        node: NodeId,
-    ) -> Result<Reply, Cause> {
+    fn add_holder(&mut self, blob: BlobHash, node: NodeId) -> Result<Reply, Cause> {
         if self.node(node).is_none() {
             return Err(Cause::NotInRoster { node });
         }
-        let is_batch = self.add_archive_holder(context, blob, node);
+        let is_batch = self.add_archive_holder(blob, node);
         if !self.list_holder(blob, node) && !is_batch {
             return Err(Cause::UnknownBlob { blob });
         }

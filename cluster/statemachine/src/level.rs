@@ -28,7 +28,7 @@ use crate::legacy::{level7, level8};
 use crate::queue::job::Output;
 use crate::reply::Reply;
 
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The highest level that this build knows.
 pub const LEVEL: u32 = 10;
@@ -133,12 +133,7 @@ impl State {
     }
 
     /// Panics if this build does not support the level. [`State::check`] detects that beforehand.
-    pub(crate) fn upgrade(
-        &mut self,
-        context: &mut ApplyContext,
-        level: u32,
-        advertised: &[NodeId],
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn upgrade(&mut self, level: u32, advertised: &[NodeId]) -> Result<Reply, Cause> {
         self.check_upgrade(level, advertised)?;
         if level <= self.level.0 {
             return Ok(Reply::Done);
@@ -164,7 +159,7 @@ impl State {
         if level == 10 {
             self.narrow_rights();
         }
-        context.emit(Effect::LevelRaised { level });
+        self.effects.push(Effect::LevelRaised { level });
 
         Ok(Reply::Done)
     }

@@ -1,4 +1,6 @@
 //! Prepares a saved state for a new cluster, whose first voter has none of the old nodes' disks.
+//!
+//! These changes happen outside the log, so nobody observes their effects.
 
 use std::collections::BTreeSet;
 
@@ -7,19 +9,18 @@ use riftmesh_base::{BlobHash, NodeId};
 use crate::cluster::roster::NodeRecord;
 use crate::command::Loss;
 use crate::legacy::level8;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 impl State {
     /// Ends all sessions, and forgets all copies of files. `node` is admitted, and holds the files for which `has` is
     /// true. Workers that still run report their copies again; below level 9 they stay listed.
     pub fn restart_on(&mut self, node: &NodeRecord, has: impl Fn(BlobHash) -> bool) {
-        let mut context = self.outside_the_log();
         for session in self
             .sessions()
             .map(|session| session.id)
             .collect::<Vec<_>>()
         {
-            self.end_session(&mut context, session, Loss::Left);
+            self.end_session(session, Loss::Left);
         }
         let table = self.file_table();
         let holders = table
@@ -38,11 +39,12 @@ impl State {
             .collect();
         level8::holders::retain(self, |holder| !voters.contains(holder));
         // The node asks for its admission again when it starts, and reports what goes wrong then.
-        drop(self.admit(&mut context, node));
+        drop(self.admit(node));
         for (file, _) in table.iter().filter(|(file, _)| has(*file)) {
             self.list_holder(file, node.id);
         }
         self.finish_merges();
+        self.effects.clear();
     }
 
     /// Leaves the next `count` job ids unused.
@@ -52,15 +54,15 @@ impl State {
 
     /// Takes all voters but `kept` off the roster. Call it after [`Self::restart_on`].
     pub fn forget_other_voters(&mut self, kept: NodeId) {
-        let mut context = self.outside_the_log();
         let nodes = self.nodes().map(|entry| entry.record.id);
         for voter in nodes
             .filter(|node| *node != kept && self.is_voter(*node))
             .collect::<Vec<_>>()
         {
             // This fails only for a node with a session.
-            drop(self.forget(&mut context, voter));
+            drop(self.forget(voter));
         }
+        self.effects.clear();
     }
 
     /// Takes the games that no node holds off their ledgers, and returns the number of their rows.
@@ -71,21 +73,10 @@ impl State {
             let unheld = records.filter(|record| self.holders(record.hash).is_empty());
             lost.extend(unheld.map(|record| (name.clone(), record.hash, record.rows)));
         }
-        let mut context = self.outside_the_log();
         for (name, segment, _) in &lost {
-            self.retire_segment(&mut context, name, *segment);
+            self.retire_segment(name, *segment);
         }
+        self.effects.clear();
         lost.iter().map(|(_, _, rows)| u64::from(*rows)).sum()
-    }
-
-    /// Returns a context whose effects nobody observes.
-    fn outside_the_log(&self) -> ApplyContext {
-        ApplyContext {
-            now: self.now(),
-            index: self.applied(),
-            grants: 0,
-            client: None,
-            effects: Vec::new(),
-        }
     }
 }

@@ -41,6 +41,10 @@ macro_rules! tables {
         #[derive(Debug, Clone, Default, PartialEq, Eq)]
         pub struct State {
             $($(#[$doc])* pub(crate) $field: Shared<$table>,)*
+            /// The effects of the entry that is being applied. Empty between entries.
+            pub(crate) effects: Vec<Effect>,
+            /// The number of fencing tokens that this entry has issued so far. Zero between entries.
+            pub(crate) tokens_issued: u32,
         }
 
         /// The sections of a snapshot, in the order in which they are written.
@@ -102,24 +106,6 @@ pub(crate) struct Head {
     /// Cluster time. Never goes back.
     pub now: Millis,
     pub applied: LogIndex,
-}
-
-/// The context of the entry that is being applied. It collects the entry's effects.
-#[derive(Debug)]
-pub(crate) struct ApplyContext {
-    pub now: Millis,
-    pub index: LogIndex,
-    /// The number of fencing tokens that this entry has issued so far.
-    pub grants: u32,
-    /// The client that sent the current command.
-    pub client: Option<u64>,
-    pub effects: Vec<Effect>,
-}
-
-impl ApplyContext {
-    pub fn emit(&mut self, effect: Effect) {
-        self.effects.push(effect);
-    }
 }
 
 impl State {

@@ -14,7 +14,7 @@ use crate::queue::job::lifecycle::{FreshJobs, check_full};
 use crate::queue::job::{Output, StoredJob};
 use crate::queue::purpose::JobPurpose;
 use crate::shared::Shared;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The training data, models and scores of one board and player count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,6 @@ impl State {
     /// Adds the outputs of a finished job to the ledger, the registry and the scores.
     pub(crate) fn publish(
         &mut self,
-        context: &mut ApplyContext,
         configuration: &ConfigurationName,
         job: JobId,
         outputs: &[Output],
@@ -59,12 +58,10 @@ impl State {
         let is_tenants = self.has_level_10() && self.queue.get(job).is_some_and(has_tenant);
         for output in outputs {
             match output {
-                Output::Segment(segment) => self.accept(context, configuration, job, segment),
-                Output::Model(model) => self.enter_model(context, configuration, model),
-                Output::Match(result) if is_tenants => {
-                    self.rate_match(context, configuration, result)
-                }
-                Output::Match(result) => self.count_match(context, configuration, result),
+                Output::Segment(segment) => self.accept(configuration, job, segment),
+                Output::Model(model) => self.enter_model(configuration, model),
+                Output::Match(result) if is_tenants => self.rate_match(configuration, result),
+                Output::Match(result) => self.count_match(configuration, result),
             }
         }
     }

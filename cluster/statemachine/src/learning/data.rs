@@ -9,7 +9,7 @@ use crate::cause::{Cause, Quantity};
 use crate::learning::curves::CurveSample;
 use crate::queue::job::SegmentRecord;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The job of ledger entries that were imported or merged. Real jobs count from 1.
 pub const NO_JOB: JobId = JobId(0);
@@ -71,7 +71,6 @@ impl fmt::Display for DataVerb {
 impl State {
     pub(crate) fn change_data(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         verb: &DataVerb,
     ) -> Result<Reply, Cause> {
@@ -86,7 +85,7 @@ impl State {
             DataVerb::Import(record) if self.is_merged(name, record.hash) => {}
             DataVerb::Import(record) => {
                 self.configuration_mut(name)?;
-                self.accept(context, name, NO_JOB, record);
+                self.accept(name, NO_JOB, record);
             }
             DataVerb::Merge(merge) => self.begin_merge(name, merge)?,
             DataVerb::Record(sample) => {
@@ -97,21 +96,21 @@ impl State {
                 self.configurations.get(name).ok_or_else(unknown)?;
                 Quantity::Files.check(files.len())?;
                 for file in files {
-                    self.write_off(context, name, *file);
+                    self.write_off(name, *file);
                 }
             }
         }
         Ok(Reply::Done)
     }
 
-    fn write_off(&mut self, context: &mut ApplyContext, name: &ConfigurationName, file: BlobHash) {
+    fn write_off(&mut self, name: &ConfigurationName, file: BlobHash) {
         if self.holders(file).iter().any(|it| self.is_store(*it)) {
             return;
         }
-        self.retire_segment(context, name, file);
+        self.retire_segment(name, file);
         let known = self.configurations.get(name);
         if let Some(model) = known.and_then(|known| known.registry.judged_with(file)) {
-            self.retire_model(context, name, model);
+            self.retire_model(name, model);
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::form::added;
 use crate::learning::data::{NO_JOB, SegmentMerge};
 use crate::learning::retention;
 use crate::queue::job::SegmentRecord;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The newest segments, and totals that include retired segments. A listed hash is never counted twice.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -271,20 +271,14 @@ impl State {
     }
 
     /// Adds a completed job's segment to the ledger, unless its hash is already listed.
-    pub(crate) fn accept(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        job: JobId,
-        record: &SegmentRecord,
-    ) {
+    pub(crate) fn accept(&mut self, name: &ConfigurationName, job: JobId, record: &SegmentRecord) {
         let (kept, listed) = (self.segments_kept(), self.holder_to_list(record.holder));
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
         let ledger = &mut configuration.ledger;
-        if ledger.accept(record, job, context.now, listed) {
-            context.emit(Effect::SegmentAccepted {
+        if ledger.accept(record, job, self.head.now, listed) {
+            self.effects.push(Effect::SegmentAccepted {
                 configuration: name.clone(),
                 segment: record.hash,
             });
@@ -298,16 +292,11 @@ impl State {
             self.enter_file(file, record.holder);
         }
         for segment in excess {
-            self.retire_segment(context, name, segment);
+            self.retire_segment(name, segment);
         }
     }
 
-    pub(crate) fn retire_segment(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        segment: BlobHash,
-    ) {
+    pub(crate) fn retire_segment(&mut self, name: &ConfigurationName, segment: BlobHash) {
         if let Some(ledger) = self
             .configurations
             .get_mut(name)
@@ -317,7 +306,7 @@ impl State {
             let owner = ledger.file(name, &entry).owner;
             self.files.disown(segment, &owner);
             let configuration = name.clone();
-            context.emit(Effect::SegmentRetired {
+            self.effects.push(Effect::SegmentRetired {
                 configuration,
                 segment,
             });

@@ -8,7 +8,7 @@ use crate::files::FileOwner;
 use crate::learning::ledger::{Ledger, SegmentEntry};
 use crate::learning::models::registry::Registry;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// A retention policy bounds a configuration. The limits are applied once, and only the window is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,6 @@ impl State {
 
     pub(crate) fn retain(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         retention: Retention,
     ) -> Result<Reply, Cause> {
@@ -73,13 +72,13 @@ impl State {
             retired.push(entry.record.hash);
         }
         for segment in retired {
-            self.retire_segment(context, name, segment);
+            self.retire_segment(name, segment);
         }
         while let Some(registry) = self.configurations.get(name).map(|known| &known.registry)
             && retention.retires_models(registry)
             && let Some(model) = registry.oldest_judged()
         {
-            self.retire_model(context, name, model);
+            self.retire_model(name, model);
         }
         Ok(Reply::Done)
     }

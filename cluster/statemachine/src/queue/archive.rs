@@ -24,7 +24,7 @@ use crate::queue::job::table::weight;
 use crate::reply::Reply;
 use crate::shared::Shared;
 use crate::snapshot::open_any;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 const MAGIC: [u8; 4] = *b"RMja";
 /// The format from level 9 on, with whole, tagged records.
@@ -284,7 +284,7 @@ impl Archive {
 
 impl State {
     /// Moves finished jobs to the archive until the rest are within their bounds or the outbox is full.
-    pub(crate) fn archive_finished(&mut self, context: &mut ApplyContext) {
+    pub(crate) fn archive_finished(&mut self) {
         while self.queue.has_too_many_finished(&self.head.bounds) {
             if !self.archive.has_room() {
                 return;
@@ -304,8 +304,8 @@ impl State {
             if self.archive.is_due(self.level.0) {
                 let link = self
                     .archive
-                    .close(self.head.cluster, context.now, self.level.0);
-                context.emit(Effect::ArchiveClosed { link });
+                    .close(self.head.cluster, self.head.now, self.level.0);
+                self.effects.push(Effect::ArchiveClosed { link });
             }
         }
     }
@@ -319,47 +319,42 @@ impl State {
     }
 
     /// Records that a node has a batch of the outbox; false if there is no such batch.
-    pub(crate) fn add_archive_holder(
-        &mut self,
-        context: &mut ApplyContext,
-        blob: BlobHash,
-        node: NodeId,
-    ) -> bool {
+    pub(crate) fn add_archive_holder(&mut self, blob: BlobHash, node: NodeId) -> bool {
         let mut outbox = self.archive.outbox.iter();
         let Some((&number, _)) = outbox.find(|(_, known)| known.hash == blob) else {
             return false;
         };
         let outgoing = self.archive.outbox.entry(number);
         outgoing.and_modify(|known| add_holder(&mut known.holders, node));
-        self.settle_outbox(context);
+        self.settle_outbox();
         true
     }
 
-    pub(crate) fn drop_archive_holder(&mut self, context: &mut ApplyContext, node: NodeId) {
+    pub(crate) fn drop_archive_holder(&mut self, node: NodeId) {
         for outgoing in self.archive.outbox.values_mut() {
             outgoing.holders.retain(|holder| *holder != node);
         }
-        self.settle_outbox(context);
+        self.settle_outbox();
     }
 
     /// Accepts a single copy of each batch if the outbox is stuck.
-    pub(crate) fn end_archive_wait(&mut self, context: &mut ApplyContext) {
-        if self.archive.is_stuck(context.now) {
-            self.settle_outbox(context);
+    pub(crate) fn end_archive_wait(&mut self) {
+        if self.archive.is_stuck(self.head.now) {
+            self.settle_outbox();
         }
     }
 
     /// Drops the batches that enough nodes have stored, then archives the jobs that waited for room.
-    fn settle_outbox(&mut self, context: &mut ApplyContext) {
+    fn settle_outbox(&mut self) {
         let voters = self.nodes.roster.values();
         let voters = voters.filter(|entry| entry.record.role == Role::Voter);
-        let is_stuck = self.archive.is_stuck(context.now);
+        let is_stuck = self.archive.is_stuck(self.head.now);
         let wanted = if is_stuck { 1 } else { ARCHIVE_COPIES };
         let enough = voters.count().clamp(1, wanted);
         self.archive.outbox.retain(|number, outgoing| {
             let stored = outgoing.holders.len() >= enough;
             if stored {
-                context.emit(Effect::ArchiveStored {
+                self.effects.push(Effect::ArchiveStored {
                     link: ArchiveLink {
                         number: *number,
                         hash: outgoing.hash,
@@ -368,7 +363,7 @@ impl State {
             }
             !stored
         });
-        self.archive_finished(context);
+        self.archive_finished();
     }
 }
 

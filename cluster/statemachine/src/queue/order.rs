@@ -14,7 +14,7 @@ use crate::note::{JobEvent, Note};
 use crate::queue::job::JobSpec;
 use crate::queue::submission::{NewJob, Submission};
 use crate::queue::terms::{JobRequest, Terms};
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// An action on jobs that an operator ordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -97,7 +97,6 @@ impl State {
     /// Writes into the notes of `jobs` at which node the order was given, if that is known.
     pub(crate) fn record_order(
         &mut self,
-        context: &mut ApplyContext,
         ordered_at: Option<NodeId>,
         what: Ordered,
         jobs: Vec<JobId>,
@@ -123,9 +122,9 @@ impl State {
                 }),
             };
             self.queue
-                .change(*job, context.now, |record| record.note = note);
+                .change(*job, self.head.now, |record| record.note = note);
         }
-        context.emit(Effect::JobsOrdered { jobs, node, what });
+        self.effects.push(Effect::JobsOrdered { jobs, node, what });
     }
 
     /// Returns the name of the node at which a running job was cancelled, if an operator cancelled it.

@@ -15,7 +15,7 @@ use crate::queue::order::Ordered;
 use crate::queue::purpose::JobPurpose;
 use crate::queue::terms::{JobRequest, Terms};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// Jobs that are submitted atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,18 +185,14 @@ impl State {
     /// Enters the jobs of a checked submission. An existing job with the same unique key keeps its options.
     pub(crate) fn enter_submission(
         &mut self,
-        context: &mut ApplyContext,
         jobs: Vec<StoredJob>,
         ordered_at: Option<NodeId>,
     ) -> Reply {
         let entered = self.queue.entered();
-        let ids = jobs
-            .into_iter()
-            .map(|job| self.enter(context, job))
-            .collect();
+        let ids = jobs.into_iter().map(|job| self.enter(job)).collect();
         let new = self.queue.jobs.range(JobId(entered + 1)..);
         let new = new.map(|(job, _)| *job).collect();
-        self.record_order(context, ordered_at, Ordered::Submitted, new);
+        self.record_order(ordered_at, Ordered::Submitted, new);
         Reply::Submitted { jobs: ids }
     }
 

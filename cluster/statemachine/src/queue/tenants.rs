@@ -13,7 +13,7 @@ use crate::queue::job::lifecycle::{check_full, check_name};
 use crate::queue::job::{DeviceNeed, TaskSpec};
 use crate::queue::terms::{TenantShare, Terms};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tenants {
@@ -35,7 +35,6 @@ impl Tenants {
 impl State {
     pub(crate) fn set_tenant(
         &mut self,
-        context: &mut ApplyContext,
         tenant: &str,
         share: Option<TenantShare>,
     ) -> Result<Reply, Cause> {
@@ -56,7 +55,7 @@ impl State {
                 shares.insert(tenant.to_owned(), share);
             }
         }
-        context.emit(Effect::TenantChanged {
+        self.effects.push(Effect::TenantChanged {
             tenant: tenant.to_owned(),
         });
         Ok(Reply::Done)

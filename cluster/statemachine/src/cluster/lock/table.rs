@@ -11,7 +11,7 @@ use crate::cluster::lock::{LockGuard, LockRecord, LockVerb};
 use crate::effect::Effect;
 use crate::queue::job::lifecycle::{check_full, check_name};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The locks that are held. A free lock has no entry: its next token is higher anyway, since log positions rise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,25 +66,15 @@ impl Locks {
 }
 
 impl State {
-    pub(crate) fn lock(
-        &mut self,
-        context: &mut ApplyContext,
-        verb: &LockVerb,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn lock(&mut self, verb: &LockVerb) -> Result<Reply, Cause> {
         match verb {
-            LockVerb::Acquire { name, owner, ttl } => self.acquire(context, name, owner, *ttl),
-            LockVerb::Renew { name, token, ttl } => self.renew(context, name, *token, *ttl),
-            LockVerb::Release { name, token } => self.unlock(context, name, *token),
+            LockVerb::Acquire { name, owner, ttl } => self.acquire(name, owner, *ttl),
+            LockVerb::Renew { name, token, ttl } => self.renew(name, *token, *ttl),
+            LockVerb::Release { name, token } => self.unlock(name, *token),
         }
     }
 
-    fn acquire(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &str,
-        owner: &str,
-        ttl: Millis,
-    ) -> Result<Reply, Cause> {
+    fn acquire(&mut self, name: &str, owner: &str, ttl: Millis) -> Result<Reply, Cause> {
         check_name(NameKind::Lock, name)?;
         check_name(NameKind::LockOwner, owner)?;
         Quantity::LockTtl.check(ttl.0)?;
@@ -92,39 +82,33 @@ impl State {
             return Err(Cause::LockHeld {
                 name: name.to_owned(),
                 owner: held.owner.clone(),
-                retry_after: held.until.since(context.now),
+                retry_after: held.until.since(self.head.now),
             });
         }
         let after = self.locks.held.len() + 1;
         check_full(Capacity::Locks, after as u64, LOCKS_MAX as u64)?;
-        let ordinal = u16::try_from(context.grants).map_err(|_| Cause::TooManyGrants)?;
-        context.grants += 1;
-        let token = FencingToken::new(context.index, ordinal);
-        let until = context.now + ttl;
+        let ordinal = u16::try_from(self.tokens_issued).map_err(|_| Cause::TooManyGrants)?;
+        self.tokens_issued += 1;
+        let token = FencingToken::new(self.head.applied, ordinal);
+        let until = self.head.now + ttl;
         self.locks.put(LockRecord {
             name: name.to_owned(),
             owner: owner.to_owned(),
             token,
-            since: context.now,
+            since: self.head.now,
             until,
         });
-        context.emit(Effect::LockAcquired {
+        self.effects.push(Effect::LockAcquired {
             name: name.to_owned(),
             token,
         });
         Ok(Reply::Locked { token, until })
     }
 
-    fn renew(
-        &mut self,
-        context: &ApplyContext,
-        name: &str,
-        token: FencingToken,
-        ttl: Millis,
-    ) -> Result<Reply, Cause> {
+    fn renew(&mut self, name: &str, token: FencingToken, ttl: Millis) -> Result<Reply, Cause> {
         Quantity::LockTtl.check(ttl.0)?;
         self.check_held(name, token)?;
-        let mut until = context.now + ttl;
+        let mut until = self.head.now + ttl;
         if let Some(mut record) = self.locks.take(name) {
             until = until.max(record.until);
             record.until = until;
@@ -133,15 +117,10 @@ impl State {
         Ok(Reply::Locked { token, until })
     }
 
-    fn unlock(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &str,
-        token: FencingToken,
-    ) -> Result<Reply, Cause> {
+    fn unlock(&mut self, name: &str, token: FencingToken) -> Result<Reply, Cause> {
         self.check_held(name, token)?;
         self.locks.take(name);
-        context.emit(Effect::LockReleased {
+        self.effects.push(Effect::LockReleased {
             name: name.to_owned(),
             token,
         });
@@ -162,9 +141,9 @@ impl State {
     }
 
     /// Frees the expired locks. Runs before the first command of an entry.
-    pub(crate) fn expire_locks(&mut self, context: &mut ApplyContext) {
-        while let Some(record) = self.locks.take_expired(context.now) {
-            context.emit(Effect::LockExpired {
+    pub(crate) fn expire_locks(&mut self) {
+        while let Some(record) = self.locks.take_expired(self.head.now) {
+            self.effects.push(Effect::LockExpired {
                 name: record.name,
                 token: record.token,
             });

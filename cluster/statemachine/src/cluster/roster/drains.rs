@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::cause::{Cause, Quantity};
 use crate::command::Loss;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The cluster times at which the jobs of draining nodes are taken back. A node that is drained without such a time may
 /// finish whatever it holds.
@@ -41,28 +41,23 @@ impl Drains {
 }
 
 impl State {
-    pub(crate) fn drain_within(
-        &mut self,
-        context: &mut ApplyContext,
-        node: NodeId,
-        grace: Millis,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn drain_within(&mut self, node: NodeId, grace: Millis) -> Result<Reply, Cause> {
         Quantity::DrainGrace.check(grace.0)?;
-        let reply = self.drain(context, node, true)?;
-        self.drains.0.insert(node, context.now + grace);
-        self.end_drains(context);
+        let reply = self.drain(node, true)?;
+        self.drains.0.insert(node, self.head.now + grace);
+        self.end_drains();
         Ok(reply)
     }
 
     /// Takes back the jobs of nodes whose deadline has passed. The nodes stay drained.
-    pub(crate) fn end_drains(&mut self, context: &mut ApplyContext) {
-        while let Some(node) = self.drains.take_due(context.now) {
+    pub(crate) fn end_drains(&mut self) {
+        while let Some(node) = self.drains.take_due(self.head.now) {
             let entry = self.nodes.roster.get(&node);
             let session = entry.and_then(|entry| entry.session);
             let session = session.and_then(|id| self.nodes.sessions.get(&id));
             let held = session.map(|session| session.held.clone());
             for job in held.unwrap_or_default() {
-                self.lose(context, job, Loss::Drained);
+                self.lose(job, Loss::Drained);
             }
         }
     }

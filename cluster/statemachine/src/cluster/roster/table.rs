@@ -18,7 +18,7 @@ use crate::queue::tenants::{check_label, check_labels};
 use crate::queue::terms::{Offer, Terms};
 use crate::reply::Reply;
 use crate::shared::change_values;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Nodes {
@@ -153,27 +153,19 @@ impl State {
         });
     }
 
-    pub(crate) fn found(
-        &mut self,
-        context: &mut ApplyContext,
-        cluster: ClusterId,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn found(&mut self, cluster: ClusterId) -> Result<Reply, Cause> {
         match self.head.cluster {
             Some(known) if known == cluster => Ok(Reply::Done),
             Some(known) => Err(Cause::AlreadyFounded { cluster: known }),
             None => {
                 self.head.cluster = Some(cluster);
-                context.emit(Effect::ClusterFounded { cluster });
+                self.effects.push(Effect::ClusterFounded { cluster });
                 Ok(Reply::Done)
             }
         }
     }
 
-    pub(crate) fn admit(
-        &mut self,
-        context: &mut ApplyContext,
-        record: &NodeRecord,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn admit(&mut self, record: &NodeRecord) -> Result<Reply, Cause> {
         Quantity::NodeNameBytes.check(record.name.len())?;
         Quantity::AddressBytes.check(record.address.len())?;
         self.trust
@@ -190,7 +182,7 @@ impl State {
         } else {
             let entry = NodeEntry {
                 record: record.clone(),
-                admitted: context.now,
+                admitted: self.head.now,
                 generation: 0,
                 draining: false,
                 session: None,
@@ -200,7 +192,7 @@ impl State {
         self.nodes.departures.remove(&record.id);
         // A worker may have become a voter.
         self.withhold_tasks(record.id);
-        context.emit(Effect::NodeAdmitted { node: record.id });
+        self.effects.push(Effect::NodeAdmitted { node: record.id });
         Ok(Reply::Done)
     }
 
@@ -211,27 +203,18 @@ impl State {
             .ok_or(Cause::NotInRoster { node })
     }
 
-    pub(crate) fn drain(
-        &mut self,
-        context: &mut ApplyContext,
-        node: NodeId,
-        drain: bool,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn drain(&mut self, node: NodeId, drain: bool) -> Result<Reply, Cause> {
         let entry = self.node_mut(node)?;
         if entry.draining != drain {
             entry.draining = drain;
-            context.emit(Effect::NodeDraining { node, drain });
+            self.effects.push(Effect::NodeDraining { node, drain });
         }
         // A new drain replaces any earlier deadline.
         self.drains.clear(node);
         Ok(Reply::Done)
     }
 
-    pub(crate) fn forget(
-        &mut self,
-        context: &mut ApplyContext,
-        node: NodeId,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn forget(&mut self, node: NodeId) -> Result<Reply, Cause> {
         if let Some(session) = self.node_mut(node)?.session {
             return Err(Cause::SessionOpen { node, session });
         }
@@ -246,14 +229,13 @@ impl State {
         self.drains.clear(node);
         self.attempts.forget_node(node);
         self.forget_reports();
-        self.drop_archive_holder(context, node);
-        context.emit(Effect::NodeForgotten { node });
+        self.drop_archive_holder(node);
+        self.effects.push(Effect::NodeForgotten { node });
         Ok(Reply::Done)
     }
 
     pub(crate) fn open_session(
         &mut self,
-        context: &mut ApplyContext,
         node: NodeId,
         generation: u64,
         offer: &Offer,
@@ -279,7 +261,7 @@ impl State {
             });
         }
         if let Some(older) = entry.session {
-            self.end_session(context, older, Loss::Replaced);
+            self.end_session(older, Loss::Replaced);
         }
         self.nodes.departures.remove(&node);
         self.nodes.opened += 1;
@@ -293,7 +275,7 @@ impl State {
             generation,
             slots,
             cuda: offer.cuda,
-            opened: context.now,
+            opened: self.head.now,
             gpu_memory_mib: offer.gpu_memory_mib,
             labels: offer.labels.clone(),
             abilities: offer.abilities.clone(),
@@ -303,7 +285,8 @@ impl State {
         session.derive_abilities(self.level());
         self.nodes.sessions.insert(id, session);
         self.withhold_tasks(node);
-        context.emit(Effect::SessionOpened { session: id, node });
+        self.effects
+            .push(Effect::SessionOpened { session: id, node });
         Ok(Reply::Session {
             session: id,
             ttl: SESSION_TTL,
@@ -312,39 +295,34 @@ impl State {
 
     pub(crate) fn expire(
         &mut self,
-        context: &mut ApplyContext,
         session: SessionId,
         reason: Loss,
+        client: Option<u64>,
     ) -> Result<Reply, Cause> {
         let ending = self.nodes.sessions.get(&session);
         let node = ending.ok_or(Cause::SessionOver(session))?.record.node;
-        self.end_session(context, session, reason);
+        self.end_session(session, reason);
         if reason == Loss::Left && self.has_level_9() {
-            let (at, client) = (context.now, context.client);
+            let at = self.head.now;
             self.nodes.departures.insert(node, Departure { at, client });
         }
         Ok(Reply::Done)
     }
 
     /// Ends a session and loses its jobs, in the order of their ids.
-    pub(crate) fn end_session(
-        &mut self,
-        context: &mut ApplyContext,
-        session: SessionId,
-        reason: Loss,
-    ) {
+    pub(crate) fn end_session(&mut self, session: SessionId, reason: Loss) {
         let Some(ended) = self.nodes.sessions.get(&session) else {
             return;
         };
         let node = ended.record.node;
         let held = ended.held.clone();
-        context.emit(Effect::SessionEnded {
+        self.effects.push(Effect::SessionEnded {
             session,
             node,
             reason,
         });
         for job in held {
-            self.lose(context, job, reason);
+            self.lose(job, reason);
         }
         self.nodes.sessions.remove(&session);
         self.forget_rests(node);

@@ -12,7 +12,7 @@ use crate::cluster::rotation::{
 use crate::cluster::trust::TrustEvent;
 use crate::effect::Effect;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Authorities {
@@ -38,35 +38,29 @@ impl Authorities {
     }
 }
 
-fn emit(context: &mut ApplyContext, event: RotationEvent) {
-    context.emit(Effect::Trust(TrustEvent::Rotation(event)));
+impl From<RotationEvent> for Effect {
+    fn from(event: RotationEvent) -> Self {
+        Self::Trust(TrustEvent::Rotation(event))
+    }
 }
 
 impl State {
-    pub(crate) fn rotate(
-        &mut self,
-        context: &mut ApplyContext,
-        verb: &RotationVerb,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn rotate(&mut self, verb: &RotationVerb) -> Result<Reply, Cause> {
         match verb {
-            RotationVerb::Begin(change) => self.begin_rotation(context, change),
+            RotationVerb::Begin(change) => self.begin_rotation(change),
             RotationVerb::Adopt {
                 node,
                 authority,
                 step,
-            } => self.adopt(context, *node, *authority, *step),
+            } => self.adopt(*node, *authority, *step),
             RotationVerb::Advance { phase, force, at } => {
-                self.advance_rotation(context, *phase, *force, *at)
+                self.advance_rotation(*phase, *force, *at)
             }
-            RotationVerb::Abort => self.abort_rotation(context),
+            RotationVerb::Abort => self.abort_rotation(),
         }
     }
 
-    fn begin_rotation(
-        &mut self,
-        context: &mut ApplyContext,
-        change: &AuthorityChange,
-    ) -> Result<Reply, Cause> {
+    fn begin_rotation(&mut self, change: &AuthorityChange) -> Result<Reply, Cause> {
         check_certificates(change)?;
         let present = AuthorityRecord::new(&change.present);
         let next = AuthorityRecord::new(&change.next);
@@ -86,12 +80,10 @@ impl State {
                 expected: present.fingerprint,
             });
         }
-        emit(
-            context,
-            RotationEvent::Began {
-                next: next.fingerprint,
-            },
-        );
+        let began = RotationEvent::Began {
+            next: next.fingerprint,
+        };
+        self.effects.push(began.into());
         self.authorities.rotation = Some(Rotation {
             present,
             next,
@@ -104,7 +96,6 @@ impl State {
 
     fn adopt(
         &mut self,
-        context: &mut ApplyContext,
         node: NodeId,
         authority: BlobHash,
         step: RotationPhase,
@@ -125,14 +116,14 @@ impl State {
         }
         if rotation.adopted.get(&node).is_none_or(|had| *had < step) {
             rotation.adopted.insert(node, step);
-            emit(context, RotationEvent::Adopted { node, step });
+            self.effects
+                .push(RotationEvent::Adopted { node, step }.into());
         }
         Ok(Reply::Done)
     }
 
     fn advance_rotation(
         &mut self,
-        context: &mut ApplyContext,
         phase: RotationPhase,
         force: bool,
         at: Millis,
@@ -168,7 +159,7 @@ impl State {
             RotationPhase::Trusting => {
                 rotation.phase = RotationPhase::Renewing;
                 let next = rotation.next.fingerprint;
-                emit(context, RotationEvent::Renewing { next });
+                self.effects.push(RotationEvent::Renewing { next }.into());
             }
             RotationPhase::Renewing => {
                 let present = rotation.next.clone();
@@ -180,13 +171,13 @@ impl State {
                     present: Some(present),
                     rotation: None,
                 };
-                emit(context, ended);
+                self.effects.push(ended.into());
             }
         }
         Ok(Reply::Done)
     }
 
-    fn abort_rotation(&mut self, context: &mut ApplyContext) -> Result<Reply, Cause> {
+    fn abort_rotation(&mut self) -> Result<Reply, Cause> {
         match &self.authorities.rotation {
             None => Ok(Reply::Done),
             Some(rotation) if rotation.phase > RotationPhase::Trusting => {
@@ -197,7 +188,7 @@ impl State {
             Some(rotation) => {
                 let next = rotation.next.fingerprint;
                 self.authorities.rotation = None;
-                emit(context, RotationEvent::Aborted { next });
+                self.effects.push(RotationEvent::Aborted { next }.into());
                 Ok(Reply::Done)
             }
         }

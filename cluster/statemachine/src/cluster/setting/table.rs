@@ -12,7 +12,7 @@ use crate::cluster::setting::{
 use crate::effect::Effect;
 use crate::queue::job::lifecycle::{check_full, check_name};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// Settings by key. One counter numbers the changes of all of them, so that a reader of the history sees the order in
 /// which two settings changed.
@@ -94,11 +94,7 @@ impl State {
         (to.history, from.history) = history.partition(|change| is_leader_record(&change.key));
     }
 
-    pub(crate) fn write_setting(
-        &mut self,
-        context: &mut ApplyContext,
-        write: &SettingWrite,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn write_setting(&mut self, write: &SettingWrite) -> Result<Reply, Cause> {
         check_name(NameKind::SettingKey, &write.key)?;
         check_name(NameKind::SettingAuthor, &write.author)?;
         let bytes = write.value.as_ref().map_or(0, String::len);
@@ -129,9 +125,9 @@ impl State {
             key: write.key.clone(),
             value: write.value.clone(),
             author: write.author.clone(),
-            at: context.now,
+            at: self.head.now,
         });
-        context.emit(Effect::SettingChanged {
+        self.effects.push(Effect::SettingChanged {
             key: write.key.clone(),
             revision,
         });

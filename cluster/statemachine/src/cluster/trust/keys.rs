@@ -15,7 +15,7 @@ use crate::cause::{Cause, NameKind};
 use crate::check_label;
 use crate::effect::Effect;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The maximum number of keys. Expired and revoked keys make room for new ones.
 pub const KEYS_MAX: usize = 1_024;
@@ -296,13 +296,9 @@ impl State {
         BTreeSet::from_iter(all).into_iter().cloned().collect()
     }
 
-    pub(super) fn change_keys(
-        &mut self,
-        context: &mut ApplyContext,
-        verb: &KeyVerb,
-    ) -> Result<Reply, Cause> {
+    pub(super) fn change_keys(&mut self, verb: &KeyVerb) -> Result<Reply, Cause> {
         if let Some(event) = self.keys.apply(verb).map_err(Cause::Key)? {
-            context.emit(Effect::Trust(event));
+            self.effects.push(Effect::Trust(event));
         }
         Ok(Reply::Done)
     }

@@ -17,7 +17,7 @@ use crate::effect::Effect;
 use crate::form::added;
 use crate::queue::job::lifecycle::check_full;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The tables of trust. An expired entry is evicted only when its table is full, because a voter's clock may be wrong.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -210,28 +210,24 @@ fn make_room<K: Ord + Copy, V>(
 }
 
 impl State {
-    pub(crate) fn change_trust(
-        &mut self,
-        context: &mut ApplyContext,
-        verb: &TrustVerb,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn change_trust(&mut self, verb: &TrustVerb) -> Result<Reply, Cause> {
         match verb {
-            TrustVerb::CreateToken(new) => self.create_token(context, new),
-            TrustVerb::RevokeToken { id } => self.revoke_token(context, *id),
-            TrustVerb::SpendToken(spend) => self.spend_token(context, spend),
+            TrustVerb::CreateToken(new) => self.create_token(new),
+            TrustVerb::RevokeToken { id } => self.revoke_token(*id),
+            TrustVerb::SpendToken(spend) => self.spend_token(spend),
             TrustVerb::RenewCertificate { node, key, at } => {
-                self.renew_certificate(context, *node, *key, *at)
+                self.renew_certificate(*node, *key, *at)
             }
             TrustVerb::RevokeCertificate { node, reason, at } => {
-                self.revoke_node(context, *node, reason, *at)
+                self.revoke_node(*node, reason, *at)
             }
-            TrustVerb::Rotate(verb) => self.rotate(context, verb),
-            TrustVerb::Key(verb) => self.change_keys(context, verb),
+            TrustVerb::Rotate(verb) => self.rotate(verb),
+            TrustVerb::Key(verb) => self.change_keys(verb),
             TrustVerb::Allow { node, rights } => self.allow(*node, rights),
         }
     }
 
-    fn create_token(&mut self, context: &mut ApplyContext, new: &NewToken) -> Result<Reply, Cause> {
+    fn create_token(&mut self, new: &NewToken) -> Result<Reply, Cause> {
         check_token(new, self.level())?;
         if let Some(known) = self.trust.tokens.get(&new.id) {
             if known.new == *new {
@@ -250,20 +246,18 @@ impl State {
             forgotten: Vec::new(),
         };
         tokens.insert(new.id, record);
-        context.emit(Effect::Trust(TrustEvent::TokenCreated { id: new.id }));
+        self.effects
+            .push(Effect::Trust(TrustEvent::TokenCreated { id: new.id }));
         Ok(Reply::Done)
     }
 
-    fn revoke_token(
-        &mut self,
-        context: &mut ApplyContext,
-        id: JoinTokenId,
-    ) -> Result<Reply, Cause> {
+    fn revoke_token(&mut self, id: JoinTokenId) -> Result<Reply, Cause> {
         let token = self.trust.tokens.get_mut(&id);
         let token = token.ok_or(Cause::UnknownJoinToken { id })?;
         if !token.revoked {
             token.revoked = true;
-            context.emit(Effect::Trust(TrustEvent::TokenRevoked { id }));
+            self.effects
+                .push(Effect::Trust(TrustEvent::TokenRevoked { id }));
         }
         Ok(Reply::Done)
     }
@@ -307,7 +301,7 @@ impl State {
             .is_some_and(|token| token.new.role == Role::Voter)
     }
 
-    fn spend_token(&mut self, context: &mut ApplyContext, spend: &Spend) -> Result<Reply, Cause> {
+    fn spend_token(&mut self, spend: &Spend) -> Result<Reply, Cause> {
         self.check_join(spend).map_err(Cause::NotWelcome)?;
         let node = spend.node;
         // A voter certifies itself, with the credential that it is handed.
@@ -326,7 +320,7 @@ impl State {
             self.withhold_tasks(node);
         }
         self.forget_reports();
-        context.emit(Effect::Trust(TrustEvent::NodeJoined {
+        self.effects.push(Effect::Trust(TrustEvent::NodeJoined {
             node,
             token: spend.token,
         }));
@@ -344,7 +338,6 @@ impl State {
 
     fn renew_certificate(
         &mut self,
-        context: &mut ApplyContext,
         node: NodeId,
         key: BlobHash,
         at: Millis,
@@ -355,17 +348,12 @@ impl State {
                 .certify(node, key, token, at, self.head.bounds.certificates_max())?;
             self.forget_reports();
         }
-        context.emit(Effect::Trust(TrustEvent::CertificateRenewed { node }));
+        self.effects
+            .push(Effect::Trust(TrustEvent::CertificateRenewed { node }));
         Ok(Reply::Done)
     }
 
-    fn revoke_node(
-        &mut self,
-        context: &mut ApplyContext,
-        node: NodeId,
-        reason: &str,
-        at: Millis,
-    ) -> Result<Reply, Cause> {
+    fn revoke_node(&mut self, node: NodeId, reason: &str, at: Millis) -> Result<Reply, Cause> {
         Quantity::ReasonBytes.check(reason.len())?;
         let (expires, entry) = (self.certificate_expiry(node), self.nodes.roster.get(&node));
         if expires.is_none() && entry.is_none() {
@@ -390,9 +378,10 @@ impl State {
             reason: reason.to_owned(),
         };
         revoked.insert(node, revocation);
-        context.emit(Effect::Trust(TrustEvent::NodeRevoked { node }));
+        self.effects
+            .push(Effect::Trust(TrustEvent::NodeRevoked { node }));
         if let Some(session) = session {
-            self.end_session(context, session, Loss::TakenBack);
+            self.end_session(session, Loss::TakenBack);
         }
         Ok(Reply::Done)
     }

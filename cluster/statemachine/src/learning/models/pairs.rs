@@ -12,7 +12,7 @@ use crate::form::added;
 use crate::queue::job::output::check_match;
 use crate::queue::job::{MatchRecord, Openings, Player};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The scores of a configuration. When the table is full, the pair that played least recently is evicted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +113,6 @@ impl MatchIds {
 impl State {
     pub(crate) fn report_match(
         &mut self,
-        context: &mut ApplyContext,
         id: BlobHash,
         name: &ConfigurationName,
         result: &MatchRecord,
@@ -121,52 +120,37 @@ impl State {
         check_match(result)?;
         self.configuration_mut(name)?;
         if self.matches.insert(id, self.head.bounds.matches_kept) {
-            self.count_match(context, name, result);
+            self.count_match(name, result);
         }
         Ok(Reply::Done)
     }
 
     /// Counts a tenant's match for the ratings alone. A model's score against a baseline can decide a promotion or a
     /// rollback, so such a match counts for nothing.
-    pub(crate) fn rate_match(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        result: &MatchRecord,
-    ) {
+    pub(crate) fn rate_match(&mut self, name: &ConfigurationName, result: &MatchRecord) {
         let players = [&result.candidate, &result.opponent];
         let is_model = |player: &Player| matches!(player, Player::Model { .. });
         let is_baseline = |player: &Player| matches!(player, Player::Random | Player::Heuristic);
         if !(players.into_iter().any(is_model) && players.into_iter().any(is_baseline)) {
-            self.count_pair(context, name, result);
+            self.count_pair(name, result);
         }
     }
 
     /// Counts a match for the ratings and, if it qualifies, as evidence for a promotion.
-    pub(crate) fn count_match(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        result: &MatchRecord,
-    ) {
-        self.count_pair(context, name, result);
+    pub(crate) fn count_match(&mut self, name: &ConfigurationName, result: &MatchRecord) {
+        self.count_pair(name, result);
         if let Some(configuration) = self.configurations.get_mut(name) {
             configuration.registry.count_evidence(result);
         }
     }
 
-    fn count_pair(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        result: &MatchRecord,
-    ) {
+    fn count_pair(&mut self, name: &ConfigurationName, result: &MatchRecord) {
         let kept = self.head.bounds.pairs_kept;
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
         configuration.pairs.count(result, kept);
-        context.emit(Effect::MatchCounted {
+        self.effects.push(Effect::MatchCounted {
             configuration: name.clone(),
             games: result.wins + result.losses,
         });

@@ -19,7 +19,7 @@ use crate::note::{ModelReason, Note};
 use crate::outcome::Outcome;
 use crate::queue::job::{MatchRecord, ModelRecord, Player};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The number of champions that are remembered for rollback.
 const CHAMPIONS_KEPT: usize = 64;
@@ -272,23 +272,17 @@ impl Registry {
 impl State {
     pub(crate) fn register_model(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         record: &ModelRecord,
     ) -> Result<Reply, Cause> {
         Quantity::ShapeBytes.check(record.shape.len())?;
         self.configuration_mut(name)?;
-        self.enter_model(context, name, record);
+        self.enter_model(name, record);
         Ok(Reply::Done)
     }
 
     /// Does nothing if the model is registered already.
-    pub(crate) fn enter_model(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        record: &ModelRecord,
-    ) {
+    pub(crate) fn enter_model(&mut self, name: &ConfigurationName, record: &ModelRecord) {
         let (kept, listed) = (
             self.head.bounds.models_kept,
             self.holder_to_list(record.holder),
@@ -296,8 +290,8 @@ impl State {
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
-        if let Some(number) = configuration.registry.enter(record, context.now, listed) {
-            context.emit(Effect::ModelRegistered {
+        if let Some(number) = configuration.registry.enter(record, self.head.now, listed) {
+            self.effects.push(Effect::ModelRegistered {
                 configuration: name.clone(),
                 model: record.hash,
                 number,
@@ -324,16 +318,11 @@ impl State {
                     .map(|oldest| oldest.record.hash)
             }
         {
-            self.retire_model(context, name, model);
+            self.retire_model(name, model);
         }
     }
 
-    pub(crate) fn retire_model(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        model: BlobHash,
-    ) {
+    pub(crate) fn retire_model(&mut self, name: &ConfigurationName, model: BlobHash) {
         if let Some(configuration) = self.configurations.get_mut(name) {
             let files = configuration
                 .registry
@@ -346,7 +335,7 @@ impl State {
             configuration.pairs.drop_model(model);
         }
         let configuration = name.clone();
-        context.emit(Effect::ModelRetired {
+        self.effects.push(Effect::ModelRetired {
             configuration,
             model,
         });
@@ -363,7 +352,6 @@ impl State {
 
     pub(crate) fn promote(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         expected: Option<BlobHash>,
@@ -381,8 +369,8 @@ impl State {
         let verdict = self.model_note(promotion::tested(wins, losses, openings.clone()));
         self.registry_mut(name)?.set_verdict(model, verdict.clone());
         match promotion::decide(wins, losses, &openings) {
-            Some(true) => self.make_champion(context, name, model)?,
-            Some(false) => self.reject(context, name, model, verdict)?,
+            Some(true) => self.make_champion(name, model)?,
+            Some(false) => self.reject(name, model, verdict)?,
             None => {}
         }
         Ok(Outcome::Judged {
@@ -395,15 +383,14 @@ impl State {
 
     fn reject(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         reason: Note<ModelReason>,
     ) -> Result<(), Cause> {
-        let registry = self.registry_mut(name)?;
+        let (now, registry) = (self.now(), self.registry_mut(name)?);
         registry.set_verdict(model, reason.clone());
-        registry.set_state(model, ModelState::Rejected { reason }, context.now);
-        context.emit(Effect::ModelRejected {
+        registry.set_state(model, ModelState::Rejected { reason }, now);
+        self.effects.push(Effect::ModelRejected {
             configuration: name.clone(),
             model,
         });
@@ -412,7 +399,6 @@ impl State {
 
     pub(crate) fn reject_candidate(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         reason: &Note<ModelReason>,
@@ -420,37 +406,31 @@ impl State {
         let registry = self.registry_mut(name)?;
         let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         check_candidate(entry)?;
-        self.reject(context, name, model, self.proposed_note(reason))?;
+        self.reject(name, model, self.proposed_note(reason))?;
         Ok(Reply::Done)
     }
 
     /// Makes a candidate the champion and rejects older candidates, because their evidence is obsolete and testing them
     /// again would delay newer candidates.
-    fn make_champion(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        model: BlobHash,
-    ) -> Result<(), Cause> {
-        let registry = self.registry_mut(name)?;
+    fn make_champion(&mut self, name: &ConfigurationName, model: BlobHash) -> Result<(), Cause> {
+        let (now, registry) = (self.now(), self.registry_mut(name)?);
         let previous = registry.champion();
         let overtaken = registry.overtaken(model);
-        registry.make_champion(model, context.now);
-        context.emit(Effect::ModelPromoted {
+        registry.make_champion(model, now);
+        self.effects.push(Effect::ModelPromoted {
             configuration: name.clone(),
             model,
             previous,
         });
         for older in overtaken {
             let reason = self.model_note(ModelReason::Overtaken { by: model });
-            self.reject(context, name, older, reason)?;
+            self.reject(name, older, reason)?;
         }
         Ok(())
     }
 
     pub(crate) fn roll_back(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         expected: Option<BlobHash>,
@@ -473,10 +453,10 @@ impl State {
                 });
             }
         };
-        let reason = self.proposed_note(reason);
+        let (reason, now) = (self.proposed_note(reason), self.now());
         self.registry_mut(name)?
-            .restore_champion(model, reason, context.now);
-        context.emit(Effect::ModelRolledBack {
+            .restore_champion(model, reason, now);
+        self.effects.push(Effect::ModelRolledBack {
             configuration: name.clone(),
             from,
             to: model,

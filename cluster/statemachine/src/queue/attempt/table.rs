@@ -24,7 +24,7 @@ use crate::queue::job::class::Class;
 use crate::queue::job::table::class;
 use crate::queue::job::{JobKind, JobState};
 use crate::shared::change_values;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempts {
@@ -172,12 +172,7 @@ impl Attempts {
 
 impl State {
     /// Records the outcome of a leased job's attempt. Does nothing below level 8.
-    pub(crate) fn record_attempt(
-        &mut self,
-        context: &mut ApplyContext,
-        job: JobId,
-        end: AttemptEnd,
-    ) {
+    pub(crate) fn record_attempt(&mut self, job: JobId, end: AttemptEnd) {
         let record = self.queue.get(job).filter(|_| self.has_level_8());
         let Some(lease) = record.and_then(|record| record.state.lease()) else {
             return;
@@ -193,14 +188,14 @@ impl State {
             .and_then(|record| record.cooldown_until);
         // A node that gets only users' tasks would otherwise stay on trial for ever.
         let passes_trial =
-            end == AttemptEnd::Done && cooldown.is_some_and(|until| until <= context.now);
+            end == AttemptEnd::Done && cooldown.is_some_and(|until| until <= self.head.now);
         if let Some(task) = &task {
             self.rate_task(node, task, &end);
         }
         if task.is_none() || passes_trial {
-            self.rate_node(context, node, job, &end);
+            self.rate_node(node, job, &end);
         }
-        let ended = context.now;
+        let ended = self.head.now;
         let attempt = JobAttempt {
             node,
             began,
@@ -211,13 +206,7 @@ impl State {
     }
 
     /// Counts an attempt for or against the node that made it.
-    fn rate_node(
-        &mut self,
-        context: &mut ApplyContext,
-        node: NodeId,
-        job: JobId,
-        end: &AttemptEnd,
-    ) {
+    fn rate_node(&mut self, node: NodeId, job: JobId, end: &AttemptEnd) {
         if !self.nodes.roster.contains_key(&node) {
             return;
         }
@@ -229,7 +218,7 @@ impl State {
                 record.consecutive_faults.clear();
                 record.last_fault = None;
                 if record.cooldown_until.take().is_some() {
-                    context.emit(Effect::CooldownEnded { node });
+                    self.effects.push(Effect::CooldownEnded { node });
                 }
             }
             AttemptEnd::Failed(_) | AttemptEnd::TimedOut | AttemptEnd::ReplayDiffered(_) => {
@@ -241,25 +230,20 @@ impl State {
                 let is_excused =
                     *reason == Loss::MissingInput || (*reason == Loss::NoSpace && watches_its_disk);
                 if end.is_fault() && !is_excused {
-                    self.record_fault(context, node, job, end);
+                    self.record_fault(node, job, end);
                 }
             }
             AttemptEnd::Lost(_) => record.lost += 1,
             AttemptEnd::Preempted | AttemptEnd::Cancelled => {}
         }
-        if end.is_failure() && !self.clear_faults_elsewhere(context, node, job) {
-            self.record_fault(context, node, job, end);
+        if end.is_failure() && !self.clear_faults_elsewhere(node, job) {
+            self.record_fault(node, job, end);
         }
     }
 
     /// Clears the job from the records of other nodes on which it failed, because the job itself is the likely cause.
     /// Returns false if there are no such nodes.
-    fn clear_faults_elsewhere(
-        &mut self,
-        context: &mut ApplyContext,
-        node: NodeId,
-        job: JobId,
-    ) -> bool {
+    fn clear_faults_elsewhere(&mut self, node: NodeId, job: JobId) -> bool {
         let failed = self.attempts.of(job).iter();
         let failed = failed.filter(|known| known.end.is_failure() && known.node != node);
         let others: BTreeSet<NodeId> = failed.map(|known| known.node).collect();
@@ -270,20 +254,14 @@ impl State {
             record.consecutive_faults.retain(|known| *known != job);
             let is_enough = record.consecutive_faults.len() >= FAULTS_BEFORE_COOLDOWN;
             if !is_enough && record.cooldown_until.take().is_some() {
-                context.emit(Effect::CooldownEnded { node: *other });
+                self.effects.push(Effect::CooldownEnded { node: *other });
             }
         }
         !others.is_empty()
     }
 
     /// Counts a fault against a node. Starts a cooldown at the threshold, provided that another node is healthy.
-    fn record_fault(
-        &mut self,
-        context: &mut ApplyContext,
-        node: NodeId,
-        job: JobId,
-        end: &AttemptEnd,
-    ) {
+    fn record_fault(&mut self, node: NodeId, job: JobId, end: &AttemptEnd) {
         let is_other = |other: &Session| other.record.node != node && other.record.slots > 0;
         let has_others = self.healthy_sessions().any(is_other);
         let record = self.attempts.nodes.entry(node).or_default();
@@ -299,13 +277,13 @@ impl State {
         record.last_fault = Some(end);
         let begins = match record.cooldown_until {
             // A fault of the trial job starts another cooldown.
-            Some(until) => until <= context.now,
+            Some(until) => until <= self.head.now,
             None => record.consecutive_faults.len() >= FAULTS_BEFORE_COOLDOWN,
         };
         if begins && has_others {
-            let until = context.now + NODE_COOLDOWN;
+            let until = self.head.now + NODE_COOLDOWN;
             record.cooldown_until = Some(until);
-            context.emit(Effect::CooldownStarted { node, until });
+            self.effects.push(Effect::CooldownStarted { node, until });
         }
     }
 
@@ -375,14 +353,8 @@ impl State {
 
     /// Requeues a job that its worker cannot run, without counting a failure or a loss. If no other node can run the
     /// job, it is delayed with exponential backoff so that the broken worker does not claim it in a loop.
-    pub(crate) fn take_return(
-        &mut self,
-        context: &mut ApplyContext,
-        job: JobId,
-        token: FencingToken,
-        reason: Loss,
-    ) {
-        self.record_return(context, job, token, reason);
+    pub(crate) fn take_return(&mut self, job: JobId, token: FencingToken, reason: Loss) {
+        self.record_return(job, token, reason);
         let Some(record) = self.queue.get(job) else {
             return;
         };
@@ -394,13 +366,13 @@ impl State {
             let doublings = returns.saturating_sub(1).min(ATTEMPTS_KEPT);
             Millis(RETURN_BACKOFF.0 << doublings).min(RETURN_BACKOFF_MAX)
         };
-        let until = context.now + wait;
-        self.queue.change(job, context.now, |record| {
+        let until = self.head.now + wait;
+        self.queue.change(job, self.head.now, |record| {
             record.state = JobState::Delayed { until };
         });
         self.prefer_others(job, until);
-        if until <= context.now {
-            self.make_ready(context, job);
+        if until <= self.head.now {
+            self.make_ready(job);
         }
     }
 

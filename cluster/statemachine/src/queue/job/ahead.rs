@@ -13,7 +13,7 @@ use crate::queue::job::class::Class;
 use crate::queue::job::leases::Turn;
 use crate::queue::job::table::spec_bytes;
 use crate::queue::job::{DeviceNeed, GrantedJob, StoredJob, Task, TaskSpec};
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The jobs that inherit each other's slots: those of one task and one tenant, so that the limits of both still hold.
 /// A job without a setup counts as the default tenant's here, because its grant names no tenant.
@@ -44,7 +44,6 @@ impl State {
     /// Adds jobs that need no slot yet, from the class of each task's first job in `grants`.
     pub(super) fn grant_ahead(
         &mut self,
-        context: &mut ApplyContext,
         session: SessionId,
         wanted: &BTreeMap<String, u16>,
         grants: &mut Vec<GrantedJob>,
@@ -67,7 +66,7 @@ impl State {
             let part = self.pending_of(&class) / self.nodes.sessions.len().max(1);
             let more = std::iter::from_fn(|| {
                 let job = self.next_ahead(&class).filter(|_| bytes < EXCHANGE_BYTES)?;
-                let granted = self.grant(context, session, job, Turn::Ahead)?;
+                let granted = self.grant(session, job, Turn::Ahead)?;
                 bytes += spec_bytes(&granted.grant.spec);
                 Some(granted)
             });

@@ -8,18 +8,12 @@ use crate::effect::Effect;
 use crate::note::{JobEvent, Note};
 use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::queue::terms::AfterPolicy;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 impl State {
     /// Finishes a job whose reservation has been released. Depending on their policy, its dependants become ready or
     /// end in the same state. A recurring job gets a successor.
-    pub(crate) fn finish(
-        &mut self,
-        context: &mut ApplyContext,
-        job: JobId,
-        end: JobState,
-        note: Note<JobEvent>,
-    ) {
+    pub(crate) fn finish(&mut self, job: JobId, end: JobState, note: Note<JobEvent>) {
         let (mut first, mut ends) = (Some((job, end, note)), VecDeque::new());
         while let Some((job, end, note)) = first.take().or_else(|| ends.pop_front()) {
             // A job is queued twice if two of its dependencies end together.
@@ -41,21 +35,21 @@ impl State {
                 | JobPhase::Leased
                 | JobPhase::Cancelling => Effect::JobDead { job },
             };
-            context.emit(effect);
+            self.effects.push(effect);
             self.attempts.drop_preference(job);
             if record.spec.member().is_some() {
-                self.drop_checkpoint(context, job);
-                ends.extend(self.finish_member(context, job, end.phase(), note));
+                self.drop_checkpoint(job);
+                ends.extend(self.finish_member(job, end.phase(), note));
                 continue;
             }
-            self.queue.change(job, context.now, |record| {
+            self.queue.change(job, self.head.now, |record| {
                 record.state = end.clone();
                 record.note = note;
                 record.purpose = None;
             });
-            self.drop_checkpoint(context, job);
+            self.drop_checkpoint(job);
             if is_array {
-                self.cancel_members(context, job);
+                self.cancel_members(job);
             }
             let note = self.job_note(JobEvent::DependencyEnded {
                 job,
@@ -65,14 +59,14 @@ impl State {
                 if end != JobState::Done && self.can_never_run(dependant) {
                     ends.push_back((dependant, end.clone(), note.clone()));
                 } else {
-                    self.wake_dependant(context, dependant);
+                    self.wake_dependant(dependant);
                 }
             }
             if recurs && end != JobState::Cancelled {
-                self.recur(context, job);
+                self.recur(job);
             }
         }
-        self.archive_finished(context);
+        self.archive_finished();
     }
 
     /// Returns true if a waiting job can never run, given that one of its dependencies just died or was cancelled.
@@ -87,23 +81,23 @@ impl State {
         }
     }
 
-    fn wake_dependant(&mut self, context: &mut ApplyContext, job: JobId) {
+    fn wake_dependant(&mut self, job: JobId) {
         self.resolve_inputs(job);
         let Some(record) = self.queue.get(job) else {
             return;
         };
-        match self.first_state(&record.spec, record.terms.after, context.now) {
-            JobState::Ready => self.make_ready(context, job),
+        match self.first_state(&record.spec, record.terms.after, self.head.now) {
+            JobState::Ready => self.make_ready(job),
             JobState::Waiting => {}
             state => self
                 .queue
-                .change(job, context.now, |record| record.state = state),
+                .change(job, self.head.now, |record| record.state = state),
         }
     }
 
     /// Submits the successor of a recurring job. Clears the old job's period, so that requeueing it starts no second
     /// series.
-    fn recur(&mut self, context: &mut ApplyContext, job: JobId) {
+    fn recur(&mut self, job: JobId) {
         let Some((record, every)) = self
             .queue
             .get(job)
@@ -112,7 +106,7 @@ impl State {
             return;
         };
         let mut spec = record.spec.clone();
-        spec.not_before = next_time(record, every, context.now);
+        spec.not_before = next_time(record, every, self.head.now);
         // Dependencies apply only to the first job of a series.
         spec.after.clear();
         let mut name = None;
@@ -123,11 +117,11 @@ impl State {
         let successor = StoredJob {
             options: record.options.clone(),
             is_preemptible: record.is_preemptible,
-            ..StoredJob::new(record.owner, spec, record.terms.clone(), context.now)
+            ..StoredJob::new(record.owner, spec, record.terms.clone(), self.head.now)
         };
-        let next = self.enter(context, successor);
+        let next = self.enter(successor);
         self.queue
-            .change(job, context.now, |record| record.terms.every = None);
+            .change(job, self.head.now, |record| record.terms.every = None);
         // A task holds its name even after its end, so it hands it on. The series then outlives its first job.
         if name.is_some() {
             self.queue
@@ -135,7 +129,7 @@ impl State {
             self.queue
                 .amend(next, |record| record.spec.unique_key = name);
         }
-        context.emit(Effect::JobRecurs { job, next });
+        self.effects.push(Effect::JobRecurs { job, next });
     }
 }
 

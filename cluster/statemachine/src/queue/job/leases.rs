@@ -22,7 +22,7 @@ use crate::queue::job::table::{Head, spec_bytes};
 use crate::queue::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
 use crate::queue::order::Ordered;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 impl State {
     /// Grants up to `jobs_max` jobs, and at most [`CLAIM_JOBS_MAX`]. A node that is draining, outdated or in a
@@ -31,7 +31,6 @@ impl State {
     /// `kinds` is deduplicated first, because it can be very long and is searched for every class and grant.
     pub(crate) fn claim(
         &mut self,
-        context: &mut ApplyContext,
         session: SessionId,
         kinds: &[JobKind],
         jobs_max: u16,
@@ -51,13 +50,13 @@ impl State {
             && grants.len() < jobs_max
             && let Some(claimant) = self.nodes.sessions.get(&session)
             && let Some((job, turn)) = self.next_for(claimant, kinds, &classes)
-            && let Some(grant) = self.grant(context, session, job, turn)
+            && let Some(grant) = self.grant(session, job, turn)
         {
             grants.push(grant);
         }
         // A node on trial gets its one job and no more.
         if limit == usize::MAX {
-            self.grant_ahead(context, session, ahead, &mut grants);
+            self.grant_ahead(session, ahead, &mut grants);
         }
         Ok(Outcome::Granted(grants))
     }
@@ -65,12 +64,11 @@ impl State {
     /// Grants a ready job, or the next member of a ready array.
     pub(super) fn grant(
         &mut self,
-        context: &mut ApplyContext,
         session: SessionId,
         job: JobId,
         turn: Turn,
     ) -> Option<GrantedJob> {
-        let (ordinal, in_turn) = (u16::try_from(context.grants).ok()?, turn == Turn::Fair);
+        let (ordinal, in_turn) = (u16::try_from(self.tokens_issued).ok()?, turn == Turn::Fair);
         let job = match self.array(job) {
             Some(_) => {
                 self.preemptions.end_reservation(job);
@@ -79,12 +77,12 @@ impl State {
             None => job,
         };
         let claimant = self.nodes.sessions.get_mut(&session)?;
-        context.grants += 1;
+        self.tokens_issued += 1;
         let lease = Lease {
             session,
             node: claimant.record.node,
-            token: FencingToken::new(context.index, ordinal),
-            since: context.now,
+            token: FencingToken::new(self.head.applied, ordinal),
+            since: self.head.now,
         };
         let token = lease.token;
         let record = self.queue.get(job)?;
@@ -100,13 +98,13 @@ impl State {
         } else if in_turn {
             self.limit_credit(job);
         }
-        self.queue.change(job, context.now, |record| {
+        self.queue.change(job, self.head.now, |record| {
             record.state = JobState::Leased(lease);
             record.spec.needs = needs;
             record.last_token = Some(token);
             record.progress = (0, 0);
         });
-        context.emit(Effect::JobGranted {
+        self.effects.push(Effect::JobGranted {
             job,
             session,
             token,
@@ -209,8 +207,8 @@ impl State {
     }
 
     /// Takes the reservation of a held job off its session, and notes how the attempt ended.
-    pub(crate) fn give_back(&mut self, context: &mut ApplyContext, job: JobId, end: AttemptEnd) {
-        self.record_attempt(context, job, end);
+    pub(crate) fn give_back(&mut self, job: JobId, end: AttemptEnd) {
+        self.record_attempt(job, end);
         let Some(record) = self.queue.get(job) else {
             return;
         };
@@ -244,7 +242,6 @@ impl State {
     /// Finishes a job and stores its outputs in its record. The caller publishes them.
     pub(crate) fn complete(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         outputs: &[Output],
@@ -257,17 +254,17 @@ impl State {
         let record = self.job(job)?;
         check_outputs(&record.spec.task, outputs)?;
         if held == Held::Cancelling {
-            return Ok(Completion::Ignored(self.end_cancelled(context, job)));
+            return Ok(Completion::Ignored(self.end_cancelled(job)));
         }
         let configuration = record.spec.configuration().cloned();
-        self.give_back(context, job, AttemptEnd::Done);
+        self.give_back(job, AttemptEnd::Done);
         if !outputs.is_empty() || processor.is_some() {
             self.queue.amend(job, |record| {
                 record.outputs = outputs.to_vec();
                 record.processor = processor;
             });
         }
-        self.finish(context, job, JobState::Done, Note::default());
+        self.finish(job, JobState::Done, Note::default());
         Ok(Completion::Accepted(configuration))
     }
 
@@ -282,14 +279,13 @@ impl State {
 
     pub(crate) fn fail(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         end: AttemptEnd,
         retry: bool,
     ) -> Result<Reply, Cause> {
         if self.fence(job, token)? == Held::Cancelling {
-            return Ok(self.end_cancelled(context, job));
+            return Ok(self.end_cancelled(job));
         }
         let note = match &end {
             AttemptEnd::Failed(error) => Note::text(error),
@@ -298,46 +294,45 @@ impl State {
             }
             _ => self.job_note(JobEvent::TimedOut),
         };
-        context.emit(Effect::JobFailed { job, token });
-        self.give_back(context, job, end);
+        self.effects.push(Effect::JobFailed { job, token });
+        self.give_back(job, end);
         let record = self.job(job)?;
         let (failures, policy) = (record.failures + 1, record.spec.retry);
-        let until = context.now + backoff(policy, failures);
+        let until = self.head.now + backoff(policy, failures);
         let again = retry && failures < policy.attempts_max;
-        self.queue.change(job, context.now, |record| {
+        self.queue.change(job, self.head.now, |record| {
             record.failures = failures;
             record.note = note.clone();
             record.state = JobState::Delayed { until };
         });
         if !again {
-            self.finish(context, job, JobState::Dead, note);
+            self.finish(job, JobState::Dead, note);
             return Ok(Reply::Done);
         }
         self.prefer_others(job, until);
-        if until <= context.now {
-            self.make_ready(context, job);
+        if until <= self.head.now {
+            self.make_ready(job);
         }
         Ok(Reply::Done)
     }
 
     pub(crate) fn release(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         reason: Loss,
     ) -> Result<Reply, Cause> {
         let held = self.fence(job, token)?;
-        if self.preempt(context, job, token) {
+        if self.preempt(job, token) {
             return Ok(Reply::Done);
         }
         // Only the first hang is free, so that a job which hangs everywhere is quarantined in the end.
         let hangs_again = reason == Loss::Stalled && self.has_stalled(job);
         if held == Held::Leased && reason.is_return() && !hangs_again {
-            self.take_return(context, job, token, reason);
+            self.take_return(job, token, reason);
             return Ok(Reply::Done);
         }
-        self.lose(context, job, reason);
+        self.lose(job, reason);
         Ok(match held {
             Held::Leased => Reply::Done,
             Held::Cancelling => Reply::Cancelled { job },
@@ -347,7 +342,6 @@ impl State {
     /// Ends a lease on an operator's order, which needs no fencing token.
     pub(crate) fn take_back(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         ordered_at: Option<NodeId>,
     ) -> Result<Reply, Cause> {
@@ -356,20 +350,20 @@ impl State {
             let phase = record.state.phase();
             return Err(Cause::NotRunning { job, phase });
         }
-        self.lose(context, job, Loss::TakenBack);
-        self.record_order(context, ordered_at, Ordered::TakenBack, vec![job]);
+        self.lose(job, Loss::TakenBack);
+        self.record_order(ordered_at, Ordered::TakenBack, vec![job]);
         Ok(Reply::Done)
     }
 
     /// Ends a lease as a loss. The job becomes ready, or is quarantined after too many losses.
-    pub(crate) fn lose(&mut self, context: &mut ApplyContext, job: JobId, reason: Loss) {
+    pub(crate) fn lose(&mut self, job: JobId, reason: Loss) {
         let Some(record) = self.queue.get(job) else {
             return;
         };
         let token = match &record.state {
             JobState::Leased(lease) => lease.token,
             JobState::Cancelling(_) => {
-                self.end_cancelled(context, job);
+                self.end_cancelled(job);
                 return;
             }
             JobState::Waiting
@@ -381,14 +375,14 @@ impl State {
         };
         // A node that goes on purpose says nothing about the job.
         if self.has_level_9() && matches!(reason, Loss::Left | Loss::Drained) {
-            self.record_return(context, job, token, reason);
-            return self.make_ready(context, job);
+            self.record_return(job, token, reason);
+            return self.make_ready(job);
         }
         let losses = record.losses + 1;
-        context.emit(Effect::JobLost { job, token, reason });
-        self.give_back(context, job, AttemptEnd::Lost(reason));
+        self.effects.push(Effect::JobLost { job, token, reason });
+        self.give_back(job, AttemptEnd::Lost(reason));
         let note = self.job_note(JobEvent::Lost(reason));
-        self.queue.change(job, context.now, |record| {
+        self.queue.change(job, self.head.now, |record| {
             record.losses = losses;
             record.note = note;
             record.state = JobState::Ready;
@@ -398,45 +392,40 @@ impl State {
                 losses,
                 last: reason,
             });
-            self.finish(context, job, JobState::Dead, note);
+            self.finish(job, JobState::Dead, note);
         } else {
-            self.prefer_others(job, context.now);
-            context.emit(Effect::JobReady { job });
+            self.prefer_others(job, self.head.now);
+            self.effects.push(Effect::JobReady { job });
         }
     }
 
     /// Ends an attempt that counts as neither a failure nor a loss.
-    pub(crate) fn record_return(
-        &mut self,
-        context: &mut ApplyContext,
-        job: JobId,
-        token: FencingToken,
-        reason: Loss,
-    ) {
-        context.emit(Effect::JobReturned { job, token, reason });
-        self.give_back(context, job, AttemptEnd::Returned(reason));
+    pub(crate) fn record_return(&mut self, job: JobId, token: FencingToken, reason: Loss) {
+        self.effects
+            .push(Effect::JobReturned { job, token, reason });
+        self.give_back(job, AttemptEnd::Returned(reason));
         let note = self.job_note(JobEvent::Returned(reason));
         self.queue
-            .change(job, context.now, |record| record.note = note);
+            .change(job, self.head.now, |record| record.note = note);
     }
 
-    fn end_cancelled(&mut self, context: &mut ApplyContext, job: JobId) -> Reply {
-        self.stop(context, job, false);
+    fn end_cancelled(&mut self, job: JobId) -> Reply {
+        self.stop(job, false);
         Reply::Cancelled { job }
     }
 
     /// Ends cancelled jobs whose workers have not answered within the grace period.
-    pub(crate) fn end_cancellations(&mut self, context: &mut ApplyContext) {
-        for job in self.queue.cancelled_too_long(context.now) {
-            self.stop(context, job, true);
+    pub(crate) fn end_cancellations(&mut self) {
+        for job in self.queue.cancelled_too_long(self.head.now) {
+            self.stop(job, true);
         }
     }
 
-    fn stop(&mut self, context: &mut ApplyContext, job: JobId, timed_out: bool) {
-        self.give_back(context, job, AttemptEnd::Cancelled);
+    fn stop(&mut self, job: JobId, timed_out: bool) {
+        self.give_back(job, AttemptEnd::Cancelled);
         let node = self.cancelled_at(job);
         let note = self.job_note(JobEvent::Stopped { node, timed_out });
-        self.finish(context, job, JobState::Cancelled, note);
+        self.finish(job, JobState::Cancelled, note);
     }
 }
 

@@ -15,7 +15,7 @@ use crate::queue::task::ArrayRun;
 use crate::queue::tenants::{check_label, check_terms};
 use crate::queue::terms::{AfterPolicy, Terms};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The jobs of a submission that no unfinished job already stands for by its unique key.
 pub(crate) type FreshJobs<'a> = [(&'a TaskSpec, &'a Terms)];
@@ -43,7 +43,7 @@ impl State {
     }
 
     /// Enters a job. If an unfinished job has its unique key, that job stands for it and takes only its purpose.
-    pub(crate) fn enter(&mut self, context: &mut ApplyContext, mut record: StoredJob) -> JobId {
+    pub(crate) fn enter(&mut self, mut record: StoredJob) -> JobId {
         if let Some(job) = self.queue.by_key(&record) {
             // Without the purpose, the planner would submit the job again and again.
             if record.purpose.is_some() {
@@ -53,12 +53,12 @@ impl State {
             self.end_upload_leases(job, &record);
             return job;
         }
-        record.state = self.first_state(&record.spec, record.terms.after, context.now);
+        record.state = self.first_state(&record.spec, record.terms.after, self.head.now);
         let ready = record.state == JobState::Ready;
         let job = self.queue.enter(record);
         self.enter_task(job);
         if ready {
-            context.emit(Effect::JobReady { job });
+            self.effects.push(Effect::JobReady { job });
         }
         job
     }
@@ -148,43 +148,37 @@ impl State {
         self.check_shares(&fresh)
     }
 
-    pub(crate) fn wake_delayed(&mut self, context: &mut ApplyContext) {
-        for job in self.queue.due(context.now) {
-            self.make_ready(context, job);
+    pub(crate) fn wake_delayed(&mut self) {
+        for job in self.queue.due(self.head.now) {
+            self.make_ready(job);
         }
     }
 
-    pub(crate) fn make_ready(&mut self, context: &mut ApplyContext, job: JobId) {
+    pub(crate) fn make_ready(&mut self, job: JobId) {
         self.queue
-            .change(job, context.now, |record| record.state = JobState::Ready);
-        context.emit(Effect::JobReady { job });
+            .change(job, self.head.now, |record| record.state = JobState::Ready);
+        self.effects.push(Effect::JobReady { job });
     }
 
     pub(crate) fn cancel(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         ordered_at: Option<NodeId>,
     ) -> Result<Reply, Cause> {
         let record = self.job(job)?;
         match &record.state {
             JobState::Waiting | JobState::Delayed { .. } | JobState::Ready => {
-                self.finish(
-                    context,
-                    job,
-                    JobState::Cancelled,
-                    self.job_note(JobEvent::Cancelled),
-                );
+                self.finish(job, JobState::Cancelled, self.job_note(JobEvent::Cancelled));
             }
             JobState::Leased(lease) => {
                 let lease = lease.clone();
-                context.emit(Effect::JobCancelling {
+                self.effects.push(Effect::JobCancelling {
                     job,
                     session: lease.session,
                     token: lease.token,
                 });
                 self.preemptions.withdraw(job);
-                self.queue.change(job, context.now, |record| {
+                self.queue.change(job, self.head.now, |record| {
                     record.state = JobState::Cancelling(lease);
                 });
             }
@@ -194,13 +188,12 @@ impl State {
                 return Err(Cause::JobFinished { job, phase });
             }
         }
-        self.record_order(context, ordered_at, Ordered::Cancelled, vec![job]);
+        self.record_order(ordered_at, Ordered::Cancelled, vec![job]);
         Ok(Reply::Done)
     }
 
     pub(crate) fn requeue(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         ordered_at: Option<NodeId>,
     ) -> Result<Reply, Cause> {
@@ -211,9 +204,9 @@ impl State {
             // The job has run before, so its dependencies were satisfied.
             spec.after.clear();
         }
-        let state = self.first_state(&spec, record.terms.after, context.now);
+        let state = self.first_state(&spec, record.terms.after, self.head.now);
         let ready = state == JobState::Ready;
-        self.queue.change(job, context.now, |record| {
+        self.queue.change(job, self.head.now, |record| {
             record.state = state;
             record.failures = 0;
             record.losses = 0;
@@ -222,9 +215,9 @@ impl State {
         self.retry_members(job);
         self.resolve_inputs(job);
         if ready {
-            context.emit(Effect::JobReady { job });
+            self.effects.push(Effect::JobReady { job });
         }
-        self.record_order(context, ordered_at, Ordered::Requeued, vec![job]);
+        self.record_order(ordered_at, Ordered::Requeued, vec![job]);
         Ok(Reply::Done)
     }
 

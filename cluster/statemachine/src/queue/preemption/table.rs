@@ -24,7 +24,7 @@ use crate::queue::job::table::{BlockedByShare, Rank, class, rank};
 use crate::queue::job::{JobKind, JobState, StoredJob};
 use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Preemptions {
@@ -136,7 +136,6 @@ pub(crate) fn checkpoint_file(job: JobId, checkpoint: &JobCheckpoint, made: Mill
 impl State {
     pub(crate) fn record_checkpoint(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         checkpoint: &JobCheckpoint,
@@ -145,9 +144,10 @@ impl State {
         Quantity::CheckpointBytes.check(checkpoint.bytes)?;
         let blob = checkpoint.blob;
         let before = self.preemptions.checkpoints.insert(job, checkpoint.clone());
-        context.emit(Effect::JobCheckpointed { job, token, blob });
+        self.effects
+            .push(Effect::JobCheckpointed { job, token, blob });
         self.enter_file(
-            checkpoint_file(job, checkpoint, context.now),
+            checkpoint_file(job, checkpoint, self.head.now),
             checkpoint.holder,
         );
         let mut obsolete = before.filter(|before| before.blob != blob);
@@ -156,7 +156,7 @@ impl State {
                 obsolete.and_then(|before| self.keep_as_earlier(job, before, checkpoint.holder));
         }
         if let Some(obsolete) = obsolete.filter(|obsolete| obsolete.blob != blob) {
-            self.retire_checkpoint(context, job, &obsolete);
+            self.retire_checkpoint(job, &obsolete);
         }
         Ok(self.holder_reply(job, token, held))
     }
@@ -187,15 +187,10 @@ impl State {
         self.preemptions.earlier.get(&job)
     }
 
-    fn retire_checkpoint(
-        &mut self,
-        context: &mut ApplyContext,
-        job: JobId,
-        checkpoint: &JobCheckpoint,
-    ) {
+    fn retire_checkpoint(&mut self, job: JobId, checkpoint: &JobCheckpoint) {
         let blob = checkpoint.blob;
         self.files.disown(blob, &FileOwner::Checkpoint(job));
-        context.emit(Effect::CheckpointRetired { job, blob });
+        self.effects.push(Effect::CheckpointRetired { job, blob });
     }
 
     /// Returns the reply to a progress report or a checkpoint.
@@ -237,51 +232,46 @@ impl State {
     }
 
     /// Retires the checkpoints of a finished job.
-    pub(crate) fn drop_checkpoint(&mut self, context: &mut ApplyContext, job: JobId) {
+    pub(crate) fn drop_checkpoint(&mut self, job: JobId) {
         let earlier = self.preemptions.earlier.remove(&job);
         let latest = self.preemptions.checkpoints.remove(&job);
         for checkpoint in earlier.iter().chain(&latest) {
-            self.retire_checkpoint(context, job, checkpoint);
+            self.retire_checkpoint(job, checkpoint);
         }
     }
 
     /// Completes a requested preemption: the job becomes ready without a loss. Returns false if none was requested.
-    pub(crate) fn preempt(
-        &mut self,
-        context: &mut ApplyContext,
-        job: JobId,
-        token: FencingToken,
-    ) -> bool {
+    pub(crate) fn preempt(&mut self, job: JobId, token: FencingToken) -> bool {
         let Some(request) = self.preemptions.request_for(job, token) else {
             return false;
         };
-        self.give_back(context, job, AttemptEnd::Preempted);
+        self.give_back(job, AttemptEnd::Preempted);
 
         self.preemptions.phase = PreemptionPhase::Reserved(SlotReservation {
             job: request.urgent,
-            until: context.now + PREEMPTION_GRACE,
+            until: self.head.now + PREEMPTION_GRACE,
         });
-        context.emit(Effect::JobGaveWay { job, token });
+        self.effects.push(Effect::JobGaveWay { job, token });
         let note = self.job_note(JobEvent::Preempted { by: request.urgent });
-        self.queue.change(job, context.now, |record| {
+        self.queue.change(job, self.head.now, |record| {
             record.note = note;
             record.state = JobState::Ready;
         });
-        context.emit(Effect::JobReady { job });
+        self.effects.push(Effect::JobReady { job });
         true
     }
 
     /// Enforces the deadline of a preemption request or a reservation.
-    pub(crate) fn expire_preemption(&mut self, context: &mut ApplyContext) {
+    pub(crate) fn expire_preemption(&mut self) {
         match self.preemptions.phase {
-            PreemptionPhase::Requested(request) if request.until <= context.now => {
+            PreemptionPhase::Requested(request) if request.until <= self.head.now => {
                 if self.needs_slots(request.urgent) {
-                    self.preempt(context, request.job, request.token);
+                    self.preempt(request.job, request.token);
                 } else {
                     self.preemptions.phase = PreemptionPhase::Idle;
                 }
             }
-            PreemptionPhase::Reserved(reservation) if reservation.until <= context.now => {
+            PreemptionPhase::Reserved(reservation) if reservation.until <= self.head.now => {
                 self.preemptions.phase = PreemptionPhase::Idle
             }
             PreemptionPhase::Idle
@@ -312,7 +302,7 @@ impl State {
     }
 
     /// Requests a preemption if an urgent job fits on no worker but would fit in place of a less urgent job.
-    pub(crate) fn request_preemption(&mut self, context: &mut ApplyContext) {
+    pub(crate) fn request_preemption(&mut self) {
         if let Some(request) = self.preemptions.request() {
             // If the urgent job no longer waits, transfer the request to another job that needs the same slots.
             if !self.needs_slots(request.urgent)
@@ -340,14 +330,14 @@ impl State {
             return;
         };
         let (session, token) = (lease.session, lease.token);
-        let until = context.now + PREEMPTION_GRACE;
+        let until = self.head.now + PREEMPTION_GRACE;
         self.preemptions.phase = PreemptionPhase::Requested(PreemptionRequest {
             job,
             token,
             urgent,
             until,
         });
-        context.emit(Effect::JobYielding {
+        self.effects.push(Effect::JobYielding {
             job,
             session,
             token,

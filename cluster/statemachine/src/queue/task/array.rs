@@ -17,7 +17,7 @@ use crate::effect::Effect;
 use crate::note::{JobEvent, Note};
 use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayRun {
@@ -223,7 +223,6 @@ impl State {
     /// Replaces a member's record by its result. Returns the array and its end, if that has come.
     pub(crate) fn finish_member(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         phase: JobPhase,
         note: Note<JobEvent>,
@@ -256,7 +255,7 @@ impl State {
         ending.token = ending.token.filter(|_| ending.log.is_some());
         self.keep_for_array(array, &tenant, ending.files());
         self.tasks.uploads.release(&tenant, named);
-        let spec = self.queue.get(array)?.spec.array()?;
+        let (spec, at) = (self.queue.get(array)?.spec.array()?, self.now());
         let (failed, is_over) = self.change_array(array, |run| {
             let result = MemberEnding {
                 seq: run.results(),
@@ -264,7 +263,7 @@ impl State {
                 phase,
                 node,
                 failures: record.failures,
-                at: context.now,
+                at,
                 ending,
             };
             run.unpaged_bytes += result.bytes();
@@ -288,12 +287,12 @@ impl State {
     }
 
     /// Cancels the members of an array that has ended.
-    pub(crate) fn cancel_members(&mut self, context: &mut ApplyContext, array: JobId) {
+    pub(crate) fn cancel_members(&mut self, array: JobId) {
         let members = self.queue.get(array).into_iter();
         let members = members.flat_map(|array| self.live_members(array));
         for member in members.map(|member| member.id).collect::<Vec<_>>() {
             // It cannot be refused, because a member is unfinished.
-            drop(self.cancel(context, member, None));
+            drop(self.cancel(member, None));
         }
     }
 

@@ -14,7 +14,7 @@ use crate::queue::job::lifecycle::check_full;
 use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::queue::terms::AfterPolicy;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 impl StoredJob {
     /// True for a user's task or array, which is kept after its end instead of archived.
@@ -146,7 +146,6 @@ impl State {
 
     pub(super) fn end_task(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         ending: &TaskEnding,
@@ -176,23 +175,15 @@ impl State {
             }
         });
         let reply = match result {
-            TaskResult::Done(_) => self
-                .complete(context, job, token, &[], None)
-                .map(|_| Reply::Done),
+            TaskResult::Done(_) => self.complete(job, token, &[], None).map(|_| Reply::Done),
             TaskResult::Failed { error, retry } => {
                 // The cause of a traceback is on its last line.
                 let last = error.lines().rfind(|line| !line.trim().is_empty());
                 let last = last_bytes(last.unwrap_or_default(), ATTEMPT_ERROR_BYTES_MAX);
-                self.fail(
-                    context,
-                    job,
-                    token,
-                    AttemptEnd::Failed(last.to_owned()),
-                    retry,
-                )
+                self.fail(job, token, AttemptEnd::Failed(last.to_owned()), retry)
             }
-            TaskResult::TimedOut => self.fail(context, job, token, AttemptEnd::TimedOut, true),
-            TaskResult::Cancelled => self.release(context, job, token, Loss::Left),
+            TaskResult::TimedOut => self.fail(job, token, AttemptEnd::TimedOut, true),
+            TaskResult::Cancelled => self.release(job, token, Loss::Left),
         };
         // The tracebacks and logs of jobs that will run again must not take a full queue beyond its size.
         if self.queue.live_bytes() > self.head.bounds.jobs_live_bytes_max && self.queue.is_live(job)

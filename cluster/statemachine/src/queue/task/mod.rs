@@ -29,7 +29,7 @@ pub use self::why::Obstacle;
 use crate::cause::Cause;
 use crate::display::token_position;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TaskTables {
@@ -108,11 +108,7 @@ impl Display for TaskVerb {
 }
 
 impl State {
-    pub(crate) fn change_tasks(
-        &mut self,
-        context: &mut ApplyContext,
-        verb: &TaskVerb,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn change_tasks(&mut self, verb: &TaskVerb) -> Result<Reply, Cause> {
         match verb {
             TaskVerb::Upload {
                 by,
@@ -120,7 +116,7 @@ impl State {
                 holder,
                 quota,
             } => self.enter_uploads(by, files, *holder, *quota),
-            TaskVerb::End { job, token, ending } => self.end_task(context, *job, *token, ending),
+            TaskVerb::End { job, token, ending } => self.end_task(*job, *token, ending),
             TaskVerb::Page {
                 array,
                 first,
