@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 
-use crate::files::FileTable;
-use crate::files::table::OwnedFile;
+use crate::files::{FileTable, OwnedFile};
 use crate::learning::models::StoredModel;
 use crate::learning::models::registry::model_files;
 use crate::legacy::level8;
-use crate::queue::preemption::table::checkpoint_file;
+use crate::queue::preemption::checkpoint_file;
 use crate::state::State;
 
 impl State {

@@ -9,17 +9,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::lock::LockRecord;
-use crate::cluster::roster::table::Session;
-use crate::cluster::roster::{NodeEntry, SessionRecord};
+use crate::cluster::roster::{NodeEntry, Session, SessionRecord};
 use crate::cluster::setting::{SettingChange, SettingRecord};
-pub use crate::learning::ledger::{LedgerTotals, SegmentEntry};
 use crate::learning::models::{ModelState, StoredModel};
 use crate::queue::archive::ArchiveLink;
-pub use crate::queue::job::groups::DeadJobs;
 use crate::queue::job::{JobKind, JobPhase, Openings, Player, StoredJob};
 use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::queue::terms::TenantShare;
 use crate::state::State;
+
+pub use crate::learning::ledger::{LedgerTotals, SegmentEntry};
+pub use crate::queue::job::groups::DeadJobs;
 
 /// A filter for listing jobs. A field that is `None` matches every job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

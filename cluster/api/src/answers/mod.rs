@@ -2,14 +2,13 @@
 
 mod job;
 mod learning;
-mod machine;
 mod mesh;
 mod raft;
-mod read;
-mod shares;
 mod trust;
 
-use riftmesh_base::{JobId, NodeId};
+use std::str::FromStr;
+
+use riftmesh_base::{JobId, Millis, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,16 +22,14 @@ pub use job::{
     AnyJob, AttemptAnswer, JobAnswer, LockAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer,
 };
 pub use learning::{
-    ChampionAnswer, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, RunningAnswer,
-    VerdictAnswer,
+    ChampionAnswer, LearningAnswer, LearningState, LearningValue, MatchRequest, ModelAnswer,
+    ModelEnteredAnswer, ProgressAnswer, RunningAnswer, ValueSource, VerdictAnswer,
 };
-pub use machine::{DEVICES_MAX, DeviceReport, LoadReport, NodeReport, REPORT_EVERY, ReportAnswer};
 pub use mesh::{
-    MemberAnswer, MeshHappening, MeshLine, PingAnswer, PingRequest, ProtocolRange, TimingAnswer,
+    DEVICES_MAX, DeviceReport, LoadReport, MemberAnswer, MeshHappening, MeshLine, NodeReport,
+    PingAnswer, PingRequest, ProtocolRange, REPORT_EVERY, ReportAnswer, TimingAnswer,
 };
 pub use raft::{EventLine, MemberChangeAnswer, MemberRequest, RaftAnswer, SnapshotAnswer};
-pub use read::ReadConsistency;
-pub use shares::{LearningAnswer, LearningState, LearningValue, ValueSource};
 pub use trust::{AuthorityAnswer, CertificateAnswer, CertificatesAnswer, RotationAnswer};
 
 /// A read-only request. Each variant names its response type.
@@ -287,4 +284,35 @@ pub struct VoterAnswer {
     pub lag: Option<u64>,
     /// Age of its last acknowledgement, known on the leader only.
     pub contact_ms: Option<u64>,
+}
+
+/// The value of the `?read=` parameter.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ReadConsistency {
+    /// A linearizable read if a quorum confirms it in time. Otherwise a local read, marked as stale.
+    #[default]
+    Newest,
+    /// A linearizable read or an error: `linearizable`.
+    Linearizable,
+    /// A local read if the replica is at most this old, otherwise the newest state: `bounded:500`, in milliseconds.
+    Bounded(Millis),
+    /// A local read, however old the replica is: `stale`.
+    Stale,
+}
+
+impl FromStr for ReadConsistency {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let bounded = || text.strip_prefix("bounded:")?.parse().ok().map(Millis);
+        match text {
+            "linearizable" => Ok(Self::Linearizable),
+            "stale" => Ok(Self::Stale),
+            _ => bounded().map(Self::Bounded).ok_or_else(|| {
+                format!(
+                    "`{text}` is not a read mode; expected one of: linearizable, bounded:MILLISECONDS, stale"
+                )
+            }),
+        }
+    }
 }

@@ -2,6 +2,5 @@
 
 pub mod file;
 pub mod ring;
-mod sources;
 #[cfg(test)]
 pub mod test_keys;

@@ -7,8 +7,7 @@ use crate::legacy::level8;
 use crate::legacy::level8::slicing::Slicing;
 use crate::legacy::level8::stride::Stride;
 use crate::queue::accounts::Accounts;
-use crate::queue::attempt::AttemptEnd;
-use crate::queue::attempt::table::Attempts;
+use crate::queue::attempt::{AttemptEnd, Attempts};
 use crate::queue::job::JobPhase;
 use crate::state::State;
 

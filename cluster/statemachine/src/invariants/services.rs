@@ -9,10 +9,10 @@ use crate::bounds::{
     ARCHIVE_OUTBOX_MAX, DATE_MARKS_MAX, FORGOTTEN_MAX, LOCKS_MAX, REVOCATIONS_MAX,
     SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
 };
-use crate::cluster::setting::table::Settings;
+use crate::cluster::setting::Settings;
 use crate::queue::archive::{ArchiveBatch, ArchiveLink, batch_jobs};
 use crate::queue::job::{JobState, StoredJob};
-use crate::queue::preemption::table::Preemptions;
+use crate::queue::preemption::Preemptions;
 use crate::state::State;
 
 impl State {

@@ -4,6 +4,5 @@ pub(crate) mod configuration;
 pub mod curves;
 pub mod data;
 pub(crate) mod ledger;
-mod merges;
 pub mod models;
 pub mod retention;

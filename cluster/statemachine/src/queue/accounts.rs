@@ -15,7 +15,7 @@ use crate::cause::{Capacity, Cause};
 use crate::queue::job::DeviceNeed;
 use crate::queue::job::class::Class;
 use crate::queue::job::lifecycle::check_full;
-use crate::queue::tenant_key::TenantKey;
+use crate::queue::tenants::TenantKey;
 use crate::reply::Reply;
 use crate::state::State;
 

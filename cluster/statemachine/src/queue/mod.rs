@@ -10,7 +10,6 @@ pub mod preemption;
 pub mod purpose;
 pub mod submission;
 pub mod task;
-mod tenant_key;
 pub(crate) mod tenants;
 pub mod terms;
 pub mod waiting;

@@ -1,6 +1,9 @@
 //! The weights and limits of tenants. [`accounts`](super::accounts) divides the time by these weights.
 
+use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
@@ -128,4 +131,42 @@ pub(crate) fn check_labels(labels: &[String]) -> Result<(), Cause> {
 pub fn check_label(kind: NameKind, label: &str) -> Result<(), Cause> {
     check_name(kind, label)?;
     Quantity::LabelBytes(kind).check(label.len())
+}
+
+/// A name that sorts like a `String`, but is compared without `memcmp`. Comparing the default tenant's empty name with
+/// glibc's AVX-512 version stands out in the profile of a busy queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct TenantKey(String);
+
+impl TenantKey {
+    pub fn new(name: &str) -> Self {
+        Self(name.to_owned())
+    }
+}
+
+impl Ord for TenantKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.bytes().cmp(other.bytes())
+    }
+}
+
+impl PartialOrd for TenantKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Deref for TenantKey {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Borrow<str> for TenantKey {
+    fn borrow(&self) -> &str {
+        self
+    }
 }

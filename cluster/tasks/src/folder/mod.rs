@@ -7,7 +7,6 @@ mod beneath;
 mod layout;
 mod listing;
 mod pack;
-mod result;
 #[cfg(test)]
 mod tests;
 
@@ -18,9 +17,10 @@ use std::ops::Range;
 use riftmesh_base::BlobHash;
 use serde::{Deserialize, Serialize};
 
+use self::layout::{below, join};
+
 pub use self::beneath::create_link;
 pub use self::layout::{FolderLayout, link_target};
-use self::layout::{below, join};
 pub use self::listing::FolderListing;
 pub use self::pack::{FolderPacker, copy_file, piece_buffer, unpack};
 
@@ -414,4 +414,23 @@ fn check_files(files: &[FolderFile], stream: u64) -> Result<(), FolderError> {
         return invalid("the files are larger than the folder's pieces".to_owned());
     }
     Ok(())
+}
+
+impl FolderManifest {
+    /// Returns a folder with only the result's file `name`, and one with all others.
+    ///
+    /// It returns `None` if there is no such file, or if that has at most `inline_max` bytes and so needed none.
+    pub fn split_result(
+        &self,
+        name: &str,
+        inline_max: usize,
+    ) -> Result<Option<(Self, Self)>, FolderError> {
+        let Some(result) = self.file(name).filter(|it| it.bytes > inline_max as u64) else {
+            return Ok(None);
+        };
+        let others = self.files.iter().filter(|file| *file != result).cloned();
+        let only = self.select(name, name)?;
+        let others = self.with_only(others.collect())?;
+        Ok(Some((only, others.with_layout(self.layout.clone())?)))
+    }
 }

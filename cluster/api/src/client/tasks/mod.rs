@@ -1,6 +1,5 @@
 //! The client of `/v1/tasks`.
 
-mod results;
 mod transfer;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,9 +14,9 @@ use serde_json::{Value, json};
 use super::patience::sleep;
 use super::{ApiClient, AskError, CallFailure};
 use crate::tasks::{
-    EndedTasks, FileInfo, FolderKind, LogPage, OfferedTask, ResultPage, TaskEventFilter,
-    TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskText, WAIT_MAX, WaitRequest,
-    WhyAnswer,
+    ChecksumWriter, EndedTasks, FileInfo, FolderKind, JsonText, LogPage, MemberResult, OfferedTask,
+    ResultPage, TaskEventFilter, TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskStatus,
+    TaskText, WAIT_MAX, WaitRequest, WhyAnswer,
 };
 
 /// The time for which a request is repeated while the cluster fails over.
@@ -265,4 +264,66 @@ fn url(path: &str, mut query: Value, wait: Duration) -> String {
         other => Some(format!("{name}={other}")),
     });
     format!("{path}?{}", pairs.collect::<Vec<_>>().join("&"))
+}
+
+impl TaskClient {
+    /// Downloads the result of a job that has `result_in_file`.
+    pub fn with_result(&self, mut job: TaskJob) -> Result<TaskJob, AskError> {
+        if std::mem::take(&mut job.result_in_file) {
+            job.result = None;
+            let id = TaskRef::new(job.id, job.index);
+            match self.large_result(id)? {
+                Ok(result) => {
+                    job.result = Some(result);
+                    // The result's own file may have counted.
+                    job.has_files =
+                        job.has_files && !self.entries(id, FolderKind::Output)?.is_empty();
+                }
+                Err(why) => (job.status, job.error) = (TaskStatus::Error, Some(why)),
+            }
+        }
+        Ok(job)
+    }
+
+    pub(super) fn fill_member(
+        &self,
+        array: JobId,
+        member: &mut MemberResult,
+    ) -> Result<(), AskError> {
+        if std::mem::take(&mut member.result_in_file) {
+            member.result = None;
+            match self.large_result(TaskRef::new(array, Some(member.index)))? {
+                Ok(result) => member.result = Some(result),
+                Err(why) => (member.status, member.error) = (TaskStatus::Error, Some(why)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the result, or what is wrong with it. That fails only its own job, and no call about many.
+    fn large_result(&self, job: TaskRef) -> Result<Result<JsonText, String>, AskError> {
+        match self.download_result(job) {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes)
+                .map_err(|error| format!("its result is not JSON: {error}"))),
+            Err(CallFailure::Refused(why)) => Ok(Err(why)),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn download_result(&self, job: TaskRef) -> Result<Vec<u8>, AskError> {
+        let (kind, mut bytes) = (FolderKind::Result, Vec::new());
+        let file = self.files(job, kind)?.pop();
+        let file = file.ok_or_else(|| CallFailure::Refused(format!("{job} has no result")))?;
+        let mut digest = ChecksumWriter::default();
+        self.receive(job, kind, &file, 0, &mut |chunk| {
+            bytes.extend(chunk);
+            digest.update(chunk);
+            Ok(())
+        })?;
+        if digest.finish() != file.sha256 {
+            let why = format!("the result of {job} has a wrong SHA-256 digest; ask again");
+            return Err(CallFailure::Refused(why));
+        }
+        Ok(bytes)
+    }
 }

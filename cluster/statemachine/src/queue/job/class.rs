@@ -3,11 +3,10 @@
 use riftmesh_base::ConfigurationName;
 use smol_str::SmolStr;
 
-use crate::cluster::roster::table::Session;
+use crate::cluster::roster::Session;
 use crate::queue::accounts::Account;
 use crate::queue::job::{DeviceNeed, JobKind, Task, TaskSpec};
-use crate::queue::tenant_key::TenantKey;
-use crate::queue::tenants::Tenants;
+use crate::queue::tenants::{TenantKey, Tenants};
 use crate::queue::terms::Terms;
 
 /// The requirements and tenant of a job. Jobs of one class can run on the same workers.

@@ -9,7 +9,7 @@ use crate::queue::job::groups::JobGroups;
 use crate::queue::job::table::{Key, QueueUse, Rank, class, key_of, rank, weight};
 use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::queue::task::room::RoomIndex;
-use crate::queue::tenant_key::TenantKey;
+use crate::queue::tenants::TenantKey;
 
 /// Derived from the jobs and updated incrementally.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -9,17 +9,18 @@ use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, Sess
 
 use crate::bounds::EXCHANGE_BYTES;
 use crate::cause::Cause;
-use crate::cluster::roster::table::Session;
+use crate::cluster::roster::Session;
 use crate::command::Loss;
 use crate::effect::Effect;
 use crate::note::{JobEvent, Note};
 use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
-use crate::queue::job::GrantedJob;
 use crate::queue::job::class::Class;
 use crate::queue::job::output::check_outputs;
 use crate::queue::job::table::{Head, spec_bytes};
-use crate::queue::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
+use crate::queue::job::{
+    Grant, GrantedJob, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob,
+};
 use crate::queue::order::Ordered;
 use crate::reply::Reply;
 use crate::state::State;

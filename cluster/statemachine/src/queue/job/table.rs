@@ -8,7 +8,7 @@ use riftmesh_base::{JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
-use crate::cluster::roster::table::Session;
+use crate::cluster::roster::Session;
 use crate::queue::accounts::Account;
 use crate::queue::job::class::Class;
 use crate::queue::job::groups::JobGroups;

@@ -2,7 +2,7 @@
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis};
 
-use super::array_bytes::ArrayBytes;
+use super::array::ArrayBytes;
 use super::ending::last_bytes;
 use super::{ArrayRun, TaskEnding, TaskResult};
 use crate::bounds::{ATTEMPT_ERROR_BYTES_MAX, KEPT_BYTES_MAX};

@@ -5,7 +5,7 @@ use riftmesh_base::{Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{FAULTS_BEFORE_COOLDOWN, TASK_REST};
-use crate::cluster::roster::table::Session;
+use crate::cluster::roster::Session;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::JobKind;
 use crate::queue::job::class::Class;

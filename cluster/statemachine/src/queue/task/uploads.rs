@@ -15,8 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::{COPIES, UPLOAD_LEASE, UPLOADS_MAX};
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
-use crate::files::table::OwnedFile;
-use crate::files::{FileOwner, FileRecord};
+use crate::files::{FileOwner, FileRecord, OwnedFile};
 use crate::form::added;
 use crate::queue::job::StoredJob;
 use crate::queue::job::lifecycle::check_full;

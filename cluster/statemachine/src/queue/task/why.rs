@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Formatter};
 
 use riftmesh_base::{JobId, Millis, NodeId};
 
-use crate::cluster::roster::table::Session;
+use crate::cluster::roster::Session;
 use crate::queue::job::table::class;
 use crate::queue::job::{DeviceNeed, JobKind, StoredJob};
 use crate::state::State;

@@ -5,7 +5,6 @@ mod error;
 mod evaluate;
 mod game_state;
 mod history;
-mod ladder;
 mod moves;
 mod notices;
 mod sandbox;
@@ -15,7 +14,7 @@ mod tests;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::Request;
+use axum::extract::{Query, Request};
 use axum::handler::Handler;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::play::ServedModel;
@@ -26,7 +25,7 @@ use riftmesh_httpd::route::{Access, Route};
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_play::game::legal_moves;
 use riftmesh_play::json::parse;
-use riftmesh_play::levels::effort_of;
+use riftmesh_play::levels::{LEVELS, effort_of};
 use riftmesh_rules::{Action, Position};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -36,9 +35,10 @@ use serde_json::{Value, json};
 use self::error::{DetailBody, DetailError};
 use self::game_state::ServerGame;
 use self::history::HistoryFilter;
-pub use self::notices::GameNotices;
 use super::body::{invalid, invalid_position, read_filtered};
 use super::state::{ServeCall, ServeState};
+
+pub use self::notices::GameNotices;
 
 /// A request's history takes up to 10 kB a move. It is not kept.
 const BODY_BYTES_MAX: usize = 256 << 20;
@@ -66,10 +66,10 @@ pub fn routes(state: &Arc<ServeState>) -> Vec<Route> {
             "/internal/ladder/health",
             Scope::Play,
             "Lists the player behind each difficulty.",
-            ladder::tiers,
+            tiers,
             Arc::clone(state),
         )
-        .query::<ladder::LadderFilter>()
+        .query::<LadderFilter>()
         .answers::<Value>(),
         post(
             "/ai/move",
@@ -263,4 +263,46 @@ fn seat_index(game: &ServerGame, number: u8) -> Result<usize, ApiError> {
 
 fn now() -> Option<String> {
     rfc3339(wall_clock())
+}
+
+/// Selects tiers; a missing field matches all.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct LadderFilter {
+    /// An unknown board has no tiers.
+    board_type: Option<String>,
+    num_players: Option<usize>,
+    difficulty: Option<u8>,
+}
+
+pub async fn tiers(call: Call, Query(filter): Query<LadderFilter>) -> Answer {
+    let mut tiers = Vec::new();
+    for model in call?.models.labels() {
+        let (board, players) = (model.configuration.board(), model.configuration.players());
+        if filter
+            .board_type
+            .as_ref()
+            .is_some_and(|name| *name != board.to_string())
+            || filter.num_players.unwrap_or(players) != players
+        {
+            continue;
+        }
+        for difficulty in filter.difficulty.map_or(LEVELS, |one| one..=one) {
+            let (_, effort) = level(Some(difficulty))?;
+            tiers.push(json!({
+                "difficulty": difficulty,
+                "board_type": board,
+                "num_players": players,
+                "ai_type": AI_TYPE,
+                "use_neural_net": model.hash.is_some(),
+                "model_id": model.name,
+                "model_hash": model.hash,
+                "randomness": effort.mistakes,
+                "simulations": effort.simulations,
+            }));
+        }
+    }
+    let summary = json!({ "tiers": tiers.len() });
+    Ok(Json(
+        json!({ "generated_at": now(), "filters": filter, "summary": summary, "tiers": tiers }),
+    ))
 }

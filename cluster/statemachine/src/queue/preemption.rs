@@ -1,20 +1,21 @@
-//! Stores checkpoints and decides which job to preempt.
+//! Checkpoints and preemption, which let a job stop and continue elsewhere.
 //!
 //! At most one preemption is in progress, so that one urgent job never stops several jobs. The freed slots are reserved
 //! for the urgent job. Claims rank tenants before urgency, so without the reservation the next claim could grant the
 //! preempted job again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Display, Formatter};
 
-use riftmesh_base::{FencingToken, JobId, Millis, NodeId};
+use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{DRAIN_NOTICE, PREEMPTION_CLASSES_MAX, PREEMPTION_GRACE};
 use crate::cause::{Cause, Quantity};
-use crate::cluster::roster::table::Session;
+use crate::cluster::roster::Session;
 use crate::effect::Effect;
-use crate::files::FileOwner;
-use crate::files::table::OwnedFile;
+use crate::files::{FileOwner, OwnedFile};
 use crate::form::added;
 use crate::note::JobEvent;
 use crate::queue::attempt::AttemptEnd;
@@ -22,9 +23,38 @@ use crate::queue::job::class::Class;
 use crate::queue::job::leases::Held;
 use crate::queue::job::table::{BlockedByShare, Rank, class, rank};
 use crate::queue::job::{JobKind, JobState, StoredJob};
-use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::reply::Reply;
 use crate::state::State;
+
+/// A blob from which the next attempt at a job can start, instead of from the beginning.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobCheckpoint {
+    /// The hash of the checkpoint. Only the job's runner interprets the contents.
+    pub blob: BlobHash,
+    /// Length of the bytes; at least 1, at most `BLOB_BYTES_MAX`.
+    pub bytes: u64,
+    /// The job's progress at the checkpoint, in games or steps.
+    pub done: u64,
+    /// A node that has the bytes.
+    pub holder: NodeId,
+}
+
+/// A request to a worker to release a job for a more urgent job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreemptionRequest {
+    pub job: JobId,
+    pub token: FencingToken,
+    /// The more urgent job, which fits on no worker.
+    pub urgent: JobId,
+    /// The cluster time at which the lease is revoked.
+    pub until: Millis,
+}
+
+impl Display for JobCheckpoint {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", self.blob.short(), self.done)
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Preemptions {
