@@ -10,7 +10,6 @@ use crate::effect::Effect;
 use crate::legacy::level8;
 use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
-use crate::queue::job::leases::Completion;
 use crate::queue::job::{Output, StoredJob};
 use crate::reply::{Refusal, Reply};
 use crate::state::State;
@@ -167,12 +166,8 @@ impl State {
             Body::SetWeights { weights } => self.set_weights(weights),
             Body::Task(verb) => self.change_tasks(verb),
             Body::Tick => Ok(Reply::Done),
-            Body::DrainNode { node, grace: None } => self.drain(*node, true),
-            Body::DrainNode {
-                node,
-                grace: Some(grace),
-            } => self.drain_within(*node, *grace),
-            Body::UndrainNode { node } => self.drain(*node, false),
+            Body::DrainNode { node, grace } => self.drain(*node, *grace),
+            Body::UndrainNode { node } => self.set_draining(*node, false),
             Body::Lock(verb) => self.lock(verb),
             Body::WriteSetting(write) => self.write_setting(write),
             Body::TakeBack { job, ordered_at } => self.take_back(*job, *ordered_at),
@@ -186,8 +181,7 @@ impl State {
             }
             Body::SubmitTasks { owner, jobs } => {
                 let jobs = jobs.iter().map(|job| job.record(*owner, self.head.now));
-                let jobs = jobs.collect();
-                self.submit(jobs, None)
+                self.submit(jobs.collect(), None)
             }
             Body::OpenSession {
                 node,
@@ -228,14 +222,11 @@ impl State {
         outputs: &[Output],
         processor: Option<Millis>,
     ) -> Result<Reply, Cause> {
-        match self.complete(job, token, outputs, processor)? {
-            Completion::Accepted(None) => Ok(Reply::Done),
-            Completion::Accepted(Some(configuration)) => {
-                self.publish(&configuration, job, outputs);
-                Ok(Reply::Done)
-            }
-            Completion::Ignored(reply) => Ok(reply),
+        let (reply, configuration) = self.complete(job, token, outputs, processor)?;
+        if let Some(configuration) = configuration {
+            self.publish(&configuration, job, outputs);
         }
+        Ok(reply)
     }
 
     fn forget_everywhere(&mut self, node: NodeId) -> Result<Reply, Cause> {
@@ -250,9 +241,7 @@ impl State {
     }
 
     fn add_holder(&mut self, blob: BlobHash, node: NodeId) -> Result<Reply, Cause> {
-        if self.node(node).is_none() {
-            return Err(Cause::NotInRoster { node });
-        }
+        self.check_in_roster(node)?;
         let is_batch = self.add_archive_holder(blob, node);
         if !self.list_holder(blob, node) && !is_batch {
             return Err(Cause::UnknownBlob { blob });

@@ -2,19 +2,13 @@
 //!
 //! A fencing token is written as `entry.ordinal`, the log position of its grant.
 
-use std::fmt::{Display, Formatter, Result};
+use std::fmt::{self, Display};
 
 use riftmesh_base::{BlobHash, FencingToken, NodeId};
 
-/// Formats a token as `entry.ordinal`.
-pub(crate) fn token_position(token: FencingToken) -> impl Display {
-    struct TokenPosition(FencingToken);
-    impl Display for TokenPosition {
-        fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-            write!(f, "{}.{}", self.0.0 >> 16, self.0.0 & 0xffff)
-        }
-    }
-    TokenPosition(token)
+/// Formats a token as `under entry.ordinal`.
+pub(crate) fn under(token: &FencingToken) -> impl Display {
+    fmt::from_fn(|f| write!(f, "under {}.{}", token.0 >> 16, token.0 & 0xffff))
 }
 
 pub(crate) fn short(hash: Option<BlobHash>) -> String {
@@ -33,5 +27,5 @@ pub(crate) fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 
 /// Returns `, ordered at NODE`, or an empty string if no node is known.
 pub(crate) fn ordered(node: Option<NodeId>) -> String {
-    node.map_or_else(String::new, |node| format!(", ordered at {node}"))
+    node.map_or_default(|node| format!(", ordered at {node}"))
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::trust::TrustEvent;
 use crate::command::Loss;
-use crate::display::{list, short, token_position};
+use crate::display::{list, short, under};
 use crate::queue::archive::ArchiveLink;
 use crate::queue::order::Ordered;
 
@@ -317,31 +317,19 @@ impl fmt::Display for Effect {
                 job,
                 session,
                 token,
-            } => write!(
-                f,
-                "{job} is granted to {session} under {}",
-                token_position(*token)
-            ),
+            } => write!(f, "{job} is granted to {session} {}", under(token)),
             Self::JobLost { job, token, reason } => {
-                write!(
-                    f,
-                    "{job} under {} is lost: {reason}",
-                    token_position(*token)
-                )
+                write!(f, "{job} {} is lost: {reason}", under(token))
             }
             Self::JobFailed { job, token } => {
-                write!(f, "{job} under {} failed", token_position(*token))
+                write!(f, "{job} {} failed", under(token))
             }
             Self::JobDone { job } => write!(f, "{job} is done"),
             Self::JobCancelling {
                 job,
                 session,
                 token,
-            } => write!(
-                f,
-                "{session} must stop {job} under {}",
-                token_position(*token)
-            ),
+            } => write!(f, "{session} must stop {job} {}", under(token)),
             Self::JobCancelled { job } => write!(f, "{job} is cancelled"),
             Self::JobDead { job } => write!(f, "{job} is dead"),
             Self::SegmentAccepted {
@@ -393,17 +381,13 @@ impl fmt::Display for Effect {
                 games,
             } => write!(f, "{configuration}: {games} games are counted"),
             Self::LockAcquired { name, token } => {
-                write!(f, "lock {name} is held under {}", token_position(*token))
+                write!(f, "lock {name} is held {}", under(token))
             }
             Self::LockReleased { name, token } => {
-                write!(
-                    f,
-                    "lock {name} under {} is released",
-                    token_position(*token)
-                )
+                write!(f, "lock {name} {} is released", under(token))
             }
             Self::LockExpired { name, token } => {
-                write!(f, "lock {name} under {} expired", token_position(*token))
+                write!(f, "lock {name} {} expired", under(token))
             }
             Self::SettingChanged { key, revision } => {
                 write!(f, "setting {key} changed with revision {revision}")
@@ -413,8 +397,8 @@ impl fmt::Display for Effect {
             Self::JobRecurs { job, next } => write!(f, "{job} recurs as {next}"),
             Self::Trust(event) => event.fmt(f),
             Self::JobCheckpointed { job, token, blob } => {
-                let (token, blob) = (token_position(*token), blob.short());
-                write!(f, "{job} under {token} saved checkpoint {blob}")
+                let (under, blob) = (under(token), blob.short());
+                write!(f, "{job} {under} saved checkpoint {blob}")
             }
             Self::CheckpointRetired { job, blob } => {
                 write!(f, "checkpoint {} of {job} is retired", blob.short())
@@ -425,26 +409,22 @@ impl fmt::Display for Effect {
                 token,
                 until,
             } => {
-                let token = token_position(*token);
+                let under = under(token);
                 write!(
                     f,
-                    "{session} must release {job} under {token} by {until} for a more urgent job"
+                    "{session} must release {job} {under} by {until} for a more urgent job"
                 )
             }
             Self::ArchiveClosed { link } => write!(f, "{link} of the archive is closed"),
             Self::ArchiveStored { link } => write!(f, "{link} of the archive is stored"),
             Self::JobGaveWay { job, token } => {
-                write!(f, "{job} under {} was preempted", token_position(*token))
+                write!(f, "{job} {} was preempted", under(token))
             }
             Self::JobsOrdered { jobs, node, what } => {
                 write!(f, "{} {what} by order at {node}", list(jobs))
             }
             Self::JobReturned { job, token, reason } => {
-                write!(
-                    f,
-                    "{job} under {} is given back: {reason}",
-                    token_position(*token)
-                )
+                write!(f, "{job} {} is given back: {reason}", under(token))
             }
             Self::CooldownStarted { node, until } => {
                 write!(

@@ -23,10 +23,7 @@ impl State {
 
     pub fn holders(&self, blob: BlobHash) -> Vec<NodeId> {
         if self.has_level_9() {
-            self.files
-                .get(blob)
-                .map(|record| record.holders.clone())
-                .unwrap_or_default()
+            self.files.get(blob).map_or_default(|it| it.holders.clone())
         } else {
             level8::holders::of(self, blob)
         }
@@ -46,11 +43,8 @@ impl State {
     /// Returns the `blobs` that are files of the table. Archive batches are not.
     pub fn named(&self, blobs: &[BlobHash]) -> BTreeSet<BlobHash> {
         let table = self.file_table();
-        blobs
-            .iter()
-            .copied()
-            .filter(|blob| table.get(*blob).is_some())
-            .collect()
+        let named = blobs.iter().filter(|blob| table.get(**blob).is_some());
+        named.copied().collect()
     }
 
     /// Returns every file once for each of its owners, as the owner describes it.
@@ -58,22 +52,15 @@ impl State {
         let learned = self.configurations.iter().flat_map(|(name, known)| {
             let (ledger, models) = (&known.ledger, known.registry.models());
             let segments = ledger.segments().map(|entry| ledger.file(name, entry));
-            let merges = ledger
-                .merging
-                .iter()
-                .map(|merge| ledger.merged_file(name, merge));
+            let merges = ledger.merging.iter().map(|it| ledger.merged_file(name, it));
             let networks = models.flat_map(|model| model_files(name, model));
             segments.chain(merges).chain(networks)
         });
-        let checkpoints = self
-            .preemptions
-            .checkpoints()
-            .iter()
-            .chain(&self.preemptions.earlier);
-        let uploads = self.tasks.uploads.owned_files(self.now());
-        learned.chain(uploads).chain(
-            checkpoints.map(|(job, checkpoint)| checkpoint_file(*job, checkpoint, self.now())),
-        )
+        let (saved, now) = (&self.preemptions, self.now());
+        let checkpoints = saved.checkpoints.iter().chain(&saved.earlier);
+        let checkpoints = checkpoints.map(move |(job, it)| checkpoint_file(*job, it, now));
+        let uploads = self.tasks.uploads.owned_files(now);
+        learned.chain(uploads).chain(checkpoints)
     }
 
     /// Returns false if the file is unknown.

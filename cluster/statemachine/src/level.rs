@@ -18,16 +18,12 @@ use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
-use crate::cluster::roster::Role;
 use crate::command::{Batch, BatchError, Body};
 use crate::effect::Effect;
-
 use crate::legacy::level8::stride::Stride;
 use crate::legacy::{level7, level8};
-
 use crate::queue::job::Output;
 use crate::reply::Reply;
-
 use crate::state::State;
 
 /// The highest level that this build knows.
@@ -71,14 +67,8 @@ impl State {
     /// A leader must check this before it writes the entry, because voters of older builds stop at an entry that they
     /// cannot decode.
     pub fn check_level(&self, body: &Body) -> Result<(), Cause> {
-        let needed = body.first_level();
-        if needed <= self.level.0.max(BASE_LEVEL) {
-            return Ok(());
-        }
-        Err(Cause::LevelTooLow {
-            current: self.level.0,
-            needed,
-        })
+        let (current, needed) = (self.level.0, body.first_level());
+        (needed <= current.max(BASE_LEVEL)).ok_or(Cause::LevelTooLow { current, needed })
     }
 
     pub(crate) fn has_level_8(&self) -> bool {
@@ -118,18 +108,11 @@ impl State {
         if level != current + 1 {
             return Err(Cause::LevelSkipped { current, level });
         }
-        let roster = self.nodes.roster.values().map(|entry| &entry.record);
-        let mut voters = roster.filter(|node| node.role == Role::Voter).peekable();
-        if voters.peek().is_none() {
-            return Err(Cause::NoVoters);
+        self.voters().next().ok_or(Cause::NoVoters)?;
+        match self.voters().find(|voter| !advertised.contains(voter)) {
+            Some(node) => Err(Cause::LevelNotSupported { node, level }),
+            None => Ok(()),
         }
-        if let Some(behind) = voters.find(|voter| !advertised.contains(&voter.id)) {
-            return Err(Cause::LevelNotSupported {
-                node: behind.id,
-                level,
-            });
-        }
-        Ok(())
     }
 
     /// Panics if this build does not support the level. [`State::check`] detects that beforehand.
@@ -160,7 +143,6 @@ impl State {
             self.narrow_rights();
         }
         self.effects.push(Effect::LevelRaised { level });
-
         Ok(Reply::Done)
     }
 }

@@ -264,12 +264,8 @@ impl Display for ModelReason {
 
 impl Display for Regression {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (wins, games) = self.score;
-        write!(
-            f,
-            "wins only {wins} of {games} games against {}",
-            self.opponent
-        )?;
+        let (opponent, (wins, games)) = (&self.opponent, self.score);
+        write!(f, "wins only {wins} of {games} games against {opponent}")?;
         let (wins, games) = self.earlier_score;
         write!(f, ", where {} won {wins} of {games}", self.earlier.short())
     }

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::lock::LockRecord;
-use crate::cluster::roster::{NodeEntry, Session, SessionRecord};
+use crate::cluster::roster::{NodeEntry, SessionRecord};
 use crate::cluster::setting::{SettingChange, SettingRecord};
 use crate::learning::models::{ModelState, StoredModel};
 use crate::queue::archive::ArchiveLink;
@@ -41,10 +41,7 @@ impl JobFilter {
         let node = record.state.lease().map(|lease| lease.node);
         self.phase.is_none_or(|p| p == record.state.phase())
             && self.kind.is_none_or(|kind| Some(kind) == spec.kind())
-            && self
-                .configuration
-                .as_ref()
-                .is_none_or(|c| Some(c) == spec.configuration())
+            && (self.configuration.is_none() || self.configuration.as_ref() == spec.configuration())
             && self.node.is_none_or(|wanted| node == Some(wanted))
             && self.before.is_none_or(|before| record.id < before)
     }
@@ -159,13 +156,7 @@ pub struct StateSummary {
 
 impl State {
     pub fn summary(&self) -> StateSummary {
-        let sessions = self.nodes.sessions.values();
-        let (slots, slots_used) = sessions.fold((0, 0), |(all, used), session| {
-            (
-                all + u64::from(session.record.slots),
-                used + u64::from(session.slots_used),
-            )
-        });
+        let sessions = || self.nodes.sessions.values();
         let jobs = JobPhase::ALL.map(|phase| (phase, self.queue.count(phase)));
         StateSummary {
             cluster: self.cluster(),
@@ -174,14 +165,14 @@ impl State {
             applied: self.applied(),
             nodes: self.nodes.roster.len(),
             sessions: self.nodes.sessions.len(),
-            slots,
-            slots_used,
+            slots: sessions().map(|it| u64::from(it.record.slots)).sum(),
+            slots_used: sessions().map(|it| u64::from(it.slots_used)).sum(),
             clients: self.clients.len(),
             jobs: jobs.into(),
             jobs_live_bytes: self.queue.live_bytes(),
             match_names: self.matches.len(),
-            locks: self.locks.records().len(),
-            settings: self.settings.records().len(),
+            locks: self.locks.held.len(),
+            settings: self.settings.records.len(),
             configurations: self.configurations.keys().cloned().collect(),
         }
     }
@@ -191,8 +182,8 @@ impl State {
     pub fn next_deadline(&self) -> Option<Millis> {
         let deadlines = [
             self.queue.next_deadline(),
-            self.locks.next_deadline(),
-            self.drains.next_deadline(),
+            self.locks().map(|lock| lock.until).min(),
+            self.drains.values().min().copied(),
             self.queue.next_cancellation(),
             self.preemption_deadline(),
             self.task_deadline(),
@@ -202,7 +193,7 @@ impl State {
     }
 
     pub fn archive_head(&self) -> Option<ArchiveLink> {
-        self.archive.head()
+        self.archive.head
     }
 
     /// Returns the number of the newest batch that has been deleted for room, or zero.
@@ -212,12 +203,12 @@ impl State {
 
     /// Counts the jobs of deleted batches too.
     pub fn archived_jobs(&self) -> u64 {
-        self.archive.jobs()
+        self.archive.jobs
     }
 
     /// Returns the link, bytes and holders of each batch that still needs to be copied.
     pub fn archive_outbox(&self) -> impl Iterator<Item = (ArchiveLink, &[u8], &[NodeId])> {
-        let outbox = self.archive.outbox().iter();
+        let outbox = self.archive.outbox.iter();
         outbox.map(|(number, outgoing)| {
             let (number, hash) = (*number, outgoing.hash);
             let link = ArchiveLink { number, hash };
@@ -227,13 +218,13 @@ impl State {
 
     /// Returns the finished jobs that are not in an archive batch yet, most recently finished first.
     pub fn ended(&self) -> impl Iterator<Item = &StoredJob> {
-        let kept = self.queue.finished().iter().rev();
+        let kept = self.queue.finished.iter().rev();
         let kept = kept.filter_map(|job| self.queue.get(*job));
-        kept.chain(self.archive.open().iter().rev().map(AsRef::as_ref))
+        kept.chain(self.archive.open.iter().rev().map(AsRef::as_ref))
     }
 
     pub fn checkpoint(&self, job: JobId) -> Option<&JobCheckpoint> {
-        self.preemptions.checkpoint(job)
+        self.preemptions.checkpoints.get(&job)
     }
 
     pub fn preemption_request(&self) -> Option<&PreemptionRequest> {
@@ -242,26 +233,26 @@ impl State {
 
     /// Returns the locks that are held, in the order of their names.
     pub fn locks(&self) -> impl Iterator<Item = &LockRecord> {
-        self.locks.records()
+        self.locks.held.values()
     }
 
     pub fn setting(&self, key: &str) -> Option<&SettingRecord> {
-        self.settings_table(key).get(key)
+        self.settings_table(key).records.get(key)
     }
 
     /// Returns the settings, in the order of their keys. From level 9 on the leader's records are not among them.
     pub fn settings(&self) -> impl Iterator<Item = &SettingRecord> {
-        self.settings.records()
+        self.settings.records.values()
     }
 
     pub fn settings_and_records(&self) -> impl Iterator<Item = &SettingRecord> {
-        self.settings().chain(self.leader_records.records())
+        self.settings().chain(self.leader_records.records.values())
     }
 
     /// Returns the last changes of one setting or record, or of all [`settings`](Self::settings), newest first.
     pub fn setting_changes(&self, key: Option<&str>) -> impl Iterator<Item = &SettingChange> {
         let table = key.map_or(&*self.settings, |key| self.settings_table(key));
-        let changes = table.history().iter().rev();
+        let changes = table.history.iter().rev();
         changes.filter(move |change| key.is_none_or(|key| change.key == key))
     }
 
@@ -286,7 +277,7 @@ impl State {
             live_max: bounds.jobs_live_max as u64,
             live_bytes: summary.jobs_live_bytes,
             live_bytes_max: bounds.jobs_live_bytes_max,
-            finished: self.queue.finished().len() as u64,
+            finished: self.queue.finished.len() as u64,
             sessions: summary.sessions,
             slots: summary.slots,
             slots_used: summary.slots_used,
@@ -297,7 +288,7 @@ impl State {
 
     /// Returns the tenants that have unfinished jobs or a share, in the order of their names.
     pub fn tenants(&self) -> Vec<TenantView> {
-        let shares = self.tenants.shares();
+        let shares = &self.tenants.shares;
         let with_jobs = self.queue.tenant_uses().map(|(tenant, _)| tenant);
         let names: BTreeSet<&str> = with_jobs.chain(shares.keys().map(String::as_str)).collect();
         let rows = names.into_iter().map(|tenant| {
@@ -333,7 +324,12 @@ impl State {
     }
 
     pub fn session(&self, session: SessionId) -> Option<SessionView> {
-        self.nodes.sessions.get(&session).map(session_view)
+        self.nodes.sessions.get(&session).map(|known| SessionView {
+            record: known.record.clone(),
+            slots_used: known.slots_used,
+            cuda_used: known.cuda_jobs > 0,
+            jobs: known.held.iter().copied().collect(),
+        })
     }
 
     pub fn session_node(&self, session: SessionId) -> Option<NodeId> {
@@ -383,7 +379,7 @@ impl State {
     /// Returns a model followed by its ancestors, as far as they are in the registry.
     pub fn lineage(&self, name: &ConfigurationName, model: BlobHash) -> Vec<&StoredModel> {
         let known = self.configurations.get(name);
-        known.map_or_else(Vec::new, |known| known.registry.lineage(model))
+        known.map_or_default(|known| known.registry.lineage(model))
     }
 
     /// Returns the models waiting for evidence, oldest first.
@@ -395,7 +391,7 @@ impl State {
     /// Returns all training data ever accepted for a configuration.
     pub fn ledger(&self, name: &ConfigurationName) -> LedgerTotals {
         let known = self.configurations.get(name);
-        known.map_or_default(|known| known.ledger.totals())
+        known.map_or_default(|known| known.ledger.totals)
     }
 
     /// Returns the listed segments of a configuration, newest first.
@@ -406,8 +402,8 @@ impl State {
 
     pub fn pairs(&self, name: &ConfigurationName) -> Vec<PairView> {
         let known = self.configurations.get(name).into_iter();
-        let scores = known.flat_map(|known| known.pairs.scores());
-        let rows = scores.map(|(first, second, score)| PairView {
+        let scores = known.flat_map(|known| &known.pairs.scores);
+        let rows = scores.map(|((first, second), score)| PairView {
             first: first.clone(),
             second: second.clone(),
             first_wins: score.first,
@@ -420,15 +416,6 @@ impl State {
     /// Returns the number of matches that a configuration has counted. It never falls.
     pub fn matches_counted(&self, name: &ConfigurationName) -> u64 {
         let known = self.configurations.get(name);
-        known.map_or(0, |known| known.pairs.matches())
-    }
-}
-
-fn session_view(session: &Session) -> SessionView {
-    SessionView {
-        record: session.record.clone(),
-        slots_used: session.slots_used,
-        cuda_used: session.cuda_jobs > 0,
-        jobs: session.held.iter().copied().collect(),
+        known.map_or(0, |known| known.pairs.matches)
     }
 }

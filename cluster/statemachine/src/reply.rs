@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::trust::JoinFault;
-use crate::display::{list, short, token_position};
+use crate::display::{list, short, under};
 use crate::learning::models::Verdict;
 use crate::legacy::level8::slicing::TimeAccounts;
 use crate::queue::job::Grant;
@@ -96,6 +96,7 @@ pub enum Reply {
 
 impl fmt::Display for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let from = |(job, from): &(JobId, JobCheckpoint)| format!("{job} from {from}");
         match self {
             Self::Done => f.write_str("done"),
             Self::Session { session, ttl } => {
@@ -109,16 +110,14 @@ impl fmt::Display for Reply {
             Self::Cancelled { job } => write!(f, "{job} was cancelled"),
             Self::Refused(refusal) => write!(f, "refused: {refusal}"),
             Self::Locked { token, until } => {
-                write!(f, "locked under {} until {until}", token_position(*token))
+                write!(f, "locked {} until {until}", under(token))
             }
             Self::Revision { revision } => write!(f, "revision {revision}"),
             Self::GrantedFrom {
                 grants,
                 checkpoints,
             } => {
-                let from = checkpoints
-                    .iter()
-                    .map(|(job, from)| format!("{job} from {from}"));
+                let from = checkpoints.iter().map(from);
                 write!(f, "granted {}; {}", list(grants), list(from))
             }
             Self::Accounts { accounts } => {
@@ -133,9 +132,7 @@ impl fmt::Display for Reply {
                 checkpoints,
                 options,
             } => {
-                let from = checkpoints
-                    .iter()
-                    .map(|(job, from)| format!("{job} from {from}"));
+                let from = checkpoints.iter().map(from);
                 let options = options
                     .iter()
                     .flat_map(|(job, known)| known.iter().map(move |one| format!("{job} {one}")));

@@ -15,28 +15,17 @@ impl State {
     /// Ends all sessions, and forgets all copies of files. `node` is admitted, and holds the files for which `has` is
     /// true. Workers that still run report their copies again; below level 9 they stay listed.
     pub fn restart_on(&mut self, node: &NodeRecord, has: impl Fn(BlobHash) -> bool) {
-        for session in self
-            .sessions()
-            .map(|session| session.id)
-            .collect::<Vec<_>>()
-        {
+        for session in Vec::from_iter(self.sessions().map(|session| session.id)) {
             self.end_session(session, Loss::Left);
         }
         let table = self.file_table();
-        let holders = table
-            .iter()
-            .flat_map(|(_, record)| record.holders.iter().copied());
-        let gone: BTreeSet<NodeId> = holders
-            .chain(table.stores().map(|(store, _)| store))
-            .collect();
-        gone.into_iter()
-            .for_each(|holder| self.files.forget_node(holder));
+        let mut gone = BTreeSet::from_iter(table.stores().map(|(store, _)| store));
+        gone.extend(table.iter().flat_map(|(_, record)| &record.holders));
+        for holder in gone {
+            self.files.forget_node(holder);
+        }
         // Workers of the last release would never report theirs again.
-        let voters: BTreeSet<_> = self
-            .nodes()
-            .map(|entry| entry.record.id)
-            .filter(|node| self.is_voter(*node))
-            .collect();
+        let voters = Vec::from_iter(self.voters());
         level8::holders::retain(self, |holder| !voters.contains(holder));
         // The node asks for its admission again when it starts, and reports what goes wrong then.
         drop(self.admit(node));
@@ -54,11 +43,7 @@ impl State {
 
     /// Takes all voters but `kept` off the roster. Call it after [`Self::restart_on`].
     pub fn forget_other_voters(&mut self, kept: NodeId) {
-        let nodes = self.nodes().map(|entry| entry.record.id);
-        for voter in nodes
-            .filter(|node| *node != kept && self.is_voter(*node))
-            .collect::<Vec<_>>()
-        {
+        for voter in Vec::from_iter(self.voters().filter(|voter| *voter != kept)) {
             // This fails only for a node with a session.
             drop(self.forget(voter));
         }

@@ -226,7 +226,7 @@ impl Script {
         let attempts = self.state.attempts(job).iter().map(|attempt| {
             let (node, began, ended) = (attempt.node, attempt.began, attempt.ended);
             let why = attempt.end.reason();
-            let why = why.map_or_else(String::new, |why| format!(": {why}"));
+            let why = why.map_or_default(|why| format!(": {why}"));
             format!("{node} {began} to {ended}, {}{why}", attempt.end.word())
         });
         attempts.collect()
@@ -295,9 +295,7 @@ impl Script {
             } else {
                 &row.tenant
             };
-            let share = row
-                .share
-                .map_or_else(String::new, |share| format!(", {share}"));
+            let share = row.share.map_or_default(|share| format!(", {share}"));
             format!("{name}: {} jobs, {} slots{share}", row.jobs, row.slots)
         });
         rows.collect()

@@ -76,11 +76,8 @@ impl State {
     /// Decodes a snapshot: checks every hash, rebuilds the indexes and validates the result. After an error, fetch it
     /// again or use an older snapshot.
     pub fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        if snapshot.len() > SNAPSHOT_BYTES_MAX {
-            return Err(RestoreError::Large {
-                found: snapshot.len(),
-            });
-        }
+        let found = snapshot.len();
+        (found <= SNAPSHOT_BYTES_MAX).ok_or(RestoreError::Large { found })?;
         let (version, header, mut rest) =
             open_any(MAGIC, BASE_VERSION..=VERSION, snapshot).map_err(RestoreError::Header)?;
         let headers: Vec<SectionHeader> = decode(header).map_err(RestoreError::Header)?;
@@ -114,16 +111,11 @@ impl State {
             let left = format!("{} bytes left over behind the last one", rest.len());
             return Err(RestoreError::Sections(left));
         }
-        if state.level.0 > LEVEL {
-            return Err(RestoreError::Level {
-                found: state.level.0,
-            });
-        }
+        let found = state.level();
+        (found <= LEVEL).ok_or(RestoreError::Level { found })?;
         state.rebuild();
-        match state.validate() {
-            Ok(()) => Ok(state),
-            Err(violations) => Err(RestoreError::Invalid(violations)),
-        }
+        state.validate().map_err(RestoreError::Invalid)?;
+        Ok(state)
     }
 
     /// Hashes the whole state, at the cost of encoding a snapshot. Replicas at the same index have the same hash.

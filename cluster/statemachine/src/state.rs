@@ -114,14 +114,9 @@ impl State {
 
     /// Every replica must use the same bounds.
     pub fn with_bounds(bounds: Bounds) -> Self {
-        Self {
-            head: Head {
-                bounds,
-                ..Head::default()
-            }
-            .into(),
-            ..Self::default()
-        }
+        let mut state = Self::new();
+        state.head.bounds = bounds;
+        state
     }
 
     pub fn cluster(&self) -> Option<ClusterId> {
@@ -149,15 +144,13 @@ impl State {
         let has_accounts = self.has_level_9();
         self.queue.rebuild(has_accounts);
         self.matches.rebuild();
-        self.locks.rebuild();
         self.archive.rebuild();
-        self.attempts.rebuild();
+        self.attempts.index = self.attempts.derived_index();
         self.tasks.uploads.rebuild();
-        self.preemptions.rebuild(self.queue.records());
-
+        self.preemptions.held = Preemptions::derived(self.queue.records());
         for configuration in self.configurations.values_mut() {
-            configuration.ledger.rebuild();
-            configuration.registry.rebuild();
+            configuration.ledger.by_hash = configuration.ledger.derived_index();
+            configuration.registry.by_hash = configuration.registry.derived_index();
         }
         for record in self.queue.records() {
             if let Some(lease) = record.state.lease()

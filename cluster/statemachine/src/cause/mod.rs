@@ -237,6 +237,12 @@ pub enum Cause {
     },
 }
 
+impl From<JoinFault> for Cause {
+    fn from(fault: JoinFault) -> Self {
+        Self::NotWelcome(fault)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Capacity {
     Queue,
@@ -356,13 +362,9 @@ impl Quantity {
     pub fn check(self, value: impl TryInto<u64>) -> Result<(), Cause> {
         let value = value.try_into().unwrap_or(u64::MAX);
         let (min, max) = self.range();
-        if (min..=max).contains(&value) {
-            return Ok(());
-        }
-        Err(Cause::OutOfRange {
-            quantity: self,
-            value,
-        })
+        let quantity = self;
+        let is_in_range = (min..=max).contains(&value);
+        is_in_range.ok_or(Cause::OutOfRange { quantity, value })
     }
 
     /// Formats `value` and both ends of the range, durations with their unit.

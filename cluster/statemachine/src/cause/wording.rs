@@ -47,15 +47,13 @@ impl From<Cause> for Refusal {
                 Conflict(format!("the dependency {job} is {phase}"))
             }
             Cause::JobFinished { job, phase } => Conflict(format!("{job} is already {phase}")),
-            Cause::NotRequeueable {
-                job,
-                phase: JobPhase::Leased,
-            } => Conflict(format!(
-                "{job} is running: only dead and cancelled jobs can be requeued"
-            )),
-            Cause::NotRequeueable { job, phase } => Conflict(format!(
-                "{job} is {phase}: only dead and cancelled jobs can be requeued"
-            )),
+            Cause::NotRequeueable { job, phase } => {
+                let phase = match phase {
+                    JobPhase::Leased => "running",
+                    phase => phase.as_str(),
+                };
+                Conflict(format!("{job} is {phase}: only dead and cancelled jobs can be requeued"))
+            }
             Cause::UniqueKeyTaken { job, other } => {
                 Conflict(format!("{other} has the unique key of {job} now"))
             }

@@ -78,10 +78,7 @@ impl StoredReply {
             losses: grant.losses,
         });
         let grants = grants.collect();
-        let GrantExtras {
-            checkpoints,
-            options,
-        } = GrantExtras::of(jobs);
+        let GrantExtras(checkpoints, options) = GrantExtras::of(jobs);
         match (checkpoints.is_empty(), options.is_empty()) {
             (true, true) => Self::Granted(grants),
             (false, true) => Self::GrantedFrom(grants, checkpoints),
@@ -109,13 +106,7 @@ impl StoredReply {
             };
             Some((grant, record.owner))
         });
-        Outcome::Granted(
-            GrantExtras {
-                checkpoints,
-                options,
-            }
-            .join(grants),
-        )
+        Outcome::Granted(GrantExtras(checkpoints, options).join(grants))
     }
 }
 

@@ -4,7 +4,7 @@
 //! the protected resource must refuse tokens below the highest that it has seen. Settings check tokens through
 //! [`LockGuard`]; external resources must check them themselves.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
 use riftmesh_base::{FencingToken, Millis};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::LOCKS_MAX;
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
-use crate::display::token_position;
+use crate::display::under;
 use crate::effect::Effect;
 use crate::queue::job::lifecycle::{check_full, check_name};
 use crate::reply::Reply;
@@ -80,15 +80,9 @@ impl Display for LockVerb {
         match self {
             Self::Acquire { name, owner, ttl } => write!(f, "lock {name} for {owner}, {ttl}"),
             Self::Renew { name, token, ttl } => {
-                write!(
-                    f,
-                    "renew lock {name} under {} for {ttl}",
-                    token_position(*token)
-                )
+                write!(f, "renew lock {name} {} for {ttl}", under(token))
             }
-            Self::Release { name, token } => {
-                write!(f, "unlock {name} under {}", token_position(*token))
-            }
+            Self::Release { name, token } => write!(f, "unlock {name} {}", under(token)),
         }
     }
 }
@@ -96,75 +90,20 @@ impl Display for LockVerb {
 impl Display for LockRecord {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let (name, owner, until) = (&self.name, &self.owner, self.until);
-        write!(
-            f,
-            "{name}: {owner} under {} until {until}",
-            token_position(self.token)
-        )
+        write!(f, "{name}: {owner} {} until {until}", under(&self.token))
     }
 }
 
 impl Display for LockGuard {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "holding {} under {}",
-            self.name,
-            token_position(self.token)
-        )
+        write!(f, "holding {} {}", self.name, under(&self.token))
     }
 }
 
 /// The locks that are held. A free lock has no entry: its next token is higher anyway, since log positions rise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Locks {
-    held: BTreeMap<String, LockRecord>,
-    #[serde(skip)]
-    expiring: BTreeSet<(Millis, String)>,
-}
-
-impl Locks {
-    pub fn records(&self) -> impl ExactSizeIterator<Item = &LockRecord> {
-        self.held.values()
-    }
-
-    pub fn get(&self, name: &str) -> Option<&LockRecord> {
-        self.held.get(name)
-    }
-
-    pub fn next_deadline(&self) -> Option<Millis> {
-        self.expiring.first().map(|(until, _)| *until)
-    }
-
-    fn put(&mut self, record: LockRecord) {
-        self.expiring.insert((record.until, record.name.clone()));
-        self.held.insert(record.name.clone(), record);
-    }
-
-    fn take(&mut self, name: &str) -> Option<LockRecord> {
-        let record = self.held.remove(name)?;
-        self.expiring.remove(&(record.until, record.name.clone()));
-        Some(record)
-    }
-
-    fn take_expired(&mut self, now: Millis) -> Option<LockRecord> {
-        let (_, name) = self.expiring.first().filter(|(until, _)| *until <= now)?;
-        let name = name.clone();
-        self.take(&name)
-    }
-
-    pub fn derived_index(&self) -> BTreeSet<(Millis, String)> {
-        let records = self.held.values();
-        records.map(|r| (r.until, r.name.clone())).collect()
-    }
-
-    pub fn index(&self) -> &BTreeSet<(Millis, String)> {
-        &self.expiring
-    }
-
-    pub fn rebuild(&mut self) {
-        self.expiring = self.derived_index();
-    }
+    pub held: BTreeMap<String, LockRecord>,
 }
 
 impl State {
@@ -180,7 +119,7 @@ impl State {
         check_name(NameKind::Lock, name)?;
         check_name(NameKind::LockOwner, owner)?;
         Quantity::LockTtl.check(ttl.0)?;
-        if let Some(held) = self.locks.get(name) {
+        if let Some(held) = self.locks.held.get(name) {
             return Err(Cause::LockHeld {
                 name: name.to_owned(),
                 owner: held.owner.clone(),
@@ -188,22 +127,21 @@ impl State {
             });
         }
         let after = self.locks.held.len() + 1;
-        check_full(Capacity::Locks, after as u64, LOCKS_MAX as u64)?;
+        check_full(Capacity::Locks, after, LOCKS_MAX)?;
         let ordinal = u16::try_from(self.tokens_issued).map_err(|_| Cause::TooManyGrants)?;
         self.tokens_issued += 1;
         let token = FencingToken::new(self.head.applied, ordinal);
         let until = self.head.now + ttl;
-        self.locks.put(LockRecord {
-            name: name.to_owned(),
+        let name = name.to_owned();
+        let record = LockRecord {
+            name: name.clone(),
             owner: owner.to_owned(),
             token,
             since: self.head.now,
             until,
-        });
-        self.effects.push(Effect::LockAcquired {
-            name: name.to_owned(),
-            token,
-        });
+        };
+        self.locks.held.insert(name.clone(), record);
+        self.effects.push(Effect::LockAcquired { name, token });
         Ok(Reply::Locked { token, until })
     }
 
@@ -211,44 +149,38 @@ impl State {
         Quantity::LockTtl.check(ttl.0)?;
         self.check_held(name, token)?;
         let mut until = self.head.now + ttl;
-        if let Some(mut record) = self.locks.take(name) {
+        if let Some(record) = self.locks.held.get_mut(name) {
             until = until.max(record.until);
             record.until = until;
-            self.locks.put(record);
         }
         Ok(Reply::Locked { token, until })
     }
 
     fn unlock(&mut self, name: &str, token: FencingToken) -> Result<Reply, Cause> {
         self.check_held(name, token)?;
-        self.locks.take(name);
-        self.effects.push(Effect::LockReleased {
-            name: name.to_owned(),
-            token,
-        });
+        self.locks.held.remove(name);
+        let name = name.to_owned();
+        self.effects.push(Effect::LockReleased { name, token });
         Ok(Reply::Done)
     }
 
     fn check_held(&self, name: &str, token: FencingToken) -> Result<(), Cause> {
-        match self.locks.get(name) {
-            Some(record) if record.token == token => Ok(()),
-            Some(_) | None => Err(Cause::LockLost {
-                name: name.to_owned(),
-            }),
-        }
+        let held = self.locks.held.get(name).map(|record| record.token);
+        (held == Some(token)).ok_or_else(|| Cause::LockLost { name: name.into() })
     }
 
     pub(crate) fn check_guard(&self, guard: Option<&LockGuard>) -> Result<(), Cause> {
         guard.map_or(Ok(()), |guard| self.check_held(&guard.name, guard.token))
     }
 
-    /// Frees the expired locks. Runs before the first command of an entry.
+    /// Frees the expired locks, the earliest first. Runs before the first command of an entry.
     pub(crate) fn expire_locks(&mut self) {
-        while let Some(record) = self.locks.take_expired(self.head.now) {
-            self.effects.push(Effect::LockExpired {
-                name: record.name,
-                token: record.token,
-            });
+        let expired = self.locks().filter(|record| record.until <= self.head.now);
+        let mut expired = Vec::from_iter(expired.cloned());
+        expired.sort_by_key(|record| record.until);
+        for LockRecord { name, token, .. } in expired {
+            self.locks.held.remove(&name);
+            self.effects.push(Effect::LockExpired { name, token });
         }
     }
 }

@@ -142,13 +142,9 @@ impl Display for RotationVerb {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Begin(change) => {
-                let (present, next) = (BlobHash::of(&change.present), BlobHash::of(&change.next));
-                write!(
-                    f,
-                    "replace authority {} by {}",
-                    present.short(),
-                    next.short()
-                )
+                let [present, next] =
+                    [&change.present, &change.next].map(|it| BlobHash::of(it).short());
+                write!(f, "replace authority {present} by {next}")
             }
             Self::Adopt {
                 node,
@@ -172,12 +168,10 @@ impl Display for RotationEvent {
             Self::Renewing { next } => {
                 write!(f, "authority {} issues certificates", next.short())
             }
-            Self::Ended { present, retired } => write!(
-                f,
-                "authority {} has replaced {}",
-                present.short(),
-                retired.short()
-            ),
+            Self::Ended { present, retired } => {
+                let (present, retired) = (present.short(), retired.short());
+                write!(f, "authority {present} has replaced {retired}")
+            }
             Self::Aborted { next } => {
                 write!(f, "the rotation to authority {} is aborted", next.short())
             }
@@ -232,7 +226,9 @@ impl State {
     }
 
     fn begin_rotation(&mut self, change: &AuthorityChange) -> Result<Reply, Cause> {
-        check_certificates(change)?;
+        Quantity::AuthorityBytes.check(change.present.len())?;
+        Quantity::AuthorityBytes.check(change.next.len())?;
+        (change.present != change.next).ok_or(Cause::SameAuthority)?;
         let present = AuthorityRecord::new(&change.present);
         let next = AuthorityRecord::new(&change.next);
         if let Some(rotation) = &self.authorities.rotation {
@@ -276,9 +272,7 @@ impl State {
         }
         let rotation = self.authorities.rotation.as_mut();
         let rotation = rotation.filter(|rotation| rotation.next.fingerprint == authority);
-        let Some(rotation) = rotation else {
-            return Err(Cause::NoRotation { authority });
-        };
+        let rotation = rotation.ok_or(Cause::NoRotation { authority })?;
         if step > rotation.phase {
             return Err(Cause::RotationStepTooEarly {
                 current: rotation.phase,
@@ -299,12 +293,9 @@ impl State {
         force: bool,
         at: Millis,
     ) -> Result<Reply, Cause> {
-        let under_way = self.authorities.rotation.as_ref();
-        if under_way.is_none_or(|rotation| rotation.phase > phase) {
-            return Ok(Reply::Done);
-        }
         let awaited = self.awaited(at);
-        let Some(rotation) = self.authorities.rotation.as_mut() else {
+        let under_way = self.authorities.rotation.as_mut();
+        let Some(rotation) = under_way.filter(|rotation| rotation.phase <= phase) else {
             return Ok(Reply::Done);
         };
         if rotation.phase < phase {
@@ -349,20 +340,15 @@ impl State {
     }
 
     fn abort_rotation(&mut self) -> Result<Reply, Cause> {
-        match &self.authorities.rotation {
-            None => Ok(Reply::Done),
-            Some(rotation) if rotation.phase > RotationPhase::Trusting => {
-                Err(Cause::RotationNotAbortable {
-                    authority: rotation.next.fingerprint,
-                })
+        if let Some(rotation) = &self.authorities.rotation {
+            let next = rotation.next.fingerprint;
+            if rotation.phase > RotationPhase::Trusting {
+                return Err(Cause::RotationNotAbortable { authority: next });
             }
-            Some(rotation) => {
-                let next = rotation.next.fingerprint;
-                self.authorities.rotation = None;
-                self.effects.push(RotationEvent::Aborted { next }.into());
-                Ok(Reply::Done)
-            }
+            self.authorities.rotation = None;
+            self.effects.push(RotationEvent::Aborted { next }.into());
         }
+        Ok(Reply::Done)
     }
 
     pub(crate) fn forget_reports(&mut self) {
@@ -380,7 +366,7 @@ impl State {
         let Some(rotation) = &self.authorities.rotation else {
             return Vec::new();
         };
-        let certified = self.trust.certificates().filter(|known| known.expires > at);
+        let certified = self.certificates().filter(|known| known.expires > at);
         let mut nodes: Vec<_> = certified.map(|known| known.node).collect();
         let roster = self.nodes.roster.keys().copied();
         let is_valid = |node| {
@@ -419,13 +405,4 @@ impl State {
             None => self.authorities.present.iter().collect(),
         }
     }
-}
-
-fn check_certificates(change: &AuthorityChange) -> Result<(), Cause> {
-    Quantity::AuthorityBytes.check(change.present.len())?;
-    Quantity::AuthorityBytes.check(change.next.len())?;
-    if change.present == change.next {
-        return Err(Cause::SameAuthority);
-    }
-    Ok(())
 }

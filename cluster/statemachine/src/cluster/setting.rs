@@ -118,50 +118,26 @@ impl Display for SettingChange {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Settings {
     /// The number of changes so far.
-    revision: u64,
-    records: BTreeMap<String, SettingRecord>,
+    pub revision: u64,
+    pub records: BTreeMap<String, SettingRecord>,
     /// The last changes, oldest first.
-    history: VecDeque<SettingChange>,
+    pub history: VecDeque<SettingChange>,
 }
 
 impl Settings {
-    pub fn revision(&self) -> u64 {
-        self.revision
-    }
-
-    pub fn get(&self, key: &str) -> Option<&SettingRecord> {
-        self.records.get(key)
-    }
-
-    pub fn records(&self) -> impl ExactSizeIterator<Item = &SettingRecord> {
-        self.records.values()
-    }
-
-    pub fn history(&self) -> &VecDeque<SettingChange> {
-        &self.history
-    }
-
     fn write(&mut self, change: SettingChange) {
         self.revision = change.revision;
-        match (&change.value, self.records.get_mut(&change.key)) {
-            (None, _) => {
-                self.records.remove(&change.key);
-            }
-            (Some(value), Some(record)) => {
-                record.value.clone_from(value);
-                record.author.clone_from(&change.author);
-                (record.revision, record.changed) = (change.revision, change.at);
-            }
-            (Some(value), None) => {
-                let record = SettingRecord {
-                    key: change.key.clone(),
-                    value: value.clone(),
-                    revision: change.revision,
-                    author: change.author.clone(),
-                    changed: change.at,
-                };
-                self.records.insert(change.key.clone(), record);
-            }
+        if let Some(value) = &change.value {
+            let record = SettingRecord {
+                key: change.key.clone(),
+                value: value.clone(),
+                revision: change.revision,
+                author: change.author.clone(),
+                changed: change.at,
+            };
+            self.records.insert(change.key.clone(), record);
+        } else {
+            self.records.remove(&change.key);
         }
         self.history.push_back(change);
         if self.history.len() > SETTING_CHANGES_KEPT {
@@ -196,12 +172,10 @@ impl State {
     pub(crate) fn write_setting(&mut self, write: &SettingWrite) -> Result<Reply, Cause> {
         check_name(NameKind::SettingKey, &write.key)?;
         check_name(NameKind::SettingAuthor, &write.author)?;
+        let key = write.key.clone();
         let bytes = write.value.as_ref().map_or(0, String::len);
         if bytes > SETTING_BYTES_MAX {
-            return Err(Cause::SettingTooLong {
-                key: write.key.clone(),
-                bytes,
-            });
+            return Err(Cause::SettingTooLong { key, bytes });
         }
         self.check_guard(write.guard.as_ref())?;
         let table = if self.is_kept_apart(&write.key) {
@@ -209,15 +183,13 @@ impl State {
         } else {
             &mut self.settings
         };
-        let known = table.get(&write.key);
+        let known = table.records.get(&write.key);
         check_expected(write, known)?;
         if write.value.is_none() && known.is_none() {
-            return Err(Cause::UnknownSetting {
-                key: write.key.clone(),
-            });
+            return Err(Cause::UnknownSetting { key });
         }
         let after = table.records.len() + usize::from(known.is_none());
-        check_full(Capacity::Settings, after as u64, SETTINGS_MAX as u64)?;
+        check_full(Capacity::Settings, after, SETTINGS_MAX)?;
         let revision = table.revision + 1;
         table.write(SettingChange {
             revision,
@@ -226,32 +198,23 @@ impl State {
             author: write.author.clone(),
             at: self.head.now,
         });
-        self.effects.push(Effect::SettingChanged {
-            key: write.key.clone(),
-            revision,
-        });
+        self.effects.push(Effect::SettingChanged { key, revision });
         Ok(Reply::Revision { revision })
     }
 }
 
 fn check_expected(write: &SettingWrite, known: Option<&SettingRecord>) -> Result<(), Cause> {
     let found = known.map(|record| record.revision);
-    let (key, expected) = (&write.key, write.expected);
+    let (key, expected) = (write.key.clone(), write.expected);
     match (expected, found) {
         (Expected::Any, _) | (Expected::Absent, None) => Ok(()),
         (Expected::Revision(wanted), Some(revision)) if wanted == revision => Ok(()),
-        (Expected::Absent, Some(revision)) => Err(Cause::SettingExists {
-            key: key.clone(),
-            revision,
-        }),
+        (Expected::Absent, Some(revision)) => Err(Cause::SettingExists { key, revision }),
         (Expected::Revision(wanted), Some(revision)) => Err(Cause::RevisionChanged {
-            key: key.clone(),
+            key,
             revision,
             wanted,
         }),
-        (Expected::Revision(wanted), None) => Err(Cause::SettingMissing {
-            key: key.clone(),
-            wanted,
-        }),
+        (Expected::Revision(wanted), None) => Err(Cause::SettingMissing { key, wanted }),
     }
 }

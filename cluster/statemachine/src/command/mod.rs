@@ -12,7 +12,7 @@ use crate::cluster::lock::LockVerb;
 use crate::cluster::roster::NodeRecord;
 use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
-use crate::display::{list, ordered, short, token_position};
+use crate::display::{list, ordered, short, under};
 use crate::files::FileVerb;
 use crate::form::added;
 use crate::learning::data::DataVerb;
@@ -381,11 +381,8 @@ impl fmt::Display for Body {
         match self {
             Self::FoundCluster { cluster } => write!(f, "found cluster {cluster}"),
             Self::AdmitNode(node) => {
-                write!(
-                    f,
-                    "admit {} {} as {} at {}",
-                    node.id, node.name, node.role, node.address
-                )
+                let (id, name, role) = (node.id, &node.name, node.role);
+                write!(f, "admit {id} {name} as {role} at {}", node.address)
             }
             Self::ForgetNode { node } => write!(f, "forget {node}"),
             Self::ExpireSession { session, reason } => write!(f, "expire {session}: {reason}"),
@@ -400,22 +397,13 @@ impl fmt::Display for Body {
                 token,
                 done,
                 total,
-            } => write!(
-                f,
-                "progress of {job} under {}: {done} of {total}",
-                token_position(*token)
-            ),
+            } => write!(f, "progress of {job} {}: {done} of {total}", under(token)),
             Self::Complete {
                 job,
                 token,
                 outputs,
                 ..
-            } => write!(
-                f,
-                "complete {job} under {} with {}",
-                token_position(*token),
-                list(outputs)
-            ),
+            } => write!(f, "complete {job} {} with {}", under(token), list(outputs)),
             Self::Fail {
                 job,
                 token,
@@ -423,18 +411,10 @@ impl fmt::Display for Body {
                 retry,
             } => {
                 let last = if *retry { "" } else { " for good" };
-                write!(
-                    f,
-                    "fail {job}{last} under {}: {error}",
-                    token_position(*token)
-                )
+                write!(f, "fail {job}{last} {}: {error}", under(token))
             }
             Self::Release { job, token, reason } => {
-                write!(
-                    f,
-                    "release {job} under {}: {reason}",
-                    token_position(*token)
-                )
+                write!(f, "release {job} {}: {reason}", under(token))
             }
             Self::Cancel { job, ordered_at } => write!(f, "cancel {job}{}", ordered(*ordered_at)),
             Self::Requeue { job, ordered_at } => write!(f, "requeue {job}{}", ordered(*ordered_at)),
@@ -462,24 +442,12 @@ impl fmt::Display for Body {
             Self::Rollback {
                 configuration,
                 model,
-                expected: None,
-                reason,
-            } => write!(
-                f,
-                "roll {configuration} back to {}: {reason}",
-                model.short()
-            ),
-            Self::Rollback {
-                configuration,
-                model,
-                expected: Some(expected),
+                expected,
                 reason,
             } => {
-                let (model, expected) = (model.short(), expected.short());
-                write!(
-                    f,
-                    "roll {configuration} back from {expected} to {model}: {reason}"
-                )
+                let from = expected.map_or_default(|it| format!(" from {}", it.short()));
+                let model = model.short();
+                write!(f, "roll {configuration} back{from} to {model}: {reason}")
             }
             Self::AddHolder { blob, node } => write!(f, "{node} holds {}", blob.short()),
             Self::Files { node, verb } => write!(f, "{node} {verb}"),
@@ -487,11 +455,8 @@ impl fmt::Display for Body {
                 configuration,
                 retention,
             } => {
-                write!(
-                    f,
-                    "start the window of {configuration} at segment {}",
-                    retention.window_start
-                )
+                let start = retention.window_start;
+                write!(f, "start the window of {configuration} at segment {start}")
             }
             Self::TrimArchive { through } => write!(f, "delete the archive up to batch {through}"),
             Self::Task(verb) => verb.fmt(f),
@@ -527,11 +492,7 @@ impl fmt::Display for Body {
                 job,
                 token,
                 checkpoint,
-            } => write!(
-                f,
-                "checkpoint {job} under {}: {checkpoint}",
-                token_position(*token)
-            ),
+            } => write!(f, "checkpoint {job} {}: {checkpoint}", under(token)),
             Self::SetTenant { tenant, share } => match share {
                 Some(share) => write!(f, "give {tenant} {share}"),
                 None => write!(f, "remove the share of {tenant}"),
@@ -539,49 +500,34 @@ impl fmt::Display for Body {
             Self::Trust(verb) => verb.fmt(f),
             Self::Submit(submission) => submission.fmt(f),
             Self::SubmitTasks { jobs, .. } => {
-                let jobs = jobs
-                    .iter()
-                    .map(|job| format!("{}{}", job.spec.task, job.terms));
-                write!(f, "submit {}", list(jobs))
+                let text = |job: &NewTask| format!("{}{}", job.spec.task, job.terms);
+                write!(f, "submit {}", list(jobs.iter().map(text)))
             }
             Self::Data {
                 configuration,
                 verb,
             } => write!(f, "{verb} of {configuration}"),
-            Self::SetQuotas { quotas } => {
-                let quotas = quotas.iter().map(|(name, quota)| format!("{name}={quota}"));
-                write!(f, "set the quotas to {}", list(quotas))
-            }
-            Self::SetWeights { weights } => {
-                let weights = weights
-                    .iter()
-                    .map(|(name, weight)| format!("{name}={weight}"));
-                write!(f, "set the weights to {}", list(weights))
-            }
+            Self::SetQuotas { quotas } => write!(f, "set the quotas to {}", pairs(quotas)),
+            Self::SetWeights { weights } => write!(f, "set the weights to {}", pairs(weights)),
             Self::ReportTime { session, attempts } => {
-                let times = attempts
-                    .iter()
-                    .map(|time| format!("{} for {}", time.processor, time.job));
-                write!(f, "report the processor time of {session}: {}", list(times))
+                let text = |time: &AttemptTime| format!("{} for {}", time.processor, time.job);
+                let times = list(attempts.iter().map(text));
+                write!(f, "report the processor time of {session}: {times}")
             }
             Self::ReplayDiffered {
                 job,
                 token,
                 difference,
             } => {
-                write!(
-                    f,
-                    "end {job} under {}: {difference}",
-                    token_position(*token)
-                )
+                write!(f, "end {job} {}: {difference}", under(token))
             }
             Self::TimedOut { job, token } => {
-                write!(
-                    f,
-                    "end {job} under {}: it timed out",
-                    token_position(*token)
-                )
+                write!(f, "end {job} {}: it timed out", under(token))
             }
         }
     }
+}
+
+fn pairs(numbers: &BTreeMap<ConfigurationName, impl fmt::Display>) -> String {
+    list(numbers.iter().map(|(name, n)| format!("{name}={n}")))
 }

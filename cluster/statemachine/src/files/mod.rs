@@ -110,9 +110,8 @@ impl FileRecord {
 
     /// Returns the class of its most demanding owner.
     pub fn class(&self) -> FileClass {
-        self.owners
-            .last()
-            .map_or(FileClass::OldGames, FileOwner::class)
+        let last = self.owners.last();
+        last.map_or(FileClass::OldGames, FileOwner::class)
     }
 }
 
@@ -188,9 +187,8 @@ impl FileTable {
 
     /// Returns the files in the order of their hashes, starting behind `after`.
     pub fn after(&self, after: Option<BlobHash>) -> impl Iterator<Item = (BlobHash, &FileRecord)> {
-        let range = self
-            .records
-            .range((after.map_or(Unbounded, Excluded), Unbounded));
+        let start = after.map_or(Unbounded, Excluded);
+        let range = self.records.range((start, Unbounded));
         range.map(|(file, record)| (*file, record))
     }
 
@@ -228,13 +226,10 @@ impl FileTable {
 
     /// Takes an owner from a file, and removes the file if that was the last.
     pub(crate) fn disown(&mut self, file: BlobHash, owner: &FileOwner) {
-        if !self
-            .get(file)
-            .is_some_and(|record| record.owners.contains(owner))
+        // Look first, because a write copies what a reader still has.
+        if self.get(file).is_some_and(|it| it.owners.contains(owner))
+            && let Some(record) = self.records.get_mut(&file)
         {
-            return;
-        }
-        if let Some(record) = self.records.get_mut(&file) {
             record.owners.retain(|known| known != owner);
             if record.owners.is_empty() {
                 self.records.remove(&file);
@@ -253,9 +248,7 @@ impl FileTable {
             holders.push(node);
         }
         if holders.len() > HOLDERS_MAX {
-            let cache = holders
-                .iter()
-                .position(|holder| !self.stores.contains_key(holder));
+            let cache = holders.iter().position(|it| !self.stores.contains_key(it));
             holders.remove(cache.unwrap_or(HOLDERS_MAX));
         }
         true
@@ -277,9 +270,7 @@ impl FileTable {
     /// Forgets a node's offer and all its copies.
     pub(crate) fn forget_node(&mut self, node: NodeId) {
         self.stores.remove(&node);
-        let held = self
-            .iter()
-            .filter(|(_, record)| record.holders.contains(&node));
+        let held = self.iter().filter(|(_, it)| it.holders.contains(&node));
         for file in held.map(|(file, _)| file).collect::<Vec<_>>() {
             self.remove_holder(file, node);
         }
@@ -298,12 +289,7 @@ impl State {
 
     /// True if a voter holds the file, and as many stores as are wanted, or all stores if there are fewer.
     pub(crate) fn has_copies(&self, record: &FileRecord) -> bool {
-        let stored = || {
-            record
-                .holders
-                .iter()
-                .filter(|holder| self.is_store(**holder))
-        };
+        let stored = || record.holders.iter().filter(|it| self.is_store(**it));
         stored().any(|holder| self.is_voter(*holder))
             && stored().count() >= COPIES.min(self.files.stores.len())
     }
@@ -318,10 +304,13 @@ impl State {
             .is_some_and(|entry| entry.record.role == Role::Voter)
     }
 
+    pub(crate) fn voters(&self) -> impl Iterator<Item = NodeId> {
+        let voters = self.nodes().filter(|it| it.record.role == Role::Voter);
+        voters.map(|entry| entry.record.id)
+    }
+
     pub(crate) fn change_files(&mut self, node: NodeId, verb: &FileVerb) -> Result<Reply, Cause> {
-        if self.node(node).is_none() {
-            return Err(Cause::NotInRoster { node });
-        }
+        self.check_in_roster(node)?;
         match verb {
             FileVerb::Offer(offer) => {
                 let zone = offer.iter().flat_map(|offer| &offer.zone);
@@ -340,11 +329,8 @@ impl State {
             FileVerb::Drop { spare, old } => {
                 Quantity::Files.check(spare.len().max(old.len()))?;
                 for file in spare {
-                    if self
-                        .files
-                        .get(*file)
-                        .is_some_and(|record| self.is_spare(record, node))
-                    {
+                    let record = self.files.get(*file);
+                    if record.is_some_and(|record| self.is_spare(record, node)) {
                         self.files.remove_holder(*file, node);
                     }
                 }
@@ -363,23 +349,19 @@ impl State {
     /// Any worker can claim to store a file. So the voters never rely on workers alone for a protected one.
     fn is_spare(&self, record: &FileRecord, node: NodeId) -> bool {
         let votes = |node| self.is_voter(node);
-        let stores = || {
-            self.files
-                .stores()
-                .map(|(store, _)| store)
-                .filter(|store| *store != node)
-                .filter(|store| !record.is_private() || self.may_store_for_tenants(*store))
-        };
+        let may_store = |store| !record.is_private() || self.may_store_for_tenants(store);
+        let stores = self.files.stores.keys();
+        let stores = stores.filter(|store| **store != node && may_store(**store));
         let others = || {
             let holders = record.holders.iter().copied();
-            holders.filter(|holder| *holder != node && self.files.store(*holder).is_some())
+            holders.filter(|holder| *holder != node && self.is_store(*holder))
         };
         match record.class() {
             FileClass::OldGames => others().next().is_some(),
             FileClass::Network if votes(node) => false,
             _ if votes(node) && !others().any(votes) => false,
-            _ if self.files.store(node).is_some() => others().count() >= COPIES,
-            _ => others().count() >= stores().count().clamp(1, COPIES),
+            _ if self.is_store(node) => others().count() >= COPIES,
+            _ => others().count() >= stores.count().clamp(1, COPIES),
         }
     }
 }

@@ -26,16 +26,27 @@ pub(crate) struct Configuration {
 
 pub(crate) type Configurations = BTreeMap<ConfigurationName, Shared<Configuration>>;
 
+/// Looks up a configuration that must exist. It borrows only this table, so that the caller can change the files too.
+pub(crate) fn existing<'a>(
+    all: &'a mut Configurations,
+    name: &ConfigurationName,
+) -> Result<&'a mut Configuration, Cause> {
+    let unknown = || Cause::UnknownConfiguration {
+        configuration: name.clone(),
+    };
+    Ok(all.get_mut(name).ok_or_else(unknown)?)
+}
+
 impl State {
     /// Creates the configuration if it is new.
     pub(crate) fn configuration_mut(
         &mut self,
         name: &ConfigurationName,
     ) -> Result<&mut Configuration, Cause> {
-        let known = self.configurations.contains_key(name);
-        let after = self.configurations.len() + usize::from(!known);
+        let is_new = !self.configurations.contains_key(name);
+        let after = self.configurations.len() + usize::from(is_new);
         let max = self.head.bounds.configurations_max;
-        check_full(Capacity::Configurations, after as u64, max as u64)?;
+        check_full(Capacity::Configurations, after, max)?;
         Ok(self.configurations.entry(name.clone()).or_default())
     }
 
@@ -44,7 +55,7 @@ impl State {
         let named = jobs.iter().filter_map(|(spec, _)| spec.configuration());
         let names: BTreeSet<_> = self.configurations.keys().chain(named).collect();
         let max = self.head.bounds.configurations_max;
-        check_full(Capacity::Configurations, names.len() as u64, max as u64)
+        check_full(Capacity::Configurations, names.len(), max)
     }
 
     /// Adds the outputs of a finished job to the ledger, the registry and the scores.

@@ -6,6 +6,7 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
+use crate::learning::configuration::existing;
 use crate::learning::curves::CurveSample;
 use crate::queue::job::SegmentRecord;
 use crate::reply::Reply;
@@ -56,12 +57,9 @@ impl fmt::Display for DataVerb {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Import(record) => write!(f, "import segment {}", record.hash.short()),
-            Self::Merge(merge) => write!(
-                f,
-                "merge {} segments into {}",
-                merge.parts.len(),
-                merge.hash.short()
-            ),
+            Self::Merge(SegmentMerge { parts, hash, .. }) => {
+                write!(f, "merge {} segments into {}", parts.len(), hash.short())
+            }
             Self::Record(_) => f.write_str("extend the curves"),
             Self::WriteOff(files) => write!(f, "write off {} files", files.len()),
         }
@@ -74,12 +72,9 @@ impl State {
         name: &ConfigurationName,
         verb: &DataVerb,
     ) -> Result<Reply, Cause> {
-        if let Some(node) = verb.holder().filter(|node| self.node(*node).is_none()) {
-            return Err(Cause::NotInRoster { node });
+        if let Some(node) = verb.holder() {
+            self.check_in_roster(node)?;
         }
-        let unknown = || Cause::UnknownConfiguration {
-            configuration: name.clone(),
-        };
         match verb {
             DataVerb::Import(record) if record.games == 0 => return Err(Cause::EmptySegment),
             DataVerb::Import(record) if self.is_merged(name, record.hash) => {}
@@ -89,11 +84,11 @@ impl State {
             }
             DataVerb::Merge(merge) => self.begin_merge(name, merge)?,
             DataVerb::Record(sample) => {
-                self.configurations.get(name).ok_or_else(unknown)?;
+                existing(&mut self.configurations, name)?;
                 self.record_sample(name, sample);
             }
             DataVerb::WriteOff(files) => {
-                self.configurations.get(name).ok_or_else(unknown)?;
+                existing(&mut self.configurations, name)?;
                 Quantity::Files.check(files.len())?;
                 for file in files {
                     self.write_off(name, *file);

@@ -16,6 +16,7 @@ use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
 use crate::files::{FileOwner, OwnedFile};
 use crate::form::added;
+use crate::learning::configuration::{Configuration, existing};
 use crate::learning::data::{NO_JOB, SegmentMerge};
 use crate::learning::retention;
 use crate::queue::job::SegmentRecord;
@@ -24,14 +25,14 @@ use crate::state::State;
 /// The newest segments, and totals that include retired segments. A listed hash is never counted twice.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ledger {
-    totals: LedgerTotals,
+    pub totals: LedgerTotals,
     /// The segments by serial number. Shared with frozen copies.
     segments: BTreeMap<u64, Arc<SegmentEntry>>,
     #[serde(skip)]
-    by_hash: BTreeMap<BlobHash, u64>,
+    pub by_hash: BTreeMap<BlobHash, u64>,
     /// Segments with a lower serial number are old games.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
-    window_start: u64,
+    pub window_start: u64,
     /// The merges whose files wait for their copies, oldest first.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub merging: Vec<SegmentMerge>,
@@ -71,10 +72,6 @@ pub struct SegmentEntry {
 }
 
 impl Ledger {
-    pub fn totals(&self) -> LedgerTotals {
-        self.totals
-    }
-
     /// Returns the listed segments, oldest first.
     pub fn segments(&self) -> impl DoubleEndedIterator<Item = &SegmentEntry> {
         self.segments.values().map(Arc::as_ref)
@@ -85,9 +82,8 @@ impl Ledger {
     }
 
     pub fn bytes_listed(&self) -> u64 {
-        self.segments()
-            .map(|entry| entry.record.bytes)
-            .fold(0, u64::saturating_add)
+        let sizes = self.segments().map(|entry| entry.record.bytes);
+        sizes.fold(0, u64::saturating_add)
     }
 
     pub fn get(&self, blob: BlobHash) -> Option<&SegmentEntry> {
@@ -95,17 +91,7 @@ impl Ledger {
     }
 
     pub fn range(&self, serials: Range<u64>) -> impl Iterator<Item = &SegmentEntry> {
-        self.segments
-            .range(serials)
-            .map(|(_, entry)| entry.as_ref())
-    }
-
-    pub fn window_start(&self) -> u64 {
-        self.window_start
-    }
-
-    pub fn set_window_start(&mut self, serial: u64) {
-        self.window_start = serial;
+        self.segments.range(serials).map(|(_, entry)| &**entry)
     }
 
     pub fn file(&self, name: &ConfigurationName, entry: &SegmentEntry) -> OwnedFile {
@@ -114,6 +100,17 @@ impl Ledger {
             bytes: entry.record.bytes,
             owner: retention::owner(name, entry, self.window_start),
             made: entry.accepted,
+        }
+    }
+
+    /// Describes the file of a merge that waits. Its parts may have left the ledger.
+    pub fn merged_file(&self, name: &ConfigurationName, merge: &SegmentMerge) -> OwnedFile {
+        let newest = merge.parts.last().and_then(|part| self.get(*part));
+        OwnedFile {
+            hash: merge.hash,
+            bytes: merge.bytes,
+            owner: FileOwner::Merge(name.clone()),
+            made: newest.map_or_default(|part| part.accepted),
         }
     }
 
@@ -126,9 +123,9 @@ impl Ledger {
         holder: Option<NodeId>,
     ) -> bool {
         if let Some(holders) = self.holders_mut(record.hash) {
-            holder
-                .into_iter()
-                .for_each(|holder| add_holder(holders, holder));
+            if let Some(holder) = holder {
+                add_holder(holders, holder);
+            }
             return false;
         }
         self.totals.segments += 1;
@@ -163,9 +160,7 @@ impl Ledger {
             record: SegmentRecord {
                 hash: merge.hash,
                 bytes: merge.bytes,
-                games: records()
-                    .map(|part| part.games)
-                    .fold(0, u32::saturating_add),
+                games: records().map(|it| it.games).fold(0, u32::saturating_add),
                 rows: records().map(|part| part.rows).fold(0, u32::saturating_add),
                 ..newest.record
             },
@@ -206,19 +201,13 @@ impl Ledger {
         let mut parts: Vec<Arc<SegmentEntry>> = Vec::new();
         for &blob in &merge.parts {
             let after = parts.last().map_or(0, |part| part.serial);
-            let entry = self
-                .by_hash
-                .get(&blob)
-                .and_then(|serial| self.segments.get(serial));
+            let entry = self.by_hash.get(&blob).and_then(|at| self.segments.get(at));
             let entry =
                 entry.filter(|entry| entry.serial > after && entry.record.holder == merge.holder);
             parts.push(Arc::clone(entry.ok_or(Cause::UnknownBlob { blob })?));
         }
-        if parts.is_empty() {
-            Err(Cause::EmptySegment)
-        } else {
-            Ok(parts)
-        }
+        (!parts.is_empty()).ok_or(Cause::EmptySegment)?;
+        Ok(parts)
     }
 
     fn retire(&mut self, segment: BlobHash) -> Option<Arc<SegmentEntry>> {
@@ -243,17 +232,7 @@ impl Ledger {
 
     pub fn derived_index(&self) -> BTreeMap<BlobHash, u64> {
         let segments = self.segments.iter();
-        segments
-            .map(|(serial, e)| (e.record.hash, *serial))
-            .collect()
-    }
-
-    pub fn index(&self) -> &BTreeMap<BlobHash, u64> {
-        &self.by_hash
-    }
-
-    pub fn rebuild(&mut self) {
-        self.by_hash = self.derived_index();
+        segments.map(|(at, it)| (it.record.hash, *at)).collect()
     }
 }
 
@@ -287,10 +266,7 @@ impl State {
         }
         let excess = ledger.segments().take(ledger.listed().saturating_sub(kept));
         let excess: Vec<_> = excess.map(|entry| entry.record.hash).collect();
-        if let Some(file) = ledger
-            .get(record.hash)
-            .map(|entry| ledger.file(name, entry))
-        {
+        if let Some(file) = ledger.get(record.hash).map(|it| ledger.file(name, it)) {
             self.enter_file(file, record.holder);
         }
         for segment in excess {
@@ -299,10 +275,7 @@ impl State {
     }
 
     pub(crate) fn retire_segment(&mut self, name: &ConfigurationName, segment: BlobHash) {
-        if let Some(ledger) = self
-            .configurations
-            .get_mut(name)
-            .map(|known| &mut known.ledger)
+        if let Ok(Configuration { ledger, .. }) = existing(&mut self.configurations, name)
             && let Some(entry) = ledger.retire(segment)
         {
             let owner = ledger.file(name, &entry).owner;
@@ -319,27 +292,11 @@ impl State {
     pub(crate) fn holder_to_list(&self, holder: NodeId) -> Option<NodeId> {
         (!self.has_level_9()).then_some(holder)
     }
-}
 
-impl Ledger {
-    /// Describes the file of a merge that waits. Its parts may have left the ledger.
-    pub(crate) fn merged_file(&self, name: &ConfigurationName, merge: &SegmentMerge) -> OwnedFile {
-        let newest = merge.parts.last().and_then(|part| self.get(*part));
-        OwnedFile {
-            hash: merge.hash,
-            bytes: merge.bytes,
-            owner: FileOwner::Merge(name.clone()),
-            made: newest.map_or_default(|part| part.accepted),
-        }
-    }
-}
-
-impl State {
     /// Oldest first.
     pub fn waiting_merges(&self, name: &ConfigurationName) -> &[SegmentMerge] {
-        self.configurations
-            .get(name)
-            .map_or(&[], |known| &known.ledger.merging)
+        let known = self.configurations.get(name);
+        known.map_or(&[], |known| &known.ledger.merging)
     }
 
     /// True if a segment is a part of a merged file that some node has.
@@ -356,14 +313,7 @@ impl State {
         merge: &SegmentMerge,
     ) -> Result<(), Cause> {
         let has_table = self.has_level_9();
-        let Some(ledger) = self
-            .configurations
-            .get_mut(name)
-            .map(|known| &mut known.ledger)
-        else {
-            let configuration = name.clone();
-            return Err(Cause::UnknownConfiguration { configuration });
-        };
+        let ledger = &mut existing(&mut self.configurations, name)?.ledger;
         if ledger.get(merge.hash).is_some()
             || ledger.merging.iter().any(|known| known.hash == merge.hash)
         {
@@ -391,10 +341,8 @@ impl State {
         let mut ready = Vec::new();
         for (name, configuration) in self.configurations.iter() {
             for merge in &configuration.ledger.merging {
-                let record = self
-                    .files
-                    .get(merge.hash)
-                    .filter(|record| !record.holders.is_empty());
+                let record = self.files.get(merge.hash);
+                let record = record.filter(|record| !record.holders.is_empty());
                 if record.is_none_or(|record| self.has_copies(record)) {
                     ready.push((name.clone(), merge.clone(), record.is_some()));
                 }
@@ -402,11 +350,7 @@ impl State {
         }
         let notes_parts = self.has_level_10();
         for (name, merge, is_copied) in ready {
-            let Some(ledger) = self
-                .configurations
-                .get_mut(&name)
-                .map(|known| &mut known.ledger)
-            else {
+            let Ok(Configuration { ledger, .. }) = existing(&mut self.configurations, &name) else {
                 continue;
             };
             ledger.merging.retain(|known| known.hash != merge.hash);

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
 use crate::files::FileOwner;
+use crate::learning::configuration::existing;
 use crate::learning::ledger::{Ledger, SegmentEntry};
 use crate::learning::models::registry::Registry;
 use crate::reply::Reply;
@@ -38,7 +39,7 @@ impl State {
     /// True if [`Body::Retain`](crate::Body::Retain) would change a configuration.
     pub fn is_retention_due(&self, name: &ConfigurationName, retention: Retention) -> bool {
         self.configurations.get(name).is_some_and(|known| {
-            known.ledger.window_start() != retention.window_start
+            known.ledger.window_start != retention.window_start
                 || retention.retires_games(&known.ledger)
                 || retention.retires_models(&known.registry)
         })
@@ -49,13 +50,8 @@ impl State {
         name: &ConfigurationName,
         retention: Retention,
     ) -> Result<Reply, Cause> {
-        let Some(configuration) = self.configurations.get_mut(name) else {
-            let configuration = name.clone();
-            return Err(Cause::UnknownConfiguration { configuration });
-        };
-        let ledger = &mut configuration.ledger;
-        let before = ledger.window_start();
-        ledger.set_window_start(retention.window_start);
+        let ledger = &mut existing(&mut self.configurations, name)?.ledger;
+        let before = std::mem::replace(&mut ledger.window_start, retention.window_start);
         let moved = before.min(retention.window_start)..before.max(retention.window_start);
         for entry in ledger.range(moved) {
             self.files.own(ledger.file(name, entry));

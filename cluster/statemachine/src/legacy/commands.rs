@@ -24,7 +24,7 @@ use crate::queue::terms::{JobRequest, Offer, TenantShare};
 #[derive(Deserialize)]
 pub(crate) struct PositionalCommand {
     origin: Option<Origin>,
-    body: EncodedBody,
+    body: OldBody,
 }
 
 impl From<PositionalCommand> for Command {
@@ -36,145 +36,47 @@ impl From<PositionalCommand> for Command {
     }
 }
 
-/// A variant's position is its tag on disk.
+/// A variant's position is its tag on disk. Its fields have no names there, so the conversion below names them.
 #[derive(Deserialize)]
-enum EncodedBody {
-    FoundCluster {
-        cluster: ClusterId,
-    },
+enum OldBody {
+    FoundCluster(ClusterId),
     AdmitNode(NodeRecord),
-    ForgetNode {
-        node: NodeId,
-    },
-    OpenSession {
-        node: NodeId,
-        generation: u64,
-        slots: u16,
-        cuda: bool,
-    },
-    ExpireSession {
-        session: SessionId,
-        reason: Loss,
-    },
-    Submit {
-        jobs: Vec<JobSpec>,
-    },
-    Claim {
-        session: SessionId,
-        kinds: Vec<JobKind>,
-        jobs_max: u16,
-    },
-    Progress {
-        job: JobId,
-        token: FencingToken,
-        done: u64,
-        total: u64,
-    },
-    Complete {
-        job: JobId,
-        token: FencingToken,
-        outputs: Vec<Output>,
-    },
-    Fail {
-        job: JobId,
-        token: FencingToken,
-        error: String,
-        retry: bool,
-    },
-    Release {
-        job: JobId,
-        token: FencingToken,
-        reason: Loss,
-    },
-    Cancel {
-        job: JobId,
-    },
-    Requeue {
-        job: JobId,
-    },
-    RegisterModel {
-        configuration: ConfigurationName,
-        model: ModelRecord,
-    },
-    ReportMatch {
-        id: BlobHash,
-        configuration: ConfigurationName,
-        result: MatchRecord,
-    },
-    Promote {
-        configuration: ConfigurationName,
-        model: BlobHash,
-        expected: Option<BlobHash>,
-    },
-    Rollback {
-        configuration: ConfigurationName,
-        model: BlobHash,
-        reason: Note<ModelReason>,
-    },
-    AddHolder {
-        blob: BlobHash,
-        node: NodeId,
-    },
+    ForgetNode(NodeId),
+    OpenSession(NodeId, u64, u16, bool),
+    ExpireSession(SessionId, Loss),
+    Submit(Vec<JobSpec>),
+    Claim(SessionId, Vec<JobKind>, u16),
+    Progress(JobId, FencingToken, u64, u64),
+    Complete(JobId, FencingToken, Vec<Output>),
+    Fail(JobId, FencingToken, String, bool),
+    Release(JobId, FencingToken, Loss),
+    Cancel(JobId),
+    Requeue(JobId),
+    RegisterModel(ConfigurationName, ModelRecord),
+    ReportMatch(BlobHash, ConfigurationName, MatchRecord),
+    Promote(ConfigurationName, BlobHash, Option<BlobHash>),
+    Rollback(ConfigurationName, BlobHash, Note<ModelReason>),
+    AddHolder(BlobHash, NodeId),
     Tick,
-    DrainNode {
-        node: NodeId,
-        drain: bool,
-    },
+    DrainNode(NodeId, bool),
     Lock(LockVerb),
     WriteSetting(SettingWrite),
-    TakeBack {
-        job: JobId,
-    },
-    RejectModel {
-        configuration: ConfigurationName,
-        model: BlobHash,
-        reason: Note<ModelReason>,
-    },
-    SubmitWith {
-        jobs: Vec<JobRequest>,
-    },
-    OpenWorker {
-        node: NodeId,
-        generation: u64,
-        offer: Offer,
-    },
-    SetTenant {
-        tenant: String,
-        share: Option<TenantShare>,
-    },
-    UpgradeTo {
-        level: u32,
-        advertised: Vec<NodeId>,
-    },
+    TakeBack(JobId),
+    RejectModel(ConfigurationName, BlobHash, Note<ModelReason>),
+    SubmitWith(Vec<JobRequest>),
+    OpenWorker(NodeId, u64, Offer),
+    SetTenant(String, Option<TenantShare>),
+    UpgradeTo(u32, Vec<NodeId>),
     Trust(TrustVerb),
     Preemption(PreemptionVerb),
-    DrainWithin {
-        node: NodeId,
-        grace: Millis,
-    },
+    DrainWithin(NodeId, Millis),
     Order(NodeId, OrderVerb),
-    PutBack {
-        configuration: ConfigurationName,
-        model: BlobHash,
-        expected: BlobHash,
-        reason: Note<ModelReason>,
-    },
+    PutBack(ConfigurationName, BlobHash, BlobHash, Note<ModelReason>),
     SubmitJobs(Submission),
-    TimedOut {
-        job: JobId,
-        token: FencingToken,
-    },
-    Data {
-        configuration: ConfigurationName,
-        verb: DataVerb,
-    },
-    SetQuotas {
-        quotas: TimeQuotas,
-    },
-    ReportTime {
-        session: SessionId,
-        attempts: Vec<AttemptTime>,
-    },
+    TimedOut(JobId, FencingToken),
+    Data(ConfigurationName, DataVerb),
+    SetQuotas(TimeQuotas),
+    ReportTime(SessionId, Vec<AttemptTime>),
 }
 
 #[derive(Deserialize)]
@@ -185,138 +87,118 @@ enum PreemptionVerb {
 
 #[derive(Deserialize)]
 enum OrderVerb {
-    Submit {
-        jobs: Vec<JobRequest>,
-        preemptible: bool,
-    },
+    Submit(Vec<JobRequest>, bool),
     Cancel(JobId),
     Requeue(JobId),
     TakeBack(JobId),
 }
 
-/// A `match` on an [`EncodedBody`] that copies the variants which are the same in [`Body`], followed by `$arms`.
-macro_rules! convert {
-    (match $value:ident { $($arms:tt)* }) => {
-        convert!($value, { $($arms)* },
-            FoundCluster { cluster },
-            AdmitNode(inner),
-            ForgetNode { node },
-            ExpireSession { session, reason },
-            Progress { job, token, done, total },
-            Fail { job, token, error, retry },
-            Release { job, token, reason },
-            RegisterModel { configuration, model },
-            ReportMatch { id, configuration, result },
-            Promote { configuration, model, expected },
-            AddHolder { blob, node },
-            Tick {},
-            Lock(inner),
-            WriteSetting(inner),
-            RejectModel { configuration, model, reason },
-            SetTenant { tenant, share },
-            UpgradeTo { level, advertised },
-            Trust(inner),
-            TimedOut { job, token },
-            Data { configuration, verb },
-            SetQuotas { quotas },
-            ReportTime { session, attempts }
-        )
-    };
-    ($value:ident, { $($arms:tt)* }, $($variant:ident $fields:tt),*) => {
-        match $value {
-            $(EncodedBody::$variant $fields => Self::$variant $fields,)*
-            $($arms)*
-        }
-    };
-}
-
-impl From<EncodedBody> for Body {
-    fn from(encoded: EncodedBody) -> Self {
-        convert!(match encoded {
-            EncodedBody::Claim {
-                session,
-                kinds,
-                jobs_max,
-            } => Self::Claim {
+impl From<OldBody> for Body {
+    fn from(old: OldBody) -> Self {
+        match old {
+            OldBody::FoundCluster(cluster) => Self::FoundCluster { cluster },
+            OldBody::AdmitNode(record) => Self::AdmitNode(record),
+            OldBody::ForgetNode(node) => Self::ForgetNode { node },
+            OldBody::OpenSession(node, generation, slots, cuda) => {
+                OldBody::OpenWorker(node, generation, Offer::plain(slots, cuda)).into()
+            }
+            OldBody::ExpireSession(session, reason) => Self::ExpireSession { session, reason },
+            OldBody::Submit(jobs) => Self::submit(jobs),
+            OldBody::Claim(session, kinds, jobs_max) => Self::Claim {
                 session,
                 kinds,
                 jobs_max,
                 ahead: BTreeMap::new(),
             },
-            EncodedBody::Complete {
+            OldBody::Progress(job, token, done, total) => Self::progress(job, token, (done, total)),
+            OldBody::Complete(job, token, outputs) => Self::complete(job, token, outputs),
+            OldBody::Fail(job, token, error, retry) => Self::Fail {
                 job,
                 token,
-                outputs,
-            } => Self::complete(job, token, outputs),
-            EncodedBody::OpenSession {
-                node,
-                generation,
-                slots,
-                cuda,
-            } => Self::OpenSession {
-                node,
-                generation,
-                offer: Offer::plain(slots, cuda)
+                error,
+                retry,
             },
-            EncodedBody::OpenWorker {
-                node,
-                generation,
-                offer,
-            } => Self::OpenSession {
-                node,
-                generation,
-                offer
-            },
-            EncodedBody::Submit { jobs } => Self::submit(jobs),
-            EncodedBody::SubmitWith { jobs } => Self::submit_with(jobs, false),
-            EncodedBody::Preemption(PreemptionVerb::SubmitPreemptible(jobs)) =>
-                Self::submit_with(jobs, true),
-            EncodedBody::SubmitJobs(submission) => Self::Submit(submission),
-            EncodedBody::Preemption(PreemptionVerb::Checkpoint(job, token, checkpoint)) =>
-                Self::Checkpoint {
-                    job,
-                    token,
-                    checkpoint
-                },
-            EncodedBody::Cancel { job } => Self::cancel(job),
-            EncodedBody::Requeue { job } => Self::requeue(job),
-            EncodedBody::TakeBack { job } => Self::take_back(job),
-            EncodedBody::Order(node, verb) => Self::from(verb).ordered_at(node),
-            EncodedBody::Rollback {
+            OldBody::Release(job, token, reason) => Self::Release { job, token, reason },
+            OldBody::Cancel(job) => Self::cancel(job),
+            OldBody::Requeue(job) => Self::requeue(job),
+            OldBody::RegisterModel(configuration, model) => Self::RegisterModel {
                 configuration,
                 model,
-                reason,
-            } => Self::Rollback {
-                configuration,
-                model,
-                expected: None,
-                reason
             },
-            EncodedBody::PutBack {
+            OldBody::ReportMatch(id, configuration, result) => Self::ReportMatch {
+                id,
+                configuration,
+                result,
+            },
+            OldBody::Promote(configuration, model, expected) => Self::Promote {
                 configuration,
                 model,
                 expected,
+            },
+            OldBody::Rollback(configuration, model, reason) => Self::Rollback {
+                configuration,
+                model,
+                expected: None,
                 reason,
-            } => Self::Rollback {
+            },
+            OldBody::AddHolder(blob, node) => Self::AddHolder { blob, node },
+            OldBody::Tick => Self::Tick,
+            OldBody::DrainNode(node, true) => Self::DrainNode { node, grace: None },
+            OldBody::DrainNode(node, false) => Self::UndrainNode { node },
+            OldBody::Lock(verb) => Self::Lock(verb),
+            OldBody::WriteSetting(write) => Self::WriteSetting(write),
+            OldBody::TakeBack(job) => Self::take_back(job),
+            OldBody::RejectModel(configuration, model, reason) => Self::RejectModel {
+                configuration,
+                model,
+                reason,
+            },
+            OldBody::SubmitWith(jobs) => Self::submit_with(jobs, false),
+            OldBody::OpenWorker(node, generation, offer) => Self::OpenSession {
+                node,
+                generation,
+                offer,
+            },
+            OldBody::SetTenant(tenant, share) => Self::SetTenant { tenant, share },
+            OldBody::UpgradeTo(level, advertised) => Self::UpgradeTo { level, advertised },
+            OldBody::Trust(verb) => Self::Trust(verb),
+            OldBody::Preemption(PreemptionVerb::Checkpoint(job, token, checkpoint)) => {
+                Self::Checkpoint {
+                    job,
+                    token,
+                    checkpoint,
+                }
+            }
+            OldBody::Preemption(PreemptionVerb::SubmitPreemptible(jobs)) => {
+                Self::submit_with(jobs, true)
+            }
+            OldBody::DrainWithin(node, grace) => Self::DrainNode {
+                node,
+                grace: Some(grace),
+            },
+            OldBody::Order(node, verb) => Self::from(verb).ordered_at(node),
+            OldBody::PutBack(configuration, model, expected, reason) => Self::Rollback {
                 configuration,
                 model,
                 expected: Some(expected),
-                reason
+                reason,
             },
-            EncodedBody::DrainNode { node, drain: true } => Self::DrainNode { node, grace: None },
-            EncodedBody::DrainNode { node, drain: false } => Self::UndrainNode { node },
-            EncodedBody::DrainWithin { node, grace } => Self::DrainNode {
-                node,
-                grace: Some(grace)
+            OldBody::SubmitJobs(submission) => Self::Submit(submission),
+            OldBody::TimedOut(job, token) => Self::TimedOut { job, token },
+            OldBody::Data(configuration, verb) => Self::Data {
+                configuration,
+                verb,
             },
-        })
+            OldBody::SetQuotas(quotas) => Self::SetQuotas { quotas },
+            OldBody::ReportTime(session, attempts) => Self::ReportTime { session, attempts },
+        }
     }
 }
 
 impl From<OrderVerb> for Body {
     fn from(verb: OrderVerb) -> Self {
         match verb {
-            OrderVerb::Submit { jobs, preemptible } => Self::submit_with(jobs, preemptible),
+            OrderVerb::Submit(jobs, preemptible) => Self::submit_with(jobs, preemptible),
             OrderVerb::Cancel(job) => Self::cancel(job),
             OrderVerb::Requeue(job) => Self::requeue(job),
             OrderVerb::TakeBack(job) => Self::take_back(job),

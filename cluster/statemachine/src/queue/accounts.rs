@@ -86,7 +86,7 @@ impl State {
 
     pub(crate) fn set_weights(&mut self, weights: &ConfigurationWeights) -> Result<Reply, Cause> {
         let max = self.head.bounds.configurations_max;
-        check_full(Capacity::Configurations, weights.len() as u64, max as u64)?;
+        check_full(Capacity::Configurations, weights.len(), max)?;
         let accounts = &mut *self.accounts;
         // A configuration without a weight has no share against which its last jobs could have run up a debt.
         accounts.debts.retain(|account, _| match account {
@@ -187,9 +187,7 @@ impl State {
         let running = self.queue.active_accounts().filter(|(_, slots)| *slots > 0);
         let mut competing: BTreeSet<_> = running.map(|(account, _)| account.clone()).collect();
         for (class, _) in self.queue.ready_classes() {
-            if class
-                .accounts()
-                .any(|account| !competing.contains(&account))
+            if class.accounts().any(|it| !competing.contains(&it))
                 && class.is_within_share(&self.tenants)
                 && self.has_worker_for(class)
             {

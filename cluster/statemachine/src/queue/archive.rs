@@ -15,7 +15,8 @@ use crate::bounds::{
     ARCHIVE_BATCH_BYTES, ARCHIVE_BATCH_JOBS, ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9, ARCHIVE_COPIES,
     ARCHIVE_COPY_TIMEOUT, ARCHIVE_OUTBOX_MAX,
 };
-use crate::cluster::roster::{Role, add_holder};
+use crate::cluster::roster::add_holder;
+use crate::display::short;
 use crate::effect::Effect;
 use crate::form::{self, added};
 use crate::legacy::level8;
@@ -61,28 +62,10 @@ pub struct ArchiveLink {
 
 /// An error from verifying a batch: its file is damaged or belongs elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ArchiveError {
-    #[error(
-        "batch {number} of the archive has the hash {found}, and the chain has {expected} there"
-    )]
-    Hash {
-        number: u64,
-        expected: BlobHash,
-        found: BlobHash,
-    },
-    /// The hash matches, but this build cannot decode the batch.
-    #[error("batch {number} of the archive cannot be read: {error}")]
-    Decode { number: u64, error: DecodeError },
-    /// The batch's number or predecessor does not fit its position in the chain.
-    #[error("batch {number} of the archive says that it is number {found} and follows {previous}")]
-    Order {
-        /// The expected batch number.
-        number: u64,
-        /// The number stored in the batch.
-        found: u64,
-        /// The predecessor stored in the batch.
-        previous: String,
-    },
+#[error("batch {number} of the archive {problem}")]
+pub struct ArchiveError {
+    number: u64,
+    problem: String,
 }
 
 impl ArchiveBatch {
@@ -116,15 +99,13 @@ impl ArchiveBatch {
 
     pub fn from_bytes(link: &ArchiveLink, bytes: &[u8]) -> Result<Self, ArchiveError> {
         let ArchiveLink { number, hash } = *link;
+        let error = |problem| ArchiveError { number, problem };
         let found = BlobHash::of(bytes);
         if found != hash {
-            return Err(ArchiveError::Hash {
-                number,
-                expected: hash,
-                found,
-            });
+            let problem = format!("has the hash {found}, and the chain has {hash} there");
+            return Err(error(problem));
         }
-        let unreadable = |error| ArchiveError::Decode { number, error };
+        let unreadable = |cause| error(format!("cannot be read: {cause}"));
         let (version, payload, rest) =
             open_any(MAGIC, TEXT_VERSION..=VERSION, bytes).map_err(unreadable)?;
         if !rest.is_empty() {
@@ -132,13 +113,9 @@ impl ArchiveBatch {
         }
         let batch = Self::decode(version, payload).map_err(unreadable)?;
         if batch.number != number || batch.previous.is_none() != (number == 1) {
-            return Err(ArchiveError::Order {
-                number,
-                found: batch.number,
-                previous: batch
-                    .previous
-                    .map_or("none".to_owned(), |hash| hash.short()),
-            });
+            let (found, previous) = (batch.number, short(batch.previous));
+            let problem = format!("says that it is number {found} and follows {previous}");
+            return Err(error(problem));
         }
         Ok(batch)
     }
@@ -165,9 +142,8 @@ impl ArchiveBatch {
 
     /// Returns the number of the batch that starts with these bytes, or `None` for any other blob. 32 bytes suffice.
     pub fn number_in(start: &[u8]) -> Option<u64> {
-        let payload = start
-            .get(codec::SEAL_BYTES..)
-            .filter(|_| start.starts_with(&MAGIC))?;
+        start.strip_prefix(&MAGIC)?;
+        let payload = start.get(codec::SEAL_BYTES..)?;
         Some(codec::decode_first::<u64>(payload).ok()?.0)
     }
 
@@ -220,22 +196,6 @@ pub(crate) fn batch_jobs(level: u32) -> usize {
 }
 
 impl Archive {
-    pub fn head(&self) -> Option<ArchiveLink> {
-        self.head
-    }
-
-    pub fn jobs(&self) -> u64 {
-        self.jobs
-    }
-
-    pub fn open(&self) -> &[Arc<StoredJob>] {
-        &self.open
-    }
-
-    pub fn outbox(&self) -> &BTreeMap<u64, Shared<Outgoing>> {
-        &self.outbox
-    }
-
     /// Returns true if finished jobs may leave the queue. Otherwise they exceed their bound.
     pub fn has_room(&self) -> bool {
         self.outbox.len() < ARCHIVE_OUTBOX_MAX
@@ -285,15 +245,12 @@ impl Archive {
 impl State {
     /// Moves finished jobs to the archive until the rest are within their bounds or the outbox is full.
     pub(crate) fn archive_finished(&mut self) {
-        while self.queue.has_too_many_finished(&self.head.bounds) {
-            if !self.archive.has_room() {
-                return;
-            }
-            let Some(record) = self.queue.forget_oldest() else {
-                return;
-            };
+        while self.queue.has_too_many_finished(&self.head.bounds)
+            && self.archive.has_room()
+            && let Some(record) = self.queue.forget_oldest()
+        {
             self.attempts.forget_job(record.id);
-            self.slicing.forget(record.id);
+            self.slicing.reports.remove(&record.id);
             let record = if self.has_level_9() {
                 record
             } else {
@@ -301,10 +258,9 @@ impl State {
             };
             self.archive.open_bytes += weight(&record);
             self.archive.open.push(record);
-            if self.archive.is_due(self.level.0) {
-                let link = self
-                    .archive
-                    .close(self.head.cluster, self.head.now, self.level.0);
+            let (head, level) = (&self.head, self.level.0);
+            if self.archive.is_due(level) {
+                let link = self.archive.close(head.cluster, head.now, level);
                 self.effects.push(Effect::ArchiveClosed { link });
             }
         }
@@ -346,23 +302,15 @@ impl State {
 
     /// Drops the batches that enough nodes have stored, then archives the jobs that waited for room.
     fn settle_outbox(&mut self) {
-        let voters = self.nodes.roster.values();
-        let voters = voters.filter(|entry| entry.record.role == Role::Voter);
         let is_stuck = self.archive.is_stuck(self.head.now);
         let wanted = if is_stuck { 1 } else { ARCHIVE_COPIES };
-        let enough = voters.count().clamp(1, wanted);
-        self.archive.outbox.retain(|number, outgoing| {
-            let stored = outgoing.holders.len() >= enough;
-            if stored {
-                self.effects.push(Effect::ArchiveStored {
-                    link: ArchiveLink {
-                        number: *number,
-                        hash: outgoing.hash,
-                    },
-                });
-            }
-            !stored
-        });
+        let enough = self.voters().count().clamp(1, wanted);
+        let is_stored = |_: &u64, known: &mut Shared<Outgoing>| known.holders.len() >= enough;
+        for (number, outgoing) in self.archive.outbox.extract_if(.., is_stored) {
+            let hash = outgoing.hash;
+            let link = ArchiveLink { number, hash };
+            self.effects.push(Effect::ArchiveStored { link });
+        }
         self.archive_finished();
     }
 }

@@ -66,7 +66,11 @@ pub struct ReplayDifference {
 impl AttemptEnd {
     /// Returns true for a fault: a failure or a return. The next attempt then prefers another node.
     pub fn is_fault(&self) -> bool {
-        self.is_failure() || matches!(self, Self::Returned(reason) if reason.is_return())
+        self.is_failure() || self.is_return()
+    }
+
+    fn is_return(&self) -> bool {
+        matches!(self, Self::Returned(reason) if reason.is_return())
     }
 
     /// Returns true if the job failed, timed out, crashed or hung again. The cause may be the job or the node.
@@ -93,14 +97,8 @@ impl AttemptEnd {
 
     /// Returns the cause of a failure, loss or return. The text may be empty.
     pub fn reason(&self) -> Option<String> {
-        match self {
-            Self::Done | Self::Preempted | Self::Cancelled => None,
-            Self::Failed(_)
-            | Self::TimedOut
-            | Self::ReplayDiffered(_)
-            | Self::Lost(_)
-            | Self::Returned(_) => Some(self.to_string()),
-        }
+        let has_none = matches!(self, Self::Done | Self::Preempted | Self::Cancelled);
+        (!has_none).then(|| self.to_string())
     }
 }
 
@@ -147,12 +145,12 @@ pub struct NodeCooldown {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempts {
     /// The attempts of the jobs in the queue, oldest first. Shared with frozen copies.
-    jobs: OrdMap<JobId, Arc<[JobAttempt]>>,
+    pub jobs: OrdMap<JobId, Arc<[JobAttempt]>>,
     /// Jobs that prefer another node after a fault, with the time at which the preference expires.
-    preferences: OrdMap<JobId, Millis>,
-    nodes: OrdMap<NodeId, WorkRecord>,
+    pub preferences: OrdMap<JobId, Millis>,
+    pub nodes: OrdMap<NodeId, WorkRecord>,
     #[serde(skip)]
-    index: AttemptIndex,
+    pub index: AttemptIndex,
 }
 
 /// Data that is derived from [`Attempts`] and not stored in snapshots.
@@ -174,23 +172,6 @@ impl Attempts {
         self.jobs.get(&job).map_or(&[], |known| known)
     }
 
-    pub fn jobs(&self) -> impl ExactSizeIterator<Item = (JobId, &[JobAttempt])> {
-        let jobs = self.jobs.iter();
-        jobs.map(|(job, attempts)| (*job, &**attempts))
-    }
-
-    pub fn nodes(&self) -> &OrdMap<NodeId, WorkRecord> {
-        &self.nodes
-    }
-
-    pub fn preferences(&self) -> &OrdMap<JobId, Millis> {
-        &self.preferences
-    }
-
-    pub fn index(&self) -> &AttemptIndex {
-        &self.index
-    }
-
     pub fn derived_index(&self) -> AttemptIndex {
         let preferences = self.preferences.iter();
         let attempts = self.jobs.values().flat_map(|known| known.iter());
@@ -198,10 +179,6 @@ impl Attempts {
             preferences: preferences.map(|(job, until)| (*until, *job)).collect(),
             error_bytes: attempts.map(error_bytes).sum(),
         }
-    }
-
-    pub fn rebuild(&mut self) {
-        self.index = self.derived_index();
     }
 
     fn push(&mut self, job: JobId, mut attempt: JobAttempt) {
@@ -228,17 +205,13 @@ impl Attempts {
             let attempts = Arc::make_mut(attempts).iter_mut();
             attempts.for_each(level8::convert_sentence);
         });
-        self.rebuild();
+        self.index = self.derived_index();
     }
 
     pub fn forget_job(&mut self, job: JobId) {
         if let Some(known) = self.jobs.remove(&job) {
             self.index.error_bytes -= known.iter().map(error_bytes).sum::<u64>();
         }
-    }
-
-    pub fn forget_node(&mut self, node: NodeId) {
-        self.nodes.remove(&node);
     }
 
     /// Returns the nodes on which a stored attempt of the job had a fault.
@@ -250,10 +223,7 @@ impl Attempts {
     /// Counts the consecutive returns at the end of the job's stored attempts.
     fn returns(&self, job: JobId) -> usize {
         let last = self.of(job).iter().rev();
-        last.take_while(
-            |known| matches!(known.end, AttemptEnd::Returned(reason) if reason.is_return()),
-        )
-        .count()
+        last.take_while(|known| known.end.is_return()).count()
     }
 
     fn set_preference(&mut self, job: JobId, until: Millis) {
@@ -278,10 +248,7 @@ impl Attempts {
 
     /// Returns the next time at which a preference or a cooldown ends.
     pub fn next_deadline(&self, now: Millis) -> Option<Millis> {
-        let cooldowns = self
-            .nodes
-            .values()
-            .filter_map(|record| record.cooldown_until);
+        let cooldowns = self.nodes.values().filter_map(|it| it.cooldown_until);
         let cooldowns = cooldowns.filter(|until| *until > now);
         let preference = self.index.preferences.get_min().map(|(until, _)| *until);
         cooldowns.chain(preference).min()
@@ -296,14 +263,8 @@ impl State {
             return;
         };
         let (node, began) = (lease.node, lease.since);
-        let task = record
-            .filter(|record| record.spec.setup.is_some())
-            .map(class);
-        let cooldown = self
-            .attempts
-            .nodes
-            .get(&node)
-            .and_then(|record| record.cooldown_until);
+        let task = record.filter(|it| it.spec.setup.is_some()).map(class);
+        let cooldown = self.cooldown_until(node);
         // A node that gets only users' tasks would otherwise stay on trial for ever.
         let passes_trial =
             end == AttemptEnd::Done && cooldown.is_some_and(|until| until <= self.head.now);
@@ -408,19 +369,18 @@ impl State {
     /// Returns the sessions of nodes that are neither draining, outdated, in a cooldown nor on trial.
     fn healthy_sessions(&self) -> impl Iterator<Item = &Session> {
         let sessions = self.nodes.sessions.values();
-        sessions.filter(|session| {
-            let record = self.attempts.nodes.get(&session.record.node);
-            record.is_none_or(|record| record.cooldown_until.is_none())
-                && !self.is_excluded(session)
-        })
+        sessions.filter(|it| self.cooldown_until(it.record.node).is_none() && !self.is_excluded(it))
+    }
+
+    fn cooldown_until(&self, node: NodeId) -> Option<Millis> {
+        self.node_record(node)?.cooldown_until
     }
 
     /// Returns the number of jobs that the node's cooldown lets a session claim now.
     ///
     /// A cooldown applies only while another node is healthy: if jobs fail everywhere, the nodes are not the cause.
     pub(crate) fn claim_limit(&self, session: &Session) -> usize {
-        let record = self.attempts.nodes.get(&session.record.node);
-        let Some(until) = record.and_then(|record| record.cooldown_until) else {
+        let Some(until) = self.cooldown_until(session.record.node) else {
             return usize::MAX;
         };
         let mut others = self.healthy_sessions();
@@ -461,12 +421,8 @@ impl State {
 
     /// Returns true if an earlier attempt of the job hung.
     pub(crate) fn has_stalled(&self, job: JobId) -> bool {
-        self.attempts.of(job).iter().any(|attempt| {
-            matches!(
-                attempt.end,
-                AttemptEnd::Returned(Loss::Stalled) | AttemptEnd::Lost(Loss::Stalled)
-            )
-        })
+        let hangs = [AttemptEnd::Returned, AttemptEnd::Lost].map(|end| end(Loss::Stalled));
+        self.attempts(job).iter().any(|it| hangs.contains(&it.end))
     }
 
     /// Requeues a job that its worker cannot run, without counting a failure or a loss. If no other node can run the
@@ -485,9 +441,12 @@ impl State {
             Millis(RETURN_BACKOFF.0 << doublings).min(RETURN_BACKOFF_MAX)
         };
         let until = self.head.now + wait;
-        self.queue.change(job, self.head.now, |record| {
-            record.state = JobState::Delayed { until };
-        });
+        self.change_job(job, |record| record.state = JobState::Delayed { until });
+        self.await_retry(job, until);
+    }
+
+    /// Lets a job that is delayed after a fault prefer other nodes, and makes it ready if `until` has come.
+    pub(crate) fn await_retry(&mut self, job: JobId, until: Millis) {
         self.prefer_others(job, until);
         if until <= self.head.now {
             self.make_ready(job);
@@ -519,8 +478,7 @@ impl State {
     pub fn node_cooldown(&self, node: NodeId) -> Option<NodeCooldown> {
         let record = self.attempts.nodes.get(&node)?;
         let left = record.cooldown_until?.since(self.head.now);
-        let session = self.nodes.roster.get(&node)?.session?;
-        let session = self.nodes.sessions.get(&session)?;
+        let session = self.session_of(node)?;
         let reason = record.describe_failures()?;
         let is_in_cooldown = self.claim_limit(session) < usize::MAX;
         is_in_cooldown.then_some(NodeCooldown { node, left, reason })

@@ -10,7 +10,6 @@ use crate::command::Body;
 use crate::effect::Effect;
 use crate::legacy::level7;
 use crate::note::{JobEvent, Note};
-
 use crate::queue::job::JobSpec;
 use crate::queue::submission::{NewJob, Submission};
 use crate::queue::terms::{JobRequest, Terms};
@@ -121,8 +120,7 @@ impl State {
                     node: name.clone(),
                 }),
             };
-            self.queue
-                .change(*job, self.head.now, |record| record.note = note);
+            self.change_job(*job, |record| record.note = note);
         }
         self.effects.push(Effect::JobsOrdered { jobs, node, what });
     }

@@ -66,7 +66,7 @@ pub(crate) struct Preemptions {
     pub phase: PreemptionPhase,
     /// The leased preemptible jobs, most urgent first. Derived from the leases and not stored in snapshots.
     #[serde(skip)]
-    held: BTreeSet<(Rank, JobId)>,
+    pub held: BTreeSet<(Rank, JobId)>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,14 +87,6 @@ pub(crate) struct SlotReservation {
 }
 
 impl Preemptions {
-    pub fn checkpoint(&self, job: JobId) -> Option<&JobCheckpoint> {
-        self.checkpoints.get(&job)
-    }
-
-    pub fn checkpoints(&self) -> &BTreeMap<JobId, JobCheckpoint> {
-        &self.checkpoints
-    }
-
     pub fn request(&self) -> Option<&PreemptionRequest> {
         match &self.phase {
             PreemptionPhase::Requested(request) => Some(request),
@@ -107,10 +99,6 @@ impl Preemptions {
             PreemptionPhase::Reserved(reservation) => Some(reservation),
             PreemptionPhase::Idle | PreemptionPhase::Requested(_) => None,
         }
-    }
-
-    pub fn held(&self) -> &BTreeSet<(Rank, JobId)> {
-        &self.held
     }
 
     fn request_for(&self, job: JobId, token: FencingToken) -> Option<PreemptionRequest> {
@@ -148,10 +136,6 @@ impl Preemptions {
         let held = records.filter(|record| record.state.lease().is_some() && record.is_preemptible);
         held.map(|record| (rank(record), record.id)).collect()
     }
-
-    pub fn rebuild<'a>(&mut self, records: impl Iterator<Item = &'a StoredJob>) {
-        self.held = Self::derived(records);
-    }
 }
 
 pub(crate) fn checkpoint_file(job: JobId, checkpoint: &JobCheckpoint, made: Millis) -> OwnedFile {
@@ -176,14 +160,11 @@ impl State {
         let before = self.preemptions.checkpoints.insert(job, checkpoint.clone());
         self.effects
             .push(Effect::JobCheckpointed { job, token, blob });
-        self.enter_file(
-            checkpoint_file(job, checkpoint, self.head.now),
-            checkpoint.holder,
-        );
+        let writer = checkpoint.holder;
+        self.enter_file(checkpoint_file(job, checkpoint, self.head.now), writer);
         let mut obsolete = before.filter(|before| before.blob != blob);
         if self.has_level_9() {
-            obsolete =
-                obsolete.and_then(|before| self.keep_as_earlier(job, before, checkpoint.holder));
+            obsolete = obsolete.and_then(|before| self.keep_as_earlier(job, before, writer));
         }
         if let Some(obsolete) = obsolete.filter(|obsolete| obsolete.blob != blob) {
             self.retire_checkpoint(job, &obsolete);
@@ -247,16 +228,14 @@ impl State {
     /// Returns the deadline of the drain that will soon take a running job back. A match cannot save its work, so it
     /// runs to the last moment.
     fn imminent_drain(&self, job: JobId) -> Option<Millis> {
-        let job = self
-            .queue
-            .get(job)
-            .filter(|job| job.spec.kind() != Some(JobKind::Evaluate))?;
+        let can_save = |job: &&StoredJob| job.spec.kind() != Some(JobKind::Evaluate);
+        let job = self.queue.get(job).filter(can_save)?;
         let deadline = self.drained_by(job.state.lease()?.node)?;
         (self.has_level_9() && deadline <= self.now() + DRAIN_NOTICE).then_some(deadline)
     }
 
     /// Returns true if the urgent job still waits. A worker that has seen the request may release its job regardless.
-    fn needs_slots(&self, urgent: JobId) -> bool {
+    pub(crate) fn needs_slots(&self, urgent: JobId) -> bool {
         let record = self.queue.get(urgent);
         record.is_some_and(|record| record.state == JobState::Ready)
     }
@@ -276,14 +255,13 @@ impl State {
             return false;
         };
         self.give_back(job, AttemptEnd::Preempted);
-
         self.preemptions.phase = PreemptionPhase::Reserved(SlotReservation {
             job: request.urgent,
             until: self.head.now + PREEMPTION_GRACE,
         });
         self.effects.push(Effect::JobGaveWay { job, token });
         let note = self.job_note(JobEvent::Preempted { by: request.urgent });
-        self.queue.change(job, self.head.now, |record| {
+        self.change_job(job, |record| {
             record.note = note;
             record.state = JobState::Ready;
         });
@@ -293,20 +271,14 @@ impl State {
 
     /// Enforces the deadline of a preemption request or a reservation.
     pub(crate) fn expire_preemption(&mut self) {
-        match self.preemptions.phase {
-            PreemptionPhase::Requested(request) if request.until <= self.head.now => {
-                if self.needs_slots(request.urgent) {
+        let now = self.head.now;
+        if self.preemption_deadline().is_some_and(|until| until <= now) {
+            match self.preemptions.request().copied() {
+                Some(request) if self.needs_slots(request.urgent) => {
                     self.preempt(request.job, request.token);
-                } else {
-                    self.preemptions.phase = PreemptionPhase::Idle;
                 }
+                _ => self.preemptions.phase = PreemptionPhase::Idle,
             }
-            PreemptionPhase::Reserved(reservation) if reservation.until <= self.head.now => {
-                self.preemptions.phase = PreemptionPhase::Idle
-            }
-            PreemptionPhase::Idle
-            | PreemptionPhase::Requested(_)
-            | PreemptionPhase::Reserved(_) => {}
         }
     }
 
@@ -345,10 +317,8 @@ impl State {
         }
         if self.preemptions.reservation().is_some() {
             // Keep the reservation only while its job can use it, because it blocks other preemptions.
-            if self
-                .reserved_job()
-                .is_some_and(|record| self.fits_somewhere(&class(record)))
-            {
+            let reserved = self.reserved_job();
+            if reserved.is_some_and(|record| self.fits_somewhere(&class(record))) {
                 return;
             }
             self.preemptions.phase = PreemptionPhase::Idle;
@@ -383,11 +353,9 @@ impl State {
         let in_turn = self.in_turn(ready, |class| self.suits_any_worker(class));
         let could = |class: &Class| in_turn(class) && self.suits_any_worker(class);
         let (max, awaiting) = (PREEMPTION_CLASSES_MAX, self.blocked_by_share());
-        let heads = self
-            .queue
-            .heads(*last, max, &self.tenants, &awaiting, could);
-        heads.into_iter().find_map(|(_, urgent, class)| {
-            let victim = self.victim(self.queue.get(urgent)?, &class)?;
+        let heads = (self.queue).heads(*last, max, &self.tenants, &awaiting, could);
+        heads.into_iter().find_map(|(urgent, class)| {
+            let victim = self.victim(self.queue.get(urgent)?, class)?;
             accepts(victim).then_some((urgent, victim))
         })
     }
@@ -399,8 +367,7 @@ impl State {
     }
 
     pub(crate) fn is_draining(&self, session: &Session) -> bool {
-        let entry = self.nodes.roster.get(&session.record.node);
-        entry.is_none_or(|entry| entry.draining)
+        self.node(session.record.node).is_none_or(|it| it.draining)
     }
 
     /// Returns true if the session is granted no jobs until an operator acts.

@@ -85,9 +85,8 @@ impl From<JobRequest> for NewJob {
 
 impl Submission {
     pub(crate) fn needs_level_8(&self) -> bool {
-        self.jobs
-            .iter()
-            .any(|job| !job.options.is_empty() || job.purpose.is_some())
+        let mut jobs = self.jobs.iter();
+        jobs.any(|job| !job.options.is_empty() || job.purpose.is_some())
     }
 }
 
@@ -109,13 +108,6 @@ impl JobOption {
             Self::TimeLimit(_) => None,
         }
     }
-
-    fn check(&self) -> Result<(), Cause> {
-        match self {
-            Self::TimeLimit(limit) => Quantity::TimeLimit.check(limit.0),
-            Self::Trace(_) => Ok(()),
-        }
-    }
 }
 
 pub fn time_limit(options: &[JobOption]) -> Option<Millis> {
@@ -131,7 +123,7 @@ pub(crate) fn check_options(options: &[JobOption]) -> Result<(), Cause> {
     if traces > 1 || options.len() - traces > 1 {
         return Err(Cause::DuplicateOption);
     }
-    options.iter().try_for_each(JobOption::check)
+    time_limit(options).map_or(Ok(()), |limit| Quantity::TimeLimit.check(limit.0))
 }
 
 impl Display for JobOption {
@@ -188,7 +180,7 @@ impl State {
         jobs: Vec<StoredJob>,
         ordered_at: Option<NodeId>,
     ) -> Reply {
-        let entered = self.queue.entered();
+        let entered = self.queue.entered;
         let ids = jobs.into_iter().map(|job| self.enter(job)).collect();
         let new = self.queue.jobs.range(JobId(entered + 1)..);
         let new = new.map(|(job, _)| *job).collect();
@@ -198,7 +190,7 @@ impl State {
 
     pub fn trace(&self, job: JobId) -> Option<TraceId> {
         // Voters ask this for every effect, and a record is seldom in the cache.
-        (self.queue.index().traced > 0).then(|| self.queue.get(job)?.trace())?
+        (self.queue.index.traced > 0).then(|| self.queue.get(job)?.trace())?
     }
 
     pub fn time_limit(&self, job: JobId) -> Option<Millis> {

@@ -12,7 +12,7 @@ use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::effect::Effect;
 use crate::legacy::level8::stride::Stride;
 use crate::queue::job::class::Class;
-use crate::queue::job::lifecycle::{check_full, check_name};
+use crate::queue::job::lifecycle::{check_full, check_name, check_sum};
 use crate::queue::job::{DeviceNeed, TaskSpec};
 use crate::queue::terms::{TenantShare, Terms};
 use crate::reply::Reply;
@@ -20,16 +20,12 @@ use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tenants {
-    shares: BTreeMap<String, TenantShare>,
+    pub shares: BTreeMap<String, TenantShare>,
     /// Empty from level 9 on.
     pub stride: Stride,
 }
 
 impl Tenants {
-    pub fn shares(&self) -> &BTreeMap<String, TenantShare> {
-        &self.shares
-    }
-
     pub fn share(&self, tenant: &str) -> Option<&TenantShare> {
         self.shares.get(tenant)
     }
@@ -42,25 +38,16 @@ impl State {
         share: Option<TenantShare>,
     ) -> Result<Reply, Cause> {
         check_label(NameKind::Tenant, tenant)?;
-        let shares = &mut self.tenants.shares;
-        match share {
-            None if shares.remove(tenant).is_none() => {
-                return Err(Cause::UnknownShare {
-                    tenant: tenant.to_owned(),
-                });
-            }
-            None => {}
-            Some(share) => {
-                Quantity::Weight.check(share.weight)?;
-                let known = shares.contains_key(tenant);
-                let after = shares.len() + usize::from(!known);
-                check_full(Capacity::Shares, after as u64, TENANTS_MAX as u64)?;
-                shares.insert(tenant.to_owned(), share);
-            }
+        let (shares, tenant) = (&mut self.tenants.shares, tenant.to_owned());
+        if let Some(share) = share {
+            Quantity::Weight.check(share.weight)?;
+            let after = shares.len() + usize::from(!shares.contains_key(&tenant));
+            check_full(Capacity::Shares, after, TENANTS_MAX)?;
+            shares.insert(tenant.clone(), share);
+        } else if shares.remove(&tenant).is_none() {
+            return Err(Cause::UnknownShare { tenant });
         }
-        self.effects.push(Effect::TenantChanged {
-            tenant: tenant.to_owned(),
-        });
+        self.effects.push(Effect::TenantChanged { tenant });
         Ok(Reply::Done)
     }
 
@@ -79,7 +66,7 @@ impl State {
             if let Some(limit) = limit {
                 let after = self.queue.tenant_use(tenant).jobs + fresh;
                 let table = Capacity::TenantJobs((*tenant).to_owned());
-                check_full(table, after, u64::from(limit))?;
+                check_sum(table, after, u64::from(limit))?;
             }
         }
         let known = self.queue.tenants();
@@ -88,15 +75,12 @@ impl State {
         let after = known + new.count();
         // A full table refuses only submissions that would add to it.
         if after > known {
-            check_full(Capacity::Tenants, after as u64, TENANTS_MAX as u64)?;
+            check_full(Capacity::Tenants, after, TENANTS_MAX)?;
         }
-        let new = classes
-            .iter()
-            .filter(|class| !self.queue.has_class(class))
-            .count();
-        if new > 0 {
-            let after = self.queue.classes() + new;
-            check_full(Capacity::JobClasses, after as u64, CLASSES_MAX as u64)?;
+        classes.retain(|class| !self.queue.has_class(class));
+        if !classes.is_empty() {
+            let after = self.queue.classes() + classes.len();
+            check_full(Capacity::JobClasses, after, CLASSES_MAX)?;
         }
         Ok(())
     }

@@ -58,15 +58,9 @@ impl State {
     pub fn stranded(&self) -> Option<UnschedulableJobs> {
         let classes = self.queue.ready_classes();
         let unfit = classes.filter(|(class, _)| !self.has_worker_for(class));
-        let (jobs, first) = unfit.fold((0, None), |(jobs, first), (_, ready)| {
-            let head = ready.get_min();
-            let first = match (first, head) {
-                (Some(first), Some(head)) => Some(head.min(first)),
-                (first, head) => first.or(head),
-            };
-            (jobs + ready.len(), first)
-        });
-        let (_, first) = *first?;
+        let unfit = Vec::from_iter(unfit.map(|(_, ready)| ready));
+        let (_, first) = *unfit.iter().filter_map(|ready| ready.get_min()).min()?;
+        let jobs = unfit.iter().map(|ready| ready.len()).sum();
         Some(UnschedulableJobs { jobs, first })
     }
 

@@ -15,6 +15,7 @@ use crate::cluster::roster::abilities::{Abilities, AbilityIndex};
 use crate::command::Loss;
 use crate::effect::Effect;
 use crate::form::added;
+use crate::queue::job::lifecycle::check_full;
 use crate::queue::job::{DeviceNeed, Needs};
 use crate::queue::tenants::{check_label, check_labels};
 use crate::queue::terms::{Offer, Terms};
@@ -189,10 +190,7 @@ impl Session {
     }
 
     pub fn labels(&self) -> impl Iterator<Item = &String> {
-        self.record
-            .labels
-            .iter()
-            .chain(&self.abilities.implied_labels)
+        std::iter::chain(&self.record.labels, &self.abilities.implied_labels)
     }
 
     pub fn has_label(&self, label: &str) -> bool {
@@ -230,18 +228,12 @@ impl State {
     pub(crate) fn admit(&mut self, record: &NodeRecord) -> Result<Reply, Cause> {
         Quantity::NodeNameBytes.check(record.name.len())?;
         Quantity::AddressBytes.check(record.address.len())?;
-        self.trust
-            .check_not_revoked(record.id)
-            .map_err(Cause::NotWelcome)?;
+        self.trust.check_not_revoked(record.id)?;
         let nodes_max = self.head.bounds.nodes_max;
         if let Some(entry) = self.nodes.roster.get_mut(&record.id) {
             entry.record = record.clone();
-        } else if self.nodes.roster.len() >= nodes_max {
-            return Err(Cause::Full {
-                table: Capacity::Roster,
-                max: nodes_max as u64,
-            });
         } else {
+            check_full(Capacity::Roster, self.nodes.roster.len() + 1, nodes_max)?;
             let entry = NodeEntry {
                 record: record.clone(),
                 admitted: self.head.now,
@@ -258,21 +250,27 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn node_mut(&mut self, node: NodeId) -> Result<&mut NodeEntry, Cause> {
-        self.nodes
-            .roster
-            .get_mut(&node)
-            .ok_or(Cause::NotInRoster { node })
+    pub(crate) fn session_of(&self, node: NodeId) -> Option<&Session> {
+        self.nodes.sessions.get(&self.node(node)?.session?)
     }
 
-    pub(crate) fn drain(&mut self, node: NodeId, drain: bool) -> Result<Reply, Cause> {
+    pub(crate) fn check_in_roster(&self, node: NodeId) -> Result<(), Cause> {
+        self.node(node).is_some().ok_or(Cause::NotInRoster { node })
+    }
+
+    fn node_mut(&mut self, node: NodeId) -> Result<&mut NodeEntry, Cause> {
+        let entry = self.nodes.roster.get_mut(&node);
+        entry.ok_or(Cause::NotInRoster { node })
+    }
+
+    pub(crate) fn set_draining(&mut self, node: NodeId, drain: bool) -> Result<Reply, Cause> {
         let entry = self.node_mut(node)?;
         if entry.draining != drain {
             entry.draining = drain;
             self.effects.push(Effect::NodeDraining { node, drain });
         }
         // A new drain replaces any earlier deadline.
-        self.drains.clear(node);
+        self.drains.remove(&node);
         Ok(Reply::Done)
     }
 
@@ -288,8 +286,8 @@ impl State {
         if self.has_level_9() {
             self.trust.forget(node);
         }
-        self.drains.clear(node);
-        self.attempts.forget_node(node);
+        self.drains.remove(&node);
+        self.attempts.nodes.remove(&node);
         self.forget_reports();
         self.drop_archive_holder(node);
         self.effects.push(Effect::NodeForgotten { node });
@@ -311,9 +309,7 @@ impl State {
         for task in offer.abilities.tasks.iter().chain(limited) {
             check_label(NameKind::Task, task)?;
         }
-        self.trust
-            .check_not_revoked(node)
-            .map_err(Cause::NotWelcome)?;
+        self.trust.check_not_revoked(node)?;
         let entry = self.node_mut(node)?;
         if generation < entry.generation {
             return Err(Cause::StaleGeneration {
@@ -361,8 +357,8 @@ impl State {
         reason: Loss,
         client: Option<u64>,
     ) -> Result<Reply, Cause> {
-        let ending = self.nodes.sessions.get(&session);
-        let node = ending.ok_or(Cause::SessionOver(session))?.record.node;
+        let node = self.session_node(session);
+        let node = node.ok_or(Cause::SessionOver(session))?;
         self.end_session(session, reason);
         if reason == Loss::Left && self.has_level_9() {
             let at = self.head.now;
@@ -396,57 +392,31 @@ impl State {
 
 /// The cluster times at which the jobs of draining nodes are taken back. A node that is drained without such a time may
 /// finish whatever it holds.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Drains(BTreeMap<NodeId, Millis>);
-
-impl Drains {
-    pub fn of(&self, node: NodeId) -> Option<Millis> {
-        self.0.get(&node).copied()
-    }
-
-    pub fn nodes(&self) -> impl ExactSizeIterator<Item = (NodeId, Millis)> {
-        self.0.iter().map(|(node, until)| (*node, *until))
-    }
-
-    pub fn next_deadline(&self) -> Option<Millis> {
-        self.0.values().min().copied()
-    }
-
-    pub fn clear(&mut self, node: NodeId) {
-        self.0.remove(&node);
-    }
-
-    fn take_due(&mut self, now: Millis) -> Option<NodeId> {
-        let due = self.0.iter().find(|(_, until)| **until <= now);
-        let node = due.map(|(node, _)| *node)?;
-        self.0.remove(&node);
-        Some(node)
-    }
-}
+pub(crate) type Drains = BTreeMap<NodeId, Millis>;
 
 impl State {
-    pub(crate) fn drain_within(&mut self, node: NodeId, grace: Millis) -> Result<Reply, Cause> {
-        Quantity::DrainGrace.check(grace.0)?;
-        let reply = self.drain(node, true)?;
-        self.drains.0.insert(node, self.head.now + grace);
-        self.end_drains();
+    pub(crate) fn drain(&mut self, node: NodeId, grace: Option<Millis>) -> Result<Reply, Cause> {
+        Quantity::DrainGrace.check(grace.unwrap_or_default().0)?;
+        let reply = self.set_draining(node, true)?;
+        if let Some(grace) = grace {
+            self.drains.insert(node, self.head.now + grace);
+            self.end_drains();
+        }
         Ok(reply)
     }
 
     /// Takes back the jobs of nodes whose deadline has passed. The nodes stay drained.
     pub(crate) fn end_drains(&mut self) {
-        while let Some(node) = self.drains.take_due(self.head.now) {
-            let entry = self.nodes.roster.get(&node);
-            let session = entry.and_then(|entry| entry.session);
-            let session = session.and_then(|id| self.nodes.sessions.get(&id));
-            let held = session.map(|session| session.held.clone());
-            for job in held.unwrap_or_default() {
+        let now = self.head.now;
+        while let Some((&node, _)) = self.drains.iter().find(|(_, until)| **until <= now) {
+            self.drains.remove(&node);
+            for job in self.session_of(node).map_or_default(|it| it.held.clone()) {
                 self.lose(job, Loss::Drained);
             }
         }
     }
 
     pub fn drained_by(&self, node: NodeId) -> Option<Millis> {
-        self.drains.of(node)
+        self.drains.get(&node).copied()
     }
 }

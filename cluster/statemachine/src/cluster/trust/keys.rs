@@ -250,15 +250,10 @@ impl KeyTable {
             return Err(KeyFault::IdTaken(new.id));
         }
         if self.0.len() >= KEYS_MAX {
-            let ended = self
-                .0
-                .values()
-                .filter(|key| key.check_active(new.created).is_err());
-            let oldest = ended
-                .min_by_key(|key| key.created)
-                .ok_or(KeyFault::Full)?
-                .id;
-            self.0.remove(&oldest);
+            let has_ended = |key: &&KeyRecord| key.check_active(new.created).is_err();
+            let ended = self.0.values().filter(has_ended);
+            let oldest = ended.min_by_key(|key| key.created).map(|key| key.id);
+            self.0.remove(&oldest.ok_or(KeyFault::Full)?);
         }
         self.0.insert(new.id, new.clone());
         Ok(())
@@ -291,15 +286,14 @@ impl State {
         let of_removed = self.tasks.deleted.iter().map(|label| &label.tenant);
         let all = of_jobs
             .chain(of_removed)
-            .chain(self.tenants.shares().keys())
+            .chain(self.tenants.shares.keys())
             .chain(of_keys);
         BTreeSet::from_iter(all).into_iter().cloned().collect()
     }
 
     pub(super) fn change_keys(&mut self, verb: &KeyVerb) -> Result<Reply, Cause> {
-        if let Some(event) = self.keys.apply(verb).map_err(Cause::Key)? {
-            self.effects.push(Effect::Trust(event));
-        }
+        let event = self.keys.apply(verb).map_err(Cause::Key)?;
+        self.effects.extend(event.map(Effect::Trust));
         Ok(Reply::Done)
     }
 }

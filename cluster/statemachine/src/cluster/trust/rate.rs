@@ -36,10 +36,8 @@ impl FromStr for RequestRate {
 
 impl Display for RequestRate {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match UNITS
-            .iter()
-            .find(|(_, seconds)| *seconds == self.seconds.get())
-        {
+        let period = self.seconds.get();
+        match UNITS.iter().find(|(_, seconds)| *seconds == period) {
             Some((unit, _)) => write!(f, "{}/{unit}", self.requests),
             None => write!(f, "{}/{}s", self.requests, self.seconds),
         }

@@ -90,10 +90,10 @@ impl State {
 
     /// Returns what a node offers although its rights lack it.
     pub fn withheld_offers(&self, node: NodeId) -> Option<NodeRights> {
-        let session = self.node(node)?.session;
-        let session = session.and_then(|session| self.nodes.sessions.get(&session));
+        self.node(node)?;
+        let session = self.session_of(node);
         let offered = NodeRights {
-            tasks: session.map_or_else(BTreeSet::new, |it| it.record.withheld_tasks.clone()),
+            tasks: session.map_or_default(|it| it.record.withheld_tasks.clone()),
             store: self.is_store(node),
         };
         offered.beyond(self.node_rights(node)?)

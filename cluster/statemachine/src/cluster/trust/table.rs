@@ -22,12 +22,12 @@ use crate::state::State;
 /// The tables of trust. An expired entry is evicted only when its table is full, because a voter's clock may be wrong.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Trust {
-    tokens: BTreeMap<JoinTokenId, TokenRecord>,
-    certificates: BTreeMap<NodeId, CertificateRecord>,
-    revoked: BTreeMap<NodeId, Revocation>,
+    pub tokens: BTreeMap<JoinTokenId, TokenRecord>,
+    pub certificates: BTreeMap<NodeId, CertificateRecord>,
+    pub revoked: BTreeMap<NodeId, Revocation>,
     /// The certificates of nodes that the roster has forgotten, until they are renewed. From level 9 on.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
-    forgotten: BTreeMap<NodeId, ShortRecord>,
+    pub forgotten: BTreeMap<NodeId, ShortRecord>,
     /// The rights of those nodes of both tables that have any. They outlast the token. From level 10 on.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub(super) rights: BTreeMap<NodeId, NodeRights>,
@@ -36,15 +36,12 @@ pub(crate) struct Trust {
 /// What a node's rights need of its certificate: the token, the start of the key's hash, and the expiry in seconds. The
 /// fields have no names, because a cluster of rentals has thousands of these.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct ShortRecord(JoinTokenId, u64, u64);
+pub(crate) struct ShortRecord(JoinTokenId, u64, u64);
 
 impl ShortRecord {
     fn of(whole: &CertificateRecord) -> Self {
-        Self(
-            whole.token,
-            start_of(whole.key),
-            whole.expires.0.div_ceil(1_000),
-        )
+        let seconds = whole.expires.0.div_ceil(1_000);
+        Self(whole.token, start_of(whole.key), seconds)
     }
 
     fn expires(&self) -> Millis {
@@ -90,25 +87,9 @@ impl TokenRecord {
 }
 
 impl Trust {
-    pub fn tokens(&self) -> impl ExactSizeIterator<Item = &TokenRecord> {
-        self.tokens.values()
-    }
-
-    pub fn certificates(&self) -> impl ExactSizeIterator<Item = &CertificateRecord> {
-        self.certificates.values()
-    }
-
-    pub fn revocations(&self) -> impl ExactSizeIterator<Item = &Revocation> {
-        self.revoked.values()
-    }
-
     /// Returns true if the node joined with a token and its certificate is recorded whole.
     pub fn is_certified(&self, node: NodeId) -> bool {
         self.certificates.contains_key(&node)
-    }
-
-    pub fn forgotten_count(&self) -> usize {
-        self.forgotten.len()
     }
 
     /// Tells whether `key` is that of the node's certificate. Returns `None` if the node has none on record.
@@ -135,12 +116,8 @@ impl Trust {
         let Some(known) = self.certificates.get(&node).cloned() else {
             return;
         };
-        if let Some(evicted) = make_room(
-            &mut self.forgotten,
-            FORGOTTEN_MAX,
-            known.issued,
-            ShortRecord::expires,
-        ) {
+        let (table, now) = (&mut self.forgotten, known.issued);
+        if let Some(evicted) = make_room(table, FORGOTTEN_MAX, now, ShortRecord::expires) {
             self.rights.remove(&evicted);
         }
         if self.revoked.contains_key(&node) || self.forgotten.len() >= FORGOTTEN_MAX {
@@ -169,8 +146,7 @@ impl Trust {
             {
                 self.rights.remove(&evicted);
             }
-            let after = self.certificates.len() as u64 + 1;
-            check_full(Capacity::Certificates, after, max as u64)?;
+            check_full(Capacity::Certificates, self.certificates.len() + 1, max)?;
         }
         self.forgotten.remove(&node);
         let record = CertificateRecord {
@@ -186,10 +162,7 @@ impl Trust {
     }
 
     pub fn check_not_revoked(&self, node: NodeId) -> Result<(), JoinFault> {
-        if self.revoked.contains_key(&node) {
-            return Err(JoinFault::NodeRevoked);
-        }
-        Ok(())
+        (!self.revoked.contains_key(&node)).ok_or(JoinFault::NodeRevoked)
     }
 }
 
@@ -237,8 +210,7 @@ impl State {
         }
         let tokens = &mut self.trust.tokens;
         make_room(tokens, TOKENS_MAX, new.at, |token| token.new.expires);
-        let after = tokens.len() as u64 + 1;
-        check_full(Capacity::JoinTokens, after, TOKENS_MAX as u64)?;
+        check_full(Capacity::JoinTokens, tokens.len() + 1, TOKENS_MAX)?;
         let record = TokenRecord {
             new: new.clone(),
             revoked: false,
@@ -295,14 +267,12 @@ impl State {
 
     /// True if there is such a token, and it is one for voters.
     pub fn admits_voters(&self, token: JoinTokenId) -> bool {
-        self.trust
-            .tokens
-            .get(&token)
-            .is_some_and(|token| token.new.role == Role::Voter)
+        let token = self.trust.tokens.get(&token);
+        token.is_some_and(|token| token.new.role == Role::Voter)
     }
 
     fn spend_token(&mut self, spend: &Spend) -> Result<Reply, Cause> {
-        self.check_join(spend).map_err(Cause::NotWelcome)?;
+        self.check_join(spend)?;
         let node = spend.node;
         // A voter certifies itself, with the credential that it is handed.
         if !self.admits_voters(spend.token) {
@@ -329,11 +299,9 @@ impl State {
 
     pub fn check_renewal(&self, node: NodeId, key: BlobHash) -> Result<(), JoinFault> {
         self.trust.check_not_revoked(node)?;
-        match self.trust.has_key(node, key) {
-            Some(true) => Ok(()),
-            Some(false) => Err(JoinFault::NodeTaken),
-            None => Err(JoinFault::NotCertified),
-        }
+        let has_key = self.trust.has_key(node, key);
+        let has_key = has_key.ok_or(JoinFault::NotCertified)?;
+        has_key.ok_or(JoinFault::NodeTaken)
     }
 
     fn renew_certificate(
@@ -342,7 +310,7 @@ impl State {
         key: BlobHash,
         at: Millis,
     ) -> Result<Reply, Cause> {
-        self.check_renewal(node, key).map_err(Cause::NotWelcome)?;
+        self.check_renewal(node, key)?;
         if let Some(token) = self.trust.token_of(node) {
             self.trust
                 .certify(node, key, token, at, self.head.bounds.certificates_max())?;
@@ -369,8 +337,7 @@ impl State {
         let session = entry.and_then(|entry| entry.session);
         let revoked = &mut self.trust.revoked;
         make_room(revoked, REVOCATIONS_MAX, at, |known| known.until);
-        let after = revoked.len() as u64 + 1;
-        check_full(Capacity::Revocations, after, REVOCATIONS_MAX as u64)?;
+        check_full(Capacity::Revocations, revoked.len() + 1, REVOCATIONS_MAX)?;
         let revocation = Revocation {
             node,
             at,
@@ -388,7 +355,7 @@ impl State {
 
     /// Returns the join tokens sorted by id, including expired tokens that have not been evicted.
     pub fn join_tokens(&self) -> Vec<JoinTokenView> {
-        self.trust.tokens().map(TokenRecord::view).collect()
+        self.trust.tokens.values().map(TokenRecord::view).collect()
     }
 
     /// Returns true if the node's certificate came with a join token, rather than from the credential.
@@ -398,22 +365,19 @@ impl State {
 
     /// Returns the wall-clock time at which the certificate of a node that joined with a token expires.
     pub fn certificate_expiry(&self, node: NodeId) -> Option<Millis> {
-        let whole = self
-            .trust
-            .certificates
-            .get(&node)
-            .map(|known| known.expires);
-        whole.or_else(|| self.trust.forgotten.get(&node).map(ShortRecord::expires))
+        let trust = &self.trust;
+        let whole = trust.certificates.get(&node).map(|known| known.expires);
+        whole.or_else(|| trust.forgotten.get(&node).map(ShortRecord::expires))
     }
 
     /// Returns the certificates issued to nodes that joined with a token, by node. That of a forgotten node is missing
     /// until it is renewed.
     pub fn certificates(&self) -> impl ExactSizeIterator<Item = &CertificateRecord> {
-        self.trust.certificates()
+        self.trust.certificates.values()
     }
 
     pub fn revocations(&self) -> impl ExactSizeIterator<Item = &Revocation> {
-        self.trust.revocations()
+        self.trust.revoked.values()
     }
 }
 

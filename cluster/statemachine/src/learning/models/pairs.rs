@@ -18,8 +18,8 @@ use crate::state::State;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pairs {
     /// The smaller player of a pair comes first.
-    scores: BTreeMap<(Player, Player), PairScore>,
-    matches: u64,
+    pub scores: BTreeMap<(Player, Player), PairScore>,
+    pub matches: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,18 +34,6 @@ pub(crate) struct PairScore {
 }
 
 impl Pairs {
-    pub fn scores(&self) -> impl Iterator<Item = (&Player, &Player, &PairScore)> {
-        self.scores.iter().map(|((a, b), score)| (a, b, score))
-    }
-
-    pub fn len(&self) -> usize {
-        self.scores.len()
-    }
-
-    pub fn matches(&self) -> u64 {
-        self.matches
-    }
-
     fn count(&mut self, result: &MatchRecord, kept: usize) {
         self.matches += 1;
         let (wins, losses) = (u64::from(result.wins), u64::from(result.losses));
@@ -60,11 +48,10 @@ impl Pairs {
         score.first += first;
         score.second += second;
         score.last = self.matches;
-        while self.scores.len() > kept {
-            let idle = self.scores.iter().min_by_key(|(_, score)| score.last);
-            let Some((pair, _)) = idle else { return };
-            let pair = pair.clone();
-            self.scores.remove(&pair);
+        while self.scores.len() > kept
+            && let Some((idle, _)) = self.scores.iter().min_by_key(|(_, score)| score.last)
+        {
+            self.scores.remove(&idle.clone());
         }
     }
 

@@ -12,6 +12,7 @@ use crate::cause::{Cause, Quantity};
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
 use crate::files::{FileOwner, OwnedFile};
+use crate::learning::configuration::{Configuration, existing};
 use crate::learning::models::{Evidence, ModelState, StoredModel, promotion};
 use crate::note::{ModelReason, Note};
 use crate::outcome::Outcome;
@@ -24,13 +25,13 @@ const CHAMPIONS_KEPT: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Registry {
-    registered: u32,
+    pub registered: u32,
     /// The models by sequence number.
     models: BTreeMap<u32, StoredModel>,
     /// The last [`CHAMPIONS_KEPT`] champions, oldest first.
-    champions: Vec<BlobHash>,
+    pub champions: Vec<BlobHash>,
     #[serde(skip)]
-    by_hash: BTreeMap<BlobHash, u32>,
+    pub by_hash: BTreeMap<BlobHash, u32>,
 }
 
 impl Registry {
@@ -51,10 +52,6 @@ impl Registry {
         self.champions.last().copied()
     }
 
-    pub fn champions(&self) -> &[BlobHash] {
-        &self.champions
-    }
-
     /// Returns the champion that a rollback would restore.
     pub fn previous(&self) -> Option<BlobHash> {
         self.champions.iter().rev().nth(1).copied()
@@ -64,10 +61,9 @@ impl Registry {
     pub fn lineage(&self, model: BlobHash) -> Vec<&StoredModel> {
         let mut line: Vec<&StoredModel> = Vec::new();
         let mut next = self.get(model);
-        while let Some(entry) = next {
-            if line.iter().any(|known| known.number == entry.number) {
-                break;
-            }
+        while let Some(entry) = next
+            && line.iter().all(|known| known.number != entry.number)
+        {
             line.push(entry);
             next = entry.record.parent.and_then(|parent| self.get(parent));
         }
@@ -77,10 +73,6 @@ impl Registry {
     /// Returns the most recently registered model, in any state.
     pub fn latest(&self) -> Option<BlobHash> {
         self.models.values().next_back().map(|m| m.record.hash)
-    }
-
-    pub fn registered(&self) -> u32 {
-        self.registered
     }
 
     /// Registers a candidate and returns its number, or `None` if it is already registered. Its entry lists `holder`.
@@ -109,33 +101,29 @@ impl Registry {
     }
 
     pub fn bytes(&self) -> u64 {
-        self.models()
-            .map(|model| model.record.bytes)
-            .fold(0, u64::saturating_add)
+        let sizes = self.models().map(|model| model.record.bytes);
+        sizes.fold(0, u64::saturating_add)
     }
 
-    /// Returns the models that are neither champion nor its predecessor nor the latest, oldest first.
-    fn dispensable(&self) -> impl Iterator<Item = &StoredModel> {
+    /// Returns the oldest `wanted` model that is neither champion nor its predecessor nor the latest.
+    fn dispensable(&self, wanted: impl Fn(&StoredModel) -> bool) -> Option<BlobHash> {
         let spared = [self.champion(), self.previous(), self.latest()];
-        self.models()
-            .filter(move |model| !spared.contains(&Some(model.record.hash)))
+        let wanted = self.models().filter(|model| wanted(model));
+        wanted
+            .map(|model| model.record.hash)
+            .find(|hash| !spared.contains(&Some(*hash)))
     }
 
     /// Returns the oldest dispensable model that is no candidate.
     pub fn oldest_judged(&self) -> Option<BlobHash> {
-        let judged = self
-            .dispensable()
-            .find(|model| model.state != ModelState::Candidate);
-        judged.map(|model| model.record.hash)
+        self.dispensable(|model| model.state != ModelState::Candidate)
     }
 
     /// Returns the dispensable model that is no candidate, and whose weights or manifest are `file`.
     pub fn judged_with(&self, file: BlobHash) -> Option<BlobHash> {
-        let judged = self.dispensable().find(|model| {
-            let record = &model.record;
-            model.state != ModelState::Candidate && [record.hash, record.manifest].contains(&file)
-        });
-        judged.map(|model| model.record.hash)
+        self.dispensable(|StoredModel { record, state, .. }| {
+            *state != ModelState::Candidate && [record.hash, record.manifest].contains(&file)
+        })
     }
 
     fn retire(&mut self, model: BlobHash) {
@@ -257,14 +245,6 @@ impl Registry {
         let models = self.models.iter();
         models.map(|(number, m)| (m.record.hash, *number)).collect()
     }
-
-    pub fn index(&self) -> &BTreeMap<BlobHash, u32> {
-        &self.by_hash
-    }
-
-    pub fn rebuild(&mut self) {
-        self.by_hash = self.derived_index();
-    }
 }
 
 impl State {
@@ -281,14 +261,11 @@ impl State {
 
     /// Does nothing if the model is registered already.
     pub(crate) fn enter_model(&mut self, name: &ConfigurationName, record: &ModelRecord) {
-        let (kept, listed) = (
-            self.head.bounds.models_kept,
-            self.holder_to_list(record.holder),
-        );
-        let Some(configuration) = self.configurations.get_mut(name) else {
+        let listed = self.holder_to_list(record.holder);
+        let Ok(Configuration { registry, .. }) = existing(&mut self.configurations, name) else {
             return;
         };
-        if let Some(number) = configuration.registry.enter(record, self.head.now, listed) {
+        if let Some(number) = registry.enter(record, self.head.now, listed) {
             self.effects.push(Effect::ModelRegistered {
                 configuration: name.clone(),
                 model: record.hash,
@@ -296,41 +273,28 @@ impl State {
             });
         }
         // A model that was registered before keeps its first manifest.
-        let files = configuration
-            .registry
-            .get(record.hash)
-            .map(|model| model_files(name, model));
-        for file in files
-            .into_iter()
-            .flatten()
-            .filter(|file| [record.hash, record.manifest].contains(&file.hash))
-        {
-            self.enter_file(file, record.holder);
+        let files = registry.get(record.hash).map(|it| model_files(name, it));
+        for file in files.into_iter().flatten() {
+            if [record.hash, record.manifest].contains(&file.hash) {
+                self.enter_file(file, record.holder);
+            }
         }
         while let Some(registry) = self.configurations.get(name).map(|known| &known.registry)
-            && registry.models.len() > kept
-            && let Some(model) = {
-                registry
-                    .dispensable()
-                    .next()
-                    .map(|oldest| oldest.record.hash)
-            }
+            && registry.models.len() > self.head.bounds.models_kept
+            && let Some(model) = registry.dispensable(|_| true)
         {
             self.retire_model(name, model);
         }
     }
 
     pub(crate) fn retire_model(&mut self, name: &ConfigurationName, model: BlobHash) {
-        if let Some(configuration) = self.configurations.get_mut(name) {
-            let files = configuration
-                .registry
-                .get(model)
-                .map(|model| model_files(name, model));
+        if let Some(known) = self.configurations.get_mut(name) {
+            let files = known.registry.get(model).map(|it| model_files(name, it));
             for file in files.into_iter().flatten() {
                 self.files.disown(file.hash, &file.owner);
             }
-            configuration.registry.retire(model);
-            configuration.pairs.drop_model(model);
+            known.registry.retire(model);
+            known.pairs.drop_model(model);
         }
         let configuration = name.clone();
         self.effects.push(Effect::ModelRetired {
@@ -340,12 +304,7 @@ impl State {
     }
 
     fn registry_mut(&mut self, name: &ConfigurationName) -> Result<&mut Registry, Cause> {
-        match self.configurations.get_mut(name) {
-            Some(configuration) => Ok(&mut configuration.registry),
-            None => Err(Cause::UnknownConfiguration {
-                configuration: name.clone(),
-            }),
-        }
+        Ok(&mut existing(&mut self.configurations, name)?.registry)
     }
 
     pub(crate) fn promote(
@@ -358,12 +317,8 @@ impl State {
         let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         check_champion(registry, expected)?;
         check_candidate(entry)?;
-        let Evidence {
-            wins,
-            losses,
-            openings,
-            ..
-        } = registry.evidence(entry);
+        let evidence = registry.evidence(entry);
+        let (wins, losses, openings) = (evidence.wins, evidence.losses, evidence.openings);
         let verdict = self.model_note(promotion::tested(wins, losses, openings.clone()));
         self.registry_mut(name)?.set_verdict(model, verdict.clone());
         match promotion::decide(wins, losses, &openings) {
@@ -441,9 +396,7 @@ impl State {
         }
         let from = match (&entry.state, registry.champion()) {
             (ModelState::Superseded | ModelState::RolledBack { .. }, Some(from)) => from,
-            (ModelState::Promoted, _) => {
-                return Err(Cause::AlreadyChampion { model });
-            }
+            (ModelState::Promoted, _) => return Err(Cause::AlreadyChampion { model }),
             (_, _) => {
                 return Err(Cause::NeverChampion {
                     model,
@@ -479,35 +432,25 @@ impl Registry {
 
 pub(crate) fn model_files(name: &ConfigurationName, model: &StoredModel) -> [OwnedFile; 2] {
     let (record, made) = (&model.record, model.registered);
-    [
-        (record.hash, record.bytes, FileOwner::Network(name.clone())),
-        (
-            record.manifest,
-            0,
-            FileOwner::Manifest(name.clone(), record.hash),
-        ),
-    ]
-    .map(|(hash, bytes, owner)| OwnedFile {
+    let file = |hash, bytes, owner| OwnedFile {
         hash,
         bytes,
         owner,
         made,
-    })
+    };
+    let manifest_owner = FileOwner::Manifest(name.clone(), record.hash);
+    [
+        file(record.hash, record.bytes, FileOwner::Network(name.clone())),
+        file(record.manifest, 0, manifest_owner),
+    ]
 }
 
 fn check_candidate(entry: &StoredModel) -> Result<(), Cause> {
-    if entry.state == ModelState::Candidate {
-        return Ok(());
-    }
-    Err(Cause::NotCandidate {
-        model: entry.record.hash,
-    })
+    let model = entry.record.hash;
+    (entry.state == ModelState::Candidate).ok_or(Cause::NotCandidate { model })
 }
 
 fn check_champion(registry: &Registry, expected: Option<BlobHash>) -> Result<(), Cause> {
     let champion = registry.champion();
-    if champion == expected {
-        return Ok(());
-    }
-    Err(Cause::ChampionChanged { champion, expected })
+    (champion == expected).ok_or(Cause::ChampionChanged { champion, expected })
 }

@@ -21,9 +21,7 @@ pub(crate) fn job_event(event: &JobEvent) -> String {
         },
         JobEvent::Cancelled => "cancelled".to_owned(),
         JobEvent::Stopped { node, timed_out } => {
-            let at = node
-                .as_ref()
-                .map_or_else(String::new, |node| format!(" at {node}"));
+            let at = node.as_ref().map_or_default(|node| format!(" at {node}"));
             if *timed_out {
                 format!("cancelled{at}; its holder did not answer in time")
             } else {
@@ -111,15 +109,10 @@ fn nats(micro: i64) -> String {
 }
 
 fn regression(scores: &Regression) -> String {
-    let (now, before) = (scores.score, scores.earlier_score);
+    let ((won, games), (won_before, games_before)) = (scores.score, scores.earlier_score);
+    let (opponent, earlier) = (&scores.opponent, scores.earlier.short());
     format!(
-        "does worse against {} than {}: {} of {} games, not {} of {}",
-        scores.opponent,
-        scores.earlier.short(),
-        now.0,
-        now.1,
-        before.0,
-        before.1
+        "does worse against {opponent} than {earlier}: {won} of {games} games, not {won_before} of {games_before}"
     )
 }
 

@@ -1,6 +1,6 @@
 //! Up to level 8 there is no table of files: each segment, model and checkpoint lists its own holders.
 
-use riftmesh_base::{BlobHash, NodeId, Role};
+use riftmesh_base::{BlobHash, NodeId};
 
 use crate::cluster::roster::add_holder;
 use crate::files::{FileOwner, FileTable, StoreOffer};
@@ -8,33 +8,23 @@ use crate::state::State;
 
 /// Returns the holders from all lists of a blob. Those of a manifest are the holders of its model.
 pub(crate) fn of(state: &State, blob: BlobHash) -> Vec<NodeId> {
-    let configurations = || state.configurations.values();
-    let lists = configurations().flat_map(|known| {
-        let segment = known.ledger.get(blob).map(|entry| &entry.holders);
-        segment
-            .into_iter()
-            .chain(known.registry.get(blob).map(|entry| &entry.holders))
-    });
-    let mut lists: Vec<_> = lists.map(Vec::as_slice).collect();
+    let mut lists: Vec<&[NodeId]> = Vec::new();
+    for known in state.configurations.values() {
+        lists.extend(known.ledger.get(blob).map(|entry| &entry.holders[..]));
+        lists.extend(known.registry.get(blob).map(|entry| &entry.holders[..]));
+    }
     if lists.is_empty() {
-        let checkpoints = state
-            .preemptions
-            .checkpoints()
-            .values()
-            .filter(|known| known.blob == blob);
+        let checkpoints = state.preemptions.checkpoints.values();
+        let checkpoints = checkpoints.filter(|known| known.blob == blob);
         lists.extend(checkpoints.map(|known| std::slice::from_ref(&known.holder)));
-        let models = configurations().flat_map(|known| known.registry.models());
-        lists.extend(
-            models
-                .filter(|model| model.record.manifest == blob)
-                .map(|model| model.holders.as_slice()),
-        );
+        let models = state.configurations().flat_map(|name| state.models(name));
+        let models = models.filter(|model| model.record.manifest == blob);
+        lists.extend(models.map(|model| &model.holders[..]));
     }
     let mut holders = Vec::new();
-    lists
-        .into_iter()
-        .flatten()
-        .for_each(|node| add_holder(&mut holders, *node));
+    for node in lists.concat() {
+        add_holder(&mut holders, node);
+    }
     holders
 }
 
@@ -48,10 +38,8 @@ pub(crate) fn add(state: &mut State, blob: BlobHash, node: NodeId) -> bool {
         }
         let configuration = &mut **configuration;
         let segment = configuration.ledger.holders_mut(blob);
-        for holders in segment
-            .into_iter()
-            .chain(configuration.registry.holders_mut(blob))
-        {
+        let model = configuration.registry.holders_mut(blob);
+        for holders in segment.into_iter().chain(model) {
             add_holder(holders, node);
             is_known = true;
         }
@@ -86,12 +74,12 @@ fn files(state: &State) -> FileTable {
 /// Returns the lists as a table for readers. Its stores are the voters, which have no budget at these levels.
 pub(crate) fn as_table(state: &State) -> FileTable {
     let mut table = files(state);
-    for voter in state.nodes().filter(|node| node.record.role == Role::Voter) {
+    for voter in state.voters() {
         let offer = StoreOffer {
             budget: u64::MAX,
             ..StoreOffer::default()
         };
-        table.set_store(voter.record.id, Some(offer));
+        table.set_store(voter, Some(offer));
     }
     table
 }

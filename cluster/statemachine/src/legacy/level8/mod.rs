@@ -62,10 +62,7 @@ pub(crate) fn owner(spec: &TaskSpec) -> JobOwner {
 
 /// Corrects the owners of the unfinished jobs for level 9. Their purposes tell more than their keys.
 pub(crate) fn settle_owners(state: &mut State) {
-    let live = state
-        .queue
-        .records()
-        .filter(|job| !job.state.phase().is_final());
+    let live = state.queue.records().filter(|job| job.is_live());
     let wrong = live.filter(|job| job.is_planned() != job.purpose.is_some());
     for job in wrong.map(|job| job.id).collect::<Vec<_>>() {
         state.queue.amend(job, |job| {

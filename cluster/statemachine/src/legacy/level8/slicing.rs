@@ -46,23 +46,14 @@ pub(crate) struct Slicing {
     /// The cluster time at which the quotas were set.
     since: Millis,
     /// The last report about each job in the queue, with its cluster time.
-    reports: BTreeMap<JobId, (AttemptTime, Millis)>,
+    pub reports: BTreeMap<JobId, (AttemptTime, Millis)>,
 }
 
 impl Slicing {
-    pub fn jobs(&self) -> impl Iterator<Item = JobId> {
-        self.reports.keys().copied()
-    }
-
     /// Drops the accounts, for level 9.
     pub fn switch_off(&mut self) {
         self.accounts.clear();
         self.since = Millis(0);
-    }
-
-    /// Drops the times of a job that has left the queue.
-    pub fn forget(&mut self, job: JobId) {
-        self.reports.remove(&job);
     }
 }
 
@@ -83,10 +74,8 @@ impl State {
             return Ok(Reply::Done);
         }
         let used = Millis(0);
-        let accounts = quotas
-            .iter()
-            .map(|(name, &quota)| (name.clone(), TimeAccount { quota, used }));
-        self.slicing.accounts = accounts.collect();
+        let account = |(name, quota)| (name, TimeAccount { quota, used });
+        self.slicing.accounts = quotas.clone().into_iter().map(account).collect();
         self.slicing.since = self.head.now;
         Ok(Reply::Done)
     }

@@ -38,7 +38,7 @@ impl State {
     /// No passes are stored while only the default tenant is active.
     pub(crate) fn advance_pass(&mut self, tenant: &str, slots: u16, in_turn: bool) {
         let weight = self.tenants.share(tenant).map_or(1, |share| share.weight);
-        let has_shares = !self.tenants.shares().is_empty();
+        let has_shares = !self.tenants.shares.is_empty();
         let (stride, queue) = (&mut self.tenants.stride, &self.queue);
         let owes = |(tenant, pass): (&String, &u64)| !tenant.is_empty() && *pass > stride.min_pass;
         if !has_shares && !queue.has_tenants() && !stride.passes.iter().any(owes) {

@@ -96,10 +96,7 @@ impl Class {
             (next.device, next.slots, next.gpu_memory_mib) = (DeviceNeed::Any, 0, 0);
             next.labels.clear();
         } else {
-            let lacking = self
-                .labels
-                .iter()
-                .position(|label| !session.has_label(label))?;
+            let lacking = self.labels.iter().position(|it| !session.has_label(it))?;
             next.labels.truncate(lacking);
             next.labels
                 .push(name_after(&self.labels[lacking], session.labels())?);
@@ -114,13 +111,12 @@ impl Class {
             DeviceNeed::Any => true,
             DeviceNeed::Cuda => offer.cuda && self.gpu_memory_mib <= offer.gpu_memory_mib,
         };
+        let offers = |name| offer.abilities.tasks.contains(name);
         let takes =
             |kind| kinds.contains(&kind) && !session.abilities.refused_kinds.contains(&kind);
         device
             && self.kind.is_none_or(takes)
-            && self
-                .task()
-                .is_none_or(|name| offer.abilities.tasks.contains(name))
+            && self.task().is_none_or(offers)
             && self.slots <= offer.slots
             && self.labels.iter().all(|label| session.has_label(label))
     }
@@ -151,65 +147,65 @@ mod tests {
     const NAME: &str = "[ab~]a?";
 
     proptest! {
-           #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
-           #[test]
-           fn skipping_classes_misses_none_that_suits(
-               jobs in vec((NAME, btree_set(NAME, 0..3), 1..4_u16, "[ab]?"), 0..200),
-               tasks in btree_set(NAME, 0..5),
-               labels in btree_set(NAME, 0..5),
-           ) {
-               let mut queue = Queue::default();
-               for (task, labels, slots, tenant) in jobs {
-                   let terms = Terms { tenant, labels: Vec::from_iter(labels), ..Terms::default() };
-                   let spec = TaskSpec::plain(Task::Named(task.into()), "");
-                   let mut job = StoredJob::new(JobOwner::User, spec, terms, Millis(0));
-                   (job.state, job.spec.needs.slots) = (JobState::Ready, slots);
-                   queue.enter(job);
-               }
-               let mut session = Session::new(SessionRecord {
-                   id: SessionId(1),
-                   node: NodeId(1),
-                   generation: 1,
-                   slots: 2,
-                   cuda: false,
-                   opened: Millis(0),
-                   gpu_memory_mib: 0,
-                   labels: Vec::from_iter(labels),
-                   abilities: Abilities::default(),
-    withheld_tasks: [].into(),
-               });
-               session.record.abilities.tasks = tasks;
-               let all = queue.ready_classes().map(|(class, _)| class.clone());
-               let suitable = Vec::from_iter(all.filter(|class| class.suits(&session, &[])));
-               prop_assert_eq!(queue.classes_for(&session, &[]), suitable);
-           }
+        #[test]
+        fn skipping_classes_misses_none_that_suits(
+            jobs in vec((NAME, btree_set(NAME, 0..3), 1..4_u16, "[ab]?"), 0..200),
+            tasks in btree_set(NAME, 0..5),
+            labels in btree_set(NAME, 0..5),
+        ) {
+            let mut queue = Queue::default();
+            for (task, labels, slots, tenant) in jobs {
+                let terms = Terms { tenant, labels: Vec::from_iter(labels), ..Terms::default() };
+                let spec = TaskSpec::plain(Task::Named(task.into()), "");
+                let mut job = StoredJob::new(JobOwner::User, spec, terms, Millis(0));
+                (job.state, job.spec.needs.slots) = (JobState::Ready, slots);
+                queue.enter(job);
+            }
+            let mut session = Session::new(SessionRecord {
+                id: SessionId(1),
+                node: NodeId(1),
+                generation: 1,
+                slots: 2,
+                cuda: false,
+                opened: Millis(0),
+                gpu_memory_mib: 0,
+                labels: Vec::from_iter(labels),
+                abilities: Abilities::default(),
+                withheld_tasks: [].into(),
+            });
+            session.record.abilities.tasks = tasks;
+            let all = queue.ready_classes().map(|(class, _)| class.clone());
+            let suitable = Vec::from_iter(all.filter(|class| class.suits(&session, &[])));
+            prop_assert_eq!(queue.classes_for(&session, &[]), suitable);
+        }
 
-           #[test]
-           fn a_class_counts_once_in_any_state_and_configuration(
-               jobs in vec(("[a-d]", "hex8_[23]p", any::<bool>(), 0..3_usize), 0..12),
-           ) {
-               let job = |label: &str, configuration: &str| {
-                   let terms = Terms { labels: vec![label.to_owned()], ..Terms::default() };
-                   let task = Task::BuiltIn(JobKind::Selfplay, configuration.parse().unwrap());
-                   StoredJob::new(JobOwner::User, TaskSpec::plain(task, ""), terms, Millis(0))
-               };
-               let (mut queue, mut unfinished) = (Queue::default(), BTreeSet::new());
-               queue.rebuild(true);
-               for (label, configuration, is_planned, state) in jobs {
-                   let mut record = job(&label, &configuration);
-                   record.state = JobState::Ready;
-                   record.purpose = is_planned.then_some(JobPurpose::Selfplay);
-                   let state = [JobState::Ready, JobState::Waiting, JobState::Done][state].clone();
-                   unfinished.extend((state != JobState::Done).then_some(label));
-                   let id = queue.enter(record);
-                   queue.amend(id, |record| record.state = state);
-               }
-               prop_assert_eq!(queue.classes(), unfinished.len());
-               for label in ["a", "b", "c", "d"] {
-                   let has_class = queue.has_class(&class(&job(label, "hex8_2p")));
-                   prop_assert_eq!(has_class, unfinished.contains(label));
-               }
-           }
-       }
+        #[test]
+        fn a_class_counts_once_in_any_state_and_configuration(
+            jobs in vec(("[a-d]", "hex8_[23]p", any::<bool>(), 0..3_usize), 0..12),
+        ) {
+            let job = |label: &str, configuration: &str| {
+                let terms = Terms { labels: vec![label.to_owned()], ..Terms::default() };
+                let task = Task::BuiltIn(JobKind::Selfplay, configuration.parse().unwrap());
+                StoredJob::new(JobOwner::User, TaskSpec::plain(task, ""), terms, Millis(0))
+            };
+            let (mut queue, mut unfinished) = (Queue::default(), BTreeSet::new());
+            queue.rebuild(true);
+            for (label, configuration, is_planned, state) in jobs {
+                let mut record = job(&label, &configuration);
+                record.state = JobState::Ready;
+                record.purpose = is_planned.then_some(JobPurpose::Selfplay);
+                let state = [JobState::Ready, JobState::Waiting, JobState::Done][state].clone();
+                unfinished.extend((state != JobState::Done).then_some(label));
+                let id = queue.enter(record);
+                queue.amend(id, |record| record.state = state);
+            }
+            prop_assert_eq!(queue.classes(), unfinished.len());
+            for label in ["a", "b", "c", "d"] {
+                let has_class = queue.has_class(&class(&job(label, "hex8_2p")));
+                prop_assert_eq!(has_class, unfinished.contains(label));
+            }
+        }
+    }
 }

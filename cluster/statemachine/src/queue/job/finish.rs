@@ -17,32 +17,24 @@ impl State {
         let (mut first, mut ends) = (Some((job, end, note)), VecDeque::new());
         while let Some((job, end, note)) = first.take().or_else(|| ends.pop_front()) {
             // A job is queued twice if two of its dependencies end together.
-            let Some(record) = self
-                .queue
-                .get(job)
-                .filter(|job| !job.state.phase().is_final())
-            else {
+            let Some(record) = self.queue.get(job).filter(|job| job.is_live()) else {
                 continue;
             };
             let (is_array, recurs) = (record.spec.array().is_some(), record.terms.every.is_some());
-            let effect = match end.phase() {
+            let phase = end.phase();
+            let effect = match phase {
                 JobPhase::Done => Effect::JobDone { job },
                 JobPhase::Cancelled => Effect::JobCancelled { job },
-                JobPhase::Dead
-                | JobPhase::Waiting
-                | JobPhase::Delayed
-                | JobPhase::Ready
-                | JobPhase::Leased
-                | JobPhase::Cancelling => Effect::JobDead { job },
+                _ => Effect::JobDead { job },
             };
             self.effects.push(effect);
             self.attempts.drop_preference(job);
             if record.spec.member().is_some() {
                 self.drop_checkpoint(job);
-                ends.extend(self.finish_member(job, end.phase(), note));
+                ends.extend(self.finish_member(job, phase, note));
                 continue;
             }
-            self.queue.change(job, self.head.now, |record| {
+            self.change_job(job, |record| {
                 record.state = end.clone();
                 record.note = note;
                 record.purpose = None;
@@ -51,10 +43,7 @@ impl State {
             if is_array {
                 self.cancel_members(job);
             }
-            let note = self.job_note(JobEvent::DependencyEnded {
-                job,
-                phase: end.phase(),
-            });
+            let note = self.job_note(JobEvent::DependencyEnded { job, phase });
             for dependant in self.queue.dependants(job) {
                 if end != JobState::Done && self.can_never_run(dependant) {
                     ends.push_back((dependant, end.clone(), note.clone()));
@@ -86,23 +75,18 @@ impl State {
         let Some(record) = self.queue.get(job) else {
             return;
         };
-        match self.first_state(&record.spec, record.terms.after, self.head.now) {
+        match self.first_state(&record.spec, record.terms.after) {
             JobState::Ready => self.make_ready(job),
             JobState::Waiting => {}
-            state => self
-                .queue
-                .change(job, self.head.now, |record| record.state = state),
+            state => self.change_job(job, |record| record.state = state),
         }
     }
 
     /// Submits the successor of a recurring job. Clears the old job's period, so that requeueing it starts no second
     /// series.
     fn recur(&mut self, job: JobId) {
-        let Some((record, every)) = self
-            .queue
-            .get(job)
-            .and_then(|record| Some((record, record.terms.every?)))
-        else {
+        let record = self.queue.get(job);
+        let Some((record, every)) = record.and_then(|it| Some((it, it.terms.every?))) else {
             return;
         };
         let mut spec = record.spec.clone();
@@ -120,8 +104,7 @@ impl State {
             ..StoredJob::new(record.owner, spec, record.terms.clone(), self.head.now)
         };
         let next = self.enter(successor);
-        self.queue
-            .change(job, self.head.now, |record| record.terms.every = None);
+        self.change_job(job, |record| record.terms.every = None);
         // A task holds its name even after its end, so it hands it on. The series then outlives its first job.
         if name.is_some() {
             self.queue

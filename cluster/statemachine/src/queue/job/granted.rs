@@ -28,29 +28,25 @@ pub struct GrantedJob {
 }
 
 /// The checkpoints and options of those grants that have any.
-#[derive(Default)]
-pub(crate) struct GrantExtras {
-    pub checkpoints: Vec<(JobId, JobCheckpoint)>,
-    pub options: Vec<(JobId, Vec<JobOption>)>,
-}
+pub(crate) struct GrantExtras(
+    pub Vec<(JobId, JobCheckpoint)>,
+    pub Vec<(JobId, Vec<JobOption>)>,
+);
 
 impl GrantExtras {
     pub fn of(jobs: &[GrantedJob]) -> Self {
-        let mut extras = Self::default();
+        let (mut checkpoints, mut options) = (Vec::new(), Vec::new());
         for granted in jobs {
             let job = granted.grant.job;
             let limit = granted.time_limit.map(JobOption::TimeLimit);
-            extras.options.extend(limit.map(|limit| (job, vec![limit])));
-            extras
-                .checkpoints
-                .extend(granted.from.clone().map(|from| (job, from)));
+            options.extend(limit.map(|limit| (job, vec![limit])));
+            checkpoints.extend(granted.from.clone().map(|from| (job, from)));
         }
-        extras
+        Self(checkpoints, options)
     }
 
     pub fn join(self, grants: impl Iterator<Item = (TaskGrant, JobOwner)>) -> Vec<GrantedJob> {
-        let mut checkpoints: BTreeMap<_, _> = self.checkpoints.into_iter().collect();
-        let options: BTreeMap<_, _> = self.options.into_iter().collect();
+        let (mut checkpoints, options) = (BTreeMap::from_iter(self.0), BTreeMap::from_iter(self.1));
         let jobs = grants.map(|(grant, owner)| GrantedJob {
             owner,
             from: checkpoints.remove(&grant.job),
@@ -69,10 +65,7 @@ impl Reply {
         let grants = jobs.iter().map(|job| &job.grant);
         let grants = grants.filter_map(|grant| Some(grant.with(grant.spec.released()?)));
         let grants = grants.collect();
-        let GrantExtras {
-            checkpoints,
-            options,
-        } = GrantExtras::of(jobs);
+        let GrantExtras(checkpoints, options) = GrantExtras::of(jobs);
         match (checkpoints.is_empty(), options.is_empty()) {
             (true, true) => Self::Granted { grants },
             (false, true) => Self::GrantedFrom {
@@ -107,10 +100,6 @@ impl Reply {
             let owner = level8::owner(&spec);
             (grant.with(spec), owner)
         });
-        Ok(GrantExtras {
-            checkpoints,
-            options,
-        }
-        .join(grants))
+        Ok(GrantExtras(checkpoints, options).join(grants))
     }
 }

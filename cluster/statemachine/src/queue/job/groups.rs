@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::query::{JobCount, JobFilter};
 use crate::queue::job::index::drop_member;
-use crate::queue::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
+use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, StoredJob};
+use crate::queue::terms::KeyScope;
 use crate::state::State;
 
 /// The ids of the jobs in the queue, including finished jobs.
@@ -58,15 +59,6 @@ impl JobGroups {
         }
     }
 
-    fn of(
-        &self,
-        name: &ConfigurationName,
-        kind: JobKind,
-        phase: JobPhase,
-    ) -> Option<&OrdSet<JobId>> {
-        self.groups.get(&(name.clone(), kind, phase))
-    }
-
     /// Returns the jobs of the groups that a filter admits, newest first.
     fn newest<'a>(&'a self, filter: &JobFilter) -> impl Iterator<Item = JobId> + use<'a> {
         let admitted = |(name, kind, phase): &(ConfigurationName, JobKind, JobPhase)| {
@@ -102,24 +94,21 @@ pub struct DeadJobs {
 }
 
 impl State {
-    fn groups(&self) -> &JobGroups {
-        self.queue.groups()
-    }
-
     /// Returns the matching jobs, newest first, without scanning the whole queue.
     pub fn jobs(&self, filter: &JobFilter) -> Vec<&StoredJob> {
-        let newest = self.groups().newest(filter);
-        let records = newest.filter_map(|job| self.queue.get(job));
-        let matching = records.filter(|record| filter.admits(record));
-        matching.take(filter.limit).collect()
+        self.matching(filter).map(Arc::as_ref).collect()
     }
 
     /// Like [`State::jobs`], but returns shared records that outlive the borrow without copying their payloads.
     pub fn shared_jobs(&self, filter: &JobFilter) -> impl Iterator<Item = Arc<StoredJob>> {
-        let newest = self.groups().newest(filter);
-        let records = newest.filter_map(|job| self.queue.shared(job));
+        self.matching(filter).cloned()
+    }
+
+    fn matching(&self, filter: &JobFilter) -> impl Iterator<Item = &Arc<StoredJob>> {
+        let newest = self.queue.index.groups.newest(filter);
+        let records = newest.filter_map(|job| self.queue.jobs.get(&job));
         let matching = records.filter(|record| filter.admits(record));
-        matching.take(filter.limit).cloned()
+        matching.take(filter.limit)
     }
 
     /// Newest first.
@@ -130,12 +119,12 @@ impl State {
         device: DeviceNeed,
     ) -> impl Iterator<Item = &StoredJob> + use<'_> {
         let key = |job| (name.clone(), kind, device, JobId(job));
-        let done = self.groups().done.range(key(0)..=key(u64::MAX)).rev();
-        done.filter_map(|(.., job)| self.queue.get(*job))
+        let done = self.queue.index.groups.done.range(key(0)..=key(u64::MAX));
+        done.rev().filter_map(|(.., job)| self.queue.get(*job))
     }
 
     pub fn job_counts(&self) -> Vec<JobCount> {
-        let groups = self.groups().groups.iter();
+        let groups = self.queue.index.groups.groups.iter();
         let groups = groups.map(|((name, kind, phase), jobs)| JobCount {
             configuration: name.clone(),
             kind: *kind,
@@ -157,7 +146,7 @@ impl State {
 
     /// Returns the job that has been ready for longest, and since when.
     pub fn longest_ready(&self) -> Option<(JobId, Millis)> {
-        let (since, job) = self.groups().ready_since.get_min()?;
+        let (since, job) = self.queue.index.groups.ready_since.get_min()?;
         Some((*job, *since))
     }
 
@@ -167,7 +156,7 @@ impl State {
     }
 
     pub fn dead_jobs(&self) -> Vec<DeadJobs> {
-        let groups = self.groups().groups.keys();
+        let groups = self.queue.index.groups.groups.keys();
         let groups = groups.filter(|(.., phase)| *phase == JobPhase::Dead);
         let all = groups.filter_map(|(name, kind, _)| {
             Some(DeadJobs {
@@ -186,16 +175,22 @@ impl State {
         name: &ConfigurationName,
         kind: JobKind,
     ) -> impl Iterator<Item = JobId> + use<'_> {
-        let done = self.groups().of(name, kind, JobPhase::Done);
-        let last_done = done.and_then(|jobs| jobs.get_max()).copied();
+        let groups = &self.queue.index.groups.groups;
+        let group = |phase| groups.get(&(name.clone(), kind, phase));
+        let last_done = group(JobPhase::Done).and_then(OrdSet::get_max).copied();
         let begin = last_done.map_or(Bound::Unbounded, Bound::Excluded);
-        let dead = self.groups().of(name, kind, JobPhase::Dead).into_iter();
+        let dead = group(JobPhase::Dead).into_iter();
         dead.flat_map(move |jobs| jobs.range((begin, Bound::Unbounded)).copied())
     }
 
     /// Returns the unfinished jobs whose cluster-wide unique key starts with `prefix`, in key order. Uses an index.
     pub fn jobs_keyed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a StoredJob> {
-        let jobs = self.queue.keyed(prefix);
-        jobs.filter_map(|job| self.queue.get(job))
+        let (scope, key) = (KeyScope::Cluster, prefix.to_owned());
+        let first = (scope, String::new(), key, JobOwner::User);
+        let keys = self.queue.index.keys.range(first..);
+        let keyed = keys.take_while(move |((own, space, key, _), _)| {
+            *own == scope && space.is_empty() && key.starts_with(prefix)
+        });
+        keyed.filter_map(|(_, job)| self.queue.get(*job))
     }
 }

@@ -8,6 +8,7 @@ use crate::queue::job::class::Class;
 use crate::queue::job::groups::JobGroups;
 use crate::queue::job::table::{Key, QueueUse, Rank, class, key_of, rank, weight};
 use crate::queue::job::{JobPhase, JobState, StoredJob};
+use crate::queue::task::ArrayBytes;
 use crate::queue::task::room::RoomIndex;
 use crate::queue::tenants::TenantKey;
 
@@ -54,9 +55,9 @@ pub(super) struct KeptTasks {
 
 impl QueueIndex {
     /// Returns the task that has ended first, of the tenant whose tasks and arrays take the most room.
-    pub fn first_to_go(&self, array_bytes: impl Fn(&str) -> u64) -> Option<JobId> {
+    pub fn first_to_go(&self, arrays: &ArrayBytes) -> Option<JobId> {
         let tenants = self.kept_of.iter();
-        let (_, largest) = tenants.max_by_key(|(tenant, own)| own.bytes + array_bytes(tenant))?;
+        let (_, largest) = tenants.max_by_key(|(tenant, own)| own.bytes + arrays.of(tenant))?;
         largest.jobs.get_min().map(|(_, job)| *job)
     }
 
@@ -79,6 +80,9 @@ impl QueueIndex {
             self.tasks.insert(record.id);
             self.room.add(record);
         }
+        if let Some(key) = held_key(record) {
+            self.keys.insert(key, record.id);
+        }
         if phase.is_final() {
             let Some(until) = kept_until(record) else {
                 self.finished_bytes += weight(record);
@@ -89,15 +93,11 @@ impl QueueIndex {
             let own = self.kept_of.entry(record.terms.tenant.clone()).or_default();
             own.jobs.insert((record.changed, record.id));
             own.bytes += weight(record);
-            self.keys.extend(key_of(record).map(|key| (key, record.id)));
             return;
         }
         self.live_bytes += weight(record);
         if record.purpose.is_some() {
             self.purposeful.insert(record.id);
-        }
-        if let Some(key) = key_of(record) {
-            self.keys.insert(key, record.id);
         }
         let class = class(record);
         if phase != JobPhase::Ready {
@@ -139,6 +139,9 @@ impl QueueIndex {
             self.tasks.remove(&record.id);
             self.room.remove(record);
         }
+        if let Some(key) = held_key(record) {
+            self.keys.remove(&key);
+        }
         if phase.is_final() {
             let Some(until) = kept_until(record) else {
                 self.finished_bytes -= weight(record);
@@ -153,17 +156,11 @@ impl QueueIndex {
                     self.kept_of.remove(&record.terms.tenant);
                 }
             }
-            if let Some(key) = key_of(record) {
-                self.keys.remove(&key);
-            }
             return;
         }
         self.live_bytes -= weight(record);
         if record.purpose.is_some() {
             self.purposeful.remove(&record.id);
-        }
-        if let Some(key) = key_of(record) {
-            self.keys.remove(&key);
         }
         let class = class(record);
         if phase != JobPhase::Ready {
@@ -192,6 +189,11 @@ impl QueueIndex {
             JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
         }
     }
+}
+
+/// A user's task holds its unique key even after its end.
+fn held_key(record: &StoredJob) -> Option<Key> {
+    (record.is_live() || record.spec.setup.is_some()).then(|| key_of(record))?
 }
 
 fn kept_until(record: &StoredJob) -> Option<Millis> {

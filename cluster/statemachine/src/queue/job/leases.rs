@@ -17,7 +17,7 @@ use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::class::Class;
 use crate::queue::job::output::check_outputs;
-use crate::queue::job::table::{Head, spec_bytes};
+use crate::queue::job::table::spec_bytes;
 use crate::queue::job::{
     Grant, GrantedJob, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob,
 };
@@ -37,9 +37,8 @@ impl State {
         jobs_max: u16,
         ahead: &BTreeMap<String, u16>,
     ) -> Result<Outcome, Cause> {
-        let Some(claimant) = self.nodes.sessions.get(&session) else {
-            return Err(Cause::SessionOver(session));
-        };
+        let claimant = self.nodes.sessions.get(&session);
+        let claimant = claimant.ok_or(Cause::SessionOver(session))?;
         let kinds = &deduplicate(kinds);
         let is_excluded = self.is_excluded(claimant);
         let limit = self.claim_limit(claimant);
@@ -99,7 +98,7 @@ impl State {
         } else if in_turn {
             self.limit_credit(job);
         }
-        self.queue.change(job, self.head.now, |record| {
+        self.change_job(job, |record| {
             record.state = JobState::Leased(lease);
             record.spec.needs = needs;
             record.last_token = Some(token);
@@ -126,7 +125,7 @@ impl State {
                 spec: record.spec.clone(),
             },
             owner: record.owner,
-            from: self.preemptions.checkpoint(record.id).cloned(),
+            from: self.preemptions.checkpoints.get(&record.id).cloned(),
             time_limit: record.time_limit(),
             trace: record.trace(),
         }
@@ -149,9 +148,8 @@ impl State {
             bytes += spec_bytes(&record.spec);
             before < EXCHANGE_BYTES
         });
-        Some(Vec::from_iter(
-            fitting.map(|(token, record)| self.granted(record, token)),
-        ))
+        let grants = fitting.map(|(token, record)| self.granted(record, token));
+        Some(grants.collect())
     }
 
     /// Returns the next job for `session` from the `classes` that suit it, and why it is next.
@@ -176,18 +174,13 @@ impl State {
         let offered = classes.iter().filter(|class| in_turn(class));
         let offered = offered.filter_map(|class| Some((first(class)?, class)));
         let place = |tenant: &str| self.tenant_place(tenant);
-        let head = (self.queue).head_for(session, offered, place, &self.tenants, &awaiting);
-        match head {
-            Head::Fits(job) => Some((job, Turn::Fair)),
-            Head::Nothing => None,
-        }
+        let job = (self.queue).head_for(session, offered, place, &self.tenants, &awaiting)?;
+        Some((job, Turn::Fair))
     }
 
     /// Returns the session of `node`, unless its claims are granted nothing now.
     pub(crate) fn claimant(&self, node: NodeId) -> Option<&Session> {
-        let session = self.nodes.roster.get(&node)?.session?;
-        let session = self.nodes.sessions.get(&session)?;
-        self.gets_work(session).then_some(session)
+        self.session_of(node).filter(|it| self.gets_work(it))
     }
 
     /// Returns the job of one of `kinds` that `node` would be granted first if it claimed some now.
@@ -240,22 +233,23 @@ impl State {
         Ok(self.holder_reply(job, token, held))
     }
 
-    /// Finishes a job and stores its outputs in its record. The caller publishes them.
+    /// Finishes a job and stores its outputs in its record. Returns the configuration for which the caller is to
+    /// publish them, unless the completion is a repeat or the job was cancelled.
     pub(crate) fn complete(
         &mut self,
         job: JobId,
         token: FencingToken,
         outputs: &[Output],
         processor: Option<Millis>,
-    ) -> Result<Completion, Cause> {
+    ) -> Result<(Reply, Option<ConfigurationName>), Cause> {
         if self.is_repeat(job, token, outputs) {
-            return Ok(Completion::Ignored(Reply::Done));
+            return Ok((Reply::Done, None));
         }
         let held = self.fence(job, token)?;
         let record = self.job(job)?;
         check_outputs(&record.spec.task, outputs)?;
         if held == Held::Cancelling {
-            return Ok(Completion::Ignored(self.end_cancelled(job)));
+            return Ok((self.end_cancelled(job), None));
         }
         let configuration = record.spec.configuration().cloned();
         self.give_back(job, AttemptEnd::Done);
@@ -266,7 +260,7 @@ impl State {
             });
         }
         self.finish(job, JobState::Done, Note::default());
-        Ok(Completion::Accepted(configuration))
+        Ok((Reply::Done, configuration))
     }
 
     /// Returns true if the same completion was already applied. A worker retries when it misses the reply.
@@ -301,18 +295,15 @@ impl State {
         let (failures, policy) = (record.failures + 1, record.spec.retry);
         let until = self.head.now + backoff(policy, failures);
         let again = retry && failures < policy.attempts_max;
-        self.queue.change(job, self.head.now, |record| {
+        self.change_job(job, |record| {
             record.failures = failures;
             record.note = note.clone();
             record.state = JobState::Delayed { until };
         });
-        if !again {
+        if again {
+            self.await_retry(job, until);
+        } else {
             self.finish(job, JobState::Dead, note);
-            return Ok(Reply::Done);
-        }
-        self.prefer_others(job, until);
-        if until <= self.head.now {
-            self.make_ready(job);
         }
         Ok(Reply::Done)
     }
@@ -367,12 +358,7 @@ impl State {
                 self.end_cancelled(job);
                 return;
             }
-            JobState::Waiting
-            | JobState::Delayed { .. }
-            | JobState::Ready
-            | JobState::Done
-            | JobState::Cancelled
-            | JobState::Dead => return,
+            _ => return,
         };
         // A node that goes on purpose says nothing about the job.
         if self.has_level_9() && matches!(reason, Loss::Left | Loss::Drained) {
@@ -383,7 +369,7 @@ impl State {
         self.effects.push(Effect::JobLost { job, token, reason });
         self.give_back(job, AttemptEnd::Lost(reason));
         let note = self.job_note(JobEvent::Lost(reason));
-        self.queue.change(job, self.head.now, |record| {
+        self.change_job(job, |record| {
             record.losses = losses;
             record.note = note;
             record.state = JobState::Ready;
@@ -406,8 +392,7 @@ impl State {
             .push(Effect::JobReturned { job, token, reason });
         self.give_back(job, AttemptEnd::Returned(reason));
         let note = self.job_note(JobEvent::Returned(reason));
-        self.queue
-            .change(job, self.head.now, |record| record.note = note);
+        self.change_job(job, |record| record.note = note);
     }
 
     fn end_cancelled(&mut self, job: JobId) -> Reply {
@@ -443,15 +428,6 @@ pub(super) enum Turn {
 fn deduplicate(named: &[JobKind]) -> Vec<JobKind> {
     let all = JobKind::ALL.into_iter();
     all.filter(|kind| named.contains(kind)).collect()
-}
-
-/// The result of a valid completion, which says whether its outputs are published.
-#[derive(Debug)]
-pub(crate) enum Completion {
-    /// The job has just finished, so its outputs are to be published for its configuration.
-    Accepted(Option<ConfigurationName>),
-    /// The completion is a repeat, or the job was cancelled.
-    Ignored(Reply),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

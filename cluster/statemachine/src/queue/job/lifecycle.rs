@@ -1,7 +1,7 @@
 //! Submits, cancels and requeues jobs.
 
 use riftmesh_base::limits::NOTE_BYTES_MAX;
-use riftmesh_base::{JobId, Millis, NodeId};
+use riftmesh_base::{JobId, NodeId};
 
 use crate::bounds::ARCHIVE_OUTBOX_MAX;
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
@@ -53,7 +53,7 @@ impl State {
             self.end_upload_leases(job, &record);
             return job;
         }
-        record.state = self.first_state(&record.spec, record.terms.after, self.head.now);
+        record.state = self.first_state(&record.spec, record.terms.after);
         let ready = record.state == JobState::Ready;
         let job = self.queue.enter(record);
         self.enter_task(job);
@@ -63,18 +63,12 @@ impl State {
         job
     }
 
-    pub(crate) fn first_state(
-        &self,
-        spec: &TaskSpec,
-        policy: AfterPolicy,
-        now: Millis,
-    ) -> JobState {
+    pub(crate) fn first_state(&self, spec: &TaskSpec, policy: AfterPolicy) -> JobState {
+        let until = spec.not_before;
         if self.waits(spec, policy) {
             JobState::Waiting
-        } else if spec.not_before > now {
-            JobState::Delayed {
-                until: spec.not_before,
-            }
+        } else if until > self.head.now {
+            JobState::Delayed { until }
         } else {
             JobState::Ready
         }
@@ -128,8 +122,8 @@ impl State {
             jobs += 1;
             bytes += estimated_bytes(spec, terms);
         }
-        check_full(Capacity::Queue, jobs as u64, bounds.jobs_live_max as u64)?;
-        check_full(Capacity::QueueMemory, bytes, bounds.jobs_live_bytes_max)?;
+        check_full(Capacity::Queue, jobs, bounds.jobs_live_max)?;
+        check_sum(Capacity::QueueMemory, bytes, bounds.jobs_live_bytes_max)?;
         check_workload(&fresh)?;
         // From level 9 on, jobs that wait for the archive only keep their room, so a burst of endings stops nobody.
         let (more_jobs, more_bytes) = self.queue.unarchived(bounds);
@@ -154,9 +148,16 @@ impl State {
         }
     }
 
+    /// Like `Queue::amend`, and records the time of the change.
+    pub(crate) fn change_job(&mut self, job: JobId, change: impl FnOnce(&mut StoredJob)) {
+        self.queue.amend(job, |record| {
+            change(record);
+            record.changed = self.head.now;
+        });
+    }
+
     pub(crate) fn make_ready(&mut self, job: JobId) {
-        self.queue
-            .change(job, self.head.now, |record| record.state = JobState::Ready);
+        self.change_job(job, |record| record.state = JobState::Ready);
         self.effects.push(Effect::JobReady { job });
     }
 
@@ -178,9 +179,7 @@ impl State {
                     token: lease.token,
                 });
                 self.preemptions.withdraw(job);
-                self.queue.change(job, self.head.now, |record| {
-                    record.state = JobState::Cancelling(lease);
-                });
+                self.change_job(job, |record| record.state = JobState::Cancelling(lease));
             }
             JobState::Cancelling(_) | JobState::Cancelled => return Ok(Reply::Done),
             JobState::Done | JobState::Dead => {
@@ -204,9 +203,9 @@ impl State {
             // The job has run before, so its dependencies were satisfied.
             spec.after.clear();
         }
-        let state = self.first_state(&spec, record.terms.after, self.head.now);
+        let state = self.first_state(&spec, record.terms.after);
         let ready = state == JobState::Ready;
-        self.queue.change(job, self.head.now, |record| {
+        self.change_job(job, |record| {
             record.state = state;
             record.failures = 0;
             record.losses = 0;
@@ -238,7 +237,6 @@ impl State {
         // A job that was granted before had its dependencies satisfied, even if they have since been archived.
         if record.last_token.is_none() {
             let mut spec = spec.clone();
-
             // Those that have left the state are a matter for `check_dependencies_known`.
             spec.after
                 .retain(|parent| self.queue.get(*parent).is_some());
@@ -291,20 +289,19 @@ impl State {
     }
 }
 
-pub(crate) fn check_full(table: Capacity, wanted: u64, max: u64) -> Result<(), Cause> {
-    if wanted <= max {
-        return Ok(());
-    }
-    Err(Cause::Full { table, max })
+pub(crate) fn check_full(table: Capacity, wanted: usize, max: usize) -> Result<(), Cause> {
+    check_sum(table, wanted as u64, max as u64)
+}
+
+pub(crate) fn check_sum(table: Capacity, wanted: u64, max: u64) -> Result<(), Cause> {
+    (wanted <= max).ok_or(Cause::Full { table, max })
 }
 
 /// Checks that a name can be typed on a command line: 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
 pub fn check_name(kind: NameKind, name: &str) -> Result<(), Cause> {
     Quantity::NameBytes(kind).check(name.len())?;
-    if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(Cause::NameNotPrintable { kind });
-    }
-    Ok(())
+    let is_printable = name.bytes().all(|byte| byte.is_ascii_graphic());
+    is_printable.ok_or(Cause::NameNotPrintable { kind })
 }
 
 /// Runs the checks on a job that do not depend on the state, so that a client can run them before submitting.

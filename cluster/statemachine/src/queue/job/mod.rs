@@ -20,7 +20,7 @@ use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, Sess
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::display::token_position;
+use crate::display::under;
 use crate::queue::terms::Terms;
 
 pub use ahead::SlotGroup;
@@ -233,12 +233,7 @@ impl JobState {
     pub fn lease(&self) -> Option<&Lease> {
         match self {
             Self::Leased(lease) | Self::Cancelling(lease) => Some(lease),
-            Self::Waiting
-            | Self::Delayed { .. }
-            | Self::Ready
-            | Self::Done
-            | Self::Cancelled
-            | Self::Dead => None,
+            _ => None,
         }
     }
 }
@@ -282,10 +277,7 @@ impl JobPhase {
     ];
 
     pub fn is_final(self) -> bool {
-        match self {
-            Self::Done | Self::Cancelled | Self::Dead => true,
-            Self::Waiting | Self::Delayed | Self::Ready | Self::Leased | Self::Cancelling => false,
-        }
+        matches!(self, Self::Done | Self::Cancelled | Self::Dead)
     }
 
     /// Returns the name that is used in JSON and on the command line.
@@ -369,22 +361,16 @@ impl fmt::Display for JobState {
             Self::Delayed { until } => write!(f, "delayed until {until}"),
             Self::Leased(lease) | Self::Cancelling(lease) => {
                 let (phase, session) = (self.phase(), lease.session);
-                write!(
-                    f,
-                    "{phase} by {session} under {}",
-                    token_position(lease.token)
-                )
+                write!(f, "{phase} by {session} {}", under(&lease.token))
             }
-            Self::Waiting | Self::Ready | Self::Done | Self::Cancelled | Self::Dead => {
-                self.phase().fmt(f)
-            }
+            _ => self.phase().fmt(f),
         }
     }
 }
 
 impl<S> fmt::Display for Grant<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} under {}", self.job, token_position(self.token))?;
+        write!(f, "{} {}", self.job, under(&self.token))?;
         write!(f, " (attempt {}, {} losses)", self.attempt, self.losses)
     }
 }

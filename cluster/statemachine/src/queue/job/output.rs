@@ -118,24 +118,19 @@ pub enum Player {
 impl Player {
     /// Creates the simplest variant that describes this player. A `model` of `None` is the untrained network.
     pub fn new(model: Option<BlobHash>, engines: EngineMix, simulations: u32) -> Self {
+        let other = |model, simulations| Self::Engine {
+            engines,
+            model,
+            simulations,
+        };
         let simulations = match engines.sole() {
             Some(Engine::Random) => return Self::Random,
             Some(Engine::Heuristic) => return Self::Heuristic,
-            Some(Engine::TwoTurn | Engine::Racer | Engine::WallBuilder) => {
-                return Self::Engine {
-                    engines,
-                    model: None,
-                    simulations: 0,
-                };
-            }
+            Some(Engine::TwoTurn | Engine::Racer | Engine::WallBuilder) => return other(None, 0),
             Some(Engine::PolicyOnly) => 0,
             Some(Engine::Gumbel) => simulations,
             Some(Engine::Mcts | Engine::NnueGuided | Engine::NnDescent) | None => {
-                return Self::Engine {
-                    engines,
-                    model,
-                    simulations,
-                };
+                return other(model, simulations);
             }
         };
         match model {
@@ -275,12 +270,8 @@ impl fmt::Display for Output {
 
 impl fmt::Display for SegmentRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hash = self.hash.short();
-        write!(
-            f,
-            "segment {hash} of {} games, {} rows",
-            self.games, self.rows
-        )
+        let (hash, games, rows) = (self.hash.short(), self.games, self.rows);
+        write!(f, "segment {hash} of {games} games, {rows} rows")
     }
 }
 
@@ -292,14 +283,8 @@ impl fmt::Display for ModelRecord {
 
 impl fmt::Display for MatchRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            candidate,
-            opponent,
-            wins,
-            losses,
-            ..
-        } = self;
-        write!(f, "{candidate} {wins}-{losses} {opponent}")
+        let (wins, losses) = (self.wins, self.losses);
+        write!(f, "{} {wins}-{losses} {}", self.candidate, self.opponent)
     }
 }
 
@@ -308,23 +293,12 @@ pub(super) fn check_outputs(task: &Task, outputs: &[Output]) -> Result<(), Cause
     let Task::BuiltIn(kind, _) = *task else {
         return outputs.is_empty().ok_or(Cause::OutputOfTask);
     };
-    outputs
-        .iter()
-        .try_for_each(|output| check_output(kind, output))
-}
-
-fn check_output(kind: JobKind, output: &Output) -> Result<(), Cause> {
-    match (kind, output) {
-        (JobKind::Selfplay, Output::Segment(segment)) if segment.games == 0 => {
-            Err(Cause::EmptySegment)
-        }
-        (JobKind::Selfplay, Output::Segment(_)) => Ok(()),
+    outputs.iter().try_for_each(|output| match (kind, output) {
+        (JobKind::Selfplay, Output::Segment(it)) => (it.games > 0).ok_or(Cause::EmptySegment),
         (JobKind::Train, Output::Model(model)) => Quantity::ShapeBytes.check(model.shape.len()),
         (JobKind::Evaluate, Output::Match(result)) => check_match(result),
-        (JobKind::Selfplay | JobKind::Train | JobKind::Evaluate, _) => {
-            Err(Cause::WrongOutput { kind })
-        }
-    }
+        _ => Err(Cause::WrongOutput { kind }),
+    })
 }
 
 pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {

@@ -92,6 +92,10 @@ impl StoredJob {
         }
     }
 
+    pub(crate) fn is_live(&self) -> bool {
+        !self.state.phase().is_final()
+    }
+
     pub fn is_planned(&self) -> bool {
         self.owner == JobOwner::Planner
     }

@@ -11,7 +11,6 @@ use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
 use crate::cluster::roster::Session;
 use crate::queue::accounts::Account;
 use crate::queue::job::class::Class;
-use crate::queue::job::groups::JobGroups;
 use crate::queue::job::index::QueueIndex;
 use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, StoredJob, TaskSpec};
 use crate::queue::tenants::Tenants;
@@ -26,7 +25,7 @@ pub(crate) struct Queue {
     /// The finished jobs that will be archived, in the order in which they finished.
     pub finished: Vector<JobId>,
     #[serde(skip)]
-    index: QueueIndex,
+    pub index: QueueIndex,
 }
 
 /// A scoped unique key: the scope, the name of the configuration or tenant, the key, and the owner. Users and the
@@ -37,10 +36,7 @@ pub(crate) fn key_of(job: &StoredJob) -> Option<Key> {
     let key = job.spec.unique_key.clone()?;
     let space = match job.terms.scope {
         KeyScope::Cluster => String::new(),
-        KeyScope::Configuration => job
-            .spec
-            .configuration()
-            .map_or_else(String::new, ToString::to_string),
+        KeyScope::Configuration => job.spec.configuration().map_or_default(ToString::to_string),
         KeyScope::Tenant => job.terms.tenant.clone(),
     };
     Some((job.terms.scope, space, key, job.owner))
@@ -88,58 +84,17 @@ pub(crate) fn weight(record: &StoredJob) -> u64 {
     estimated_bytes(&record.spec, &record.terms) + ending + 150 * record.outputs.len() as u64
 }
 
-pub(crate) enum Head {
-    Fits(JobId),
-    /// No job suits the session, or the first suitable job needs more slots than are free.
-    Nothing,
-}
-
 impl Queue {
     pub fn get(&self, job: JobId) -> Option<&StoredJob> {
         self.jobs.get(&job).map(Arc::as_ref)
-    }
-
-    pub fn shared(&self, job: JobId) -> Option<&Arc<StoredJob>> {
-        self.jobs.get(&job)
     }
 
     pub fn records(&self) -> impl DoubleEndedIterator<Item = &StoredJob> {
         self.jobs.values().map(Arc::as_ref)
     }
 
-    pub fn entered(&self) -> u64 {
-        self.entered
-    }
-
-    pub fn finished(&self) -> &Vector<JobId> {
-        &self.finished
-    }
-
-    pub fn index(&self) -> &QueueIndex {
-        &self.index
-    }
-
     pub fn count(&self, phase: JobPhase) -> u64 {
         self.index.counts[phase as usize]
-    }
-
-    pub fn groups(&self) -> &JobGroups {
-        &self.index.groups
-    }
-
-    /// Returns the unfinished jobs whose cluster-wide unique key starts with `prefix`.
-    pub fn keyed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = JobId> + use<'a> {
-        let first = (
-            KeyScope::Cluster,
-            String::new(),
-            prefix.to_owned(),
-            JobOwner::User,
-        );
-        let keys = self.index.keys.range(first..);
-        let keyed = keys.take_while(move |((scope, space, key, _), _)| {
-            *scope == KeyScope::Cluster && space.is_empty() && key.starts_with(prefix)
-        });
-        keyed.map(|(_, job)| *job)
     }
 
     /// Returns the class under which a job is listed while it is ready. Unlike the class that counts towards the limit
@@ -159,10 +114,7 @@ impl Queue {
     }
 
     pub fn slots_of(&self, account: &Account) -> u64 {
-        self.index
-            .accounts
-            .get(account)
-            .map_or(0, |used| used.slots)
+        self.index.accounts.get(account).map_or(0, |it| it.slots)
     }
 
     pub fn ready_classes(&self) -> impl Iterator<Item = (&Class, &OrdSet<(Rank, JobId)>)> {
@@ -232,7 +184,7 @@ impl Queue {
     }
 
     pub fn is_live(&self, job: JobId) -> bool {
-        self.get(job).is_some_and(|r| !r.state.phase().is_final())
+        self.get(job).is_some_and(StoredJob::is_live)
     }
 
     /// Returns the earliest time a delayed job waits for.
@@ -241,19 +193,15 @@ impl Queue {
     }
 
     pub fn due(&self, now: Millis) -> Vec<JobId> {
-        let due = self.index.delayed.iter();
-        due.take_while(|(until, _)| *until <= now)
-            .map(|(_, job)| *job)
-            .collect()
+        let due = self.index.delayed.iter().take_while(|(at, _)| *at <= now);
+        due.map(|(_, job)| *job).collect()
     }
 
     /// Returns the cancelled jobs that are still leased after the grace period.
     pub fn cancelled_too_long(&self, now: Millis) -> Vec<JobId> {
         let cancelling = self.index.cancelling.iter();
-        cancelling
-            .take_while(|(since, _)| *since + CANCEL_GRACE <= now)
-            .map(|(_, job)| *job)
-            .collect()
+        let late = cancelling.take_while(|(since, _)| *since + CANCEL_GRACE <= now);
+        late.map(|(_, job)| *job).collect()
     }
 
     /// Returns the earliest time at which the grace of a cancelled job has ended.
@@ -270,10 +218,8 @@ impl Queue {
 
     /// Returns the unfinished jobs that have a purpose, in the order of their ids.
     pub fn purposeful(&self) -> impl Iterator<Item = &StoredJob> {
-        self.index
-            .purposeful
-            .iter()
-            .filter_map(|job| self.get(*job))
+        let jobs = self.index.purposeful.iter();
+        jobs.filter_map(|job| self.get(*job))
     }
 
     /// Assigns the job's id.
@@ -296,14 +242,6 @@ impl Queue {
         let record = self.jobs.remove(&job)?;
         self.index.remove(&record);
         Some(record)
-    }
-
-    /// Like [`Queue::amend`], and records `now` as the time of the job's last change.
-    pub fn change(&mut self, job: JobId, now: Millis, change: impl FnOnce(&mut StoredJob)) {
-        self.amend(job, |record| {
-            change(record);
-            record.changed = now;
-        });
     }
 
     /// Applies `change` to a job, which must exist, and updates the indexes and the list of finished jobs.
@@ -335,16 +273,9 @@ impl Queue {
 
     /// Returns the number and the size of the finished jobs beyond their bounds, which wait for the archive.
     pub fn unarchived(&self, bounds: &Bounds) -> (usize, u64) {
-        let jobs = self
-            .finished
-            .len()
-            .saturating_sub(bounds.jobs_finished_kept);
-        (
-            jobs,
-            self.index
-                .finished_bytes
-                .saturating_sub(bounds.jobs_finished_bytes_kept),
-        )
+        let (jobs, bytes) = (self.finished.len(), self.index.finished_bytes);
+        let jobs = jobs.saturating_sub(bounds.jobs_finished_kept);
+        (jobs, bytes.saturating_sub(bounds.jobs_finished_bytes_kept))
     }
 
     /// Removes and returns the job that finished first.
@@ -361,11 +292,7 @@ impl Queue {
         could: impl Fn(&Class) -> bool,
     ) -> BlockedByShare {
         let mut awaiting = BlockedByShare::new();
-        if tenants
-            .shares()
-            .values()
-            .all(|share| share.slots_max.is_none())
-        {
+        if tenants.shares.values().all(|it| it.slots_max.is_none()) {
             return awaiting;
         }
         for (class, jobs) in &self.index.ready {
@@ -390,7 +317,7 @@ impl Queue {
         tenants: &Tenants,
         awaiting: &BlockedByShare,
         could: impl Fn(&Class) -> bool,
-    ) -> Vec<(Rank, JobId, Class)> {
+    ) -> Vec<(JobId, &Class)> {
         let firsts = self.index.ready.iter();
         let firsts = firsts.filter_map(|(class, jobs)| Some((jobs.get_min()?, class)));
         let mut heads: Vec<_> = firsts
@@ -400,9 +327,7 @@ impl Queue {
             .collect();
         heads.sort_unstable_by_key(|(first, _)| **first);
         let heads = heads.into_iter().take(max);
-        heads
-            .map(|((rank, job), class)| (*rank, *job, class.clone()))
-            .collect()
+        heads.map(|((_, job), class)| (*job, class)).collect()
     }
 
     /// Returns the next job that `session` can run, of the classes that are `offered` to it. They are ordered by their
@@ -418,7 +343,7 @@ impl Queue {
         place: impl Fn(&str) -> u64,
         tenants: &Tenants,
         awaiting: &BlockedByShare,
-    ) -> Head {
+    ) -> Option<JobId> {
         let mut heads = Vec::from_iter(offered);
         heads.sort_by_cached_key(|(head, class)| (class.slots > 0, place(&class.tenant), *head));
         let mut device = true;
@@ -432,13 +357,9 @@ impl Queue {
                     continue;
                 }
             }
-            return if class.slots <= session.slots_free() {
-                Head::Fits(first.1)
-            } else {
-                Head::Nothing
-            };
+            return (class.slots <= session.slots_free()).then_some(first.1);
         }
-        Head::Nothing
+        None
     }
 
     /// Returns the first ready job of a class. Up to [`SKIPPED_JOBS_MAX`] are skipped because they prefer to run

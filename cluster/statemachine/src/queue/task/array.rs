@@ -7,6 +7,7 @@ use imbl::{OrdMap, OrdSet, Vector};
 use riftmesh_base::{BlobHash, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
+use super::uploads::shift;
 use super::{ArrayMember, MemberEnding, TaskEnding, TaskResult};
 use crate::bounds::{
     ARRAY_FAILS_MAX, ARRAY_TURN_MAX, ARRAY_TURN_MIN, KEPT_BYTES_MAX, UNPAGED_BYTES_MAX,
@@ -189,33 +190,26 @@ impl State {
             });
             run.live += 1;
             run.started.get_or_insert(now);
-            (
-                index,
-                run.pending(spec.count) > 0,
-                !ahead && run.take_turn(now, waited),
-            )
+            let is_turn_over = !ahead && run.take_turn(now, waited);
+            (index, run.pending(spec.count) > 0, is_turn_over)
         })?;
         member.id = JobId(array.0 + 1 + u64::from(index));
         member.spec.unique_key = None;
         member.spec.after.clear();
         if let Some(setup) = &mut member.spec.setup {
             let items = spec.items;
-            (setup.array, setup.member) = (
-                None,
-                Some(ArrayMember {
-                    array,
-                    index,
-                    items,
-                }),
-            );
+            setup.array = None;
+            setup.member = Some(ArrayMember {
+                array,
+                index,
+                items,
+            });
         }
         if !has_more {
-            self.queue
-                .change(array, now, |record| record.state = JobState::Waiting);
+            self.change_job(array, |record| record.state = JobState::Waiting);
         } else if is_turn_over {
             // The array goes to the back of the queue, or its age would keep every later job waiting until its end.
-            self.queue
-                .change(array, now, |record| record.spec.not_before = now);
+            self.change_job(array, |record| record.spec.not_before = now);
         }
         Some(self.queue.insert(member))
     }
@@ -240,10 +234,8 @@ impl State {
             });
             return None;
         }
-        let mut ending = record
-            .ending
-            .take()
-            .map_or_else(|| TaskEnding::from(TaskResult::Cancelled), |ending| *ending);
+        let cancelled = || TaskEnding::from(TaskResult::Cancelled);
+        let mut ending = record.ending.take().map_or_else(cancelled, |it| *it);
         // The stored ending may be that of an earlier attempt.
         let is_reported = ending.token == record.last_token;
         ending.result = match (phase, ending.result) {
@@ -343,9 +335,7 @@ impl State {
         else {
             return false;
         };
-        let array = self
-            .member_of(*job)
-            .and_then(|(array, _)| array.spec.array());
+        let array = self.member_of(*job).and_then(|(it, _)| it.spec.array());
         array.is_some_and(|array| !array.member_events)
     }
 }
@@ -374,14 +364,9 @@ impl ArrayBytes {
 
     fn change(&mut self, tenant: &str, run: &ArrayRun, by: fn(u64, u64) -> u64) {
         self.total = by(self.total, run.bytes());
-        self.pageable = by(
-            self.pageable,
-            run.unpaged_bytes.saturating_sub(UNPAGED_BYTES_MIN),
-        );
-        match by(self.of(tenant), run.bytes()) {
-            0 => self.tenants.remove(tenant),
-            bytes => self.tenants.insert(tenant.to_owned(), bytes),
-        };
+        let pageable = run.unpaged_bytes.saturating_sub(UNPAGED_BYTES_MIN);
+        self.pageable = by(self.pageable, pageable);
+        shift(&mut self.tenants, &tenant.to_owned(), by, run.bytes());
     }
 }
 

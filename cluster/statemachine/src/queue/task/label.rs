@@ -61,7 +61,7 @@ impl TaskLabel {
 impl State {
     /// Returns the label of a task, an array or a member's array, also shortly after its deletion.
     pub fn task_label(&self, job: JobId) -> Option<TaskLabel> {
-        if self.queue.index().tasks.is_empty() && self.tasks.deleted.is_empty() {
+        if self.queue.index.tasks.is_empty() && self.tasks.deleted.is_empty() {
             return None;
         }
         let array = self.member_of(job).map(|(array, _)| array);

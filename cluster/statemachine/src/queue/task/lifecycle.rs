@@ -10,7 +10,7 @@ use crate::cause::{Capacity, Cause, Quantity};
 use crate::command::Loss;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::leases::Held;
-use crate::queue::job::lifecycle::check_full;
+use crate::queue::job::lifecycle::check_sum;
 use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::queue::terms::AfterPolicy;
 use crate::reply::Reply;
@@ -38,7 +38,7 @@ impl StoredJob {
 impl State {
     /// Returns the tasks and arrays before `before` that run or are kept, newest first.
     pub fn kept_tasks(&self, before: JobId) -> impl Iterator<Item = &StoredJob> {
-        let jobs = self.queue.index().tasks.range(..before).rev();
+        let jobs = self.queue.index.tasks.range(..before).rev();
         jobs.filter_map(|job| self.queue.get(*job))
     }
 
@@ -76,11 +76,8 @@ impl State {
         if self.has_level_10() {
             return Ok(());
         }
-        check_full(
-            Capacity::KeptResults,
-            self.tasks.array_bytes.total,
-            KEPT_BYTES_MAX / 2 * 3,
-        )
+        let bytes = self.tasks.array_bytes.total;
+        check_sum(Capacity::KeptResults, bytes, KEPT_BYTES_MAX / 2 * 3)
     }
 
     /// Ends the leases that a repeated submission has renewed, so that the job's files go when it does.
@@ -231,18 +228,15 @@ impl State {
 
     /// Deletes the tasks and files whose time is over.
     pub(crate) fn expire_tasks(&mut self) {
-        while let Some((until, job)) = self.queue.index().kept.get_min().copied()
+        while let Some((until, job)) = self.queue.index.kept.get_min().copied()
             && until <= self.now()
         {
             self.forget_task(job, true);
         }
         // At level 9, the tenant with the most loses its oldest when the results lack room.
         while !self.has_level_10()
-            && self.queue.index().kept_bytes + self.tasks.array_bytes.total > KEPT_BYTES_MAX
-            && let Some(job) = self
-                .queue
-                .index()
-                .first_to_go(|tenant| self.tasks.array_bytes.of(tenant))
+            && self.queue.index.kept_bytes + self.tasks.array_bytes.total > KEPT_BYTES_MAX
+            && let Some(job) = self.queue.index.first_to_go(&self.tasks.array_bytes)
         {
             self.forget_task(job, true);
         }
@@ -250,22 +244,14 @@ impl State {
     }
 
     pub(crate) fn task_deadline(&self) -> Option<Millis> {
-        let kept = self.queue.index().kept.get_min().map(|(until, _)| *until);
-        let deadlines = [
-            kept,
-            self.tasks.uploads.next_deadline(),
-            self.next_rest_end(),
-        ];
-        deadlines.into_iter().flatten().min()
+        let kept = self.queue.index.kept.get_min().map(|(until, _)| *until);
+        let (lease, rest) = (self.tasks.uploads.next_deadline(), self.next_rest_end());
+        [kept, lease, rest].into_iter().flatten().min()
     }
 
     /// True if the arrays and the uploads agree with the jobs.
     pub(crate) fn are_tasks_sound(&self) -> bool {
-        let arrays = || {
-            self.queue
-                .records()
-                .filter(|job| job.spec.array().is_some())
-        };
+        let arrays = || self.queue.records().filter(|it| it.spec.array().is_some());
         let runs = || arrays().zip(self.tasks.arrays.values());
         let of_jobs = self.queue.records().flat_map(|job| {
             let files = job.files().into_iter();

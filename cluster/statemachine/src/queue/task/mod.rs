@@ -19,11 +19,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::KEEP_DEFAULT;
 use crate::cause::Cause;
-use crate::display::token_position;
+use crate::display::under;
 use crate::form::added;
 use crate::reply::Reply;
 use crate::state::State;
 
+pub(crate) use self::array::ArrayBytes;
 pub use self::array::{ArrayRun, ResultFile};
 pub use self::ending::{EndingLog, MemberEnding, TaskEnding, TaskResult, decode_page, encode_page};
 pub use self::label::TaskLabel;
@@ -97,8 +98,8 @@ impl Display for TaskVerb {
         match self {
             Self::Upload { files, .. } => write!(f, "upload {} files", files.len()),
             Self::End { job, token, ending } => {
-                let token = token_position(*token);
-                write!(f, "end {job} under {token}: {}", ending.result)
+                let under = under(token);
+                write!(f, "end {job} {under}: {}", ending.result)
             }
             Self::Page { array, count, .. } => write!(f, "store {count} results of {array}"),
             Self::Delete { job } => write!(f, "delete {job}"),

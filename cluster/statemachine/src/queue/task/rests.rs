@@ -52,10 +52,8 @@ impl State {
 
     /// Returns the time for which the task of `class` still rests on a session's node.
     pub(crate) fn rest_left(&self, session: &Session, class: &Class) -> Option<Millis> {
-        let key = class
-            .task()
-            .filter(|_| !self.tasks.rests.is_empty())
-            .map(|_| key(session.record.node, class))?;
+        class.task().filter(|_| !self.tasks.rests.is_empty())?;
+        let key = key(session.record.node, class);
         let until = self.tasks.rests.get(&key)?.until;
         (until > self.now()).then(|| until.since(self.now()))
     }

@@ -106,7 +106,7 @@ impl State {
 
     /// Returns the room of each tenant that has tasks.
     pub fn task_rooms(&self) -> impl Iterator<Item = TenantRoom> {
-        let tenants = self.queue.index().room.tenants.keys();
+        let tenants = self.queue.index.room.tenants.keys();
         tenants.map(|tenant| self.room_of(tenant))
     }
 
@@ -119,7 +119,7 @@ impl State {
         if self.are_files_full(tenant) {
             return true;
         }
-        let (records, arrays) = (&self.queue.index().room, &self.tasks.array_bytes);
+        let (records, arrays) = (&self.queue.index.room, &self.tasks.array_bytes);
         let all = records.total.taken + records.total.promised + arrays.total;
         if all <= TASK_ROOM_BYTES / 8 * 7 {
             return false;
@@ -139,7 +139,7 @@ impl State {
 
     /// A tenant may have three quarters of what the others leave, so that some room stays for the next one.
     fn room_of(&self, tenant: &str) -> TenantRoom {
-        let (records, arrays) = (&self.queue.index().room, &self.tasks.array_bytes);
+        let (records, arrays) = (&self.queue.index.room, &self.tasks.array_bytes);
         let used = records.of(tenant).taken + arrays.of(tenant);
         let of_others = records.total.taken + arrays.total - used;
         let room = if self.has_level_10() {

@@ -18,7 +18,7 @@ use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::files::{FileOwner, FileRecord, OwnedFile};
 use crate::form::added;
 use crate::queue::job::StoredJob;
-use crate::queue::job::lifecycle::check_full;
+use crate::queue::job::lifecycle::{check_full, check_sum};
 use crate::queue::tenants::check_label;
 use crate::reply::Reply;
 use crate::state::State;
@@ -47,7 +47,7 @@ pub struct NewUpload {
     pub parts: Vec<BlobHash>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
     pub bytes: u64,
     #[serde(default, skip_serializing_if = "added::is_default")]
@@ -109,7 +109,7 @@ struct UploadIndex {
 type Shift = fn(u64, u64) -> u64;
 
 /// Changes a sum, which has no entry while it is zero.
-fn shift<K: Ord + Clone>(sums: &mut OrdMap<K, u64>, key: &K, by: Shift, amount: u64) {
+pub(super) fn shift<K: Ord + Clone>(sums: &mut OrdMap<K, u64>, key: &K, by: Shift, amount: u64) {
     match by(sums.get(key).copied().unwrap_or(0), amount) {
         0 => sums.remove(key),
         sum => sums.insert(key.clone(), sum),
@@ -297,12 +297,7 @@ impl State {
             let upload = uploads.files.entry(key.clone()).or_insert_with(|| {
                 let upload = Upload {
                     bytes: file.bytes,
-                    sha256: None,
-                    parts: Vec::new(),
-                    users: 0,
-                    until: Millis(0),
-                    leases: 0,
-                    was_named: false,
+                    ..Upload::default()
                 };
                 uploads.index.add(&key, &upload);
                 upload
@@ -368,9 +363,7 @@ impl State {
         if !tenant.is_empty() {
             check_label(NameKind::Tenant, tenant)?;
         }
-        if self.node(holder).is_none() {
-            return Err(Cause::NotInRoster { node: holder });
-        }
+        self.check_in_roster(holder)?;
         Quantity::Files.check(files.len())?;
         let mut new = BTreeMap::new();
         for file in files {
@@ -387,7 +380,7 @@ impl State {
             return Ok(());
         }
         let count = self.tasks.uploads.files.len() + new.len();
-        check_full(Capacity::Uploads, count as u64, UPLOADS_MAX as u64)?;
+        check_full(Capacity::Uploads, count, UPLOADS_MAX)?;
         if has_share {
             self.check_share(tenant, new.len() as u64, 6)?;
         }
@@ -399,7 +392,7 @@ impl State {
         let uploads = &self.tasks.uploads;
         let own = uploads.index.counts.get(tenant).copied().unwrap_or(0);
         let left = (UPLOADS_MAX as u64).saturating_sub(uploads.files.len() as u64 - own);
-        check_full(Capacity::Uploads, (own + more).max(1), left / 8 * eighths)
+        check_sum(Capacity::Uploads, (own + more).max(1), left / 8 * eighths)
     }
 
     /// Returns the quota as it is set, however small the stores are.
@@ -414,11 +407,8 @@ impl State {
     /// Returns the bytes that each tenant's files may take.
     pub fn task_quota(&self) -> u64 {
         let quota = self.full_task_quota();
-        let stores = || {
-            self.files
-                .stores()
-                .filter(|(node, _)| self.may_store_for_tenants(*node))
-        };
+        let may_store = |(node, _): &(NodeId, _)| self.may_store_for_tenants(*node);
+        let stores = || self.files.stores().filter(may_store);
         let copies = stores().take(COPIES).count() as u64;
         if self.setting(QUOTA_KEY).is_some() || copies == 0 {
             return quota;
@@ -444,9 +434,8 @@ impl State {
             uploads.map(|upload| upload.bytes).sum()
         });
         let quota = self.task_quota();
-        let later = next
-            .iter()
-            .fold(bytes, |left, file| left.saturating_sub(file.bytes));
+        let sizes = next.iter().map(|file| file.bytes);
+        let later = sizes.fold(bytes, u64::saturating_sub);
         (bytes.max(entered.unwrap_or(0)) <= self.full_task_quota()).then(|| match entered {
             Some(_) => u64::MAX - 1,
             None if bytes <= quota => 2 * quota - later,
@@ -550,8 +539,7 @@ impl State {
 
     /// True if the node holds a job whose inputs, items or saved state have this file.
     pub fn is_granted_file(&self, node: NodeId, file: BlobHash) -> bool {
-        let session = self.node(node).and_then(|entry| entry.session);
-        let session = session.and_then(|session| self.nodes.sessions.get(&session));
+        let session = self.session_of(node);
         let held = session.into_iter().flat_map(|session| &session.held);
         held.filter_map(|job| self.queue.get(*job)).any(|job| {
             let mut folders = job.spec.setup.iter().flat_map(|setup| {
@@ -607,9 +595,8 @@ impl State {
         let attempts = self.tasks.uploads.attempts.iter();
         attempts.filter_map(|((job, _), (_, files))| {
             let writer = self.job(*job).ok()?.state.lease()?.node;
-            let waiting = files
-                .iter()
-                .filter(|file| !self.has_second_copy(**file, writer));
+            let waits = |file: &&BlobHash| !self.has_second_copy(**file, writer);
+            let waiting = files.iter().filter(waits);
             Some((*job, waiting.count() as u64)).filter(|(_, count)| *count > 0)
         })
     }
