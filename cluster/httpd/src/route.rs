@@ -72,40 +72,12 @@ pub struct Route {
 }
 
 impl Route {
-    pub fn get<T: 'static, S: Clone + Send + Sync + 'static>(
-        path: &'static str,
-        access: impl Into<Access>,
-        summary: &'static str,
-        handler: impl Handler<T, S>,
-        state: S,
-    ) -> Self {
-        let handler = routing::get(handler).with_state(state);
-        Self::new(Method::GET, path, access.into(), summary, handler)
-    }
-
-    pub fn post<T: 'static, S: Clone + Send + Sync + 'static>(
-        path: &'static str,
-        access: impl Into<Access>,
-        summary: &'static str,
-        handler: impl Handler<T, S>,
-        state: S,
-    ) -> Self {
-        let handler = routing::post(handler).with_state(state);
-        Self::new(Method::POST, path, access.into(), summary, handler)
-    }
-
-    pub fn new(
-        method: Method,
-        path: &'static str,
-        access: Access,
-        summary: &'static str,
-        handler: MethodRouter,
-    ) -> Self {
+    fn new(method: Method, path: &'static str, access: Access, handler: MethodRouter) -> Self {
         let spec = RouteSpec {
             method,
             path,
             access,
-            summary,
+            summary: "",
             query: Vec::new(),
             body: None,
             answers: Vec::new(),
@@ -181,7 +153,8 @@ impl<S: Clone + Send + Sync + 'static> RouteMaker<S> {
         access: impl Into<Access>,
         handler: impl Handler<T, S>,
     ) -> Route {
-        Route::get(path, access, "", handler, self.0.clone())
+        let handler = routing::get(handler).with_state(self.0.clone());
+        Route::new(Method::GET, path, access.into(), handler)
     }
 
     pub fn post<T: 'static>(
@@ -190,7 +163,8 @@ impl<S: Clone + Send + Sync + 'static> RouteMaker<S> {
         access: impl Into<Access>,
         handler: impl Handler<T, S>,
     ) -> Route {
-        Route::post(path, access, "", handler, self.0.clone())
+        let handler = routing::post(handler).with_state(self.0.clone());
+        Route::new(Method::POST, path, access.into(), handler)
     }
 }
 
@@ -199,11 +173,9 @@ pub fn router(
     routes: Vec<Route>,
     guard: impl Fn(&RouteSpec, MethodRouter) -> MethodRouter,
 ) -> Router {
-    with_json_errors(
-        routes
-            .into_iter()
-            .fold(Router::new(), |router, Route { spec, handler }| {
-                router.route(spec.path, logged(&spec, guard(&spec, handler)))
-            }),
-    )
+    let mut router = Router::new();
+    for Route { spec, handler } in routes {
+        router = router.route(spec.path, logged(&spec, guard(&spec, handler)));
+    }
+    with_json_errors(router)
 }

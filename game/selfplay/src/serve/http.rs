@@ -10,7 +10,7 @@ use axum::routing::get;
 use riftmesh_base::Scope;
 use riftmesh_httpd::guard::{Guard, whoami_route};
 use riftmesh_httpd::metrics::http::HttpMetrics;
-use riftmesh_httpd::route::{Access, Route};
+use riftmesh_httpd::route::{Access, RouteMaker};
 use riftmesh_httpd::{openapi, route};
 use riftmesh_rules::Configuration;
 
@@ -26,40 +26,24 @@ pub fn router(state: &Arc<ServeState>, http: &HttpMetrics, guard: &Guard) -> Rou
     );
     routes.extend(ringrift::routes(state));
     routes.extend(pages::play_routes());
-    routes.extend([
-        whoami_route(),
-        Route::get(
-            "/healthz",
-            Access::Public,
-            "Checks that the process answers.",
-            async || "ok\n",
-            (),
-        )
-        .answers_with("text/plain"),
-        Route::get(
-            "/readyz",
-            Access::Public,
-            "Checks that the server has its models and is not stopping.",
-            async |_: ServeCall| "ok\n",
-            Arc::clone(state),
-        )
-        .answers_with("text/plain"),
-        Route::get(
-            "/metrics",
-            Scope::Read,
-            "Returns Prometheus metrics.",
-            async |State((state, http, guard)): State<(Arc<ServeState>, HttpMetrics, Guard)>| {
-                metrics::gather(&state, &http, &guard)
-            },
-            (Arc::clone(state), http.clone(), guard.clone()),
-        )
-        .answers_with("text/plain"),
-    ]);
-    let routes = openapi::described(
-        "riftmesh serve",
-        Configuration::ALL.map(Into::into).into(),
-        routes,
-    );
+    let gather =
+        async |State((state, http, guard)): State<(Arc<ServeState>, HttpMetrics, Guard)>| {
+            metrics::gather(&state, &http, &guard)
+        };
+    let at = RouteMaker(Arc::clone(state));
+    let texts = [
+        at.get("/healthz", Access::Public, async || "ok\n")
+            .summary("Checks that the process answers."),
+        at.get("/readyz", Access::Public, async |_: ServeCall| "ok\n")
+            .summary("Checks that the server has its models and is not stopping."),
+        RouteMaker((Arc::clone(state), http.clone(), guard.clone()))
+            .get("/metrics", Scope::Read, gather)
+            .summary("Returns Prometheus metrics."),
+    ];
+    routes.push(whoami_route());
+    routes.extend(texts.map(|route| route.answers_with("text/plain")));
+    let names = Configuration::ALL.map(Into::into).into();
+    let routes = openapi::described("riftmesh serve", names, routes);
     route::router(routes, |spec, handler| {
         http.measure(spec, guard.wrap(spec, handler))
     })

@@ -15,13 +15,12 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, Request};
-use axum::handler::Handler;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::play::ServedModel;
 use riftmesh_base::Scope;
 use riftmesh_base::time::wall_clock;
 use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::{Access, Route};
+use riftmesh_httpd::route::{Access, Route, RouteMaker};
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_play::game::legal_moves;
 use riftmesh_play::json::parse;
@@ -53,67 +52,33 @@ type Call = Result<ServeCall, ApiError>;
 type Answer<T = Value> = Result<Json<T>, DetailError>;
 
 pub fn routes(state: &Arc<ServeState>) -> Vec<Route> {
+    let at = RouteMaker(Arc::clone(state));
     let routes = [
-        Route::get(
-            "/health",
-            Access::Public,
-            "Tells RingRift that moves can be asked for.",
-            health,
-            Arc::clone(state),
-        )
-        .answers::<Value>(),
-        Route::get(
-            "/internal/ladder/health",
-            Scope::Play,
-            "Lists the player behind each difficulty.",
-            tiers,
-            Arc::clone(state),
-        )
-        .query::<LadderFilter>()
-        .answers::<Value>(),
-        post(
-            "/ai/move",
-            "Chooses a move for RingRift.",
-            choose_move,
-            state,
-        )
-        .body::<AiMoveRequest>()
-        .answers::<AiMoveAnswer>(),
-        post(
-            "/ai/evaluate",
-            "Evaluates a game for one player.",
-            evaluate::for_player,
-            state,
-        )
-        .body::<evaluate::AiEvaluateRequest>()
-        .answers::<Value>(),
-        post(
-            "/ai/evaluate_position",
-            "Evaluates a game for all players.",
-            evaluate::for_all,
-            state,
-        )
-        .body::<evaluate::AiEvaluateRequest>()
-        .answers::<Value>(),
-        post(
-            "/ai/choice/{kind}",
-            "Selects one of RingRift's options.",
-            choice::choose,
-            state,
-        )
-        .body::<choice::AiChoiceRequest>()
-        .answers::<Value>(),
+        at.get("/health", Access::Public, health)
+            .summary("Tells RingRift that moves can be asked for.")
+            .answers::<Value>(),
+        at.get("/internal/ladder/health", Scope::Play, tiers)
+            .summary("Lists the player behind each difficulty.")
+            .query::<LadderFilter>()
+            .answers::<Value>(),
+        at.post("/ai/move", Scope::Play, choose_move)
+            .summary("Chooses a move for RingRift.")
+            .body::<AiMoveRequest>()
+            .answers::<AiMoveAnswer>(),
+        at.post("/ai/evaluate", Scope::Play, evaluate::for_player)
+            .summary("Evaluates a game for one player.")
+            .body::<evaluate::AiEvaluateRequest>()
+            .answers::<Value>(),
+        at.post("/ai/evaluate_position", Scope::Play, evaluate::for_all)
+            .summary("Evaluates a game for all players.")
+            .body::<evaluate::AiEvaluateRequest>()
+            .answers::<Value>(),
+        at.post("/ai/choice/{kind}", Scope::Play, choice::choose)
+            .summary("Selects one of RingRift's options.")
+            .body::<choice::AiChoiceRequest>()
+            .answers::<Value>(),
     ];
     routes.map(Route::fails_with::<DetailBody>).into()
-}
-
-fn post<T: 'static>(
-    path: &'static str,
-    summary: &'static str,
-    handler: impl Handler<T, Arc<ServeState>>,
-    state: &Arc<ServeState>,
-) -> Route {
-    Route::post(path, Scope::Play, summary, handler, Arc::clone(state))
 }
 
 /// Reads a request without its game's history.
@@ -172,11 +137,8 @@ async fn choose_move(call: Call, request: Request) -> Answer<AiMoveAnswer> {
     if game.is_over() || game.current_player != request.player_number {
         return Ok(Json(answer));
     }
-    let seed = request
-        .seed
-        .map(u64::from)
-        .or(game.rng_seed)
-        .unwrap_or_else(rand::random);
+    let seed = request.seed.map(u64::from).or(game.rng_seed);
+    let seed = seed.unwrap_or_else(rand::random);
     let (position, result, model) = match search(&call, &game, effort, seed).await {
         Ok(found) => found,
         Err(error) => {
@@ -251,14 +213,11 @@ fn level(difficulty: Option<u8>) -> Result<(u8, SearchEffort), ApiError> {
 
 fn seat_index(game: &ServerGame, number: u8) -> Result<usize, ApiError> {
     let players = game.players.len();
-    let index = usize::from(number)
-        .checked_sub(1)
-        .filter(|index| *index < players);
-    index.ok_or_else(|| {
-        invalid(format!(
-            "player_number: expected 1 to {players}, found {number}"
-        ))
-    })
+    let wrong = || format!("player_number: expected 1 to {players}, found {number}");
+    let index = usize::from(number).checked_sub(1);
+    index
+        .filter(|index| *index < players)
+        .ok_or_else(|| invalid(wrong()))
 }
 
 fn now() -> Option<String> {
@@ -267,21 +226,18 @@ fn now() -> Option<String> {
 
 /// Selects tiers; a missing field matches all.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct LadderFilter {
+struct LadderFilter {
     /// An unknown board has no tiers.
     board_type: Option<String>,
     num_players: Option<usize>,
     difficulty: Option<u8>,
 }
 
-pub async fn tiers(call: Call, Query(filter): Query<LadderFilter>) -> Answer {
+async fn tiers(call: Call, Query(filter): Query<LadderFilter>) -> Answer {
     let mut tiers = Vec::new();
     for model in call?.models.labels() {
         let (board, players) = (model.configuration.board(), model.configuration.players());
-        if filter
-            .board_type
-            .as_ref()
-            .is_some_and(|name| *name != board.to_string())
+        if filter.board_type.iter().any(|it| *it != board.to_string())
             || filter.num_players.unwrap_or(players) != players
         {
             continue;
