@@ -80,13 +80,9 @@ impl FromStr for EventKind {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut kinds = Self::ALL.into_iter();
-        kinds
-            .find(|kind| kind.name() == text.trim())
-            .ok_or_else(|| {
-                let names = Self::ALL.map(Self::name).join(", ");
-                format!("{text:?} is not a kind of event: {names}")
-            })
+        let known = Self::ALL.into_iter().find(|it| it.name() == text.trim());
+        let names = || Self::ALL.map(Self::name).join(", ");
+        known.ok_or_else(|| format!("{text:?} is not a kind of event: {}", names()))
     }
 }
 

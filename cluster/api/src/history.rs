@@ -93,31 +93,28 @@ impl Display for HistoryPlace {
 impl FromStr for HistoryPlace {
     type Err = ParsePlaceError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parts: Vec<_> = text.split('.').collect();
-        let job = |part: &str| part.parse::<JobId>().ok();
-        let link = |number: &str, hash: &str| {
-            let (number, hash) = (number.parse().ok()?, hash.parse::<BlobHash>().ok()?);
-            Some(ArchiveLink { number, hash })
-        };
-        let bound =
-            |at: &str, task: &str| Some((Millis(at.parse().ok()?), JobId(task.parse().ok()?)));
-        let place = match parts[..] {
-            [in_state] => match Vec::from_iter(in_state.split('-'))[..] {
-                [after] => job(after).map(Self::After),
-                [at, task] => bound(at, task).map(|bound| Self::AmongTasks(None, bound)),
-                [after, at, task] => job(after)
-                    .zip(bound(at, task))
-                    .map(|(job, bound)| Self::AmongTasks(Some(job), bound)),
-                _ => None,
-            },
-            [number, hash] => link(number, hash).map(Self::Batch),
-            [after, number, hash] => job(after)
-                .zip(link(number, hash))
-                .map(|(job, link)| Self::Within(job, link)),
-            _ => None,
-        };
-        place.ok_or_else(|| ParsePlaceError(text.chars().take(100).collect()))
+        parse_place(text).ok_or_else(|| ParsePlaceError(text.chars().take(100).collect()))
     }
+}
+
+fn parse_place(text: &str) -> Option<HistoryPlace> {
+    let job = |part: &str| part.parse::<JobId>().ok();
+    let link = |number: &str, hash: &str| {
+        let (number, hash) = (number.parse().ok()?, hash.parse::<BlobHash>().ok()?);
+        Some(ArchiveLink { number, hash })
+    };
+    let bound = |at: &str, task: &str| Some((Millis(at.parse().ok()?), JobId(task.parse().ok()?)));
+    Some(match Vec::from_iter(text.split('.'))[..] {
+        [in_state] => match Vec::from_iter(in_state.split('-'))[..] {
+            [after] => HistoryPlace::After(job(after)?),
+            [at, task] => HistoryPlace::AmongTasks(None, bound(at, task)?),
+            [after, at, task] => HistoryPlace::AmongTasks(Some(job(after)?), bound(at, task)?),
+            _ => return None,
+        },
+        [number, hash] => HistoryPlace::Batch(link(number, hash)?),
+        [after, number, hash] => HistoryPlace::Within(job(after)?, link(number, hash)?),
+        _ => return None,
+    })
 }
 
 impl From<HistoryPlace> for String {

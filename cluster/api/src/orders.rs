@@ -121,10 +121,8 @@ impl FromStr for OrderId {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let plain = text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let (id, after) = text
-            .split_at_checked(20)
-            .filter(|_| plain)
-            .ok_or(ParseOrderIdError)?;
+        let parts = text.split_at_checked(20).filter(|_| plain);
+        let (id, after) = parts.ok_or(ParseOrderIdError)?;
         let (number, check) = id.split_at(16);
         let digits = |text| u64::from_str_radix(text, 16).map_err(|_| ParseOrderIdError);
         let after = (!after.is_empty()).then(|| digits(after)).transpose()?;
@@ -319,11 +317,9 @@ pub fn check_jobs<'a>(
         let named = |problem: String| format!("job {number} of {count}: {problem}");
         Configuration::from_str(spec.configuration.as_str())
             .map_err(|error| named(error.to_string()))?;
-        let payload = Payload::from_json(&spec.payload)
-            .map_err(|error| named(format!("payload: {error}")))?;
-        payload
-            .check()
-            .map_err(|error| named(format!("payload: {error}")))?;
+        let invalid = |error: String| named(format!("payload: {error}"));
+        let payload = Payload::from_json(&spec.payload).map_err(|it| invalid(it.to_string()))?;
+        payload.check().map_err(invalid)?;
         let (kind, of) = (spec.kind, payload.kind());
         if kind != of {
             return Err(named(format!("the payload of a {of} job in a {kind} job")));
@@ -426,11 +422,8 @@ impl Order {
             },
             Self::ForceRotation(phase) => {
                 let (force, at) = (true, wall_clock());
-                Body::Trust(TrustVerb::Rotate(RotationVerb::Advance {
-                    phase,
-                    force,
-                    at,
-                }))
+                let verb = RotationVerb::Advance { phase, force, at };
+                Body::Trust(TrustVerb::Rotate(verb))
             }
             Self::SubmitJobs { jobs, give_way } => Body::submit_with(jobs, give_way),
             Self::SubmitJobsWith { jobs, give_way } => Body::Submit(Submission {

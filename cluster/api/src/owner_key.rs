@@ -135,10 +135,8 @@ pub fn key_folders() -> Vec<PathBuf> {
         nearest.is_some_and(|it| it.uid() == geteuid().as_raw() || it.mode() & 0o022 != 0)
     });
     let service = Some(PathBuf::from(SERVICE_KEYS)).filter(|folder| is_own(folder));
-    [Some(temporary_folder()), home, service]
-        .into_iter()
-        .flatten()
-        .collect()
+    let folders = [Some(temporary_folder()), home, service];
+    folders.into_iter().flatten().collect()
 }
 
 /// Returns the address at which programs of this machine reach a listener that is bound to `address`.
@@ -158,11 +156,8 @@ fn temporary_folder() -> PathBuf {
 }
 
 fn home_folder() -> Option<PathBuf> {
-    let [state, home] = HOME_VARIABLES.map(|name| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|it| it.is_absolute())
-    });
+    let values = HOME_VARIABLES.map(|name| std::env::var_os(name).map(PathBuf::from));
+    let [state, home] = values.map(|path| path.filter(|it| it.is_absolute()));
     let state = state.or_else(|| Some(home?.join(".local/state")))?;
     Some(state.join("riftmesh/keys"))
 }

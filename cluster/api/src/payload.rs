@@ -2,6 +2,7 @@
 
 use riftmesh_base::game::{SIMULATIONS_MAX, TemperatureSchedule};
 use riftmesh_base::{BlobHash, EngineMix, JobId, NetShape, Recipe, Seed};
+use riftmesh_statemachine::form::added::is_default;
 use riftmesh_statemachine::job::{JobKind, Player};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -79,10 +80,6 @@ pub enum Payload {
 /// The default of `full_percent`, for payloads from leaders that lack the field.
 fn default_full_percent() -> u32 {
     100
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 /// The player of a run's first games, before there is a champion.
@@ -171,12 +168,8 @@ impl Payload {
                 // Only searched decisions become rows, so a search without simulations yields no training data.
                 let searches = engine.shares().any(|(engine, _)| engine.searches());
                 within("games", (*games).into(), 1, GAMES_MAX)?;
-                within(
-                    "simulations",
-                    (*simulations).into(),
-                    u64::from(searches),
-                    SIMULATIONS_MAX.into(),
-                )?;
+                let (least, most) = (searches.into(), SIMULATIONS_MAX.into());
+                within("simulations", (*simulations).into(), least, most)?;
                 within("full_percent", (*full_percent).into(), 1, 100)?;
                 within("progress_percent", (*progress_percent).into(), 0, 100)
             }
@@ -236,20 +229,12 @@ impl Payload {
     pub fn inputs(&self) -> Vec<BlobHash> {
         match self {
             Self::Selfplay { .. } => Vec::new(),
-            Self::Train(order) => order
-                .parent
-                .iter()
-                .chain(&order.segments)
-                .copied()
-                .collect(),
+            Self::Train(order) => [order.parent.as_slice(), &order.segments].concat(),
             Self::Evaluate {
                 candidate,
                 opponent,
                 ..
-            } => [candidate, opponent]
-                .into_iter()
-                .filter_map(Player::model)
-                .collect(),
+            } => Vec::from_iter(candidate.model().into_iter().chain(opponent.model())),
         }
     }
 }

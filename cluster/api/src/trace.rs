@@ -13,10 +13,8 @@ pub fn new_trace() -> TraceId {
 /// Returns the trace id in the environment variable `TRACEPARENT`, or else a random one.
 pub fn inherited_or_new() -> TraceId {
     let inherited = std::env::var("TRACEPARENT").ok();
-    inherited
-        .as_deref()
-        .and_then(parse_traceparent)
-        .unwrap_or_else(new_trace)
+    let inherited = inherited.as_deref().and_then(parse_traceparent);
+    inherited.unwrap_or_else(new_trace)
 }
 
 /// Returns the header value for a request of this trace.

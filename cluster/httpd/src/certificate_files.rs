@@ -77,10 +77,9 @@ impl ServerChain {
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(chain_pem.as_bytes()).collect();
         let chain = chain.with_context(damaged)?;
-        let parsed = chain
-            .iter()
-            .map(|der| Some(parse_x509_certificate(der).ok()?.1));
-        let parsed = parsed.collect::<Option<Vec<_>>>().with_context(damaged)?;
+        let parse = |der| Some(parse_x509_certificate(der).ok()?.1);
+        let parsed: Option<Vec<_>> = chain.iter().map(|der| parse(der)).collect();
+        let parsed = parsed.with_context(damaged)?;
         let [leaf, issuers @ ..] = parsed.as_slice() else {
             bail!("{chain_path} holds no PEM certificate");
         };
@@ -102,10 +101,8 @@ impl ServerChain {
         let fits = |one: &CertificateDer<'static>| {
             CertifiedKey::new(vec![one.clone()], Arc::clone(&signer)).keys_match()
         };
-        match (
-            fits(&chain[0]),
-            chain.iter().position(|one| fits(one).is_ok()),
-        ) {
+        let fitting = chain.iter().position(|one| fits(one).is_ok());
+        match (fits(&chain[0]), fitting) {
             (Ok(()), _) => {}
             (Err(_), Some(at)) => bail!(
                 "{chain_path} is in the wrong order: the key belongs to its certificate number {}; put that one first, \

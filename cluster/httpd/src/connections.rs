@@ -122,11 +122,8 @@ impl Connections {
             }
             let use_of = |one: &Connection| {
                 let answering = one.usage.is_answering.load(Ordering::Relaxed);
-                (
-                    answering,
-                    Reverse(counts[&one.from]),
-                    one.usage.last.load(Ordering::Relaxed),
-                )
+                let last = one.usage.last.load(Ordering::Relaxed);
+                (answering, Reverse(counts[&one.from]), last)
             };
             let least = (0..self.all.len()).min_by_key(|at| use_of(&self.all[*at]));
             if let Some(least) = least {
@@ -167,20 +164,13 @@ async fn serve_encrypted(stream: TcpStream, tls: ServerTls, router: Router, usag
     let stream = with_write_deadline(stream);
     // An HTTP method starts with a letter, and a TLS record does not.
     if first[0].is_ascii_uppercase() {
-        let advice = || async {
-            (
-                StatusCode::BAD_REQUEST,
-                "this port speaks TLS: start the address with https://",
-            )
-        };
+        let text = "this port speaks TLS: start the address with https://";
+        let advice = (StatusCode::BAD_REQUEST, text);
         return serve_connection(stream, None, Router::new().fallback(advice), usage).await;
     }
     let handshake = async {
-        tls.acceptor()
-            .await
-            .ok_or(ErrorKind::NotConnected)?
-            .accept(stream)
-            .await
+        let acceptor = tls.acceptor().await.ok_or(ErrorKind::NotConnected)?;
+        acceptor.accept(stream).await
     };
     match timeout(HANDSHAKE_WITHIN, handshake).await {
         Ok(Ok(stream)) => serve_connection(stream, None, router, usage).await,

@@ -32,18 +32,12 @@ pub fn current_trace() -> Option<TraceId> {
 }
 
 pub async fn with_trace<T>(trace: Option<TraceId>, work: impl Future<Output = T>) -> T {
-    match trace {
-        // The span has the highest level, so that warnings name the trace under any log filter.
-        Some(trace) => {
-            TRACE
-                .scope(
-                    trace,
-                    work.instrument(tracing::error_span!("request", %trace)),
-                )
-                .await
-        }
-        None => work.await,
-    }
+    let Some(trace) = trace else {
+        return work.await;
+    };
+    // The span has the highest level, so that warnings name the trace under any log filter.
+    let span = tracing::error_span!("request", %trace);
+    TRACE.scope(trace, work.instrument(span)).await
 }
 
 /// Runs `work`, whose proposals then have the rights of `key` instead of this node's.

@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -47,15 +47,9 @@ impl ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let mut response = (self.status, self.message.clone()).into_response();
-        if let Some(wait) = self.retry_after {
-            let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
-            response
-                .headers_mut()
-                .insert(header::RETRY_AFTER, seconds.into());
-        }
-        response.extensions_mut().insert(self);
-        response
+        let seconds = |wait: Duration| wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+        let retry = (self.retry_after).map(|wait| [(header::RETRY_AFTER, seconds(wait))]);
+        (self.status, retry, Extension(self.clone()), self.message).into_response()
     }
 }
 
@@ -98,16 +92,13 @@ struct ErrorDetail {
 
 /// True if the `Accept` header names this content type itself, and not by a wildcard.
 pub fn accepts(headers: &HeaderMap, content_type: &str) -> bool {
-    let values = headers
-        .get_all(header::ACCEPT)
-        .into_iter()
-        .filter_map(|value| value.to_str().ok());
+    let values = headers.get_all(header::ACCEPT).into_iter();
+    let values = values.filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|range| {
         let mut parts = range.split(';').map(str::trim);
         let is_zero = |weight: &str| weight.trim_matches(['0', '.']).is_empty();
-        parts
-            .next()
-            .is_some_and(|name| name.eq_ignore_ascii_case(content_type))
+        let name = parts.next().unwrap_or_default();
+        name.eq_ignore_ascii_case(content_type)
             && !parts.any(|part| part.strip_prefix("q=").is_some_and(is_zero))
     })
 }
@@ -120,22 +111,18 @@ pub fn with_json_errors(router: Router) -> Router {
 async fn convert_error(request: Request, next: Next) -> Response {
     let wants_json = accepts(request.headers(), JSON);
     let response = next.run(request).await;
-    let is_json = response
-        .headers()
-        .get(header::CONTENT_TYPE)
-        .is_some_and(|kind| kind == JSON);
+    let kind = response.headers().get(header::CONTENT_TYPE);
+    let is_json = kind.is_some_and(|kind| kind == JSON);
     if !wants_json || is_json || response.status() < StatusCode::BAD_REQUEST {
         return response;
     }
     let (mut parts, body) = response.into_parts();
     let error = match parts.extensions.get::<ApiError>().cloned() {
         Some(error) => error,
-        None => rejection(
-            parts.status,
-            &to_bytes(body, REJECTION_BYTES_MAX)
-                .await
-                .unwrap_or_default(),
-        ),
+        None => {
+            let text = to_bytes(body, REJECTION_BYTES_MAX).await;
+            rejection(parts.status, &text.unwrap_or_default())
+        }
     };
     let transient = [
         StatusCode::REQUEST_TIMEOUT,
@@ -164,14 +151,11 @@ fn rejection(status: StatusCode, text: &[u8]) -> ApiError {
         status if status.is_client_error() => "invalid",
         _ => "internal",
     };
-    match text {
-        [] => ApiError::new(
-            status,
-            code,
-            format!("{status}; /v1/openapi.json describes the routes"),
-        ),
-        text => ApiError::new(status, code, String::from_utf8_lossy(text)),
-    }
+    let message = match text {
+        [] => format!("{status}; /v1/openapi.json describes the routes"),
+        text => String::from_utf8_lossy(text).into_owned(),
+    };
+    ApiError::new(status, code, message)
 }
 
 #[cfg(test)]

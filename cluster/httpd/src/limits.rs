@@ -55,21 +55,16 @@ impl KeyLimits {
             refilled: now,
             parallel: Arc::new(Semaphore::new(PARALLEL_MAX)),
         });
-        let permit = Arc::clone(&usage.parallel)
-            .try_acquire_owned()
-            .map_err(|_| {
-                let reason = format!("key {id} has {PARALLEL_MAX} requests open");
-                too_many("too-many-requests", &reason, Duration::from_secs(1))
-            })?;
-        if let Some(rate) = key.rate {
-            let limited = |wait| {
-                too_many(
-                    "rate-limited",
-                    &format!("key {id} is limited to {rate}"),
-                    wait,
-                )
-            };
-            usage.spend(rate, now).map_err(limited)?;
+        let Ok(permit) = Arc::clone(&usage.parallel).try_acquire_owned() else {
+            let reason = format!("key {id} has {PARALLEL_MAX} requests open");
+            let wait = Duration::from_secs(1);
+            return Err(too_many("too-many-requests", &reason, wait));
+        };
+        if let Some(rate) = key.rate
+            && let Err(wait) = usage.spend(rate, now)
+        {
+            let reason = format!("key {id} is limited to {rate}");
+            return Err(too_many("rate-limited", &reason, wait));
         }
         Ok(permit)
     }

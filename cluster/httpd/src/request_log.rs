@@ -6,7 +6,7 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::MethodRouter;
 use riftmesh_api::trace::{TRACEPARENT, parse_traceparent};
-use riftmesh_base::Scope;
+use riftmesh_base::{Millis, Scope};
 use tokio::time::Instant;
 
 use super::context::{unrequested_trace, with_trace};
@@ -30,10 +30,7 @@ async fn log(
     let answer = async {
         let (method, began) = (request.method().clone(), Instant::now());
         let response = next.run(request).await;
-        let (status, ms) = (
-            response.status().as_u16(),
-            riftmesh_base::Millis::from(began.elapsed()).0,
-        );
+        let (status, ms) = (response.status().as_u16(), Millis::from(began.elapsed()).0);
         // Callers without the right to make changes must not be able to fill the log.
         let turned_away = [
             StatusCode::UNAUTHORIZED,

@@ -29,29 +29,21 @@ pub async fn run_with_body_deadline(request: Request, next: Next) -> Result<Resp
         return Ok(next.run(request).await);
     }
     let is_late = Arc::new(AtomicBool::new(false));
-    let response = next
-        .run(request.map(|body| with_deadline(body, Arc::clone(&is_late))))
-        .await;
+    let request = request.map(|body| with_deadline(body, Arc::clone(&is_late)));
+    let response = next.run(request).await;
     if is_late.load(Ordering::Relaxed) {
         let message =
             format!("the request's body came slower than {BYTES_PER_SECOND_MIN} bytes per second");
-        return Err(ApiError::new(
-            StatusCode::REQUEST_TIMEOUT,
-            "too-slow",
-            message,
-        ));
+        let error = ApiError::new(StatusCode::REQUEST_TIMEOUT, "too-slow", message);
+        return Err(error);
     }
     Ok(response)
 }
 
 fn with_deadline(body: Body, is_late: Arc<AtomicBool>) -> Body {
-    let start = (
-        body.into_data_stream(),
-        Instant::now() + BODY_GRACE,
-        is_late,
-    );
+    let deadline = Instant::now() + BODY_GRACE;
     Body::from_stream(stream::try_unfold(
-        start,
+        (body.into_data_stream(), deadline, is_late),
         |(mut chunks, deadline, is_late)| async move {
             let next = timeout_at(deadline, chunks.next())
                 .await

@@ -205,12 +205,8 @@ pub fn certify_server(
     request: &[u8],
     names: &[String],
 ) -> Result<Vec<u8>, CredentialError> {
-    authority.certify_server(
-        &KeyRequest::read(request)?,
-        names,
-        CERTIFICATE_LIFETIME,
-        wall_clock(),
-    )
+    let request = KeyRequest::read(request)?;
+    authority.certify_server(&request, names, CERTIFICATE_LIFETIME, wall_clock())
 }
 
 #[cfg(test)]

@@ -129,10 +129,7 @@ impl Drop for OpenLog {
     fn drop(&mut self) {
         let mut logs = self.all.logs();
         let own = self.log.subscribe();
-        if logs
-            .get(&self.job)
-            .is_some_and(|log| log.same_channel(&own))
-        {
+        if logs.get(&self.job).is_some_and(|it| it.same_channel(&own)) {
             logs.remove(&self.job);
         }
     }

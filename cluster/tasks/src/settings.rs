@@ -125,17 +125,10 @@ impl TaskSettings {
         if let Some(base) = python_user_base().filter(|_| !self.env.contains_key("HOME")) {
             self.env.entry(USER_BASE.to_owned()).or_insert(base);
         }
-        let Some(program) = self.command.first_mut() else {
-            return Err(
-                r#"command is empty; write for example command = ["python3", "./resize.py"]"#
-                    .to_owned(),
-            );
-        };
-        *program = find_program(
-            program,
-            base,
-            self.env.get("PATH").map_or("", String::as_str),
-        )?;
+        let empty = r#"command is empty; write for example command = ["python3", "./resize.py"]"#;
+        let program = self.command.first_mut().ok_or(empty)?;
+        let search = self.env.get("PATH").map_or("", String::as_str);
+        *program = find_program(program, base, search)?;
         let is_confined = self.is_confined();
         for (key, paths) in [
             ("allow-read", &mut self.allow_read),
@@ -150,10 +143,8 @@ impl TaskSettings {
             for path in paths {
                 *path = base.join(parse_path(&*path).map_err(|why| format!("{key}: {why}"))?);
                 if !path.exists() {
-                    return Err(format!(
-                        "{key} names {}, which does not exist",
-                        path.display()
-                    ));
+                    let path = path.display();
+                    return Err(format!("{key} names {path}, which does not exist"));
                 }
             }
         }

@@ -17,11 +17,8 @@ pub struct JsonTextError {
 
 impl Display for JsonTextError {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "line {}, column {}: {}",
-            self.line, self.column, self.cause
-        )
+        let (line, column) = (self.line, self.column);
+        write!(f, "line {line}, column {column}: {}", self.cause)
     }
 }
 
@@ -29,12 +26,8 @@ impl std::error::Error for JsonTextError {}
 
 pub fn text_of(bytes: &[u8]) -> Result<&str, JsonTextError> {
     str::from_utf8(bytes).map_err(|error| {
-        let text = String::from_utf8_lossy(bytes);
-        error_at(
-            &text,
-            error.valid_up_to(),
-            "this is not UTF-8; save it as UTF-8",
-        )
+        let (text, at) = (String::from_utf8_lossy(bytes), error.valid_up_to());
+        error_at(&text, at, "this is not UTF-8; save it as UTF-8")
     })
 }
 

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 use tempfile::NamedTempFile;
 
-use crate::path::folder_of;
+use crate::path::{folder_of, if_present};
 
 /// The longest chain of links that Linux follows.
 const LINKS_MAX: usize = 40;
@@ -149,9 +149,8 @@ impl Write for OutputFile {
 
 /// Returns the file at `path` if there is one. Fails if it must not be replaced.
 fn replaceable(path: &Path, replace: Replace) -> io::Result<Option<Metadata>> {
-    let earlier = match fs::metadata(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        found => found?,
+    let Some(earlier) = if_present(fs::metadata(path))? else {
+        return Ok(None);
     };
     let reason = match replace {
         _ if earlier.is_dir() => "it is a folder; name a file".to_owned(),

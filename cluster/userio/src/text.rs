@@ -72,10 +72,8 @@ pub fn open_text(path: &Path) -> io::Result<Box<dyn BufRead>> {
 
 /// Like [`decode_text`], but first unpacks a file that is named `.gz`.
 pub fn decode_file(name: &Path, file: impl Read + 'static) -> Box<dyn BufRead> {
-    if name
-        .extension()
-        .is_some_and(|ending| ending.eq_ignore_ascii_case("gz"))
-    {
+    let ending = name.extension().unwrap_or_default();
+    if ending.eq_ignore_ascii_case("gz") {
         decode_text(MultiGzDecoder::new(file))
     } else {
         decode_text(file)

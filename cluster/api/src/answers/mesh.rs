@@ -265,10 +265,7 @@ impl NodeReport {
         if self.devices.len() > DEVICES_MAX {
             return Err(format!("{} GPUs in one report", self.devices.len()));
         }
-        let texts = self
-            .devices
-            .iter()
-            .flat_map(|one| [&one.model, &one.driver]);
+        let texts = self.devices.iter().flat_map(|it| [&it.model, &it.driver]);
         match texts.map(String::len).max() {
             Some(bytes) if bytes > DeviceReport::TEXT_BYTES_MAX => {
                 Err(format!("a text of {bytes} bytes in a report"))

@@ -44,12 +44,8 @@ fn may_hold_secret(text: &str) -> bool {
 
 /// Returns the URL of `path` at a parsed address.
 pub(super) fn url(address: &str, path: &str) -> String {
-    let scheme = if address.starts_with(HTTPS) {
-        ""
-    } else {
-        "http://"
-    };
-    format!("{scheme}{address}{path}")
+    let has_scheme = address.starts_with(HTTPS);
+    format!("{}{address}{path}", if has_scheme { "" } else { "http://" })
 }
 
 /// True if nobody on the network can read what is sent to a parsed address.

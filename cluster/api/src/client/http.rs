@@ -91,12 +91,9 @@ impl ApiClient {
     pub fn from_env(addresses: &[String]) -> Result<Self, String> {
         let mut client = Self::new(addresses);
         client.key = from_variable(KEY_VARIABLE, read_key)?;
-        Ok(
-            match from_variable(CA_VARIABLE, |path| TrustRoots::read(&parse_path(path)?))? {
-                Some(roots) => client.with_roots(&roots),
-                None => client,
-            },
-        )
+        let read_roots = |path: &str| TrustRoots::read(&parse_path(path)?);
+        client.agent = direct_agent(from_variable(CA_VARIABLE, read_roots)?.as_ref());
+        Ok(client)
     }
 
     /// Sends `key` with every request. Calls are then refused unless each address is `https://` or loopback.
@@ -152,20 +149,16 @@ impl ApiClient {
         left: Duration,
     ) -> ureq::RequestBuilder<B> {
         let connect = connect_timeout(&request).min(left);
-        let config = self
-            .with_headers(request)
-            .config()
-            .timeout_global(Some(left));
+        let config = self.with_headers(request).config();
+        let config = config.timeout_global(Some(left));
         config.timeout_connect(Some(connect)).build()
     }
 
     fn addresses(&self) -> Result<&[String], AskError> {
         let addresses = self.addresses.as_deref();
         let addresses = addresses.map_err(|wrong| CallFailure::Refused(wrong.clone()))?;
-        match addresses
-            .iter()
-            .find(|address| self.key.is_some() && !is_private(address))
-        {
+        let exposes_key = |address: &&String| self.key.is_some() && !is_private(address);
+        match addresses.iter().find(exposes_key) {
             Some(address) => Err(CallFailure::Refused(format!(
                 "the key would travel to {address} unencrypted; write https://{address} if that is a node's --api address"
             ))),
@@ -272,10 +265,8 @@ impl ApiClient {
             changes: true,
             deadline: Some(deadline),
             send: &|client, url, left| {
-                let request = client
-                    .agent
-                    .post(url)
-                    .content_type("application/octet-stream");
+                let request = client.agent.post(url);
+                let request = request.content_type("application/octet-stream");
                 // A node that refuses the key hangs up without reading the body, and its answer would be lost.
                 let request = request.header("expect", "100-continue");
                 client.prepare(request, left).send(bytes)
@@ -319,10 +310,8 @@ impl ApiClient {
             changes: false,
             deadline: None,
             send: &|client, url, _| {
-                let request = client
-                    .agent
-                    .get(url)
-                    .header("range", format!("bytes={offset}-"));
+                let range = format!("bytes={offset}-");
+                let request = client.agent.get(url).header("range", range);
                 client.prepare(request, FILE_DEADLINE).call()
             },
             read: &|response| match response.status() {

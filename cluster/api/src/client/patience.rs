@@ -41,13 +41,11 @@ impl RatePatience {
     /// Waits for `pause`, or returns false if `total`, the sum of this request's pauses, is too long.
     pub(super) fn wait(&self, pause: Duration, total: Duration) -> bool {
         let has_answer = self.progress.has_answer.load(Ordering::Relaxed);
-        if total
-            > if has_answer {
-                self.later
-            } else {
-                self.at_first
-            }
-        {
+        let limit = match has_answer {
+            true => self.later,
+            false => self.at_first,
+        };
+        if total > limit {
             return false;
         }
         if !self.progress.has_waited.swap(true, Ordering::Relaxed) || pause >= LONG_PAUSE {

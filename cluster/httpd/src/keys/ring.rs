@@ -127,17 +127,13 @@ impl KeyRing {
         }
         let (asked, mut held) = (Some(Instant::now()), self.held.clone());
         self.wanted.notify_one();
-        if timeout(FETCH_WAIT, held.wait_for(|held| held.attempted >= asked))
-            .await
-            .is_err()
-        {
+        let fetched = held.wait_for(|held| held.attempted >= asked);
+        if timeout(FETCH_WAIT, fetched).await.is_err() {
             tracing::debug!("the API keys were not fetched in time");
         }
         self.held.borrow().verify(key)
     }
-}
 
-impl KeyRing {
     pub fn empty() -> Self {
         Self::follow(false, || async { Fetched::Current(KeyList::default()) })
     }

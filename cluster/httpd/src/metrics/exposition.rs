@@ -60,9 +60,7 @@ impl Exposition {
         family.set_name(name.to_owned());
         family.set_help(help.to_owned());
         family.set_field_type(kind);
-        let index = self.0.len();
-        self.0.push(family);
-        &mut self.0[index]
+        self.0.push_mut(family)
     }
 }
 

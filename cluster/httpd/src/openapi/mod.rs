@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use axum::http::header;
 use bytes::Bytes;
+use riftmesh_api::tasks::Checksum;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId};
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, ReplaceBoolSchemas};
@@ -66,10 +67,8 @@ pub fn described(
     mut routes: Vec<Route>,
 ) -> Vec<Route> {
     debug_assert!(routes.iter().all(|route| !route.spec.summary.is_empty()));
-    let specs = routes.iter().map(|route| route.spec.clone());
-    let specs = specs
-        .chain([description_route(title, Vec::new(), Vec::new()).spec])
-        .collect();
+    let mut specs = Vec::from_iter(routes.iter().map(|route| route.spec.clone()));
+    specs.push(description_route(title, Vec::new(), Vec::new()).spec);
     routes.push(description_route(title, names, specs));
     routes
 }
@@ -187,19 +186,13 @@ fn operation(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Value {
 
 /// Returns the name of the route's method in generated clients, such as `get_jobs_by_id`.
 fn operation_id(spec: &RouteSpec) -> String {
-    let path = spec.path.trim_prefix("/v1");
-    let path = if path == "/" {
-        "index".to_owned()
-    } else {
-        path.replace('{', "by/")
+    let path = match spec.path.trim_prefix("/v1") {
+        "/" => "index".to_owned(),
+        path => path.replace('{', "by/"),
     };
     let words = path.split(|letter: char| !letter.is_ascii_alphanumeric());
-    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
-    format!(
-        "{}_{}",
-        spec.method.as_str().to_lowercase(),
-        words.join("_")
-    )
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty())).join("_");
+    format!("{}_{words}", spec.method.as_str().to_lowercase())
 }
 
 /// A parameter's name means the same in every route.
@@ -208,9 +201,7 @@ fn path_schema(name: &str, generator: &mut SchemaGenerator) -> Value {
     match name {
         "id" => generator.subschema_for::<JobId>().to_value(),
         "hash" => generator.subschema_for::<BlobHash>().to_value(),
-        "sha256" => generator
-            .subschema_for::<riftmesh_api::tasks::Checksum>()
-            .to_value(),
+        "sha256" => generator.subschema_for::<Checksum>().to_value(),
         "configuration" => generator.subschema_for::<ConfigurationName>().to_value(),
         "model" => text(
             "A number, the start of a hash, `champion` or `latest`, with `:CONFIGURATION` if several fit.",
@@ -230,9 +221,8 @@ fn parameters(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Vec<Value> {
         .collect();
     for fields in spec.query.iter().map(|schema| schema(generator).to_value()) {
         for (name, schema) in fields["properties"].as_object().into_iter().flatten() {
-            let required = fields["required"]
-                .as_array()
-                .is_some_and(|names| names.contains(&json!(name)));
+            let required = fields["required"].as_array();
+            let required = required.is_some_and(|names| names.contains(&json!(name)));
             let mut parameter = json!({"name": name, "in": "query", "required": required, "schema": without_null(schema)});
             if let Some(description) = schema.get("description") {
                 parameter["description"] = description.clone();
@@ -240,11 +230,8 @@ fn parameters(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Vec<Value> {
             parameters.push(parameter);
         }
     }
-    if spec
-        .answers
-        .iter()
-        .any(|answer| answer.content_type == EVENT_STREAM)
-    {
+    let is_stream = |answer: &BodySpec| answer.content_type == EVENT_STREAM;
+    if spec.answers.iter().any(is_stream) {
         parameters.push(json!({"name": "Last-Event-ID", "in": "header", "schema": text}));
     }
     parameters

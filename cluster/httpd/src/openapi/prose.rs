@@ -1,7 +1,5 @@
 //! Turns doc comments into descriptions for readers who do not see the Rust source.
 
-use std::fmt::Display;
-
 use riftmesh_api::answers::DEVICES_MAX;
 use riftmesh_api::history::HISTORY_JOBS_MAX;
 use riftmesh_base::limits::{BLOB_BYTES_MAX, NOTE_BYTES_MAX};
@@ -17,8 +15,8 @@ fn constant(name: &str) -> Option<String> {
     macro_rules! among {
         ($($number:ident),*; $($time:ident),*) => {
             match name {
-                $(stringify!($number) => Some(with_unit($number, "")),)*
-                $(stringify!($time) => Some(with_unit($time.0, " ms")),)*
+                $(stringify!($number) => Some($number.to_string()),)*
+                $(stringify!($time) => Some(format!("{} ms", $time.0)),)*
                 _ => None,
             }
         };
@@ -28,10 +26,6 @@ fn constant(name: &str) -> Option<String> {
         NOTE_BYTES_MAX, SETTING_BYTES_MAX, TASKS_MAX, TOKEN_USES_MAX, WEIGHT_MAX;
         AGE_PER_PRIORITY, EVERY_MIN, LOCK_TTL_MAX, LOCK_TTL_MIN, TIME_LIMIT_MAX, TIME_LIMIT_MIN, TOKEN_LIFETIME_MAX
     )
-}
-
-fn with_unit(number: impl Display, unit: &str) -> String {
-    format!("{number}{unit}")
 }
 
 pub fn rewrite_descriptions(value: &mut Value) {

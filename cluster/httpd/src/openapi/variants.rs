@@ -20,11 +20,8 @@ fn reshape(name: &str, schema: &mut Value, schemas: &mut Schemas) {
         return;
     };
     // The variants of an untagged enum may overlap.
-    let keyword = if fields.contains_key("anyOf") {
-        "anyOf"
-    } else {
-        "oneOf"
-    };
+    let is_untagged = fields.contains_key("anyOf");
+    let keyword = if is_untagged { "anyOf" } else { "oneOf" };
     let Some(Value::Array(variants)) = fields.remove(keyword) else {
         return;
     };
@@ -38,19 +35,14 @@ fn reshape(name: &str, schema: &mut Value, schemas: &mut Schemas) {
     let (mut members, mut mapping) = (Vec::new(), Map::new());
     if !units.is_empty() {
         let about = format!("The values of `{name}` that have no fields.");
-        members.push(define(
-            format!("{name}Name"),
-            word_list(Some(&about), &units),
-            schemas,
-        ));
+        let list = word_list(Some(&about), &units);
+        members.push(define(format!("{name}Name"), list, schemas));
     }
     let tag = common_tag(&objects);
     for (number, mut variant) in (1..).zip(objects) {
         let word = match &tag {
             Some(tag) => variant["properties"][tag]["const"].as_str(),
-            None => variant["required"][0]
-                .as_str()
-                .filter(|_| keyword == "oneOf"),
+            None => variant["required"][0].as_str().filter(|_| !is_untagged),
         };
         let word = word.map_or_else(|| number.to_string(), str::to_owned);
         let own_name = format!("{name}{}", pascal_case(&word));
@@ -68,10 +60,8 @@ fn reshape(name: &str, schema: &mut Value, schemas: &mut Schemas) {
 /// Returns the strings that a variant without fields stands for. Variants without a doc comment share one schema.
 fn words(variant: &Value) -> Vec<&str> {
     let listed = variant["enum"].as_array().into_iter().flatten();
-    listed
-        .chain([&variant["const"]])
-        .filter_map(Value::as_str)
-        .collect()
+    let all = listed.chain([&variant["const"]]);
+    all.filter_map(Value::as_str).collect()
 }
 
 /// Returns a plain enum whose description lists the meanings of its values.
@@ -80,11 +70,7 @@ fn word_list(about: Option<&str>, units: &[Value]) -> Value {
         let meaning = unit["description"].as_str()?.replace('\n', " ");
         Some(format!("\n- `{}`: {meaning}", words(unit).join("`, `")))
     });
-    let description = format!(
-        "{}\n{}",
-        about.unwrap_or_default(),
-        meanings.collect::<String>()
-    );
+    let description = about.unwrap_or_default().to_owned() + "\n" + &meanings.collect::<String>();
     let values: Vec<_> = units.iter().flat_map(words).collect();
     json!({"type": "string", "enum": values, "description": description.trim()})
 }
@@ -102,16 +88,12 @@ fn common_tag(variants: &[Value]) -> Option<String> {
 fn name_fields(name: &str, variant: &mut Value, schemas: &mut Schemas) {
     let fields = variant.get_mut("properties").and_then(Value::as_object_mut);
     for field in fields.into_iter().flat_map(Map::values_mut) {
-        if let Some(word) = field
-            .as_object_mut()
-            .and_then(|field| field.remove("const"))
-        {
+        let is_map = field
+            .get("additionalProperties")
+            .is_some_and(|it| !it.is_boolean());
+        if let Some(word) = field.as_object_mut().and_then(|it| it.remove("const")) {
             field["enum"] = json!([word]);
-        } else if field["type"] == "object"
-            && field
-                .get("additionalProperties")
-                .is_none_or(Value::is_boolean)
-        {
+        } else if field["type"] == "object" && !is_map {
             *field = define(format!("{name}Fields"), field.take(), schemas);
         }
     }

@@ -34,13 +34,8 @@ fn split(path: &Path) -> io::Result<(&Path, &std::ffi::OsStr)> {
 pub(super) fn open_file(base: &Path, path: &Path) -> io::Result<File> {
     let (folder, name) = split(path)?;
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    Ok(openat(
-        open_folder(base, folder, false)?,
-        name,
-        flags,
-        Mode::empty(),
-    )?
-    .into())
+    let folder = open_folder(base, folder, false)?;
+    Ok(openat(folder, name, flags, Mode::empty())?.into())
 }
 
 /// Creates a new file, and the folders on its way.

@@ -61,18 +61,10 @@ impl FolderLayout {
     /// True if an empty folder or a link lies below `folder`, or that is itself an empty folder.
     pub(super) fn has_folder(&self, folder: &str) -> bool {
         // An array asks this for each member, so it must not look at every name.
-        let start = if folder.is_empty() {
-            String::new()
-        } else {
-            format!("{folder}/")
-        };
-        let next_folder = self.folders.range(start.clone()..).next();
-        let next_link = self
-            .links
-            .range(start.clone()..)
-            .next()
-            .map(|(name, _)| name);
-        let mut next = next_folder.into_iter().chain(next_link);
+        let start = format!("{folder}{}", if folder.is_empty() { "" } else { "/" });
+        let next_folder = self.folders.range(start.clone()..).take(1);
+        let next_link = self.links.range(start.clone()..).take(1);
+        let mut next = next_folder.chain(next_link.map(|(name, _)| name));
         self.folders.contains(folder) || next.any(|name| name.starts_with(&start))
     }
 

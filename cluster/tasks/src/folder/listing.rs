@@ -140,11 +140,7 @@ impl FolderListing {
             return self.add_link(name, way(own, inner));
         }
         // The node can read more than its task, so it must not follow wherever that points.
-        if self
-            .workspace
-            .as_ref()
-            .is_some_and(|own| !real.starts_with(own))
-        {
+        if self.workspace.iter().any(|own| !real.starts_with(own)) {
             return invalid(format!(
                 "{name:?} is a link out of the job's folders; copy the file instead"
             ));

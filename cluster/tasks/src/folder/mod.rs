@@ -142,12 +142,9 @@ struct Encoded {
 
 impl From<FolderManifest> for Encoded {
     fn from(manifest: FolderManifest) -> Self {
+        let is_plain = manifest.layout.is_empty();
         Self {
-            version: if manifest.layout.is_empty() {
-                PLAIN_VERSION
-            } else {
-                VERSION
-            },
+            version: if is_plain { PLAIN_VERSION } else { VERSION },
             pieces: manifest.pieces,
             files: manifest.files,
             folders: manifest.layout.folders,
@@ -208,13 +205,10 @@ impl FolderManifest {
         let count = self.files.len() + self.layout.names().count();
         check_counts(self.pieces.len(), count)?;
         let files = self.files.iter().map(|file| &file.name);
-        let texts = files
-            .chain(self.layout.names())
-            .chain(self.layout.links.values());
+        let names = files.chain(self.layout.names());
         // Quotes are the only characters of a valid name that JSON escapes.
-        let texts: usize = texts
-            .map(|text| text.len() + text.matches('"').count())
-            .sum();
+        let bytes = |text: &String| text.len() + text.matches('"').count();
+        let texts: usize = names.chain(self.layout.links.values()).map(bytes).sum();
         let encoded =
             texts + count * FILE_ENTRY_BYTES + (self.pieces.len() + 1) * PIECE_ENTRY_BYTES;
         if encoded as u64 > ENCODED_BYTES_MAX {
@@ -342,10 +336,8 @@ impl FolderManifest {
             let moved = |first: usize| starts[&first] + file.offset - self.start_of(first);
             file.offset = span(file).next().map_or(0, moved);
         }
-        Self::new(
-            needed.iter().map(|&index| self.pieces[index]).collect(),
-            files,
-        )
+        let pieces = needed.iter().map(|&index| self.pieces[index]);
+        Self::new(pieces.collect(), files)
     }
 
     fn start_of(&self, piece: usize) -> u64 {
@@ -401,11 +393,8 @@ fn check_files(files: &[FolderFile], stream: u64) -> Result<(), FolderError> {
                 "the SHA-256 of {name:?} is not 64 lower-case hexadecimal digits"
             ));
         }
-        if file
-            .offset
-            .checked_add(file.bytes)
-            .is_none_or(|end| end > stream)
-        {
+        let end = file.offset.checked_add(file.bytes);
+        if end.is_none_or(|end| end > stream) {
             return invalid(format!("{name:?} reaches beyond the folder's pieces"));
         }
     }

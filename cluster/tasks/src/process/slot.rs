@@ -70,22 +70,16 @@ fn parse_message(line: &[u8]) -> Result<Option<ProgramEvent>, String> {
     }
     let message: ProgramMessage = serde_json::from_slice(line).map_err(|error| {
         let start = String::from_utf8_lossy(&line[..line.len().min(80)]);
-        format!(
-            "the line {:?} on descriptor 3 is invalid: {error}",
-            start.trim_end()
-        )
+        let start = start.trim_end();
+        format!("the line {start:?} on descriptor 3 is invalid: {error}")
     })?;
     let retry = message.retry.unwrap_or(true);
-    let failed = message
-        .error
-        .map(|error| ProgramEnd::Failed { error, retry });
-    let end = failed.or(message
-        .result
-        .map(|result| ProgramEnd::Done(result.get().to_owned())));
-    let progress = message
-        .progress
-        .map(|(done, total)| ProgramEvent::Progress(done, total));
-    Ok(end.map(ProgramEvent::Ended).or(progress))
+    let end = match (message.error, message.result, message.progress) {
+        (Some(error), ..) => ProgramEnd::Failed { error, retry },
+        (_, Some(result), _) => ProgramEnd::Done(result.get().to_owned()),
+        (.., progress) => return Ok(progress.map(|(done, all)| ProgramEvent::Progress(done, all))),
+    };
+    Ok(Some(ProgramEvent::Ended(end)))
 }
 
 /// A reaper with its program and its folders. Dropping it kills the program and removes the folders.

@@ -71,12 +71,9 @@ impl PolicyConnector {
         if !details.needs_tls() {
             return Ok(Box::new(plain));
         }
-        let trust = self
-            .trust
-            .get_or_init(|| ClientTrust::load(self.roots.as_ref()));
-        let trust = trust
-            .as_ref()
-            .map_err(|error| HttpFailure::of_connecting(error.clone().into()))?;
+        let load = || ClientTrust::load(self.roots.as_ref());
+        let trust = self.trust.get_or_init(load).as_ref();
+        let trust = trust.map_err(|error| HttpFailure::of_connecting(error.clone().into()))?;
         handshake(Box::new(plain), details, trust).map_err(|error| {
             let mut failure = HttpFailure::of_connecting(error);
             if let HttpCause::Untrusted(unreadable) = &mut failure.cause {
@@ -104,12 +101,8 @@ fn handshake(
     details: &ConnectionDetails<'_>,
     trust: &ClientTrust,
 ) -> Result<Connection, Error> {
-    let host = details
-        .uri
-        .host()
-        .unwrap_or_default()
-        .trim_matches(['[', ']']);
-    let name = ServerName::try_from(host.to_owned())
+    let host = details.uri.host().unwrap_or_default();
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
         .map_err(|_| HttpFailure::unsent(HttpCause::BadAddress).wrapped())?;
     let mut session = ClientConnection::new(Arc::clone(&trust.config), name)?;
     let mut socket = TransportAdapter::new(plain, Arc::clone(&details.current_time));

@@ -47,11 +47,8 @@ fn config() -> ConfigBuilder<AgentScope> {
 
 /// Returns an agent for requests to nodes.
 pub(super) fn direct_agent(roots: Option<&TrustRoots>) -> ureq::Agent {
-    ureq::Agent::with_parts(
-        config().build(),
-        PolicyConnector::new(roots.cloned()),
-        PolicyResolver,
-    )
+    let connector = PolicyConnector::new(roots.cloned());
+    ureq::Agent::with_parts(config().build(), connector, PolicyResolver)
 }
 
 /// Posts `body` to a server outside the cluster, without following redirects. A user and password in `url` are sent as
@@ -96,12 +93,8 @@ pub fn post(
 
 /// Reads `Retry-After`, which holds seconds or a date.
 pub(super) fn retry_after<B>(response: &Response<B>) -> Option<Duration> {
-    let text = response
-        .headers()
-        .get(header::RETRY_AFTER)?
-        .to_str()
-        .ok()?
-        .trim();
+    let value = response.headers().get(header::RETRY_AFTER)?;
+    let text = value.to_str().ok()?.trim();
     if let Ok(seconds) = text.parse() {
         return Duration::try_from_secs_f64(seconds).ok();
     }

@@ -39,11 +39,8 @@ impl ChosenProxy {
         {
             return Ok(None);
         }
-        let names = if url.scheme_str() == Some("https") {
-            FOR_HTTPS
-        } else {
-            FOR_HTTP
-        };
+        let is_https = url.scheme_str() == Some("https");
+        let names = if is_https { FOR_HTTPS } else { FOR_HTTP };
         let Some((variable, value)) = first_set(names) else {
             return Ok(None);
         };
@@ -59,11 +56,10 @@ impl ChosenProxy {
 fn parse(text: &str) -> Option<Proxy> {
     let proxy = Proxy::new(text).ok()?;
     match (proxy.protocol(), proxy.uri().port()) {
-        (ProxyProtocol::Http, None) => Proxy::new(&format!(
-            "http://{}:{DEFAULT_PORT}",
-            proxy.uri().authority()?
-        ))
-        .ok(),
+        (ProxyProtocol::Http, None) => {
+            let host = proxy.uri().authority()?;
+            Proxy::new(&format!("http://{host}:{DEFAULT_PORT}")).ok()
+        }
         (ProxyProtocol::Http | ProxyProtocol::Https, _) => Some(proxy),
         _ => None,
     }
@@ -95,10 +91,8 @@ fn is_listed(host: &str, list: &str) -> bool {
     entries.any(|entry| match host.parse::<IpAddr>() {
         _ if entry == "*" => true,
         Ok(address) => {
-            entry.parse() == Ok(address)
-                || entry
-                    .parse::<IpNet>()
-                    .is_ok_and(|range| range.contains(&address))
+            let range = entry.parse::<IpNet>();
+            entry.parse() == Ok(address) || range.is_ok_and(|range| range.contains(&address))
         }
         Err(_) => is_in_domain(host, &entry),
     })

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use super::patience::sleep;
 use super::{ApiClient, AskError, CallFailure};
 use crate::tasks::{
-    ChecksumWriter, EndedTasks, FileInfo, FolderKind, JsonText, LogPage, MemberResult, OfferedTask,
-    ResultPage, TaskEventFilter, TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskStatus,
-    TaskText, WAIT_MAX, WaitRequest, WhyAnswer,
+    ChecksumWriter, EndedTasks, FileInfo, FolderKind, JsonText, LogPage, OfferedTask, ResultPage,
+    TaskEventFilter, TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskStatus, TaskText,
+    WAIT_MAX, WaitRequest, WhyAnswer,
 };
 
 /// The time for which a request is repeated while the cluster fails over.
@@ -109,19 +109,20 @@ impl TaskClient {
     pub fn results(&self, id: JobId, cursor: u64, wait: Duration) -> Result<ResultPage, AskError> {
         let path = format!("/v1/tasks/{id}/results");
         let mut page: ResultPage = self.get(&path, json!({"cursor": cursor}), wait)?;
-        for member in &mut page.results {
-            self.fill_member(id, member)?;
+        for member in page.results.iter_mut().filter(|it| it.result_in_file) {
+            (member.result, member.result_in_file) = (None, false);
+            match self.large_result(TaskRef::new(id, Some(member.index)))? {
+                Ok(result) => member.result = Some(result),
+                Err(why) => (member.status, member.error) = (TaskStatus::Error, Some(why)),
+            }
         }
         Ok(page)
     }
 
     /// Cancels a job or an array.
     pub fn cancel(&self, id: JobId) -> Result<TaskJob, AskError> {
-        self.post(
-            &format!("/v1/tasks/{id}/cancel"),
-            &json!({}),
-            Duration::ZERO,
-        )
+        let path = format!("/v1/tasks/{id}/cancel");
+        self.post(&path, &json!({}), Duration::ZERO)
     }
 
     /// Runs a failed job again, or the failed members of an array.
@@ -150,11 +151,8 @@ impl TaskClient {
     /// Lists the files, links and empty folders of a job's folder.
     pub fn entries(&self, job: TaskRef, folder: FolderKind) -> Result<Vec<FileInfo>, AskError> {
         let query = json!({"index": job.index, "folder": folder, "all": true});
-        match self.get(
-            &format!("/v1/tasks/{}/files", job.id),
-            query,
-            Duration::ZERO,
-        ) {
+        let path = format!("/v1/tasks/{}/files", job.id);
+        match self.get(&path, query, Duration::ZERO) {
             // During a rollout, a voter of the last release knows only files. Any other refusal comes again.
             Err(CallFailure::Refused(_)) => self.files(job, folder),
             answer => answer,
@@ -164,11 +162,8 @@ impl TaskClient {
     /// Lists the files of a job's folder. A link to a file counts as that file.
     pub fn files(&self, job: TaskRef, folder: FolderKind) -> Result<Vec<FileInfo>, AskError> {
         let query = json!({"index": job.index, "folder": folder});
-        self.get(
-            &format!("/v1/tasks/{}/files", job.id),
-            query,
-            Duration::ZERO,
-        )
+        let path = format!("/v1/tasks/{}/files", job.id);
+        self.get(&path, query, Duration::ZERO)
     }
 
     /// Returns the first page of a job's log, or the one after `from`, and waits for text or for the job's end.
@@ -283,21 +278,6 @@ impl TaskClient {
             }
         }
         Ok(job)
-    }
-
-    pub(super) fn fill_member(
-        &self,
-        array: JobId,
-        member: &mut MemberResult,
-    ) -> Result<(), AskError> {
-        if std::mem::take(&mut member.result_in_file) {
-            member.result = None;
-            match self.large_result(TaskRef::new(array, Some(member.index)))? {
-                Ok(result) => member.result = Some(result),
-                Err(why) => (member.status, member.error) = (TaskStatus::Error, Some(why)),
-            }
-        }
-        Ok(())
     }
 
     /// Returns the result, or what is wrong with it. That fails only its own job, and no call about many.

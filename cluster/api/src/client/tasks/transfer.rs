@@ -210,13 +210,11 @@ impl TaskClient {
 /// Checks that the files fit into one folder.
 fn check_size(files: &[(String, PathBuf)]) -> Result<(), AskError> {
     const GIB: u64 = 1 << 30;
-    let sizes = files.iter().map(|(_, path)| {
-        let metadata = path.metadata();
-        metadata
-            .map(|file| file.len())
-            .map_err(|error| local("read", path, &error))
-    });
-    let bytes = sizes.sum::<Result<u64, _>>()?;
+    let mut bytes = 0;
+    for (_, path) in files {
+        let unreadable = |error| local("read", path, &error);
+        bytes += path.metadata().map_err(unreadable)?.len();
+    }
     let max = FOLDER_PARTS_MAX as u64 * UPLOAD_BYTES_MAX as u64;
     if bytes <= max {
         return Ok(());

@@ -42,21 +42,16 @@ pub struct AiChoiceRequest {
 /// The game server may send no game, one from before the move that caused the choice, or one that is not supported. It
 /// then gets its first option, and `aiType` says so.
 pub async fn choose(call: Call, Path(kind): Path<ChoiceKind>, request: Request) -> Answer {
-    let AiChoiceRequest {
-        game_state,
-        difficulty,
-        options,
-    } = read_request(request).await?;
-    let (difficulty, effort) = level(difficulty)?;
-    if !(1..=OPTIONS_MAX).contains(&options.len()) {
-        return Err(DetailError(invalid(format!(
-            "options: expected 1 to {OPTIONS_MAX}, found {}",
-            options.len()
-        ))));
+    let request: AiChoiceRequest = read_request(request).await?;
+    let (difficulty, effort) = level(request.difficulty)?;
+    let (count, options) = (request.options.len(), request.options);
+    if !(1..=OPTIONS_MAX).contains(&count) {
+        let message = format!("options: expected 1 to {OPTIONS_MAX}, found {count}");
+        return Err(DetailError(invalid(message)));
     }
     let mut answer =
         json!({ "selectedOption": options[0], "aiType": "first_option", "difficulty": difficulty });
-    let Some(game) = game_state else {
+    let Some(game) = request.game_state else {
         return Ok(Json(answer));
     };
     let call = call?;
@@ -81,19 +76,12 @@ async fn search<'a>(
     options: &'a [Value],
 ) -> Result<Option<(&'a Value, ServedModel)>, ApiError> {
     let position = game.position().map_err(invalid_position)?;
-    let option_of = |action| {
-        options
-            .iter()
-            .find(|option| stands_for(kind, option, &position, action))
-    };
-    let mut task = AnalysisTask::new(
-        position.clone(),
-        effort,
-        game.rng_seed.unwrap_or_else(rand::random),
-    );
+    let plays = |option: &Value, action| stands_for(kind, option, &position, action);
+    let option_of = |action| options.iter().find(|option| plays(option, action));
+    let seed = game.rng_seed.unwrap_or_else(rand::random);
+    let mut task = AnalysisTask::new(position.clone(), effort, seed);
     task.candidates = legal_moves(&position);
-    task.candidates
-        .retain(|action| option_of(*action).is_some());
+    task.candidates.retain(|it| option_of(*it).is_some());
     if task.candidates.is_empty() {
         return Ok(None);
     }

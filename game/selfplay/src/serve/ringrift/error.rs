@@ -43,35 +43,19 @@ impl From<ApiError> for DetailError {
 
 impl IntoResponse for DetailError {
     fn into_response(self) -> Response {
-        let ApiError {
-            status,
-            code,
-            message,
-            retry_after,
-            ..
-        } = self.0;
-        let body = match (
-            status,
-            message.split_once(": ").unwrap_or(("body", &message)),
-        ) {
-            (StatusCode::UNPROCESSABLE_ENTITY, (path, problem)) => {
-                let fields = path.split('.').skip_while(|part| *part == "body");
-                let loc = ["body"]
-                    .into_iter()
-                    .chain(fields)
-                    .map(str::to_owned)
-                    .collect();
-                DetailBody::Places {
-                    detail: [DetailPlace {
-                        code,
-                        loc,
-                        msg: problem.to_owned(),
-                    }],
-                }
-            }
-            _ => DetailBody::Text { detail: message },
+        let (status, code, detail) = (self.0.status, self.0.code, self.0.message);
+        let body = if status == StatusCode::UNPROCESSABLE_ENTITY {
+            let (path, problem) = detail.split_once(": ").unwrap_or(("body", &detail));
+            let fields = path.split('.').skip_while(|part| *part == "body");
+            let loc = ["body"].into_iter().chain(fields).map(str::to_owned);
+            let (loc, msg) = (loc.collect(), problem.to_owned());
+            let detail = [DetailPlace { code, loc, msg }];
+            DetailBody::Places { detail }
+        } else {
+            DetailBody::Text { detail }
         };
-        let retry = retry_after.map(|wait| [(header::RETRY_AFTER, wait.as_secs())]);
+        let wait = self.0.retry_after;
+        let retry = wait.map(|wait| [(header::RETRY_AFTER, wait.as_secs())]);
         (status, retry, Json(body)).into_response()
     }
 }

@@ -77,10 +77,8 @@ pub async fn for_all(call: Call, request: Request) -> Answer {
 
 /// Returns by how much `player` is ahead of its best rival in `count`.
 fn lead(game: &ServerGame, player: &ServerPlayer, count: fn(&ServerPlayer) -> u16) -> i32 {
-    let rivals = game
-        .players
-        .iter()
-        .filter(|other| other.player_number != player.player_number);
+    let own = player.player_number;
+    let rivals = game.players.iter().filter(|it| it.player_number != own);
     i32::from(count(player)) - i32::from(rivals.map(count).max().unwrap_or(0))
 }
 

@@ -181,11 +181,8 @@ impl ServerGame {
     /// Returns the position under the game's own rules. It need not be reachable, because the game server's local moves
     /// can break the rules. An error starts with the field at fault.
     pub fn position(&self) -> Result<Position, String> {
-        let (board, players, mover) = (
-            self.board()?,
-            self.configuration()?.players(),
-            self.current_player,
-        );
+        let (board, players) = (self.board()?, self.configuration()?.players());
+        let (mover, name) = (self.current_player, &self.current_phase);
         let rules = self.rules_options.unwrap_or_default();
         let supply = board.rings_per_player();
         if rules.rings_per_player.is_some_and(|rings| rings != supply) {
@@ -193,34 +190,20 @@ impl ServerGame {
                 "game_state.rulesOptions.ringsPerPlayer: {board} is played with {supply} only"
             ));
         }
-        let phase = phase_named(&self.current_phase).ok_or_else(|| {
-            format!(
-                "game_state.currentPhase: `{}` is not a phase",
-                self.current_phase
-            )
-        })?;
-        let anchor = self
-            .anchor(phase)?
-            .map_or("-".to_owned(), |cell| cell.to_string());
-        let pieces = self
-            .pieces()?
-            .text()
-            .map_err(|error| format!("game_state.board: {error}"))?;
-        let swapped = u8::from(
-            self.move_history
-                .iter()
-                .any(|past| past.kind == "swap_sides"),
-        );
+        let unknown = || format!("game_state.currentPhase: `{name}` is not a phase");
+        let phase = phase_named(name).ok_or_else(unknown)?;
+        let anchor = self.anchor(phase)?;
+        let anchor = anchor.map_or("-".to_owned(), |cell| cell.to_string());
+        let pieces = self.pieces()?.text();
+        let pieces = pieces.map_err(|error| format!("game_state.board: {error}"))?;
+        let swapped = u8::from(self.move_history.iter().any(|it| it.kind == "swap_sides"));
         let is_opening = self.move_history.iter().all(|past| past.player == 1);
         let options = RuleOptions {
             swap: is_opening && rules.swap_rule_enabled == Some(true),
         };
         let parse = |tracker: &str, line_due| {
-            let turn = format!(
-                "{mover};{};{anchor};{}",
-                phase.code(),
-                self.flags(phase, line_due)
-            );
+            let (code, flags) = (phase.code(), self.flags(phase, line_due));
+            let turn = format!("{mover};{code};{anchor};{flags}");
             let text = format!("RR1;{board};{players};A;{turn};{tracker};{swapped};{pieces}");
             Position::parse_partial(&text, options).map_err(|error| format!("game_state: {error}"))
         };
@@ -233,34 +216,24 @@ impl ServerGame {
     fn pieces(&self) -> Result<PieceSetup, String> {
         let mut pieces = PieceSetup::default();
         for (key, stack) in &self.board.stacks {
-            pieces
-                .stacks
-                .insert(self.keyed_cell("board.stacks", key)?, stack.rings.clone());
+            let cell = self.keyed_cell("board.stacks", key)?;
+            pieces.stacks.insert(cell, stack.rings.clone());
         }
         for (key, marker) in &self.board.markers {
-            pieces
-                .markers
-                .insert(self.keyed_cell("board.markers", key)?, marker.player);
+            let cell = self.keyed_cell("board.markers", key)?;
+            pieces.markers.insert(cell, marker.player);
         }
         for (key, owner) in &self.board.collapsed_spaces {
-            pieces
-                .collapsed
-                .insert(self.keyed_cell("board.collapsedSpaces", key)?, *owner);
+            let cell = self.keyed_cell("board.collapsedSpaces", key)?;
+            pieces.collapsed.insert(cell, *owner);
         }
         let supply = self.board()?.rings_per_player();
         for seat in self.configuration()?.seats().map(Seat::number) {
-            let player = self
-                .players
-                .iter()
-                .find(|player| player.player_number == seat)
-                .ok_or_else(|| format!("game_state.players: player {seat} is missing"))?;
-            let rings = usize::from(player.rings_in_hand)
-                + pieces
-                    .stacks
-                    .values()
-                    .flatten()
-                    .filter(|owner| **owner == seat)
-                    .count();
+            let missing = || format!("game_state.players: player {seat} is missing");
+            let player = self.players.iter().find(|it| it.player_number == seat);
+            let player = player.ok_or_else(missing)?;
+            let on_board = pieces.stacks.values().flatten().filter(|it| **it == seat);
+            let rings = usize::from(player.rings_in_hand) + on_board.count();
             if rings > supply {
                 return Err(format!(
                     "game_state.players: player {seat} has {rings} of {supply} rings in hand and on the board"
@@ -276,26 +249,16 @@ impl ServerGame {
     fn keyed_cell(&self, field: &str, key: &str) -> Result<Cell, String> {
         let geometry = Geometry::of(self.board()?);
         let cell = Coordinates::from_key(key).and_then(|at| at.cell(geometry));
-        cell.ok_or_else(|| {
-            format!(
-                "game_state.{field}: `{key}` is not a cell of {}",
-                self.board_type
-            )
-        })
+        let board = &self.board_type;
+        cell.ok_or_else(|| format!("game_state.{field}: `{key}` is not a cell of {board}"))
     }
 
     /// Returns the moves of the current turn. A player can have several turns in a row.
     fn turn(&self) -> &[ServerPastMove] {
-        let own = self
-            .move_history
-            .rsplit(|past| past.player != self.current_player)
-            .next()
-            .unwrap_or_default();
+        let is_other = |past: &ServerPastMove| past.player != self.current_player;
+        let own = self.move_history.rsplit(is_other).next().unwrap_or(&[]);
         let begins = |past: &ServerPastMove| {
-            matches!(
-                past.kind.as_str(),
-                "place_ring" | "skip_placement" | "no_placement_action"
-            )
+            ["place_ring", "skip_placement", "no_placement_action"].contains(&&*past.kind)
         };
         &own[own.iter().rposition(begins).unwrap_or(0)..]
     }
@@ -303,11 +266,8 @@ impl ServerGame {
     /// Returns the stack that must move or capture. The game server usually leaves it to be read from the history.
     fn anchor(&self, phase: Phase) -> Result<Option<Cell>, String> {
         let last = self.turn().last();
-        let (field, at) = match (
-            phase,
-            &self.must_move_from_stack_key,
-            self.chain_capture_position,
-        ) {
+        let (must_move, chain) = (&self.must_move_from_stack_key, self.chain_capture_position);
+        let (field, at) = match (phase, must_move, chain) {
             (Phase::ChainCapture, _, Some(at)) => ("chainCapturePosition", Some(at)),
             (Phase::Capture | Phase::ChainCapture, ..) if last.is_some() => {
                 ("moveHistory", last.and_then(|past| past.to))
@@ -341,11 +301,8 @@ impl ServerGame {
 
     /// Returns the flags field of the canonical text.
     fn flags(&self, phase: Phase, line_due: bool) -> String {
-        let turn = if phase == Phase::Placement {
-            &[]
-        } else {
-            self.turn()
-        };
+        let has_begun = phase != Phase::Placement;
+        let turn = if has_begun { self.turn() } else { &[] };
         let kinds = || turn.iter().map(|past| past.kind.as_str());
         let territory_due = phase == Phase::Territory
             && matches!(
@@ -372,11 +329,8 @@ impl ServerGame {
     /// current round is estimated from who can act now. Rounds open with player 2, as they do in `rules`.
     fn tracker(&self, position: &Position) -> String {
         let tracked = self.lps_tracking.unwrap_or_default();
-        let rounds = format!(
-            "{}:{}",
-            tracked.consecutive_exclusive_player.unwrap_or(0),
-            tracked.consecutive_exclusive_rounds
-        );
+        let leader = tracked.consecutive_exclusive_player.unwrap_or(0);
+        let rounds = format!("{leader}:{}", tracked.consecutive_exclusive_rounds);
         if self.current_player == 1 && self.move_history.iter().all(|past| past.player == 1) {
             return format!("0::{rounds}");
         }
@@ -389,16 +343,11 @@ impl ServerGame {
         seats.truncate(seats.iter().take_while(|seat| !is_mover(**seat)).count() + 1);
         let first = seats[0];
         seats.sort_unstable();
-        let mark = |seat| {
-            if position.has_real_action(seat) {
-                format!("{seat}+")
-            } else {
-                format!("{seat}-")
-            }
+        let mark = |seat| match position.has_real_action(seat) {
+            true => format!("{seat}+"),
+            false => format!("{seat}-"),
         };
-        format!(
-            "{first}:{}:{rounds}",
-            seats.into_iter().map(mark).collect::<String>()
-        )
+        let marks: String = seats.into_iter().map(mark).collect();
+        format!("{first}:{marks}:{rounds}")
     }
 }

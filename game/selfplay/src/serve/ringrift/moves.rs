@@ -91,16 +91,9 @@ fn kind(position: &Position, action: Action) -> &'static str {
 
 fn fields(position: &Position, action: Action) -> Value {
     let at = |cell| Coordinates::of(position.geometry(), cell);
-    let along = |axis, low, length| {
-        position
-            .cells_along(axis, low, length)
-            .map(at)
-            .collect::<Vec<_>>()
-    };
-    let (seat, window_length) = (
-        position.to_move().map(Seat::number),
-        position.configuration().line_length(),
-    );
+    let along = |axis, low, length| Vec::from_iter(position.cells_along(axis, low, length).map(at));
+    let seat = position.to_move().map(Seat::number);
+    let window_length = position.configuration().line_length();
     let recovery = |from, to, mode: &str, pay| {
         json!({
             "from": at(from), "to": at(to),
