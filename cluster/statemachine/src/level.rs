@@ -18,17 +18,13 @@ use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
-use crate::cluster::roster::Role;
 use crate::command::{Batch, BatchError, Body};
 use crate::effect::Effect;
-
 use crate::legacy::level8::stride::Stride;
 use crate::legacy::{level7, level8};
-
 use crate::queue::job::Output;
 use crate::reply::Reply;
-
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The highest level that this build knows.
 pub const LEVEL: u32 = 10;
@@ -71,14 +67,8 @@ impl State {
     /// A leader must check this before it writes the entry, because voters of older builds stop at an entry that they
     /// cannot decode.
     pub fn check_level(&self, body: &Body) -> Result<(), Cause> {
-        let needed = body.first_level();
-        if needed <= self.level.0.max(BASE_LEVEL) {
-            return Ok(());
-        }
-        Err(Cause::LevelTooLow {
-            current: self.level.0,
-            needed,
-        })
+        let (current, needed) = (self.level.0, body.first_level());
+        (needed <= current.max(BASE_LEVEL)).ok_or(Cause::LevelTooLow { current, needed })
     }
 
     pub(crate) fn has_level_8(&self) -> bool {
@@ -118,27 +108,15 @@ impl State {
         if level != current + 1 {
             return Err(Cause::LevelSkipped { current, level });
         }
-        let roster = self.nodes.roster.values().map(|entry| &entry.record);
-        let mut voters = roster.filter(|node| node.role == Role::Voter).peekable();
-        if voters.peek().is_none() {
-            return Err(Cause::NoVoters);
+        self.voters().next().ok_or(Cause::NoVoters)?;
+        match self.voters().find(|voter| !advertised.contains(voter)) {
+            Some(node) => Err(Cause::LevelNotSupported { node, level }),
+            None => Ok(()),
         }
-        if let Some(behind) = voters.find(|voter| !advertised.contains(&voter.id)) {
-            return Err(Cause::LevelNotSupported {
-                node: behind.id,
-                level,
-            });
-        }
-        Ok(())
     }
 
     /// Panics if this build does not support the level. [`State::check`] detects that beforehand.
-    pub(crate) fn upgrade(
-        &mut self,
-        context: &mut ApplyContext,
-        level: u32,
-        advertised: &[NodeId],
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn upgrade(&mut self, level: u32, advertised: &[NodeId]) -> Result<Reply, Cause> {
         self.check_upgrade(level, advertised)?;
         if level <= self.level.0 {
             return Ok(Reply::Done);
@@ -164,8 +142,7 @@ impl State {
         if level == 10 {
             self.narrow_rights();
         }
-        context.emit(Effect::LevelRaised { level });
-
+        self.effects.push(Effect::LevelRaised { level });
         Ok(Reply::Done)
     }
 }

@@ -6,11 +6,10 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::Bounds;
 use crate::cluster::clients::Clients;
 use crate::cluster::dates::Dates;
-use crate::cluster::lock::table::Locks;
-use crate::cluster::roster::drains::Drains;
-use crate::cluster::roster::table::Nodes;
-use crate::cluster::rotation::table::Authorities;
-use crate::cluster::setting::table::Settings;
+use crate::cluster::lock::Locks;
+use crate::cluster::roster::{Drains, Nodes};
+use crate::cluster::rotation::Authorities;
+use crate::cluster::setting::Settings;
 use crate::cluster::trust::keys::KeyTable;
 use crate::cluster::trust::table::Trust;
 use crate::effect::Effect;
@@ -23,9 +22,9 @@ use crate::legacy::level8::slicing::Slicing;
 use crate::level::Level;
 use crate::queue::accounts::Accounts;
 use crate::queue::archive::Archive;
-use crate::queue::attempt::table::Attempts;
+use crate::queue::attempt::Attempts;
 use crate::queue::job::table::Queue;
-use crate::queue::preemption::table::Preemptions;
+use crate::queue::preemption::Preemptions;
 use crate::queue::task::TaskTables;
 use crate::queue::tenants::Tenants;
 use crate::shared::Shared;
@@ -41,6 +40,10 @@ macro_rules! tables {
         #[derive(Debug, Clone, Default, PartialEq, Eq)]
         pub struct State {
             $($(#[$doc])* pub(crate) $field: Shared<$table>,)*
+            /// The effects of the entry that is being applied. Empty between entries.
+            pub(crate) effects: Vec<Effect>,
+            /// The number of fencing tokens that this entry has issued so far. Zero between entries.
+            pub(crate) tokens_issued: u32,
         }
 
         /// The sections of a snapshot, in the order in which they are written.
@@ -104,24 +107,6 @@ pub(crate) struct Head {
     pub applied: LogIndex,
 }
 
-/// The context of the entry that is being applied. It collects the entry's effects.
-#[derive(Debug)]
-pub(crate) struct ApplyContext {
-    pub now: Millis,
-    pub index: LogIndex,
-    /// The number of fencing tokens that this entry has issued so far.
-    pub grants: u32,
-    /// The client that sent the current command.
-    pub client: Option<u64>,
-    pub effects: Vec<Effect>,
-}
-
-impl ApplyContext {
-    pub fn emit(&mut self, effect: Effect) {
-        self.effects.push(effect);
-    }
-}
-
 impl State {
     pub fn new() -> Self {
         Self::default()
@@ -129,14 +114,9 @@ impl State {
 
     /// Every replica must use the same bounds.
     pub fn with_bounds(bounds: Bounds) -> Self {
-        Self {
-            head: Head {
-                bounds,
-                ..Head::default()
-            }
-            .into(),
-            ..Self::default()
-        }
+        let mut state = Self::new();
+        state.head.bounds = bounds;
+        state
     }
 
     pub fn cluster(&self) -> Option<ClusterId> {
@@ -164,15 +144,13 @@ impl State {
         let has_accounts = self.has_level_9();
         self.queue.rebuild(has_accounts);
         self.matches.rebuild();
-        self.locks.rebuild();
         self.archive.rebuild();
-        self.attempts.rebuild();
+        self.attempts.index = self.attempts.derived_index();
         self.tasks.uploads.rebuild();
-        self.preemptions.rebuild(self.queue.records());
-
+        self.preemptions.held = Preemptions::derived(self.queue.records());
         for configuration in self.configurations.values_mut() {
-            configuration.ledger.rebuild();
-            configuration.registry.rebuild();
+            configuration.ledger.by_hash = configuration.ledger.derived_index();
+            configuration.registry.by_hash = configuration.registry.derived_index();
         }
         for record in self.queue.records() {
             if let Some(lease) = record.state.lease()

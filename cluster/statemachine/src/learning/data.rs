@@ -6,10 +6,11 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
+use crate::learning::configuration::existing;
 use crate::learning::curves::CurveSample;
 use crate::queue::job::SegmentRecord;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The job of ledger entries that were imported or merged. Real jobs count from 1.
 pub const NO_JOB: JobId = JobId(0);
@@ -56,12 +57,9 @@ impl fmt::Display for DataVerb {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Import(record) => write!(f, "import segment {}", record.hash.short()),
-            Self::Merge(merge) => write!(
-                f,
-                "merge {} segments into {}",
-                merge.parts.len(),
-                merge.hash.short()
-            ),
+            Self::Merge(SegmentMerge { parts, hash, .. }) => {
+                write!(f, "merge {} segments into {}", parts.len(), hash.short())
+            }
             Self::Record(_) => f.write_str("extend the curves"),
             Self::WriteOff(files) => write!(f, "write off {} files", files.len()),
         }
@@ -71,47 +69,43 @@ impl fmt::Display for DataVerb {
 impl State {
     pub(crate) fn change_data(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         verb: &DataVerb,
     ) -> Result<Reply, Cause> {
-        if let Some(node) = verb.holder().filter(|node| self.node(*node).is_none()) {
-            return Err(Cause::NotInRoster { node });
+        if let Some(node) = verb.holder() {
+            self.check_in_roster(node)?;
         }
-        let unknown = || Cause::UnknownConfiguration {
-            configuration: name.clone(),
-        };
         match verb {
             DataVerb::Import(record) if record.games == 0 => return Err(Cause::EmptySegment),
             DataVerb::Import(record) if self.is_merged(name, record.hash) => {}
             DataVerb::Import(record) => {
                 self.configuration_mut(name)?;
-                self.accept(context, name, NO_JOB, record);
+                self.accept(name, NO_JOB, record);
             }
             DataVerb::Merge(merge) => self.begin_merge(name, merge)?,
             DataVerb::Record(sample) => {
-                self.configurations.get(name).ok_or_else(unknown)?;
+                existing(&mut self.configurations, name)?;
                 self.record_sample(name, sample);
             }
             DataVerb::WriteOff(files) => {
-                self.configurations.get(name).ok_or_else(unknown)?;
+                existing(&mut self.configurations, name)?;
                 Quantity::Files.check(files.len())?;
                 for file in files {
-                    self.write_off(context, name, *file);
+                    self.write_off(name, *file);
                 }
             }
         }
         Ok(Reply::Done)
     }
 
-    fn write_off(&mut self, context: &mut ApplyContext, name: &ConfigurationName, file: BlobHash) {
+    fn write_off(&mut self, name: &ConfigurationName, file: BlobHash) {
         if self.holders(file).iter().any(|it| self.is_store(*it)) {
             return;
         }
-        self.retire_segment(context, name, file);
+        self.retire_segment(name, file);
         let known = self.configurations.get(name);
         if let Some(model) = known.and_then(|known| known.registry.judged_with(file)) {
-            self.retire_model(context, name, model);
+            self.retire_model(name, model);
         }
     }
 }

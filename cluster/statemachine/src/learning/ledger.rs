@@ -1,4 +1,6 @@
 //! The training data of a configuration: the accepted segments and their totals.
+//!
+//! Small segments are replaced by a merged file. From level 9 on the parts stay until that file has its copies.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,28 +10,29 @@ use imbl::OrdMap;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{FILES_NAMED_MAX, GAME_FILES_MAX};
+use crate::bounds::{FILES_NAMED_MAX, GAME_FILES_MAX, MERGES_MAX};
 use crate::cause::Cause;
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
-use crate::files::table::OwnedFile;
+use crate::files::{FileOwner, OwnedFile};
 use crate::form::added;
+use crate::learning::configuration::{Configuration, existing};
 use crate::learning::data::{NO_JOB, SegmentMerge};
 use crate::learning::retention;
 use crate::queue::job::SegmentRecord;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The newest segments, and totals that include retired segments. A listed hash is never counted twice.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ledger {
-    totals: LedgerTotals,
+    pub totals: LedgerTotals,
     /// The segments by serial number. Shared with frozen copies.
     segments: BTreeMap<u64, Arc<SegmentEntry>>,
     #[serde(skip)]
-    by_hash: BTreeMap<BlobHash, u64>,
+    pub by_hash: BTreeMap<BlobHash, u64>,
     /// Segments with a lower serial number are old games.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
-    window_start: u64,
+    pub window_start: u64,
     /// The merges whose files wait for their copies, oldest first.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub merging: Vec<SegmentMerge>,
@@ -69,10 +72,6 @@ pub struct SegmentEntry {
 }
 
 impl Ledger {
-    pub fn totals(&self) -> LedgerTotals {
-        self.totals
-    }
-
     /// Returns the listed segments, oldest first.
     pub fn segments(&self) -> impl DoubleEndedIterator<Item = &SegmentEntry> {
         self.segments.values().map(Arc::as_ref)
@@ -83,9 +82,8 @@ impl Ledger {
     }
 
     pub fn bytes_listed(&self) -> u64 {
-        self.segments()
-            .map(|entry| entry.record.bytes)
-            .fold(0, u64::saturating_add)
+        let sizes = self.segments().map(|entry| entry.record.bytes);
+        sizes.fold(0, u64::saturating_add)
     }
 
     pub fn get(&self, blob: BlobHash) -> Option<&SegmentEntry> {
@@ -93,17 +91,7 @@ impl Ledger {
     }
 
     pub fn range(&self, serials: Range<u64>) -> impl Iterator<Item = &SegmentEntry> {
-        self.segments
-            .range(serials)
-            .map(|(_, entry)| entry.as_ref())
-    }
-
-    pub fn window_start(&self) -> u64 {
-        self.window_start
-    }
-
-    pub fn set_window_start(&mut self, serial: u64) {
-        self.window_start = serial;
+        self.segments.range(serials).map(|(_, entry)| &**entry)
     }
 
     pub fn file(&self, name: &ConfigurationName, entry: &SegmentEntry) -> OwnedFile {
@@ -112,6 +100,17 @@ impl Ledger {
             bytes: entry.record.bytes,
             owner: retention::owner(name, entry, self.window_start),
             made: entry.accepted,
+        }
+    }
+
+    /// Describes the file of a merge that waits. Its parts may have left the ledger.
+    pub fn merged_file(&self, name: &ConfigurationName, merge: &SegmentMerge) -> OwnedFile {
+        let newest = merge.parts.last().and_then(|part| self.get(*part));
+        OwnedFile {
+            hash: merge.hash,
+            bytes: merge.bytes,
+            owner: FileOwner::Merge(name.clone()),
+            made: newest.map_or_default(|part| part.accepted),
         }
     }
 
@@ -124,9 +123,9 @@ impl Ledger {
         holder: Option<NodeId>,
     ) -> bool {
         if let Some(holders) = self.holders_mut(record.hash) {
-            holder
-                .into_iter()
-                .for_each(|holder| add_holder(holders, holder));
+            if let Some(holder) = holder {
+                add_holder(holders, holder);
+            }
             return false;
         }
         self.totals.segments += 1;
@@ -161,9 +160,7 @@ impl Ledger {
             record: SegmentRecord {
                 hash: merge.hash,
                 bytes: merge.bytes,
-                games: records()
-                    .map(|part| part.games)
-                    .fold(0, u32::saturating_add),
+                games: records().map(|it| it.games).fold(0, u32::saturating_add),
                 rows: records().map(|part| part.rows).fold(0, u32::saturating_add),
                 ..newest.record
             },
@@ -204,19 +201,13 @@ impl Ledger {
         let mut parts: Vec<Arc<SegmentEntry>> = Vec::new();
         for &blob in &merge.parts {
             let after = parts.last().map_or(0, |part| part.serial);
-            let entry = self
-                .by_hash
-                .get(&blob)
-                .and_then(|serial| self.segments.get(serial));
+            let entry = self.by_hash.get(&blob).and_then(|at| self.segments.get(at));
             let entry =
                 entry.filter(|entry| entry.serial > after && entry.record.holder == merge.holder);
             parts.push(Arc::clone(entry.ok_or(Cause::UnknownBlob { blob })?));
         }
-        if parts.is_empty() {
-            Err(Cause::EmptySegment)
-        } else {
-            Ok(parts)
-        }
+        (!parts.is_empty()).ok_or(Cause::EmptySegment)?;
+        Ok(parts)
     }
 
     fn retire(&mut self, segment: BlobHash) -> Option<Arc<SegmentEntry>> {
@@ -241,17 +232,7 @@ impl Ledger {
 
     pub fn derived_index(&self) -> BTreeMap<BlobHash, u64> {
         let segments = self.segments.iter();
-        segments
-            .map(|(serial, e)| (e.record.hash, *serial))
-            .collect()
-    }
-
-    pub fn index(&self) -> &BTreeMap<BlobHash, u64> {
-        &self.by_hash
-    }
-
-    pub fn rebuild(&mut self) {
-        self.by_hash = self.derived_index();
+        segments.map(|(at, it)| (it.record.hash, *at)).collect()
     }
 }
 
@@ -271,53 +252,36 @@ impl State {
     }
 
     /// Adds a completed job's segment to the ledger, unless its hash is already listed.
-    pub(crate) fn accept(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        job: JobId,
-        record: &SegmentRecord,
-    ) {
+    pub(crate) fn accept(&mut self, name: &ConfigurationName, job: JobId, record: &SegmentRecord) {
         let (kept, listed) = (self.segments_kept(), self.holder_to_list(record.holder));
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
         let ledger = &mut configuration.ledger;
-        if ledger.accept(record, job, context.now, listed) {
-            context.emit(Effect::SegmentAccepted {
+        if ledger.accept(record, job, self.head.now, listed) {
+            self.effects.push(Effect::SegmentAccepted {
                 configuration: name.clone(),
                 segment: record.hash,
             });
         }
         let excess = ledger.segments().take(ledger.listed().saturating_sub(kept));
         let excess: Vec<_> = excess.map(|entry| entry.record.hash).collect();
-        if let Some(file) = ledger
-            .get(record.hash)
-            .map(|entry| ledger.file(name, entry))
-        {
+        if let Some(file) = ledger.get(record.hash).map(|it| ledger.file(name, it)) {
             self.enter_file(file, record.holder);
         }
         for segment in excess {
-            self.retire_segment(context, name, segment);
+            self.retire_segment(name, segment);
         }
     }
 
-    pub(crate) fn retire_segment(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        segment: BlobHash,
-    ) {
-        if let Some(ledger) = self
-            .configurations
-            .get_mut(name)
-            .map(|known| &mut known.ledger)
+    pub(crate) fn retire_segment(&mut self, name: &ConfigurationName, segment: BlobHash) {
+        if let Ok(Configuration { ledger, .. }) = existing(&mut self.configurations, name)
             && let Some(entry) = ledger.retire(segment)
         {
             let owner = ledger.file(name, &entry).owner;
             self.files.disown(segment, &owner);
             let configuration = name.clone();
-            context.emit(Effect::SegmentRetired {
+            self.effects.push(Effect::SegmentRetired {
                 configuration,
                 segment,
             });
@@ -327,5 +291,84 @@ impl State {
     /// Returns the holder for the list in a segment's or model's entry, which is used only below level 9.
     pub(crate) fn holder_to_list(&self, holder: NodeId) -> Option<NodeId> {
         (!self.has_level_9()).then_some(holder)
+    }
+
+    /// Oldest first.
+    pub fn waiting_merges(&self, name: &ConfigurationName) -> &[SegmentMerge] {
+        let known = self.configurations.get(name);
+        known.map_or(&[], |known| &known.ledger.merging)
+    }
+
+    /// True if a segment is a part of a merged file that some node has.
+    pub(crate) fn is_merged(&self, name: &ConfigurationName, segment: BlobHash) -> bool {
+        self.configurations.get(name).is_some_and(|known| {
+            let mut files = known.ledger.merged_into(segment);
+            known.ledger.get(segment).is_none() && files.any(|file| !self.holders(file).is_empty())
+        })
+    }
+
+    pub(crate) fn begin_merge(
+        &mut self,
+        name: &ConfigurationName,
+        merge: &SegmentMerge,
+    ) -> Result<(), Cause> {
+        let has_table = self.has_level_9();
+        let ledger = &mut existing(&mut self.configurations, name)?.ledger;
+        if ledger.get(merge.hash).is_some()
+            || ledger.merging.iter().any(|known| known.hash == merge.hash)
+        {
+            return Ok(());
+        }
+        if !has_table {
+            return ledger.merge(merge, Some(merge.holder)).map(drop);
+        }
+        ledger.parts(merge)?;
+        ledger.merging.push(merge.clone());
+        // The oldest may wait for ever, because its only holder has vanished.
+        let abandoned = (ledger.merging.len() > MERGES_MAX).then(|| ledger.merging.remove(0));
+        let file = ledger.merged_file(name, merge);
+        self.enter_file(file, merge.holder);
+        if let Some(abandoned) = abandoned {
+            self.files
+                .disown(abandoned.hash, &FileOwner::Merge(name.clone()));
+        }
+        self.finish_merges();
+        Ok(())
+    }
+
+    /// Ends the merges whose files have their copies. One that has lost its file or a part is abandoned.
+    pub(crate) fn finish_merges(&mut self) {
+        let mut ready = Vec::new();
+        for (name, configuration) in self.configurations.iter() {
+            for merge in &configuration.ledger.merging {
+                let record = self.files.get(merge.hash);
+                let record = record.filter(|record| !record.holders.is_empty());
+                if record.is_none_or(|record| self.has_copies(record)) {
+                    ready.push((name.clone(), merge.clone(), record.is_some()));
+                }
+            }
+        }
+        let notes_parts = self.has_level_10();
+        for (name, merge, is_copied) in ready {
+            let Ok(Configuration { ledger, .. }) = existing(&mut self.configurations, &name) else {
+                continue;
+            };
+            ledger.merging.retain(|known| known.hash != merge.hash);
+            if is_copied
+                && ledger.get(merge.hash).is_none()
+                && let Ok(parts) = ledger.merge(&merge, None)
+                && let Some(merged) = ledger.get(merge.hash)
+            {
+                self.files.own(ledger.file(&name, merged));
+                for part in parts {
+                    self.files
+                        .disown(part.record.hash, &ledger.file(&name, &part).owner);
+                }
+                if notes_parts {
+                    ledger.note_parts(&merge);
+                }
+            }
+            self.files.disown(merge.hash, &FileOwner::Merge(name));
+        }
     }
 }

@@ -5,10 +5,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
 use crate::files::FileOwner;
+use crate::learning::configuration::existing;
 use crate::learning::ledger::{Ledger, SegmentEntry};
 use crate::learning::models::registry::Registry;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// A retention policy bounds a configuration. The limits are applied once, and only the window is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +39,7 @@ impl State {
     /// True if [`Body::Retain`](crate::Body::Retain) would change a configuration.
     pub fn is_retention_due(&self, name: &ConfigurationName, retention: Retention) -> bool {
         self.configurations.get(name).is_some_and(|known| {
-            known.ledger.window_start() != retention.window_start
+            known.ledger.window_start != retention.window_start
                 || retention.retires_games(&known.ledger)
                 || retention.retires_models(&known.registry)
         })
@@ -46,17 +47,11 @@ impl State {
 
     pub(crate) fn retain(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         retention: Retention,
     ) -> Result<Reply, Cause> {
-        let Some(configuration) = self.configurations.get_mut(name) else {
-            let configuration = name.clone();
-            return Err(Cause::UnknownConfiguration { configuration });
-        };
-        let ledger = &mut configuration.ledger;
-        let before = ledger.window_start();
-        ledger.set_window_start(retention.window_start);
+        let ledger = &mut existing(&mut self.configurations, name)?.ledger;
+        let before = std::mem::replace(&mut ledger.window_start, retention.window_start);
         let moved = before.min(retention.window_start)..before.max(retention.window_start);
         for entry in ledger.range(moved) {
             self.files.own(ledger.file(name, entry));
@@ -73,13 +68,13 @@ impl State {
             retired.push(entry.record.hash);
         }
         for segment in retired {
-            self.retire_segment(context, name, segment);
+            self.retire_segment(name, segment);
         }
         while let Some(registry) = self.configurations.get(name).map(|known| &known.registry)
             && retention.retires_models(registry)
             && let Some(model) = registry.oldest_judged()
         {
-            self.retire_model(context, name, model);
+            self.retire_model(name, model);
         }
         Ok(Reply::Done)
     }

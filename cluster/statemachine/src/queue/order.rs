@@ -10,11 +10,10 @@ use crate::command::Body;
 use crate::effect::Effect;
 use crate::legacy::level7;
 use crate::note::{JobEvent, Note};
-
 use crate::queue::job::JobSpec;
 use crate::queue::submission::{NewJob, Submission};
 use crate::queue::terms::{JobRequest, Terms};
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// An action on jobs that an operator ordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -97,7 +96,6 @@ impl State {
     /// Writes into the notes of `jobs` at which node the order was given, if that is known.
     pub(crate) fn record_order(
         &mut self,
-        context: &mut ApplyContext,
         ordered_at: Option<NodeId>,
         what: Ordered,
         jobs: Vec<JobId>,
@@ -122,10 +120,9 @@ impl State {
                     node: name.clone(),
                 }),
             };
-            self.queue
-                .change(*job, context.now, |record| record.note = note);
+            self.change_job(*job, |record| record.note = note);
         }
-        context.emit(Effect::JobsOrdered { jobs, node, what });
+        self.effects.push(Effect::JobsOrdered { jobs, node, what });
     }
 
     /// Returns the name of the node at which a running job was cancelled, if an operator cancelled it.

@@ -1,6 +1,5 @@
 //! The client of `/v1/tasks`.
 
-mod results;
 mod transfer;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,9 +14,9 @@ use serde_json::{Value, json};
 use super::patience::sleep;
 use super::{ApiClient, AskError, CallFailure};
 use crate::tasks::{
-    EndedTasks, FileInfo, FolderKind, LogPage, OfferedTask, ResultPage, TaskEventFilter,
-    TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskText, WAIT_MAX, WaitRequest,
-    WhyAnswer,
+    ChecksumWriter, EndedTasks, FileInfo, FolderKind, JsonText, LogPage, OfferedTask, ResultPage,
+    TaskEventFilter, TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskStatus, TaskText,
+    WAIT_MAX, WaitRequest, WhyAnswer,
 };
 
 /// The time for which a request is repeated while the cluster fails over.
@@ -110,19 +109,20 @@ impl TaskClient {
     pub fn results(&self, id: JobId, cursor: u64, wait: Duration) -> Result<ResultPage, AskError> {
         let path = format!("/v1/tasks/{id}/results");
         let mut page: ResultPage = self.get(&path, json!({"cursor": cursor}), wait)?;
-        for member in &mut page.results {
-            self.fill_member(id, member)?;
+        for member in page.results.iter_mut().filter(|it| it.result_in_file) {
+            (member.result, member.result_in_file) = (None, false);
+            match self.large_result(TaskRef::new(id, Some(member.index)))? {
+                Ok(result) => member.result = Some(result),
+                Err(why) => (member.status, member.error) = (TaskStatus::Error, Some(why)),
+            }
         }
         Ok(page)
     }
 
     /// Cancels a job or an array.
     pub fn cancel(&self, id: JobId) -> Result<TaskJob, AskError> {
-        self.post(
-            &format!("/v1/tasks/{id}/cancel"),
-            &json!({}),
-            Duration::ZERO,
-        )
+        let path = format!("/v1/tasks/{id}/cancel");
+        self.post(&path, &json!({}), Duration::ZERO)
     }
 
     /// Runs a failed job again, or the failed members of an array.
@@ -151,11 +151,8 @@ impl TaskClient {
     /// Lists the files, links and empty folders of a job's folder.
     pub fn entries(&self, job: TaskRef, folder: FolderKind) -> Result<Vec<FileInfo>, AskError> {
         let query = json!({"index": job.index, "folder": folder, "all": true});
-        match self.get(
-            &format!("/v1/tasks/{}/files", job.id),
-            query,
-            Duration::ZERO,
-        ) {
+        let path = format!("/v1/tasks/{}/files", job.id);
+        match self.get(&path, query, Duration::ZERO) {
             // During a rollout, a voter of the last release knows only files. Any other refusal comes again.
             Err(CallFailure::Refused(_)) => self.files(job, folder),
             answer => answer,
@@ -165,11 +162,8 @@ impl TaskClient {
     /// Lists the files of a job's folder. A link to a file counts as that file.
     pub fn files(&self, job: TaskRef, folder: FolderKind) -> Result<Vec<FileInfo>, AskError> {
         let query = json!({"index": job.index, "folder": folder});
-        self.get(
-            &format!("/v1/tasks/{}/files", job.id),
-            query,
-            Duration::ZERO,
-        )
+        let path = format!("/v1/tasks/{}/files", job.id);
+        self.get(&path, query, Duration::ZERO)
     }
 
     /// Returns the first page of a job's log, or the one after `from`, and waits for text or for the job's end.
@@ -265,4 +259,51 @@ fn url(path: &str, mut query: Value, wait: Duration) -> String {
         other => Some(format!("{name}={other}")),
     });
     format!("{path}?{}", pairs.collect::<Vec<_>>().join("&"))
+}
+
+impl TaskClient {
+    /// Downloads the result of a job that has `result_in_file`.
+    pub fn with_result(&self, mut job: TaskJob) -> Result<TaskJob, AskError> {
+        if std::mem::take(&mut job.result_in_file) {
+            job.result = None;
+            let id = TaskRef::new(job.id, job.index);
+            match self.large_result(id)? {
+                Ok(result) => {
+                    job.result = Some(result);
+                    // The result's own file may have counted.
+                    job.has_files =
+                        job.has_files && !self.entries(id, FolderKind::Output)?.is_empty();
+                }
+                Err(why) => (job.status, job.error) = (TaskStatus::Error, Some(why)),
+            }
+        }
+        Ok(job)
+    }
+
+    /// Returns the result, or what is wrong with it. That fails only its own job, and no call about many.
+    fn large_result(&self, job: TaskRef) -> Result<Result<JsonText, String>, AskError> {
+        match self.download_result(job) {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes)
+                .map_err(|error| format!("its result is not JSON: {error}"))),
+            Err(CallFailure::Refused(why)) => Ok(Err(why)),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn download_result(&self, job: TaskRef) -> Result<Vec<u8>, AskError> {
+        let (kind, mut bytes) = (FolderKind::Result, Vec::new());
+        let file = self.files(job, kind)?.pop();
+        let file = file.ok_or_else(|| CallFailure::Refused(format!("{job} has no result")))?;
+        let mut digest = ChecksumWriter::default();
+        self.receive(job, kind, &file, 0, &mut |chunk| {
+            bytes.extend(chunk);
+            digest.update(chunk);
+            Ok(())
+        })?;
+        if digest.finish() != file.sha256 {
+            let why = format!("the result of {job} has a wrong SHA-256 digest; ask again");
+            return Err(CallFailure::Refused(why));
+        }
+        Ok(bytes)
+    }
 }

@@ -12,14 +12,14 @@ use crate::form::added;
 use crate::queue::job::output::check_match;
 use crate::queue::job::{MatchRecord, Openings, Player};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The scores of a configuration. When the table is full, the pair that played least recently is evicted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pairs {
     /// The smaller player of a pair comes first.
-    scores: BTreeMap<(Player, Player), PairScore>,
-    matches: u64,
+    pub scores: BTreeMap<(Player, Player), PairScore>,
+    pub matches: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,18 +34,6 @@ pub(crate) struct PairScore {
 }
 
 impl Pairs {
-    pub fn scores(&self) -> impl Iterator<Item = (&Player, &Player, &PairScore)> {
-        self.scores.iter().map(|((a, b), score)| (a, b, score))
-    }
-
-    pub fn len(&self) -> usize {
-        self.scores.len()
-    }
-
-    pub fn matches(&self) -> u64 {
-        self.matches
-    }
-
     fn count(&mut self, result: &MatchRecord, kept: usize) {
         self.matches += 1;
         let (wins, losses) = (u64::from(result.wins), u64::from(result.losses));
@@ -60,11 +48,10 @@ impl Pairs {
         score.first += first;
         score.second += second;
         score.last = self.matches;
-        while self.scores.len() > kept {
-            let idle = self.scores.iter().min_by_key(|(_, score)| score.last);
-            let Some((pair, _)) = idle else { return };
-            let pair = pair.clone();
-            self.scores.remove(&pair);
+        while self.scores.len() > kept
+            && let Some((idle, _)) = self.scores.iter().min_by_key(|(_, score)| score.last)
+        {
+            self.scores.remove(&idle.clone());
         }
     }
 
@@ -113,7 +100,6 @@ impl MatchIds {
 impl State {
     pub(crate) fn report_match(
         &mut self,
-        context: &mut ApplyContext,
         id: BlobHash,
         name: &ConfigurationName,
         result: &MatchRecord,
@@ -121,52 +107,37 @@ impl State {
         check_match(result)?;
         self.configuration_mut(name)?;
         if self.matches.insert(id, self.head.bounds.matches_kept) {
-            self.count_match(context, name, result);
+            self.count_match(name, result);
         }
         Ok(Reply::Done)
     }
 
     /// Counts a tenant's match for the ratings alone. A model's score against a baseline can decide a promotion or a
     /// rollback, so such a match counts for nothing.
-    pub(crate) fn rate_match(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        result: &MatchRecord,
-    ) {
+    pub(crate) fn rate_match(&mut self, name: &ConfigurationName, result: &MatchRecord) {
         let players = [&result.candidate, &result.opponent];
         let is_model = |player: &Player| matches!(player, Player::Model { .. });
         let is_baseline = |player: &Player| matches!(player, Player::Random | Player::Heuristic);
         if !(players.into_iter().any(is_model) && players.into_iter().any(is_baseline)) {
-            self.count_pair(context, name, result);
+            self.count_pair(name, result);
         }
     }
 
     /// Counts a match for the ratings and, if it qualifies, as evidence for a promotion.
-    pub(crate) fn count_match(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        result: &MatchRecord,
-    ) {
-        self.count_pair(context, name, result);
+    pub(crate) fn count_match(&mut self, name: &ConfigurationName, result: &MatchRecord) {
+        self.count_pair(name, result);
         if let Some(configuration) = self.configurations.get_mut(name) {
             configuration.registry.count_evidence(result);
         }
     }
 
-    fn count_pair(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        result: &MatchRecord,
-    ) {
+    fn count_pair(&mut self, name: &ConfigurationName, result: &MatchRecord) {
         let kept = self.head.bounds.pairs_kept;
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
         configuration.pairs.count(result, kept);
-        context.emit(Effect::MatchCounted {
+        self.effects.push(Effect::MatchCounted {
             configuration: name.clone(),
             games: result.wins + result.losses,
         });

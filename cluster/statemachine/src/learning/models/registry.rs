@@ -11,28 +11,27 @@ use serde::{Deserialize, Serialize};
 use crate::cause::{Cause, Quantity};
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
-use crate::files::FileOwner;
-use crate::files::table::OwnedFile;
-use crate::learning::models::promotion;
-use crate::learning::models::{Evidence, ModelState, StoredModel};
+use crate::files::{FileOwner, OwnedFile};
+use crate::learning::configuration::{Configuration, existing};
+use crate::learning::models::{Evidence, ModelState, StoredModel, promotion};
 use crate::note::{ModelReason, Note};
 use crate::outcome::Outcome;
 use crate::queue::job::{MatchRecord, ModelRecord, Player};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 /// The number of champions that are remembered for rollback.
 const CHAMPIONS_KEPT: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Registry {
-    registered: u32,
+    pub registered: u32,
     /// The models by sequence number.
     models: BTreeMap<u32, StoredModel>,
     /// The last [`CHAMPIONS_KEPT`] champions, oldest first.
-    champions: Vec<BlobHash>,
+    pub champions: Vec<BlobHash>,
     #[serde(skip)]
-    by_hash: BTreeMap<BlobHash, u32>,
+    pub by_hash: BTreeMap<BlobHash, u32>,
 }
 
 impl Registry {
@@ -53,10 +52,6 @@ impl Registry {
         self.champions.last().copied()
     }
 
-    pub fn champions(&self) -> &[BlobHash] {
-        &self.champions
-    }
-
     /// Returns the champion that a rollback would restore.
     pub fn previous(&self) -> Option<BlobHash> {
         self.champions.iter().rev().nth(1).copied()
@@ -66,10 +61,9 @@ impl Registry {
     pub fn lineage(&self, model: BlobHash) -> Vec<&StoredModel> {
         let mut line: Vec<&StoredModel> = Vec::new();
         let mut next = self.get(model);
-        while let Some(entry) = next {
-            if line.iter().any(|known| known.number == entry.number) {
-                break;
-            }
+        while let Some(entry) = next
+            && line.iter().all(|known| known.number != entry.number)
+        {
             line.push(entry);
             next = entry.record.parent.and_then(|parent| self.get(parent));
         }
@@ -79,10 +73,6 @@ impl Registry {
     /// Returns the most recently registered model, in any state.
     pub fn latest(&self) -> Option<BlobHash> {
         self.models.values().next_back().map(|m| m.record.hash)
-    }
-
-    pub fn registered(&self) -> u32 {
-        self.registered
     }
 
     /// Registers a candidate and returns its number, or `None` if it is already registered. Its entry lists `holder`.
@@ -111,33 +101,29 @@ impl Registry {
     }
 
     pub fn bytes(&self) -> u64 {
-        self.models()
-            .map(|model| model.record.bytes)
-            .fold(0, u64::saturating_add)
+        let sizes = self.models().map(|model| model.record.bytes);
+        sizes.fold(0, u64::saturating_add)
     }
 
-    /// Returns the models that are neither champion nor its predecessor nor the latest, oldest first.
-    fn dispensable(&self) -> impl Iterator<Item = &StoredModel> {
+    /// Returns the oldest `wanted` model that is neither champion nor its predecessor nor the latest.
+    fn dispensable(&self, wanted: impl Fn(&StoredModel) -> bool) -> Option<BlobHash> {
         let spared = [self.champion(), self.previous(), self.latest()];
-        self.models()
-            .filter(move |model| !spared.contains(&Some(model.record.hash)))
+        let wanted = self.models().filter(|model| wanted(model));
+        wanted
+            .map(|model| model.record.hash)
+            .find(|hash| !spared.contains(&Some(*hash)))
     }
 
     /// Returns the oldest dispensable model that is no candidate.
     pub fn oldest_judged(&self) -> Option<BlobHash> {
-        let judged = self
-            .dispensable()
-            .find(|model| model.state != ModelState::Candidate);
-        judged.map(|model| model.record.hash)
+        self.dispensable(|model| model.state != ModelState::Candidate)
     }
 
     /// Returns the dispensable model that is no candidate, and whose weights or manifest are `file`.
     pub fn judged_with(&self, file: BlobHash) -> Option<BlobHash> {
-        let judged = self.dispensable().find(|model| {
-            let record = &model.record;
-            model.state != ModelState::Candidate && [record.hash, record.manifest].contains(&file)
-        });
-        judged.map(|model| model.record.hash)
+        self.dispensable(|StoredModel { record, state, .. }| {
+            *state != ModelState::Candidate && [record.hash, record.manifest].contains(&file)
+        })
     }
 
     fn retire(&mut self, model: BlobHash) {
@@ -259,111 +245,70 @@ impl Registry {
         let models = self.models.iter();
         models.map(|(number, m)| (m.record.hash, *number)).collect()
     }
-
-    pub fn index(&self) -> &BTreeMap<BlobHash, u32> {
-        &self.by_hash
-    }
-
-    pub fn rebuild(&mut self) {
-        self.by_hash = self.derived_index();
-    }
 }
 
 impl State {
     pub(crate) fn register_model(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         record: &ModelRecord,
     ) -> Result<Reply, Cause> {
         Quantity::ShapeBytes.check(record.shape.len())?;
         self.configuration_mut(name)?;
-        self.enter_model(context, name, record);
+        self.enter_model(name, record);
         Ok(Reply::Done)
     }
 
     /// Does nothing if the model is registered already.
-    pub(crate) fn enter_model(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        record: &ModelRecord,
-    ) {
-        let (kept, listed) = (
-            self.head.bounds.models_kept,
-            self.holder_to_list(record.holder),
-        );
-        let Some(configuration) = self.configurations.get_mut(name) else {
+    pub(crate) fn enter_model(&mut self, name: &ConfigurationName, record: &ModelRecord) {
+        let listed = self.holder_to_list(record.holder);
+        let Ok(Configuration { registry, .. }) = existing(&mut self.configurations, name) else {
             return;
         };
-        if let Some(number) = configuration.registry.enter(record, context.now, listed) {
-            context.emit(Effect::ModelRegistered {
+        if let Some(number) = registry.enter(record, self.head.now, listed) {
+            self.effects.push(Effect::ModelRegistered {
                 configuration: name.clone(),
                 model: record.hash,
                 number,
             });
         }
         // A model that was registered before keeps its first manifest.
-        let files = configuration
-            .registry
-            .get(record.hash)
-            .map(|model| model_files(name, model));
-        for file in files
-            .into_iter()
-            .flatten()
-            .filter(|file| [record.hash, record.manifest].contains(&file.hash))
-        {
-            self.enter_file(file, record.holder);
+        let files = registry.get(record.hash).map(|it| model_files(name, it));
+        for file in files.into_iter().flatten() {
+            if [record.hash, record.manifest].contains(&file.hash) {
+                self.enter_file(file, record.holder);
+            }
         }
         while let Some(registry) = self.configurations.get(name).map(|known| &known.registry)
-            && registry.models.len() > kept
-            && let Some(model) = {
-                registry
-                    .dispensable()
-                    .next()
-                    .map(|oldest| oldest.record.hash)
-            }
+            && registry.models.len() > self.head.bounds.models_kept
+            && let Some(model) = registry.dispensable(|_| true)
         {
-            self.retire_model(context, name, model);
+            self.retire_model(name, model);
         }
     }
 
-    pub(crate) fn retire_model(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        model: BlobHash,
-    ) {
-        if let Some(configuration) = self.configurations.get_mut(name) {
-            let files = configuration
-                .registry
-                .get(model)
-                .map(|model| model_files(name, model));
+    pub(crate) fn retire_model(&mut self, name: &ConfigurationName, model: BlobHash) {
+        if let Some(known) = self.configurations.get_mut(name) {
+            let files = known.registry.get(model).map(|it| model_files(name, it));
             for file in files.into_iter().flatten() {
                 self.files.disown(file.hash, &file.owner);
             }
-            configuration.registry.retire(model);
-            configuration.pairs.drop_model(model);
+            known.registry.retire(model);
+            known.pairs.drop_model(model);
         }
         let configuration = name.clone();
-        context.emit(Effect::ModelRetired {
+        self.effects.push(Effect::ModelRetired {
             configuration,
             model,
         });
     }
 
     fn registry_mut(&mut self, name: &ConfigurationName) -> Result<&mut Registry, Cause> {
-        match self.configurations.get_mut(name) {
-            Some(configuration) => Ok(&mut configuration.registry),
-            None => Err(Cause::UnknownConfiguration {
-                configuration: name.clone(),
-            }),
-        }
+        Ok(&mut existing(&mut self.configurations, name)?.registry)
     }
 
     pub(crate) fn promote(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         expected: Option<BlobHash>,
@@ -372,17 +317,13 @@ impl State {
         let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         check_champion(registry, expected)?;
         check_candidate(entry)?;
-        let Evidence {
-            wins,
-            losses,
-            openings,
-            ..
-        } = registry.evidence(entry);
+        let evidence = registry.evidence(entry);
+        let (wins, losses, openings) = (evidence.wins, evidence.losses, evidence.openings);
         let verdict = self.model_note(promotion::tested(wins, losses, openings.clone()));
         self.registry_mut(name)?.set_verdict(model, verdict.clone());
         match promotion::decide(wins, losses, &openings) {
-            Some(true) => self.make_champion(context, name, model)?,
-            Some(false) => self.reject(context, name, model, verdict)?,
+            Some(true) => self.make_champion(name, model)?,
+            Some(false) => self.reject(name, model, verdict)?,
             None => {}
         }
         Ok(Outcome::Judged {
@@ -395,15 +336,14 @@ impl State {
 
     fn reject(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         reason: Note<ModelReason>,
     ) -> Result<(), Cause> {
-        let registry = self.registry_mut(name)?;
+        let (now, registry) = (self.now(), self.registry_mut(name)?);
         registry.set_verdict(model, reason.clone());
-        registry.set_state(model, ModelState::Rejected { reason }, context.now);
-        context.emit(Effect::ModelRejected {
+        registry.set_state(model, ModelState::Rejected { reason }, now);
+        self.effects.push(Effect::ModelRejected {
             configuration: name.clone(),
             model,
         });
@@ -412,7 +352,6 @@ impl State {
 
     pub(crate) fn reject_candidate(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         reason: &Note<ModelReason>,
@@ -420,37 +359,31 @@ impl State {
         let registry = self.registry_mut(name)?;
         let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         check_candidate(entry)?;
-        self.reject(context, name, model, self.proposed_note(reason))?;
+        self.reject(name, model, self.proposed_note(reason))?;
         Ok(Reply::Done)
     }
 
     /// Makes a candidate the champion and rejects older candidates, because their evidence is obsolete and testing them
     /// again would delay newer candidates.
-    fn make_champion(
-        &mut self,
-        context: &mut ApplyContext,
-        name: &ConfigurationName,
-        model: BlobHash,
-    ) -> Result<(), Cause> {
-        let registry = self.registry_mut(name)?;
+    fn make_champion(&mut self, name: &ConfigurationName, model: BlobHash) -> Result<(), Cause> {
+        let (now, registry) = (self.now(), self.registry_mut(name)?);
         let previous = registry.champion();
         let overtaken = registry.overtaken(model);
-        registry.make_champion(model, context.now);
-        context.emit(Effect::ModelPromoted {
+        registry.make_champion(model, now);
+        self.effects.push(Effect::ModelPromoted {
             configuration: name.clone(),
             model,
             previous,
         });
         for older in overtaken {
             let reason = self.model_note(ModelReason::Overtaken { by: model });
-            self.reject(context, name, older, reason)?;
+            self.reject(name, older, reason)?;
         }
         Ok(())
     }
 
     pub(crate) fn roll_back(
         &mut self,
-        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         expected: Option<BlobHash>,
@@ -463,9 +396,7 @@ impl State {
         }
         let from = match (&entry.state, registry.champion()) {
             (ModelState::Superseded | ModelState::RolledBack { .. }, Some(from)) => from,
-            (ModelState::Promoted, _) => {
-                return Err(Cause::AlreadyChampion { model });
-            }
+            (ModelState::Promoted, _) => return Err(Cause::AlreadyChampion { model }),
             (_, _) => {
                 return Err(Cause::NeverChampion {
                     model,
@@ -473,10 +404,10 @@ impl State {
                 });
             }
         };
-        let reason = self.proposed_note(reason);
+        let (reason, now) = (self.proposed_note(reason), self.now());
         self.registry_mut(name)?
-            .restore_champion(model, reason, context.now);
-        context.emit(Effect::ModelRolledBack {
+            .restore_champion(model, reason, now);
+        self.effects.push(Effect::ModelRolledBack {
             configuration: name.clone(),
             from,
             to: model,
@@ -501,35 +432,25 @@ impl Registry {
 
 pub(crate) fn model_files(name: &ConfigurationName, model: &StoredModel) -> [OwnedFile; 2] {
     let (record, made) = (&model.record, model.registered);
-    [
-        (record.hash, record.bytes, FileOwner::Network(name.clone())),
-        (
-            record.manifest,
-            0,
-            FileOwner::Manifest(name.clone(), record.hash),
-        ),
-    ]
-    .map(|(hash, bytes, owner)| OwnedFile {
+    let file = |hash, bytes, owner| OwnedFile {
         hash,
         bytes,
         owner,
         made,
-    })
+    };
+    let manifest_owner = FileOwner::Manifest(name.clone(), record.hash);
+    [
+        file(record.hash, record.bytes, FileOwner::Network(name.clone())),
+        file(record.manifest, 0, manifest_owner),
+    ]
 }
 
 fn check_candidate(entry: &StoredModel) -> Result<(), Cause> {
-    if entry.state == ModelState::Candidate {
-        return Ok(());
-    }
-    Err(Cause::NotCandidate {
-        model: entry.record.hash,
-    })
+    let model = entry.record.hash;
+    (entry.state == ModelState::Candidate).ok_or(Cause::NotCandidate { model })
 }
 
 fn check_champion(registry: &Registry, expected: Option<BlobHash>) -> Result<(), Cause> {
     let champion = registry.champion();
-    if champion == expected {
-        return Ok(());
-    }
-    Err(Cause::ChampionChanged { champion, expected })
+    (champion == expected).ok_or(Cause::ChampionChanged { champion, expected })
 }

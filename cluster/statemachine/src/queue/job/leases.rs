@@ -9,20 +9,21 @@ use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, Sess
 
 use crate::bounds::EXCHANGE_BYTES;
 use crate::cause::Cause;
-use crate::cluster::roster::table::Session;
+use crate::cluster::roster::Session;
 use crate::command::Loss;
 use crate::effect::Effect;
 use crate::note::{JobEvent, Note};
 use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
-use crate::queue::job::GrantedJob;
 use crate::queue::job::class::Class;
 use crate::queue::job::output::check_outputs;
-use crate::queue::job::table::{Head, spec_bytes};
-use crate::queue::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
+use crate::queue::job::table::spec_bytes;
+use crate::queue::job::{
+    Grant, GrantedJob, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob,
+};
 use crate::queue::order::Ordered;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 impl State {
     /// Grants up to `jobs_max` jobs, and at most [`CLAIM_JOBS_MAX`]. A node that is draining, outdated or in a
@@ -31,15 +32,13 @@ impl State {
     /// `kinds` is deduplicated first, because it can be very long and is searched for every class and grant.
     pub(crate) fn claim(
         &mut self,
-        context: &mut ApplyContext,
         session: SessionId,
         kinds: &[JobKind],
         jobs_max: u16,
         ahead: &BTreeMap<String, u16>,
     ) -> Result<Outcome, Cause> {
-        let Some(claimant) = self.nodes.sessions.get(&session) else {
-            return Err(Cause::SessionOver(session));
-        };
+        let claimant = self.nodes.sessions.get(&session);
+        let claimant = claimant.ok_or(Cause::SessionOver(session))?;
         let kinds = &deduplicate(kinds);
         let is_excluded = self.is_excluded(claimant);
         let limit = self.claim_limit(claimant);
@@ -51,13 +50,13 @@ impl State {
             && grants.len() < jobs_max
             && let Some(claimant) = self.nodes.sessions.get(&session)
             && let Some((job, turn)) = self.next_for(claimant, kinds, &classes)
-            && let Some(grant) = self.grant(context, session, job, turn)
+            && let Some(grant) = self.grant(session, job, turn)
         {
             grants.push(grant);
         }
         // A node on trial gets its one job and no more.
         if limit == usize::MAX {
-            self.grant_ahead(context, session, ahead, &mut grants);
+            self.grant_ahead(session, ahead, &mut grants);
         }
         Ok(Outcome::Granted(grants))
     }
@@ -65,12 +64,11 @@ impl State {
     /// Grants a ready job, or the next member of a ready array.
     pub(super) fn grant(
         &mut self,
-        context: &mut ApplyContext,
         session: SessionId,
         job: JobId,
         turn: Turn,
     ) -> Option<GrantedJob> {
-        let (ordinal, in_turn) = (u16::try_from(context.grants).ok()?, turn == Turn::Fair);
+        let (ordinal, in_turn) = (u16::try_from(self.tokens_issued).ok()?, turn == Turn::Fair);
         let job = match self.array(job) {
             Some(_) => {
                 self.preemptions.end_reservation(job);
@@ -79,12 +77,12 @@ impl State {
             None => job,
         };
         let claimant = self.nodes.sessions.get_mut(&session)?;
-        context.grants += 1;
+        self.tokens_issued += 1;
         let lease = Lease {
             session,
             node: claimant.record.node,
-            token: FencingToken::new(context.index, ordinal),
-            since: context.now,
+            token: FencingToken::new(self.head.applied, ordinal),
+            since: self.head.now,
         };
         let token = lease.token;
         let record = self.queue.get(job)?;
@@ -100,13 +98,13 @@ impl State {
         } else if in_turn {
             self.limit_credit(job);
         }
-        self.queue.change(job, context.now, |record| {
+        self.change_job(job, |record| {
             record.state = JobState::Leased(lease);
             record.spec.needs = needs;
             record.last_token = Some(token);
             record.progress = (0, 0);
         });
-        context.emit(Effect::JobGranted {
+        self.effects.push(Effect::JobGranted {
             job,
             session,
             token,
@@ -127,7 +125,7 @@ impl State {
                 spec: record.spec.clone(),
             },
             owner: record.owner,
-            from: self.preemptions.checkpoint(record.id).cloned(),
+            from: self.preemptions.checkpoints.get(&record.id).cloned(),
             time_limit: record.time_limit(),
             trace: record.trace(),
         }
@@ -150,9 +148,8 @@ impl State {
             bytes += spec_bytes(&record.spec);
             before < EXCHANGE_BYTES
         });
-        Some(Vec::from_iter(
-            fitting.map(|(token, record)| self.granted(record, token)),
-        ))
+        let grants = fitting.map(|(token, record)| self.granted(record, token));
+        Some(grants.collect())
     }
 
     /// Returns the next job for `session` from the `classes` that suit it, and why it is next.
@@ -177,18 +174,13 @@ impl State {
         let offered = classes.iter().filter(|class| in_turn(class));
         let offered = offered.filter_map(|class| Some((first(class)?, class)));
         let place = |tenant: &str| self.tenant_place(tenant);
-        let head = (self.queue).head_for(session, offered, place, &self.tenants, &awaiting);
-        match head {
-            Head::Fits(job) => Some((job, Turn::Fair)),
-            Head::Nothing => None,
-        }
+        let job = (self.queue).head_for(session, offered, place, &self.tenants, &awaiting)?;
+        Some((job, Turn::Fair))
     }
 
     /// Returns the session of `node`, unless its claims are granted nothing now.
     pub(crate) fn claimant(&self, node: NodeId) -> Option<&Session> {
-        let session = self.nodes.roster.get(&node)?.session?;
-        let session = self.nodes.sessions.get(&session)?;
-        self.gets_work(session).then_some(session)
+        self.session_of(node).filter(|it| self.gets_work(it))
     }
 
     /// Returns the job of one of `kinds` that `node` would be granted first if it claimed some now.
@@ -209,8 +201,8 @@ impl State {
     }
 
     /// Takes the reservation of a held job off its session, and notes how the attempt ended.
-    pub(crate) fn give_back(&mut self, context: &mut ApplyContext, job: JobId, end: AttemptEnd) {
-        self.record_attempt(context, job, end);
+    pub(crate) fn give_back(&mut self, job: JobId, end: AttemptEnd) {
+        self.record_attempt(job, end);
         let Some(record) = self.queue.get(job) else {
             return;
         };
@@ -241,34 +233,34 @@ impl State {
         Ok(self.holder_reply(job, token, held))
     }
 
-    /// Finishes a job and stores its outputs in its record. The caller publishes them.
+    /// Finishes a job and stores its outputs in its record. Returns the configuration for which the caller is to
+    /// publish them, unless the completion is a repeat or the job was cancelled.
     pub(crate) fn complete(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         outputs: &[Output],
         processor: Option<Millis>,
-    ) -> Result<Completion, Cause> {
+    ) -> Result<(Reply, Option<ConfigurationName>), Cause> {
         if self.is_repeat(job, token, outputs) {
-            return Ok(Completion::Ignored(Reply::Done));
+            return Ok((Reply::Done, None));
         }
         let held = self.fence(job, token)?;
         let record = self.job(job)?;
         check_outputs(&record.spec.task, outputs)?;
         if held == Held::Cancelling {
-            return Ok(Completion::Ignored(self.end_cancelled(context, job)));
+            return Ok((self.end_cancelled(job), None));
         }
         let configuration = record.spec.configuration().cloned();
-        self.give_back(context, job, AttemptEnd::Done);
+        self.give_back(job, AttemptEnd::Done);
         if !outputs.is_empty() || processor.is_some() {
             self.queue.amend(job, |record| {
                 record.outputs = outputs.to_vec();
                 record.processor = processor;
             });
         }
-        self.finish(context, job, JobState::Done, Note::default());
-        Ok(Completion::Accepted(configuration))
+        self.finish(job, JobState::Done, Note::default());
+        Ok((Reply::Done, configuration))
     }
 
     /// Returns true if the same completion was already applied. A worker retries when it misses the reply.
@@ -282,14 +274,13 @@ impl State {
 
     pub(crate) fn fail(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         end: AttemptEnd,
         retry: bool,
     ) -> Result<Reply, Cause> {
         if self.fence(job, token)? == Held::Cancelling {
-            return Ok(self.end_cancelled(context, job));
+            return Ok(self.end_cancelled(job));
         }
         let note = match &end {
             AttemptEnd::Failed(error) => Note::text(error),
@@ -298,46 +289,42 @@ impl State {
             }
             _ => self.job_note(JobEvent::TimedOut),
         };
-        context.emit(Effect::JobFailed { job, token });
-        self.give_back(context, job, end);
+        self.effects.push(Effect::JobFailed { job, token });
+        self.give_back(job, end);
         let record = self.job(job)?;
         let (failures, policy) = (record.failures + 1, record.spec.retry);
-        let until = context.now + backoff(policy, failures);
+        let until = self.head.now + backoff(policy, failures);
         let again = retry && failures < policy.attempts_max;
-        self.queue.change(job, context.now, |record| {
+        self.change_job(job, |record| {
             record.failures = failures;
             record.note = note.clone();
             record.state = JobState::Delayed { until };
         });
-        if !again {
-            self.finish(context, job, JobState::Dead, note);
-            return Ok(Reply::Done);
-        }
-        self.prefer_others(job, until);
-        if until <= context.now {
-            self.make_ready(context, job);
+        if again {
+            self.await_retry(job, until);
+        } else {
+            self.finish(job, JobState::Dead, note);
         }
         Ok(Reply::Done)
     }
 
     pub(crate) fn release(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         reason: Loss,
     ) -> Result<Reply, Cause> {
         let held = self.fence(job, token)?;
-        if self.preempt(context, job, token) {
+        if self.preempt(job, token) {
             return Ok(Reply::Done);
         }
         // Only the first hang is free, so that a job which hangs everywhere is quarantined in the end.
         let hangs_again = reason == Loss::Stalled && self.has_stalled(job);
         if held == Held::Leased && reason.is_return() && !hangs_again {
-            self.take_return(context, job, token, reason);
+            self.take_return(job, token, reason);
             return Ok(Reply::Done);
         }
-        self.lose(context, job, reason);
+        self.lose(job, reason);
         Ok(match held {
             Held::Leased => Reply::Done,
             Held::Cancelling => Reply::Cancelled { job },
@@ -347,7 +334,6 @@ impl State {
     /// Ends a lease on an operator's order, which needs no fencing token.
     pub(crate) fn take_back(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         ordered_at: Option<NodeId>,
     ) -> Result<Reply, Cause> {
@@ -356,39 +342,34 @@ impl State {
             let phase = record.state.phase();
             return Err(Cause::NotRunning { job, phase });
         }
-        self.lose(context, job, Loss::TakenBack);
-        self.record_order(context, ordered_at, Ordered::TakenBack, vec![job]);
+        self.lose(job, Loss::TakenBack);
+        self.record_order(ordered_at, Ordered::TakenBack, vec![job]);
         Ok(Reply::Done)
     }
 
     /// Ends a lease as a loss. The job becomes ready, or is quarantined after too many losses.
-    pub(crate) fn lose(&mut self, context: &mut ApplyContext, job: JobId, reason: Loss) {
+    pub(crate) fn lose(&mut self, job: JobId, reason: Loss) {
         let Some(record) = self.queue.get(job) else {
             return;
         };
         let token = match &record.state {
             JobState::Leased(lease) => lease.token,
             JobState::Cancelling(_) => {
-                self.end_cancelled(context, job);
+                self.end_cancelled(job);
                 return;
             }
-            JobState::Waiting
-            | JobState::Delayed { .. }
-            | JobState::Ready
-            | JobState::Done
-            | JobState::Cancelled
-            | JobState::Dead => return,
+            _ => return,
         };
         // A node that goes on purpose says nothing about the job.
         if self.has_level_9() && matches!(reason, Loss::Left | Loss::Drained) {
-            self.record_return(context, job, token, reason);
-            return self.make_ready(context, job);
+            self.record_return(job, token, reason);
+            return self.make_ready(job);
         }
         let losses = record.losses + 1;
-        context.emit(Effect::JobLost { job, token, reason });
-        self.give_back(context, job, AttemptEnd::Lost(reason));
+        self.effects.push(Effect::JobLost { job, token, reason });
+        self.give_back(job, AttemptEnd::Lost(reason));
         let note = self.job_note(JobEvent::Lost(reason));
-        self.queue.change(job, context.now, |record| {
+        self.change_job(job, |record| {
             record.losses = losses;
             record.note = note;
             record.state = JobState::Ready;
@@ -398,45 +379,39 @@ impl State {
                 losses,
                 last: reason,
             });
-            self.finish(context, job, JobState::Dead, note);
+            self.finish(job, JobState::Dead, note);
         } else {
-            self.prefer_others(job, context.now);
-            context.emit(Effect::JobReady { job });
+            self.prefer_others(job, self.head.now);
+            self.effects.push(Effect::JobReady { job });
         }
     }
 
     /// Ends an attempt that counts as neither a failure nor a loss.
-    pub(crate) fn record_return(
-        &mut self,
-        context: &mut ApplyContext,
-        job: JobId,
-        token: FencingToken,
-        reason: Loss,
-    ) {
-        context.emit(Effect::JobReturned { job, token, reason });
-        self.give_back(context, job, AttemptEnd::Returned(reason));
+    pub(crate) fn record_return(&mut self, job: JobId, token: FencingToken, reason: Loss) {
+        self.effects
+            .push(Effect::JobReturned { job, token, reason });
+        self.give_back(job, AttemptEnd::Returned(reason));
         let note = self.job_note(JobEvent::Returned(reason));
-        self.queue
-            .change(job, context.now, |record| record.note = note);
+        self.change_job(job, |record| record.note = note);
     }
 
-    fn end_cancelled(&mut self, context: &mut ApplyContext, job: JobId) -> Reply {
-        self.stop(context, job, false);
+    fn end_cancelled(&mut self, job: JobId) -> Reply {
+        self.stop(job, false);
         Reply::Cancelled { job }
     }
 
     /// Ends cancelled jobs whose workers have not answered within the grace period.
-    pub(crate) fn end_cancellations(&mut self, context: &mut ApplyContext) {
-        for job in self.queue.cancelled_too_long(context.now) {
-            self.stop(context, job, true);
+    pub(crate) fn end_cancellations(&mut self) {
+        for job in self.queue.cancelled_too_long(self.head.now) {
+            self.stop(job, true);
         }
     }
 
-    fn stop(&mut self, context: &mut ApplyContext, job: JobId, timed_out: bool) {
-        self.give_back(context, job, AttemptEnd::Cancelled);
+    fn stop(&mut self, job: JobId, timed_out: bool) {
+        self.give_back(job, AttemptEnd::Cancelled);
         let node = self.cancelled_at(job);
         let note = self.job_note(JobEvent::Stopped { node, timed_out });
-        self.finish(context, job, JobState::Cancelled, note);
+        self.finish(job, JobState::Cancelled, note);
     }
 }
 
@@ -453,15 +428,6 @@ pub(super) enum Turn {
 fn deduplicate(named: &[JobKind]) -> Vec<JobKind> {
     let all = JobKind::ALL.into_iter();
     all.filter(|kind| named.contains(kind)).collect()
-}
-
-/// The result of a valid completion, which says whether its outputs are published.
-#[derive(Debug)]
-pub(crate) enum Completion {
-    /// The job has just finished, so its outputs are to be published for its configuration.
-    Accepted(Option<ConfigurationName>),
-    /// The completion is a repeat, or the job was cancelled.
-    Ignored(Reply),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

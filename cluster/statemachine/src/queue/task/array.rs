@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use imbl::{OrdSet, Vector};
+use imbl::{OrdMap, OrdSet, Vector};
 use riftmesh_base::{BlobHash, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
+use super::uploads::shift;
 use super::{ArrayMember, MemberEnding, TaskEnding, TaskResult};
 use crate::bounds::{
     ARRAY_FAILS_MAX, ARRAY_TURN_MAX, ARRAY_TURN_MIN, KEPT_BYTES_MAX, UNPAGED_BYTES_MAX,
@@ -17,7 +18,7 @@ use crate::effect::Effect;
 use crate::note::{JobEvent, Note};
 use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayRun {
@@ -189,33 +190,26 @@ impl State {
             });
             run.live += 1;
             run.started.get_or_insert(now);
-            (
-                index,
-                run.pending(spec.count) > 0,
-                !ahead && run.take_turn(now, waited),
-            )
+            let is_turn_over = !ahead && run.take_turn(now, waited);
+            (index, run.pending(spec.count) > 0, is_turn_over)
         })?;
         member.id = JobId(array.0 + 1 + u64::from(index));
         member.spec.unique_key = None;
         member.spec.after.clear();
         if let Some(setup) = &mut member.spec.setup {
             let items = spec.items;
-            (setup.array, setup.member) = (
-                None,
-                Some(ArrayMember {
-                    array,
-                    index,
-                    items,
-                }),
-            );
+            setup.array = None;
+            setup.member = Some(ArrayMember {
+                array,
+                index,
+                items,
+            });
         }
         if !has_more {
-            self.queue
-                .change(array, now, |record| record.state = JobState::Waiting);
+            self.change_job(array, |record| record.state = JobState::Waiting);
         } else if is_turn_over {
             // The array goes to the back of the queue, or its age would keep every later job waiting until its end.
-            self.queue
-                .change(array, now, |record| record.spec.not_before = now);
+            self.change_job(array, |record| record.spec.not_before = now);
         }
         Some(self.queue.insert(member))
     }
@@ -223,7 +217,6 @@ impl State {
     /// Replaces a member's record by its result. Returns the array and its end, if that has come.
     pub(crate) fn finish_member(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         phase: JobPhase,
         note: Note<JobEvent>,
@@ -241,10 +234,8 @@ impl State {
             });
             return None;
         }
-        let mut ending = record
-            .ending
-            .take()
-            .map_or_else(|| TaskEnding::from(TaskResult::Cancelled), |ending| *ending);
+        let cancelled = || TaskEnding::from(TaskResult::Cancelled);
+        let mut ending = record.ending.take().map_or_else(cancelled, |it| *it);
         // The stored ending may be that of an earlier attempt.
         let is_reported = ending.token == record.last_token;
         ending.result = match (phase, ending.result) {
@@ -256,7 +247,7 @@ impl State {
         ending.token = ending.token.filter(|_| ending.log.is_some());
         self.keep_for_array(array, &tenant, ending.files());
         self.tasks.uploads.release(&tenant, named);
-        let spec = self.queue.get(array)?.spec.array()?;
+        let (spec, at) = (self.queue.get(array)?.spec.array()?, self.now());
         let (failed, is_over) = self.change_array(array, |run| {
             let result = MemberEnding {
                 seq: run.results(),
@@ -264,7 +255,7 @@ impl State {
                 phase,
                 node,
                 failures: record.failures,
-                at: context.now,
+                at,
                 ending,
             };
             run.unpaged_bytes += result.bytes();
@@ -288,12 +279,12 @@ impl State {
     }
 
     /// Cancels the members of an array that has ended.
-    pub(crate) fn cancel_members(&mut self, context: &mut ApplyContext, array: JobId) {
+    pub(crate) fn cancel_members(&mut self, array: JobId) {
         let members = self.queue.get(array).into_iter();
         let members = members.flat_map(|array| self.live_members(array));
         for member in members.map(|member| member.id).collect::<Vec<_>>() {
             // It cannot be refused, because a member is unfinished.
-            drop(self.cancel(context, member, None));
+            drop(self.cancel(member, None));
         }
     }
 
@@ -344,9 +335,55 @@ impl State {
         else {
             return false;
         };
-        let array = self
-            .member_of(*job)
-            .and_then(|(array, _)| array.spec.array());
+        let array = self.member_of(*job).and_then(|(it, _)| it.spec.array());
         array.is_some_and(|array| !array.member_events)
+    }
+}
+
+/// The sums of the arrays' estimated sizes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ArrayBytes {
+    pub total: u64,
+    /// The part that is sure to move to files. Small results stay, so waiting for them would not help.
+    pub pageable: u64,
+    tenants: OrdMap<String, u64>,
+}
+
+impl ArrayBytes {
+    pub fn of(&self, tenant: &str) -> u64 {
+        self.tenants.get(tenant).copied().unwrap_or(0)
+    }
+
+    pub fn add(&mut self, tenant: &str, run: &ArrayRun) {
+        self.change(tenant, run, u64::saturating_add);
+    }
+
+    pub fn remove(&mut self, tenant: &str, run: &ArrayRun) {
+        self.change(tenant, run, u64::saturating_sub);
+    }
+
+    fn change(&mut self, tenant: &str, run: &ArrayRun, by: fn(u64, u64) -> u64) {
+        self.total = by(self.total, run.bytes());
+        let pageable = run.unpaged_bytes.saturating_sub(UNPAGED_BYTES_MIN);
+        self.pageable = by(self.pageable, pageable);
+        shift(&mut self.tenants, &tenant.to_owned(), by, run.bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_results_count_for_their_tenant_but_hold_no_array_back() {
+        let (mut bytes, mut run) = (ArrayBytes::default(), ArrayRun::default());
+        run.unpaged_bytes = UNPAGED_BYTES_MIN;
+        bytes.add("a", &run);
+        let before = bytes.clone();
+        run.unpaged_bytes += 5;
+        bytes.add("b", &run);
+        assert_eq!((bytes.of("a"), bytes.pageable), (UNPAGED_BYTES_MIN, 5));
+        bytes.remove("b", &run);
+        assert_eq!(bytes, before);
     }
 }

@@ -2,7 +2,7 @@
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis};
 
-use super::array_bytes::ArrayBytes;
+use super::array::ArrayBytes;
 use super::ending::last_bytes;
 use super::{ArrayRun, TaskEnding, TaskResult};
 use crate::bounds::{ATTEMPT_ERROR_BYTES_MAX, KEPT_BYTES_MAX};
@@ -10,11 +10,11 @@ use crate::cause::{Capacity, Cause, Quantity};
 use crate::command::Loss;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::leases::Held;
-use crate::queue::job::lifecycle::check_full;
+use crate::queue::job::lifecycle::check_sum;
 use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::queue::terms::AfterPolicy;
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
 
 impl StoredJob {
     /// True for a user's task or array, which is kept after its end instead of archived.
@@ -38,7 +38,7 @@ impl StoredJob {
 impl State {
     /// Returns the tasks and arrays before `before` that run or are kept, newest first.
     pub fn kept_tasks(&self, before: JobId) -> impl Iterator<Item = &StoredJob> {
-        let jobs = self.queue.index().tasks.range(..before).rev();
+        let jobs = self.queue.index.tasks.range(..before).rev();
         jobs.filter_map(|job| self.queue.get(*job))
     }
 
@@ -76,11 +76,8 @@ impl State {
         if self.has_level_10() {
             return Ok(());
         }
-        check_full(
-            Capacity::KeptResults,
-            self.tasks.array_bytes.total,
-            KEPT_BYTES_MAX / 2 * 3,
-        )
+        let bytes = self.tasks.array_bytes.total;
+        check_sum(Capacity::KeptResults, bytes, KEPT_BYTES_MAX / 2 * 3)
     }
 
     /// Ends the leases that a repeated submission has renewed, so that the job's files go when it does.
@@ -146,7 +143,6 @@ impl State {
 
     pub(super) fn end_task(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         ending: &TaskEnding,
@@ -176,23 +172,15 @@ impl State {
             }
         });
         let reply = match result {
-            TaskResult::Done(_) => self
-                .complete(context, job, token, &[], None)
-                .map(|_| Reply::Done),
+            TaskResult::Done(_) => self.complete(job, token, &[], None).map(|_| Reply::Done),
             TaskResult::Failed { error, retry } => {
                 // The cause of a traceback is on its last line.
                 let last = error.lines().rfind(|line| !line.trim().is_empty());
                 let last = last_bytes(last.unwrap_or_default(), ATTEMPT_ERROR_BYTES_MAX);
-                self.fail(
-                    context,
-                    job,
-                    token,
-                    AttemptEnd::Failed(last.to_owned()),
-                    retry,
-                )
+                self.fail(job, token, AttemptEnd::Failed(last.to_owned()), retry)
             }
-            TaskResult::TimedOut => self.fail(context, job, token, AttemptEnd::TimedOut, true),
-            TaskResult::Cancelled => self.release(context, job, token, Loss::Left),
+            TaskResult::TimedOut => self.fail(job, token, AttemptEnd::TimedOut, true),
+            TaskResult::Cancelled => self.release(job, token, Loss::Left),
         };
         // The tracebacks and logs of jobs that will run again must not take a full queue beyond its size.
         if self.queue.live_bytes() > self.head.bounds.jobs_live_bytes_max && self.queue.is_live(job)
@@ -240,18 +228,15 @@ impl State {
 
     /// Deletes the tasks and files whose time is over.
     pub(crate) fn expire_tasks(&mut self) {
-        while let Some((until, job)) = self.queue.index().kept.get_min().copied()
+        while let Some((until, job)) = self.queue.index.kept.get_min().copied()
             && until <= self.now()
         {
             self.forget_task(job, true);
         }
         // At level 9, the tenant with the most loses its oldest when the results lack room.
         while !self.has_level_10()
-            && self.queue.index().kept_bytes + self.tasks.array_bytes.total > KEPT_BYTES_MAX
-            && let Some(job) = self
-                .queue
-                .index()
-                .first_to_go(|tenant| self.tasks.array_bytes.of(tenant))
+            && self.queue.index.kept_bytes + self.tasks.array_bytes.total > KEPT_BYTES_MAX
+            && let Some(job) = self.queue.index.first_to_go(&self.tasks.array_bytes)
         {
             self.forget_task(job, true);
         }
@@ -259,22 +244,14 @@ impl State {
     }
 
     pub(crate) fn task_deadline(&self) -> Option<Millis> {
-        let kept = self.queue.index().kept.get_min().map(|(until, _)| *until);
-        let deadlines = [
-            kept,
-            self.tasks.uploads.next_deadline(),
-            self.next_rest_end(),
-        ];
-        deadlines.into_iter().flatten().min()
+        let kept = self.queue.index.kept.get_min().map(|(until, _)| *until);
+        let (lease, rest) = (self.tasks.uploads.next_deadline(), self.next_rest_end());
+        [kept, lease, rest].into_iter().flatten().min()
     }
 
     /// True if the arrays and the uploads agree with the jobs.
     pub(crate) fn are_tasks_sound(&self) -> bool {
-        let arrays = || {
-            self.queue
-                .records()
-                .filter(|job| job.spec.array().is_some())
-        };
+        let arrays = || self.queue.records().filter(|it| it.spec.array().is_some());
         let runs = || arrays().zip(self.tasks.arrays.values());
         let of_jobs = self.queue.records().flat_map(|job| {
             let files = job.files().into_iter();

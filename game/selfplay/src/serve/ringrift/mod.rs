@@ -5,7 +5,6 @@ mod error;
 mod evaluate;
 mod game_state;
 mod history;
-mod ladder;
 mod moves;
 mod notices;
 mod sandbox;
@@ -15,18 +14,17 @@ mod tests;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::Request;
-use axum::handler::Handler;
+use axum::extract::{Query, Request};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::play::ServedModel;
 use riftmesh_base::Scope;
 use riftmesh_base::time::wall_clock;
 use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::{Access, Route};
+use riftmesh_httpd::route::{Access, Route, RouteMaker};
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_play::game::legal_moves;
 use riftmesh_play::json::parse;
-use riftmesh_play::levels::effort_of;
+use riftmesh_play::levels::{LEVELS, effort_of};
 use riftmesh_rules::{Action, Position};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -36,9 +34,10 @@ use serde_json::{Value, json};
 use self::error::{DetailBody, DetailError};
 use self::game_state::ServerGame;
 use self::history::HistoryFilter;
-pub use self::notices::GameNotices;
 use super::body::{invalid, invalid_position, read_filtered};
 use super::state::{ServeCall, ServeState};
+
+pub use self::notices::GameNotices;
 
 /// A request's history takes up to 10 kB a move. It is not kept.
 const BODY_BYTES_MAX: usize = 256 << 20;
@@ -53,67 +52,33 @@ type Call = Result<ServeCall, ApiError>;
 type Answer<T = Value> = Result<Json<T>, DetailError>;
 
 pub fn routes(state: &Arc<ServeState>) -> Vec<Route> {
+    let at = RouteMaker(Arc::clone(state));
     let routes = [
-        Route::get(
-            "/health",
-            Access::Public,
-            "Tells RingRift that moves can be asked for.",
-            health,
-            Arc::clone(state),
-        )
-        .answers::<Value>(),
-        Route::get(
-            "/internal/ladder/health",
-            Scope::Play,
-            "Lists the player behind each difficulty.",
-            ladder::tiers,
-            Arc::clone(state),
-        )
-        .query::<ladder::LadderFilter>()
-        .answers::<Value>(),
-        post(
-            "/ai/move",
-            "Chooses a move for RingRift.",
-            choose_move,
-            state,
-        )
-        .body::<AiMoveRequest>()
-        .answers::<AiMoveAnswer>(),
-        post(
-            "/ai/evaluate",
-            "Evaluates a game for one player.",
-            evaluate::for_player,
-            state,
-        )
-        .body::<evaluate::AiEvaluateRequest>()
-        .answers::<Value>(),
-        post(
-            "/ai/evaluate_position",
-            "Evaluates a game for all players.",
-            evaluate::for_all,
-            state,
-        )
-        .body::<evaluate::AiEvaluateRequest>()
-        .answers::<Value>(),
-        post(
-            "/ai/choice/{kind}",
-            "Selects one of RingRift's options.",
-            choice::choose,
-            state,
-        )
-        .body::<choice::AiChoiceRequest>()
-        .answers::<Value>(),
+        at.get("/health", Access::Public, health)
+            .summary("Tells RingRift that moves can be asked for.")
+            .answers::<Value>(),
+        at.get("/internal/ladder/health", Scope::Play, tiers)
+            .summary("Lists the player behind each difficulty.")
+            .query::<LadderFilter>()
+            .answers::<Value>(),
+        at.post("/ai/move", Scope::Play, choose_move)
+            .summary("Chooses a move for RingRift.")
+            .body::<AiMoveRequest>()
+            .answers::<AiMoveAnswer>(),
+        at.post("/ai/evaluate", Scope::Play, evaluate::for_player)
+            .summary("Evaluates a game for one player.")
+            .body::<evaluate::AiEvaluateRequest>()
+            .answers::<Value>(),
+        at.post("/ai/evaluate_position", Scope::Play, evaluate::for_all)
+            .summary("Evaluates a game for all players.")
+            .body::<evaluate::AiEvaluateRequest>()
+            .answers::<Value>(),
+        at.post("/ai/choice/{kind}", Scope::Play, choice::choose)
+            .summary("Selects one of RingRift's options.")
+            .body::<choice::AiChoiceRequest>()
+            .answers::<Value>(),
     ];
     routes.map(Route::fails_with::<DetailBody>).into()
-}
-
-fn post<T: 'static>(
-    path: &'static str,
-    summary: &'static str,
-    handler: impl Handler<T, Arc<ServeState>>,
-    state: &Arc<ServeState>,
-) -> Route {
-    Route::post(path, Scope::Play, summary, handler, Arc::clone(state))
 }
 
 /// Reads a request without its game's history.
@@ -172,11 +137,8 @@ async fn choose_move(call: Call, request: Request) -> Answer<AiMoveAnswer> {
     if game.is_over() || game.current_player != request.player_number {
         return Ok(Json(answer));
     }
-    let seed = request
-        .seed
-        .map(u64::from)
-        .or(game.rng_seed)
-        .unwrap_or_else(rand::random);
+    let seed = request.seed.map(u64::from).or(game.rng_seed);
+    let seed = seed.unwrap_or_else(rand::random);
     let (position, result, model) = match search(&call, &game, effort, seed).await {
         Ok(found) => found,
         Err(error) => {
@@ -251,16 +213,52 @@ fn level(difficulty: Option<u8>) -> Result<(u8, SearchEffort), ApiError> {
 
 fn seat_index(game: &ServerGame, number: u8) -> Result<usize, ApiError> {
     let players = game.players.len();
-    let index = usize::from(number)
-        .checked_sub(1)
-        .filter(|index| *index < players);
-    index.ok_or_else(|| {
-        invalid(format!(
-            "player_number: expected 1 to {players}, found {number}"
-        ))
-    })
+    let wrong = || format!("player_number: expected 1 to {players}, found {number}");
+    let index = usize::from(number).checked_sub(1);
+    index
+        .filter(|index| *index < players)
+        .ok_or_else(|| invalid(wrong()))
 }
 
 fn now() -> Option<String> {
     rfc3339(wall_clock())
+}
+
+/// Selects tiers; a missing field matches all.
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct LadderFilter {
+    /// An unknown board has no tiers.
+    board_type: Option<String>,
+    num_players: Option<usize>,
+    difficulty: Option<u8>,
+}
+
+async fn tiers(call: Call, Query(filter): Query<LadderFilter>) -> Answer {
+    let mut tiers = Vec::new();
+    for model in call?.models.labels() {
+        let (board, players) = (model.configuration.board(), model.configuration.players());
+        if filter.board_type.iter().any(|it| *it != board.to_string())
+            || filter.num_players.unwrap_or(players) != players
+        {
+            continue;
+        }
+        for difficulty in filter.difficulty.map_or(LEVELS, |one| one..=one) {
+            let (_, effort) = level(Some(difficulty))?;
+            tiers.push(json!({
+                "difficulty": difficulty,
+                "board_type": board,
+                "num_players": players,
+                "ai_type": AI_TYPE,
+                "use_neural_net": model.hash.is_some(),
+                "model_id": model.name,
+                "model_hash": model.hash,
+                "randomness": effort.mistakes,
+                "simulations": effort.simulations,
+            }));
+        }
+    }
+    let summary = json!({ "tiers": tiers.len() });
+    Ok(Json(
+        json!({ "generated_at": now(), "filters": filter, "summary": summary, "tiers": tiers }),
+    ))
 }

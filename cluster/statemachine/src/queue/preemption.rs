@@ -1,20 +1,21 @@
-//! Stores checkpoints and decides which job to preempt.
+//! Checkpoints and preemption, which let a job stop and continue elsewhere.
 //!
 //! At most one preemption is in progress, so that one urgent job never stops several jobs. The freed slots are reserved
 //! for the urgent job. Claims rank tenants before urgency, so without the reservation the next claim could grant the
 //! preempted job again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Display, Formatter};
 
-use riftmesh_base::{FencingToken, JobId, Millis, NodeId};
+use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{DRAIN_NOTICE, PREEMPTION_CLASSES_MAX, PREEMPTION_GRACE};
 use crate::cause::{Cause, Quantity};
-use crate::cluster::roster::table::Session;
+use crate::cluster::roster::Session;
 use crate::effect::Effect;
-use crate::files::FileOwner;
-use crate::files::table::OwnedFile;
+use crate::files::{FileOwner, OwnedFile};
 use crate::form::added;
 use crate::note::JobEvent;
 use crate::queue::attempt::AttemptEnd;
@@ -22,9 +23,38 @@ use crate::queue::job::class::Class;
 use crate::queue::job::leases::Held;
 use crate::queue::job::table::{BlockedByShare, Rank, class, rank};
 use crate::queue::job::{JobKind, JobState, StoredJob};
-use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, State};
+use crate::state::State;
+
+/// A blob from which the next attempt at a job can start, instead of from the beginning.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobCheckpoint {
+    /// The hash of the checkpoint. Only the job's runner interprets the contents.
+    pub blob: BlobHash,
+    /// Length of the bytes; at least 1, at most `BLOB_BYTES_MAX`.
+    pub bytes: u64,
+    /// The job's progress at the checkpoint, in games or steps.
+    pub done: u64,
+    /// A node that has the bytes.
+    pub holder: NodeId,
+}
+
+/// A request to a worker to release a job for a more urgent job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreemptionRequest {
+    pub job: JobId,
+    pub token: FencingToken,
+    /// The more urgent job, which fits on no worker.
+    pub urgent: JobId,
+    /// The cluster time at which the lease is revoked.
+    pub until: Millis,
+}
+
+impl Display for JobCheckpoint {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", self.blob.short(), self.done)
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Preemptions {
@@ -36,7 +66,7 @@ pub(crate) struct Preemptions {
     pub phase: PreemptionPhase,
     /// The leased preemptible jobs, most urgent first. Derived from the leases and not stored in snapshots.
     #[serde(skip)]
-    held: BTreeSet<(Rank, JobId)>,
+    pub held: BTreeSet<(Rank, JobId)>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,14 +87,6 @@ pub(crate) struct SlotReservation {
 }
 
 impl Preemptions {
-    pub fn checkpoint(&self, job: JobId) -> Option<&JobCheckpoint> {
-        self.checkpoints.get(&job)
-    }
-
-    pub fn checkpoints(&self) -> &BTreeMap<JobId, JobCheckpoint> {
-        &self.checkpoints
-    }
-
     pub fn request(&self) -> Option<&PreemptionRequest> {
         match &self.phase {
             PreemptionPhase::Requested(request) => Some(request),
@@ -77,10 +99,6 @@ impl Preemptions {
             PreemptionPhase::Reserved(reservation) => Some(reservation),
             PreemptionPhase::Idle | PreemptionPhase::Requested(_) => None,
         }
-    }
-
-    pub fn held(&self) -> &BTreeSet<(Rank, JobId)> {
-        &self.held
     }
 
     fn request_for(&self, job: JobId, token: FencingToken) -> Option<PreemptionRequest> {
@@ -118,10 +136,6 @@ impl Preemptions {
         let held = records.filter(|record| record.state.lease().is_some() && record.is_preemptible);
         held.map(|record| (rank(record), record.id)).collect()
     }
-
-    pub fn rebuild<'a>(&mut self, records: impl Iterator<Item = &'a StoredJob>) {
-        self.held = Self::derived(records);
-    }
 }
 
 pub(crate) fn checkpoint_file(job: JobId, checkpoint: &JobCheckpoint, made: Millis) -> OwnedFile {
@@ -136,7 +150,6 @@ pub(crate) fn checkpoint_file(job: JobId, checkpoint: &JobCheckpoint, made: Mill
 impl State {
     pub(crate) fn record_checkpoint(
         &mut self,
-        context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         checkpoint: &JobCheckpoint,
@@ -145,18 +158,16 @@ impl State {
         Quantity::CheckpointBytes.check(checkpoint.bytes)?;
         let blob = checkpoint.blob;
         let before = self.preemptions.checkpoints.insert(job, checkpoint.clone());
-        context.emit(Effect::JobCheckpointed { job, token, blob });
-        self.enter_file(
-            checkpoint_file(job, checkpoint, context.now),
-            checkpoint.holder,
-        );
+        self.effects
+            .push(Effect::JobCheckpointed { job, token, blob });
+        let writer = checkpoint.holder;
+        self.enter_file(checkpoint_file(job, checkpoint, self.head.now), writer);
         let mut obsolete = before.filter(|before| before.blob != blob);
         if self.has_level_9() {
-            obsolete =
-                obsolete.and_then(|before| self.keep_as_earlier(job, before, checkpoint.holder));
+            obsolete = obsolete.and_then(|before| self.keep_as_earlier(job, before, writer));
         }
         if let Some(obsolete) = obsolete.filter(|obsolete| obsolete.blob != blob) {
-            self.retire_checkpoint(context, job, &obsolete);
+            self.retire_checkpoint(job, &obsolete);
         }
         Ok(self.holder_reply(job, token, held))
     }
@@ -187,15 +198,10 @@ impl State {
         self.preemptions.earlier.get(&job)
     }
 
-    fn retire_checkpoint(
-        &mut self,
-        context: &mut ApplyContext,
-        job: JobId,
-        checkpoint: &JobCheckpoint,
-    ) {
+    fn retire_checkpoint(&mut self, job: JobId, checkpoint: &JobCheckpoint) {
         let blob = checkpoint.blob;
         self.files.disown(blob, &FileOwner::Checkpoint(job));
-        context.emit(Effect::CheckpointRetired { job, blob });
+        self.effects.push(Effect::CheckpointRetired { job, blob });
     }
 
     /// Returns the reply to a progress report or a checkpoint.
@@ -222,71 +228,57 @@ impl State {
     /// Returns the deadline of the drain that will soon take a running job back. A match cannot save its work, so it
     /// runs to the last moment.
     fn imminent_drain(&self, job: JobId) -> Option<Millis> {
-        let job = self
-            .queue
-            .get(job)
-            .filter(|job| job.spec.kind() != Some(JobKind::Evaluate))?;
+        let can_save = |job: &&StoredJob| job.spec.kind() != Some(JobKind::Evaluate);
+        let job = self.queue.get(job).filter(can_save)?;
         let deadline = self.drained_by(job.state.lease()?.node)?;
         (self.has_level_9() && deadline <= self.now() + DRAIN_NOTICE).then_some(deadline)
     }
 
     /// Returns true if the urgent job still waits. A worker that has seen the request may release its job regardless.
-    fn needs_slots(&self, urgent: JobId) -> bool {
+    pub(crate) fn needs_slots(&self, urgent: JobId) -> bool {
         let record = self.queue.get(urgent);
         record.is_some_and(|record| record.state == JobState::Ready)
     }
 
     /// Retires the checkpoints of a finished job.
-    pub(crate) fn drop_checkpoint(&mut self, context: &mut ApplyContext, job: JobId) {
+    pub(crate) fn drop_checkpoint(&mut self, job: JobId) {
         let earlier = self.preemptions.earlier.remove(&job);
         let latest = self.preemptions.checkpoints.remove(&job);
         for checkpoint in earlier.iter().chain(&latest) {
-            self.retire_checkpoint(context, job, checkpoint);
+            self.retire_checkpoint(job, checkpoint);
         }
     }
 
     /// Completes a requested preemption: the job becomes ready without a loss. Returns false if none was requested.
-    pub(crate) fn preempt(
-        &mut self,
-        context: &mut ApplyContext,
-        job: JobId,
-        token: FencingToken,
-    ) -> bool {
+    pub(crate) fn preempt(&mut self, job: JobId, token: FencingToken) -> bool {
         let Some(request) = self.preemptions.request_for(job, token) else {
             return false;
         };
-        self.give_back(context, job, AttemptEnd::Preempted);
-
+        self.give_back(job, AttemptEnd::Preempted);
         self.preemptions.phase = PreemptionPhase::Reserved(SlotReservation {
             job: request.urgent,
-            until: context.now + PREEMPTION_GRACE,
+            until: self.head.now + PREEMPTION_GRACE,
         });
-        context.emit(Effect::JobGaveWay { job, token });
+        self.effects.push(Effect::JobGaveWay { job, token });
         let note = self.job_note(JobEvent::Preempted { by: request.urgent });
-        self.queue.change(job, context.now, |record| {
+        self.change_job(job, |record| {
             record.note = note;
             record.state = JobState::Ready;
         });
-        context.emit(Effect::JobReady { job });
+        self.effects.push(Effect::JobReady { job });
         true
     }
 
     /// Enforces the deadline of a preemption request or a reservation.
-    pub(crate) fn expire_preemption(&mut self, context: &mut ApplyContext) {
-        match self.preemptions.phase {
-            PreemptionPhase::Requested(request) if request.until <= context.now => {
-                if self.needs_slots(request.urgent) {
-                    self.preempt(context, request.job, request.token);
-                } else {
-                    self.preemptions.phase = PreemptionPhase::Idle;
+    pub(crate) fn expire_preemption(&mut self) {
+        let now = self.head.now;
+        if self.preemption_deadline().is_some_and(|until| until <= now) {
+            match self.preemptions.request().copied() {
+                Some(request) if self.needs_slots(request.urgent) => {
+                    self.preempt(request.job, request.token);
                 }
+                _ => self.preemptions.phase = PreemptionPhase::Idle,
             }
-            PreemptionPhase::Reserved(reservation) if reservation.until <= context.now => {
-                self.preemptions.phase = PreemptionPhase::Idle
-            }
-            PreemptionPhase::Idle
-            | PreemptionPhase::Requested(_)
-            | PreemptionPhase::Reserved(_) => {}
         }
     }
 
@@ -312,7 +304,7 @@ impl State {
     }
 
     /// Requests a preemption if an urgent job fits on no worker but would fit in place of a less urgent job.
-    pub(crate) fn request_preemption(&mut self, context: &mut ApplyContext) {
+    pub(crate) fn request_preemption(&mut self) {
         if let Some(request) = self.preemptions.request() {
             // If the urgent job no longer waits, transfer the request to another job that needs the same slots.
             if !self.needs_slots(request.urgent)
@@ -325,10 +317,8 @@ impl State {
         }
         if self.preemptions.reservation().is_some() {
             // Keep the reservation only while its job can use it, because it blocks other preemptions.
-            if self
-                .reserved_job()
-                .is_some_and(|record| self.fits_somewhere(&class(record)))
-            {
+            let reserved = self.reserved_job();
+            if reserved.is_some_and(|record| self.fits_somewhere(&class(record))) {
                 return;
             }
             self.preemptions.phase = PreemptionPhase::Idle;
@@ -340,14 +330,14 @@ impl State {
             return;
         };
         let (session, token) = (lease.session, lease.token);
-        let until = context.now + PREEMPTION_GRACE;
+        let until = self.head.now + PREEMPTION_GRACE;
         self.preemptions.phase = PreemptionPhase::Requested(PreemptionRequest {
             job,
             token,
             urgent,
             until,
         });
-        context.emit(Effect::JobYielding {
+        self.effects.push(Effect::JobYielding {
             job,
             session,
             token,
@@ -363,11 +353,9 @@ impl State {
         let in_turn = self.in_turn(ready, |class| self.suits_any_worker(class));
         let could = |class: &Class| in_turn(class) && self.suits_any_worker(class);
         let (max, awaiting) = (PREEMPTION_CLASSES_MAX, self.blocked_by_share());
-        let heads = self
-            .queue
-            .heads(*last, max, &self.tenants, &awaiting, could);
-        heads.into_iter().find_map(|(_, urgent, class)| {
-            let victim = self.victim(self.queue.get(urgent)?, &class)?;
+        let heads = (self.queue).heads(*last, max, &self.tenants, &awaiting, could);
+        heads.into_iter().find_map(|(urgent, class)| {
+            let victim = self.victim(self.queue.get(urgent)?, class)?;
             accepts(victim).then_some((urgent, victim))
         })
     }
@@ -379,8 +367,7 @@ impl State {
     }
 
     pub(crate) fn is_draining(&self, session: &Session) -> bool {
-        let entry = self.nodes.roster.get(&session.record.node);
-        entry.is_none_or(|entry| entry.draining)
+        self.node(session.record.node).is_none_or(|it| it.draining)
     }
 
     /// Returns true if the session is granted no jobs until an operator acts.
