@@ -193,7 +193,6 @@ impl Entry {
 
 pub(super) struct Pool {
     endpoint: Endpoint,
-
     checks: Arc<CertificateChecks>,
     address_book: Arc<AddressBook>,
     pub(super) ports: Arc<ClosedPorts>,
@@ -209,7 +208,6 @@ pub(super) struct Pool {
 impl Pool {
     pub(super) fn new(
         endpoint: Endpoint,
-
         checks: Arc<CertificateChecks>,
         address_book: Arc<AddressBook>,
         ports: Arc<ClosedPorts>,
@@ -420,7 +418,6 @@ async fn establish(
     endpoint: &Endpoint,
     config: ClientConfig,
     address: SocketAddr,
-
     checks: &CertificateChecks,
     permit: Option<&mut DialPermit<'_>>,
 ) -> Result<Arc<Dialled>, DialFailure> {

@@ -38,3 +38,41 @@ fn pem_length(text: &str) -> usize {
     let after = end_line.and_then(|(_, rest)| rest.split_once("-----"));
     quoted.len() - after.map_or(0, |(_, after)| after.len())
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    const SECRETS: [&str; 4] = [
+        "riftmesh-join-SECRET",
+        "rmk_01_SECRET",
+        "https://SECRET.example/SECRET?x=SECRET",
+        "-----BEGIN X-----\nSECRET\n-----END X-----",
+    ];
+
+    #[test]
+    fn text_around_a_secret_stays() {
+        for secret in SECRETS {
+            assert_eq!(redact(&format!("a={secret} b")), "a=[redacted] b");
+        }
+        assert_eq!(redact("a -----BEGIN X-----\nSECRET"), "a [redacted]");
+    }
+
+    #[test]
+    fn random_json_stays_valid_and_loses_its_secrets() {
+        let noise = ["\"", "\\", "\r", "mk_", " ", "é", "-----BEGIN ", "http://"];
+        let pieces = [&SECRETS[..], &noise].concat();
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..5_000 {
+            let text: String = (0..6)
+                .map(|_| pieces[rng.random_range(0..pieces.len())])
+                .collect();
+            let clean = redact(&serde_json::to_string(&[&text, "next"]).unwrap());
+            let [first, next]: [String; 2] = serde_json::from_str(&clean).expect(&text);
+            assert!(!first.contains("SECRET") && next == "next", "{text}");
+        }
+    }
+}
