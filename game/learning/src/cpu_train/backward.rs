@@ -35,14 +35,8 @@ impl TrainNet<'_> {
 
     #[inline(always)]
     fn spatial_heads(&self, windows: &Windows<'_>, work: &mut Workspace, sums: &mut [f32]) {
-        let Workspace {
-            trunks,
-            hidden,
-            owner,
-            grads,
-            ..
-        } = work;
-        let trunk = &trunks[self.blocks.len()];
+        let (hidden, owner, grads) = (&work.hidden, &work.owner, &mut work.grads);
+        let trunk = &work.trunks[self.blocks.len()];
         for slot in 0..windows.centres.len() / windows.cells {
             let grad = self.relu_back(slot, hidden, &mut grads.hidden);
             self.policy_hidden.add_bias(&grad, sums);
@@ -52,13 +46,10 @@ impl TrainNet<'_> {
             }
             self.owner.add_bias(&grad, sums);
         }
-        self.policy_hidden
-            .add_weights(windows, trunk, &grads.hidden, sums);
-        self.policy_hidden
-            .back(windows, Finish::Added, &grads.hidden, &mut grads.trunk);
-        self.owner.add_weights(windows, trunk, owner, sums);
-        self.owner
-            .back(windows, Finish::Added, owner, &mut grads.trunk);
+        for (layer, output) in [(&self.policy_hidden, &grads.hidden), (&self.owner, owner)] {
+            layer.add_weights(windows, trunk, output, sums);
+            layer.back(windows, Finish::Added, output, &mut grads.trunk);
+        }
     }
 
     #[inline(always)]
@@ -69,33 +60,21 @@ impl TrainNet<'_> {
         work: &mut Workspace,
         sums: &mut [f32],
     ) {
-        let Workspace {
-            trunks,
-            blocks,
-            grads,
-            ..
-        } = work;
-        let kept = &blocks[index];
+        let (trunks, kept, grads) = (&work.trunks, &work.blocks[index], &mut work.grads);
+        let BlockLayers { conv1, conv2, .. } = block;
         let positions = windows.centres.len() / windows.cells;
         for (slot, gates) in kept.gates.iter().enumerate().take(positions) {
             let total = self.relu_back(slot, &trunks[index + 1], &mut grads.trunk);
             self.gates_back(block, (slot, gates, &kept.branch), &total, grads, sums);
         }
-        let input = &trunks[index];
-        block
-            .conv2
-            .add_weights(windows, &kept.inner, &grads.branch, sums);
-        block
-            .conv2
-            .back(windows, Finish::Plain, &grads.branch, &mut grads.inner);
+        conv2.add_weights(windows, &kept.inner, &grads.branch, sums);
+        conv2.back(windows, Finish::Plain, &grads.branch, &mut grads.inner);
         for slot in 0..positions {
             let grad = self.relu_back(slot, &kept.inner, &mut grads.inner);
-            block.conv1.add_bias(&grad, sums);
+            conv1.add_bias(&grad, sums);
         }
-        block.conv1.add_weights(windows, input, &grads.inner, sums);
-        block
-            .conv1
-            .back(windows, Finish::Added, &grads.inner, &mut grads.trunk);
+        conv1.add_weights(windows, &trunks[index], &grads.inner, sums);
+        conv1.back(windows, Finish::Added, &grads.inner, &mut grads.trunk);
     }
 
     /// Backpropagates to the branch through `after = before + gain * branch + shift` and the squeeze-excitation layers.

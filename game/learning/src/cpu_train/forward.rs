@@ -17,13 +17,8 @@ impl TrainNet<'_> {
         let windows = self.grid.windows(rows.len());
         for (index, block) in self.blocks.iter().enumerate() {
             let (before, after) = work.trunks.split_at_mut(index + 1);
-            self.residual(
-                block,
-                &windows,
-                &before[index],
-                &mut after[0],
-                &mut work.blocks[index],
-            );
+            let kept = &mut work.blocks[index];
+            self.residual(block, &windows, &before[index], &mut after[0], kept);
         }
         let trunk = &work.trunks[self.blocks.len()];
         let hidden = &self.policy_hidden.forward;
@@ -41,29 +36,18 @@ impl TrainNet<'_> {
         after: &mut [f32],
         kept: &mut BlockActivations,
     ) {
-        let BlockActivations {
-            inner,
-            branch,
-            gates,
-        } = kept;
+        let (inner, branch) = (&mut kept.inner, &mut kept.branch);
         let (first, second) = (&block.conv1.forward, &block.conv2.forward);
         convolve(first, windows, Finish::Rectified, before, inner);
         convolve(second, windows, Finish::Plain, inner, branch);
         let positions = windows.centres.len() / windows.cells;
-        for (slot, gates) in gates.iter_mut().enumerate().take(positions) {
+        for (slot, gates) in kept.gates.iter_mut().enumerate().take(positions) {
             *gates = self.gates(block, slot, branch);
-            for (group, (&gains, &shifts)) in groups(&gates.gain)
-                .iter()
-                .zip(groups(&gates.shift))
-                .enumerate()
-            {
+            let of_groups = groups(&gates.gain).iter().zip(groups(&gates.shift));
+            for (group, (&gains, &shifts)) in of_groups.enumerate() {
                 for place in self.places(slot, group) {
-                    groups_mut(after)[place] = gated(
-                        groups(before)[place],
-                        &groups(branch)[place],
-                        &gains,
-                        &shifts,
-                    );
+                    let (input, branch) = (groups(before)[place], &groups(branch)[place]);
+                    groups_mut(after)[place] = gated(input, branch, &gains, &shifts);
                 }
             }
         }
@@ -96,11 +80,8 @@ impl TrainNet<'_> {
     pub(super) fn means(&self, slot: usize, features: &[f32]) -> Vec<f32> {
         let (mut all, stride) = (Vec::with_capacity(self.width), self.width / GROUP);
         for group in 0..stride {
-            all.extend_from_slice(&means(
-                self.grid.of(slot),
-                &groups(features)[group..],
-                stride,
-            ));
+            let features = &groups(features)[group..];
+            all.extend_from_slice(&means(self.grid.of(slot), features, stride));
         }
         all
     }

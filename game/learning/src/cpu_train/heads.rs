@@ -36,6 +36,13 @@ pub(super) struct Objective<'a> {
     pub(super) share: f32,
 }
 
+impl<'a> Objective<'a> {
+    pub(super) fn new(weights: &'a LossWeights, batch: &[TrainingRow]) -> Self {
+        let share = 1.0 / batch.len() as f32;
+        Self { weights, share }
+    }
+}
+
 impl TrainNet<'_> {
     /// Returns the losses of the row in `slot`, whose trunk activations are in `work`. If `sums` is given, also adds
     /// the heads' weight gradients to it, and stores the gradients of the trunk, the policy's hidden layer and the
@@ -49,7 +56,13 @@ impl TrainNet<'_> {
         sums: Option<&mut [f32]>,
     ) -> HeadLosses {
         let pooled = self.pool(slot, row, &work.trunks[self.blocks.len()]);
-        let mut outputs = self.outputs(slot, row, &pooled, &work.hidden);
+        let mut outputs = HeadOutputs {
+            policy: self.policy(&self.policy, (slot, row), &work.hidden, &pooled.values),
+            soft: self.policy(&self.soft, (slot, row), &work.hidden, &pooled.values),
+            value: self.value_out.apply(&pooled.hidden),
+            rank: self.rank.apply(&pooled.hidden),
+            scores: self.scores.apply(&pooled.hidden),
+        };
         let mut found = losses(&mut outputs, row, objective.weights, objective.share);
         found.owner = self.owner_loss(slot, row, objective, &mut work.owner);
         if let Some(sums) = sums {
@@ -93,23 +106,6 @@ impl TrainNet<'_> {
         }
     }
 
-    #[inline(always)]
-    fn outputs(
-        &self,
-        slot: usize,
-        row: &TrainingRow,
-        pooled: &Pooled,
-        hidden: &[f32],
-    ) -> HeadOutputs {
-        HeadOutputs {
-            policy: self.policy(&self.policy, (slot, row), hidden, &pooled.values),
-            soft: self.policy(&self.soft, (slot, row), hidden, &pooled.values),
-            value: self.value_out.apply(&pooled.hidden),
-            rank: self.rank.apply(&pooled.hidden),
-            scores: self.scores.apply(&pooled.hidden),
-        }
-    }
-
     /// Returns the owner head's cross-entropy, averaged over the cells. Overwrites its logits with their gradients.
     #[inline(always)]
     fn owner_loss(
@@ -135,27 +131,6 @@ impl TrainNet<'_> {
         loss
     }
 
-    /// Backpropagates both policies to their hidden layer. Returns the gradients of their special actions' logits.
-    #[inline(always)]
-    fn policies_back(
-        &self,
-        (slot, row): (usize, &TrainingRow),
-        outputs: &HeadOutputs,
-        work: &mut Workspace,
-        sums: &mut [f32],
-    ) -> [Vec<f32>; 2] {
-        work.grads.hidden[self.part(slot)].fill(0.0);
-        let mut grads = PolicyGrads {
-            hidden: &work.hidden,
-            hidden_grads: &mut work.grads.hidden,
-            sums,
-        };
-        [
-            self.policy_back(&self.policy, (slot, row), &outputs.policy, &mut grads),
-            self.policy_back(&self.soft, (slot, row), &outputs.soft, &mut grads),
-        ]
-    }
-
     /// Backpropagates from the heads' outputs to their weights and to the trunk. Overwrites the trunk's gradients.
     #[inline(always)]
     fn heads_back(
@@ -178,7 +153,14 @@ impl TrainNet<'_> {
         relu_mask(&pooled.hidden, &mut hidden);
         // The globals need no gradient.
         let mut values = vec![0.0; 2 * self.width];
-        let [policy, soft] = self.policies_back((slot, row), outputs, work, sums);
+        work.grads.hidden[self.part(slot)].fill(0.0);
+        let mut grads = PolicyGrads {
+            hidden: &work.hidden,
+            hidden_grads: &mut work.grads.hidden,
+            sums,
+        };
+        let policy = self.policy_back(&self.policy, (slot, row), &outputs.policy, &mut grads);
+        let soft = self.policy_back(&self.soft, (slot, row), &outputs.soft, &mut grads);
         let heads = [
             (&self.value_hidden, &hidden),
             (&self.policy.special, &policy),

@@ -12,73 +12,10 @@ use super::weight_gradient::WeightGradient;
 use crate::net::channels::{self, GROUP, Group, padded, zeros};
 use crate::net::grid::Grid;
 use crate::net::kernels::{Finish, PackedConv, Windows, convolve, dispatch};
-use crate::net::weights::{TensorSpec, Weights};
+use crate::net::weights::Weights;
 
-/// Maps one tensor's range in `sums` to its range in the final gradient.
-pub(super) enum GradientMapping {
-    /// The range in `sums` has the rows of a matrix, each padded to whole groups.
-    Rows {
-        sums: Range<usize>,
-        values: Range<usize>,
-        /// The length of a row in `sums`, without its padding.
-        length: usize,
-        /// True if those rows are the tensor's columns.
-        is_transposed: bool,
-    },
-    /// The range in `sums` has a convolution's packed order.
-    Packed {
-        sums: Range<usize>,
-        values: Range<usize>,
-        /// `[output channels, input channels, taps]`.
-        shape: [usize; 3],
-        /// The taps that were packed; the others have no gradient.
-        live: Vec<usize>,
-        /// The number of inputs that were packed, with any padding.
-        rows: usize,
-    },
-}
-
-impl GradientMapping {
-    pub(super) fn copy(&self, sums: &[f32], gradient: &mut [f32]) {
-        match self {
-            Self::Rows {
-                sums: from,
-                values,
-                length,
-                is_transposed,
-            } => {
-                let (next_row, next_value) = match is_transposed {
-                    true => (1, values.len() / length),
-                    false => (*length, 1),
-                };
-                for (number, row) in sums[from.clone()].chunks_exact(padded(*length)).enumerate() {
-                    for (at, sum) in row[..*length].iter().enumerate() {
-                        gradient[values.start + number * next_row + at * next_value] = *sum;
-                    }
-                }
-            }
-            Self::Packed {
-                sums: from,
-                values,
-                shape: [out, inputs, taps],
-                live,
-                rows,
-            } => {
-                let gradient = &mut gradient[values.clone()];
-                let mut matrices = sums[from.clone()].chunks_exact(rows * GROUP);
-                for first in (0..*out).step_by(GROUP) {
-                    for (tap, matrix) in live.iter().zip(&mut matrices) {
-                        for (input, row) in (0..*inputs).zip(matrix.as_chunks::<GROUP>().0) {
-                            for (channel, sum) in (first..*out).zip(row) {
-                                gradient[(channel * inputs + input) * taps + tap] = *sum;
-                            }
-                        }
-                    }
-                }
-            }
-        }
-    }
-}
+/// Copies one tensor's part of `sums` to its place in the final gradient.
+pub(super) type GradientMapping = Box<dyn Fn(&[f32], &mut [f32]) + Sync>;
 
 pub(super) struct ConvLayer {
     pub(super) forward: PackedConv,
@@ -138,10 +75,8 @@ impl MatrixLayer {
     #[inline(always)]
     pub(super) fn apply(&self, input: &[f32]) -> Vec<f32> {
         let (input, mut output) = (groups(input), self.bias.clone());
-        for (output, row) in output
-            .iter_mut()
-            .zip(self.weights.chunks_exact(input.len()))
-        {
+        let rows = self.weights.chunks_exact(input.len());
+        for (output, row) in output.iter_mut().zip(rows) {
             *output += channels::partial_dot(row, input).iter().sum::<f32>();
         }
         output
@@ -198,38 +133,32 @@ pub(super) struct Loader<'a> {
     pub(super) mappings: Vec<GradientMapping>,
 }
 
-impl<'a> Loader<'a> {
-    fn find(&self, name: &str) -> (&'a TensorSpec, &'a [f32]) {
-        let weights = self.weights;
-        #[expect(
-            clippy::expect_used,
-            reason = "the layout lists every parameter of the architecture"
-        )]
-        let spec = weights.layout.get(name).expect("a parameter of the layout");
-        (spec, &weights.values[spec.range.clone()])
-    }
-
+impl Loader<'_> {
     fn allocate(&mut self, length: usize) -> Range<usize> {
         let start = self.len;
         self.len += length;
         start..self.len
     }
 
-    /// Allocates the gradient of a vector or a matrix, with rows of whole groups.
+    /// Allocates the gradient of a vector or a matrix, with rows of whole groups. With `is_transposed`, those rows are
+    /// the tensor's columns.
     pub(super) fn row_sums(&mut self, name: &str, is_transposed: bool) -> Range<usize> {
-        let spec = self.find(name).0;
-        let length = spec.shape[if is_transposed {
-            0
+        let spec = self.weights.layout.spec(name);
+        let (first, last) = (spec.shape[0], spec.shape[spec.shape.len() - 1]);
+        let (length, next_row, next_value) = if is_transposed {
+            (first, 1, spec.range.len() / first)
         } else {
-            spec.shape.len() - 1
-        }];
+            (last, last, 1)
+        };
         let sums = self.allocate(spec.range.len() / length * padded(length));
-        self.mappings.push(GradientMapping::Rows {
-            sums: sums.clone(),
-            values: spec.range.clone(),
-            length,
-            is_transposed,
-        });
+        let (from, start) = (sums.clone(), spec.range.start);
+        self.mappings.push(Box::new(move |sums, gradient| {
+            for (number, row) in sums[from.clone()].chunks_exact(padded(length)).enumerate() {
+                for (at, sum) in row[..length].iter().enumerate() {
+                    gradient[start + number * next_row + at * next_value] = *sum;
+                }
+            }
+        }));
         sums
     }
 
@@ -240,30 +169,37 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Allocates the gradients of a convolution that is packed with `rows` inputs.
+    /// Allocates the gradients of a convolution that is packed with `rows` inputs. Unused taps have none.
     pub(super) fn conv_sums(
         &mut self,
         name: &str,
         taps: &[(usize, usize)],
         rows: usize,
     ) -> LayerSums {
-        let spec = self.find(&format!("{name}.weight")).0;
+        let spec = self.weights.layer(name).0;
         let [out, inputs] = [spec.shape[0], spec.shape[1]];
+        let kernel: usize = spec.shape[2..].iter().product();
         let weight = self.allocate(padded(out) * taps.len() * rows);
-        self.mappings.push(GradientMapping::Packed {
-            sums: weight.clone(),
-            values: spec.range.clone(),
-            shape: [out, inputs, spec.shape[2..].iter().product()],
-            live: taps.iter().map(|(tap, _)| *tap).collect(),
-            rows,
-        });
+        let (from, to, taps) = (weight.clone(), spec.range.clone(), taps.to_vec());
+        self.mappings.push(Box::new(move |sums, gradient| {
+            let gradient = &mut gradient[to.clone()];
+            let mut matrices = sums[from.clone()].chunks_exact(rows * GROUP);
+            for first in (0..out).step_by(GROUP) {
+                for ((tap, _), matrix) in taps.iter().zip(&mut matrices) {
+                    for (input, row) in (0..inputs).zip(groups(matrix)) {
+                        for (channel, sum) in (first..out).zip(row) {
+                            gradient[(channel * inputs + input) * kernel + tap] = *sum;
+                        }
+                    }
+                }
+            }
+        }));
         let bias = self.row_sums(&format!("{name}.bias"), false);
         LayerSums { weight, bias }
     }
 
     pub(super) fn conv(&mut self, name: &str) -> ConvLayer {
-        let (spec, weight) = self.find(&format!("{name}.weight"));
-        let bias = self.find(&format!("{name}.bias")).1;
+        let (spec, [weight, bias]) = self.weights.layer(name);
         let taps = match spec.shape.len() {
             2 => self.grid.centre_tap().to_vec(),
             _ => self.grid.taps(),
@@ -276,21 +212,18 @@ impl<'a> Loader<'a> {
     }
 
     pub(super) fn matrix(&mut self, name: &str) -> MatrixLayer {
-        let (spec, values) = self.find(&format!("{name}.weight"));
+        let (spec, [values, bias]) = self.weights.layer(name);
         let (length, outputs) = (padded(spec.shape[0]), spec.shape[1]);
         let mut weights = zeros::<Group>(outputs * length / GROUP);
-        for (output, row) in weights
-            .as_flattened_mut()
-            .chunks_exact_mut(length)
-            .enumerate()
-        {
+        let rows = weights.as_flattened_mut().chunks_exact_mut(length);
+        for (output, row) in rows.enumerate() {
             for (place, source) in row.iter_mut().zip(values.chunks_exact(outputs)) {
                 *place = source[output];
             }
         }
         MatrixLayer {
             weights,
-            bias: self.find(&format!("{name}.bias")).1.to_vec(),
+            bias: bias.to_vec(),
             sums: self.matrix_sums(name, true),
         }
     }

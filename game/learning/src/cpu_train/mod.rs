@@ -15,11 +15,10 @@ mod network;
 mod policy;
 mod weight_gradient;
 
-use std::sync::{Mutex, PoisonError};
-
 use aligned_vec::AVec;
 use pulp::{Simd, WithSimd};
 use rayon::prelude::*;
+use riftmesh_base::mutex::Mutex;
 
 use self::heads::Objective;
 use self::network::{TrainNet, Workspace};
@@ -106,8 +105,7 @@ fn run(
     workspaces: &Mutex<Vec<Workspace>>,
     sums: Option<&mut [f32]>,
 ) -> HeadLosses {
-    let idle = || workspaces.lock().unwrap_or_else(PoisonError::into_inner);
-    let taken = idle().pop();
+    let taken = workspaces.lock().pop();
     let mut work = taken.unwrap_or_else(|| Workspace::new(net));
     let losses = dispatch(Pass {
         net,
@@ -116,7 +114,7 @@ fn run(
         work: &mut work,
         sums,
     });
-    idle().push(work);
+    workspaces.lock().push(work);
     losses
 }
 
@@ -149,10 +147,7 @@ impl CpuGradient {
     ) -> (HeadLosses, Vec<f32>) {
         self.fit(weights.layout.dims);
         let net = TrainNet::new(weights, &self.grid);
-        let objective = Objective {
-            weights: loss,
-            share: 1.0 / rows.len() as f32,
-        };
+        let objective = Objective::new(loss, rows);
         let (workspaces, sums) = (&self.workspaces, &mut self.sums);
         let mut losses = Vec::new();
         let mut all = vec![0.0; net.sums_len];
@@ -185,10 +180,7 @@ impl CpuGradient {
     ) -> HeadLosses {
         self.fit(weights.layout.dims);
         let net = TrainNet::new(weights, &self.grid);
-        let objective = Objective {
-            weights: loss,
-            share: 1.0 / rows.len() as f32,
-        };
+        let objective = Objective::new(loss, rows);
         let workspaces = &self.workspaces;
         let task = |rows: &[TrainingRow]| run(&net, rows, objective, workspaces, None);
         let tasks = rows.par_chunks(CHUNK_ROWS).with_max_len(1);

@@ -107,8 +107,8 @@ impl<'a> TrainNet<'a> {
     /// Converts the accumulated `sums` of all chunks to a gradient in layout order.
     pub(super) fn gradient(&self, weights: &Weights, sums: &[f32]) -> Vec<f32> {
         let mut gradient = vec![0.0; weights.values.len()];
-        for place in &self.mappings {
-            place.copy(sums, &mut gradient);
+        for copy in &self.mappings {
+            copy(sums, &mut gradient);
         }
         gradient
     }

@@ -60,14 +60,10 @@ impl TrainNet<'_> {
         grads: &mut PolicyGrads<'_>,
     ) -> Vec<f32> {
         let (head, centres) = (&layers.head, self.grid.of(slot));
-        let actions = || {
-            row.policy
-                .iter()
-                .map(|entry| entry.0)
-                .zip(outputs.logits.iter().copied())
-        };
+        let indices = row.policy.iter().map(|entry| entry.0);
+        let actions = indices.zip(outputs.logits.iter().copied());
         let mut specials = vec![0.0; self.dims.specials];
-        for (action, grad) in actions() {
+        for (action, grad) in actions.clone() {
             match head.codec.plane_and_cell(action) {
                 (plane, number) if plane == self.dims.action_planes => specials[number] += grad,
                 (plane, cell) => {
@@ -75,7 +71,7 @@ impl TrainNet<'_> {
                 }
             }
         }
-        let cells = outputs.rays.gradients(head.codec, actions());
+        let cells = outputs.rays.gradients(head.codec, actions);
         for (scores, &centre) in cells.iter().zip(centres) {
             for (output, &grad) in scores.iter().enumerate() {
                 if grad != 0.0 {
@@ -99,11 +95,8 @@ impl PolicyGrads<'_> {
     ) {
         let weights = head.weights(output).as_flattened();
         let width = weights.len();
-        add_scaled(
-            grad,
-            weights,
-            &mut self.hidden_grads[centre * width..][..width],
-        );
+        let hidden_grads = &mut self.hidden_grads[centre * width..][..width];
+        add_scaled(grad, weights, hidden_grads);
         let weight_grads = &mut self.sums[sums.weight.start + output * width..][..width];
         add_scaled(grad, &self.hidden[centre * width..][..width], weight_grads);
         self.sums[sums.bias.start + output] += grad;

@@ -56,19 +56,13 @@ fn add_tiles<S: Simd, const INPUTS: usize>(simd: S, operands: WeightGradient<'_>
                 panel[at] = pairs::<S>(&grads[centre * blocks + block])[part];
             }
             for (tap, offset) in conv.offsets().iter().enumerate() {
-                for (number, sums) in sums[(block * taps + tap) * tiles..][..tiles]
-                    .iter_mut()
-                    .enumerate()
-                {
+                let of_tap = &mut sums[(block * taps + tap) * tiles..][..tiles];
+                for (number, sums) in of_tap.iter_mut().enumerate() {
                     let input = &input[offset * tiles + number..];
                     let products = tile(simd, input, &corners[..centres.len()], &panel);
                     for at in 0..INPUTS {
-                        multiply_add(
-                            simd,
-                            1.0,
-                            products[at],
-                            &mut pairs_mut::<S>(&mut sums[at])[part],
-                        );
+                        let sums = &mut pairs_mut::<S>(&mut sums[at])[part];
+                        multiply_add(simd, 1.0, products[at], sums);
                     }
                 }
             }

@@ -6,8 +6,10 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, PoisonError, Weak};
 use std::time::Instant;
+
+use riftmesh_base::mutex::Mutex;
 
 use super::networks::{BatchSizes, BatchedNetwork, KeptNetworks};
 use super::queue::{BatchQueue, TakenBatch};
@@ -28,12 +30,12 @@ static BATCHERS: Mutex<Vec<(Gpu, Arc<Batcher>)>> = Mutex::new(Vec::new());
 
 /// Returns the fault that ended inference on `gpu` in this process. Nothing clears it.
 pub fn fault_of(gpu: Gpu) -> Option<DeviceFault> {
-    find(&lock(&BATCHERS), gpu)?.fault()
+    find(&BATCHERS.lock(), gpu)?.fault()
 }
 
 /// Returns the inference that `gpu` has done since this process began.
 pub fn load_of(gpu: Gpu) -> DeviceLoad {
-    find(&lock(&BATCHERS), gpu).map_or_else(DeviceLoad::default, |batcher| batcher.load())
+    find(&BATCHERS.lock(), gpu).map_or_else(DeviceLoad::default, |batcher| batcher.load())
 }
 
 /// Runs `work`, which may evaluate positions on a GPU. If the device fails, `work` is unwound and the fault is
@@ -48,7 +50,7 @@ pub fn catch_fault<T>(work: impl FnOnce() -> T) -> Result<T, DeviceFault> {
 /// Returns a handle to `weights` on `gpu`, and starts the GPU's batcher if this is its first use.
 pub(crate) fn handle(gpu: Gpu, weights: &Weights, frame: &Frame) -> BatcherHandle {
     let runtime = gpu.runtime();
-    let mut batchers = lock(&BATCHERS);
+    let mut batchers = BATCHERS.lock();
     let batcher = find(&batchers, gpu).unwrap_or_else(|| {
         let batcher = Batcher::start(move |weights, frame| runtime.network(gpu, weights, frame));
         batchers.push((gpu, Arc::clone(&batcher)));
@@ -61,10 +63,6 @@ pub(crate) fn handle(gpu: Gpu, weights: &Weights, frame: &Frame) -> BatcherHandl
 fn find(batchers: &[(Gpu, Arc<Batcher>)], gpu: Gpu) -> Option<Arc<Batcher>> {
     let found = batchers.iter().find(|(known, _)| *known == gpu);
     found.map(|(_, batcher)| Arc::clone(batcher))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 type LoadNetwork = dyn Fn(&Weights, &Frame) -> Result<Box<dyn GpuNet>, DeviceFault> + Send + Sync;
@@ -120,16 +118,16 @@ impl Batcher {
     ) -> BatcherHandle {
         BatcherHandle {
             batcher: Arc::clone(self),
-            network: lock(&self.networks).get(weights, frame, sizes),
+            network: self.networks.lock().get(weights, frame, sizes),
         }
     }
 
     pub(super) fn fault(&self) -> Option<DeviceFault> {
-        lock(&self.state).fault.clone()
+        self.state.lock().fault.clone()
     }
 
     pub(super) fn load(&self) -> DeviceLoad {
-        lock(&self.state).load
+        self.state.lock().load
     }
 
     fn run_lane(&self) {
@@ -138,16 +136,14 @@ impl Batcher {
         match catch_unwind(AssertUnwindSafe(|| self.compute_batches(&mut networks))) {
             Ok(Ok(())) => {}
             Ok(Err(fault)) => self.fail(fault),
-            Err(panic) => self.fail(DeviceFault {
-                reason: panic_text(panic.as_ref()),
-            }),
+            Err(panic) => self.fail(DeviceFault::new(panic_text(panic.as_ref()))),
         }
     }
 
     fn compute_batches(&self, networks: &mut LaneNetworks) -> Result<(), DeviceFault> {
         while let Some(batch) = self.next_batch() {
             let computed = self.compute(networks, &batch)?;
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             let busy = state.busy.add(computed.busy);
             state.load += DeviceLoad { busy, ..batch.load };
             let last_used = &batch.network.last_used;
@@ -159,7 +155,7 @@ impl Batcher {
 
     /// Waits until a batch is due. Returns `None` after a fault.
     fn next_batch(&self) -> Option<TakenBatch> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         while state.fault.is_none() {
             if let Some(batch) = state.queue.take(Instant::now()) {
                 self.wake_if_due(&state);
@@ -194,17 +190,13 @@ impl Batcher {
         let inputs = batch.inputs();
         let computed = networks[index].1.compute(&inputs, batch.size)?;
         // A missing evaluation would leave its request waiting for ever.
-        assert_eq!(
-            computed.evaluations.len(),
-            inputs.len(),
-            "a batch needs one evaluation per position"
-        );
+        assert_eq!(computed.evaluations.len(), inputs.len());
         Ok(computed)
     }
 
     /// Keeps the first fault, and wakes every waiting thread and lane.
     fn fail(&self, fault: DeviceFault) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.fault.get_or_insert(fault);
         state.queue.abandon();
         self.due.notify_all();
@@ -228,19 +220,19 @@ impl Inference for BatcherHandle {
         }
         let (network, positions) = (Arc::clone(&self.network), Arc::clone(batch));
         let (answer, answered) = sync_channel(1);
-        let mut state = lock(&self.batcher.state);
+        let mut state = self.batcher.state.lock();
         match state.fault {
             None => state.queue.push(network, positions, Instant::now(), answer),
             Some(_) => drop(answer),
         }
         self.batcher.wake_if_due(&state);
         drop(state);
-        answered
-            .recv()
-            .unwrap_or_else(|_| match self.batcher.fault() {
-                Some(fault) => resume_unwind(Box::new(fault)),
-                None => unreachable!("only a fault drops a request"),
-            })
-            .join()
+        if let Ok(parts) = answered.recv() {
+            return parts.join();
+        }
+        match self.batcher.fault() {
+            Some(fault) => resume_unwind(Box::new(fault)),
+            None => unreachable!("only a fault drops a request"),
+        }
     }
 }

@@ -58,13 +58,11 @@ impl GpuKind {
         match self {
             #[cfg(feature = "cuda")]
             Self::Cuda => Some(&crate::device::burn::CUDA),
-            #[cfg(not(feature = "cuda"))]
-            Self::Cuda => None,
             #[cfg(feature = "wgpu")]
             Self::Wgpu => Some(&crate::device::burn::WGPU),
-            #[cfg(not(feature = "wgpu"))]
-            Self::Wgpu => None,
             Self::Simulated => Some(&SimulatedGpus),
+            #[cfg(not(all(feature = "cuda", feature = "wgpu")))]
+            _ => None,
         }
     }
 }
@@ -132,7 +130,8 @@ impl fmt::Display for Gpu {
 }
 
 /// A device as users name it: `cpu`, `cuda`, `cuda:1`, `cuda:1:bf16`, `wgpu:0` or `auto`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
+#[serde(try_from = "String")]
 pub enum DeviceChoice {
     /// The first GPU if this build and machine have one, otherwise the CPU. The result is shown to the user.
     #[default]
@@ -183,14 +182,6 @@ impl TryFrom<String> for DeviceChoice {
 impl Serialize for DeviceChoice {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for DeviceChoice {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?
-            .parse()
-            .map_err(serde::de::Error::custom)
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::ops::{AddAssign, Range};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use riftmesh_base::mutex::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::choice::Backend;
@@ -169,7 +170,7 @@ impl LoadMeter {
     /// figures include the jobs that share it.
     pub fn figures(&self) -> EvaluatorStats {
         let time = self.begin.elapsed();
-        let own = (self.own.lock().unwrap_or_else(PoisonError::into_inner)).figures(time);
+        let own = self.own.lock().figures(time);
         match self.backend {
             Backend::Cpu => own,
             Backend::Gpu(gpu) => EvaluatorStats {
@@ -195,7 +196,7 @@ impl Inference for MeteredNet {
     fn infer_shared(&mut self, batch: &Arc<PositionBatch>) -> NetEvaluations {
         let begin = Instant::now();
         let results = self.net.infer_shared(batch);
-        *self.load.lock().unwrap_or_else(PoisonError::into_inner) += DeviceLoad {
+        *self.load.lock() += DeviceLoad {
             batches: 1,
             requests: 1,
             positions: batch.len() as u64,

@@ -41,6 +41,12 @@ pub struct DeviceFault {
     pub reason: String,
 }
 
+impl DeviceFault {
+    fn new(reason: String) -> Self {
+        Self { reason }
+    }
+}
+
 #[derive(Debug, Clone)]
 pub struct ComputedBatch {
     /// One evaluation per position, in order.

@@ -8,12 +8,13 @@ use std::hint::black_box;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::SplitMix64;
 use riftmesh_base::duration::parse_duration;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_rules::Board;
 
 use super::staging::{LogitPlaces, StagedInput};
@@ -27,9 +28,6 @@ use crate::net::batch::NetEvaluations;
 use crate::net::cpu::{CpuNet, CpuPrecision};
 use crate::net::infer::{Inference, NetEvaluation, PositionInput, softmax_present};
 use crate::net::weights::{SEATS, Weights};
-use crate::step::loss::{HeadLosses, LossWeights};
-use crate::step::optimizer::OptimizerSettings;
-use crate::step::rows::TrainingRow;
 
 /// A duration. Each device is then one queue on which every batch takes that long, whatever its size, and networks
 /// return pseudo-random numbers. Training still computes on the CPU.
@@ -86,10 +84,9 @@ impl GpuRuntime for SimulatedGpus {
         frame: &Frame,
         _batch: usize,
     ) -> Result<Box<dyn Trainer>, DeviceFault> {
-        Ok(Box::new(SimulatedTrainer {
-            simulation: SIMULATION.clone()?,
-            trainer: CpuTrainer::new(state, frame),
-        }))
+        let (simulation, mut trainer) = (SIMULATION.clone()?, CpuTrainer::new(state, frame));
+        trainer.before_step = Box::new(move || simulation.count_call());
+        Ok(Box::new(trainer))
     }
 }
 
@@ -103,9 +100,7 @@ struct GpuSimulation {
 
 impl GpuSimulation {
     fn parse(batch_time: Option<&str>, fault: Option<&str>) -> Result<Arc<Self>, DeviceFault> {
-        let wrong = |name: &str, problem: &str| DeviceFault {
-            reason: format!("{name}: {problem}"),
-        };
+        let wrong = |name: &str, problem: &str| DeviceFault::new(format!("{name}: {problem}"));
         let parse_fault = |text: &str| {
             let (count, file) = match text.split_once(':') {
                 Some((count, file)) if !file.is_empty() => (count, Some(file.into())),
@@ -143,9 +138,8 @@ impl GpuSimulation {
         let before = self.calls.fetch_add(1, Ordering::Relaxed);
         match &self.fault {
             Some((count, file)) if before >= *count && file.iter().all(|file| file.exists()) => {
-                Err(DeviceFault {
-                    reason: format!("{FAULT} injected a fault after {count} batches and steps"),
-                })
+                let reason = format!("{FAULT} injected a fault after {count} batches and steps");
+                Err(DeviceFault { reason })
             }
             _ => Ok(()),
         }
@@ -153,7 +147,7 @@ impl GpuSimulation {
 
     /// Returns the first period of `time` in which `device` is free, and occupies it.
     fn reserve(&self, device: u16, now: Instant, time: Duration) -> Range<Instant> {
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         let free_at = free_at.entry(device).or_insert(now);
         let start = now.max(*free_at);
         *free_at = start + time;
@@ -219,11 +213,8 @@ fn pseudo_random(batch: &[PositionInput<'_>], size: usize) -> NetEvaluations {
             .collect()
     });
     let area = batch.first().map_or(1, |position| position.squares.len());
-    black_box(StagedInput::new(
-        batch.iter().map(|one| (one.squares, one.globals)),
-        area,
-        size,
-    ));
+    let positions = batch.iter().map(|one| (one.squares, one.globals));
+    black_box(StagedInput::new(positions, area, size));
     let mut evaluations = NetEvaluations::with_room_for(batch);
     for position in batch {
         let globals = position.globals.iter().map(|global| global.to_bits());
@@ -237,47 +228,6 @@ fn pseudo_random(batch: &[PositionInput<'_>], size: usize) -> NetEvaluations {
         });
     }
     evaluations
-}
-
-struct SimulatedTrainer {
-    simulation: Arc<GpuSimulation>,
-    trainer: CpuTrainer,
-}
-
-impl Trainer for SimulatedTrainer {
-    fn step(
-        &mut self,
-        rows: &[TrainingRow],
-        loss: &LossWeights,
-        settings: &OptimizerSettings,
-    ) -> Result<(), DeviceFault> {
-        self.simulation.count_call()?;
-        self.trainer.step(rows, loss, settings)
-    }
-
-    fn take_losses(&mut self) -> Result<Vec<HeadLosses>, DeviceFault> {
-        self.trainer.take_losses()
-    }
-
-    fn validate(
-        &mut self,
-        rows: &[TrainingRow],
-        loss: &LossWeights,
-    ) -> Result<HeadLosses, DeviceFault> {
-        self.trainer.validate(rows, loss)
-    }
-
-    fn keep_best(&mut self) {
-        self.trainer.keep_best();
-    }
-
-    fn restore_best(&mut self) {
-        self.trainer.restore_best();
-    }
-
-    fn state(&mut self) -> Result<TrainerState, DeviceFault> {
-        self.trainer.state()
-    }
 }
 
 #[cfg(test)]

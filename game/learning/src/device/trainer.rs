@@ -96,6 +96,8 @@ pub(crate) struct CpuTrainer {
     engine: CpuGradient,
     state: TrainerState,
     losses: Vec<HeadLosses>,
+    /// A simulated GPU injects its faults here.
+    pub(super) before_step: Box<dyn Fn() -> Result<(), DeviceFault>>,
 }
 
 impl CpuTrainer {
@@ -104,6 +106,7 @@ impl CpuTrainer {
             engine: CpuGradient::new(frame),
             state,
             losses: Vec::new(),
+            before_step: Box::new(|| Ok(())),
         }
     }
 }
@@ -115,9 +118,8 @@ impl Trainer for CpuTrainer {
         loss: &LossWeights,
         settings: &OptimizerSettings,
     ) -> Result<(), DeviceFault> {
-        let TrainerState {
-            optimizer, average, ..
-        } = &mut self.state;
+        (self.before_step)()?;
+        let (optimizer, average) = (&mut self.state.optimizer, &mut self.state.average);
         let live = Weights {
             layout: average.layout.clone(),
             values: std::mem::take(&mut optimizer.live),

@@ -188,10 +188,8 @@ impl Codec {
 
     /// Returns the choice with this `index`, or `None` if the decision has no such choice.
     pub fn decode(&self, decision: &Decision, index: u32) -> Option<Choice> {
-        let choices = decision.choices().iter().copied();
-        choices
-            .into_iter()
-            .find(|choice| self.encode(decision, *choice) == index)
+        let mut choices = decision.choices().iter().copied();
+        choices.find(|choice| self.encode(decision, *choice) == index)
     }
 
     fn action(&self, decision: &Decision, action: Action) -> Option<usize> {
@@ -245,10 +243,8 @@ impl Codec {
     #[inline]
     fn ray(&self, from: Cell, to: Cell) -> Option<usize> {
         let (direction, distance) = self.geometry.direction_and_distance(from, to)?;
-        Some(self.at(
-            PLACE_PLANES + direction * self.distances + distance - 1,
-            from,
-        ))
+        let plane = PLACE_PLANES + direction * self.distances + distance - 1;
+        Some(self.at(plane, from))
     }
 }
 

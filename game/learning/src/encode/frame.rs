@@ -25,42 +25,26 @@ impl Frame {
     }
 
     fn new(board: Board) -> Self {
-        match board {
-            Board::Square8 => Self::square(board, 8),
-            Board::Square19 => Self::square(board, 19),
-            // On hex8 the border of a region also spreads along (1, 1) and (-1, -1).
-            Board::Hex8 => Self::hexagon(board, 4, true),
-            Board::Hexagonal => Self::hexagon(board, 12, false),
-        }
-    }
-
-    fn square(board: Board, side: usize) -> Self {
-        let squares = (0..side * side).map(narrow).collect();
-        Self {
-            board,
-            side,
-            squares,
-            taps: [true; TAPS],
-        }
-    }
-
-    /// Creates the frame of a hexagon. A cell's six neighbours are its 3x3 window without (1, 1) and (-1, -1).
-    /// `diagonal` keeps those two taps, for boards whose rules use them: on hex8 the border of a region spreads along
-    /// them.
-    fn hexagon(board: Board, radius: usize, diagonal: bool) -> Self {
-        let side = 2 * radius + 1;
-        let on_board = |square: &usize| {
-            let (column, row) = (square % side, square / side);
-            column + row >= radius && column + row <= 3 * radius
+        let (side, radius) = match board {
+            Board::Square8 => (8, None),
+            Board::Square19 => (19, None),
+            Board::Hex8 => (9, Some(4)),
+            Board::Hexagonal => (25, Some(12)),
         };
-        let squares = (0..side * side).filter(on_board).map(narrow).collect();
+        let is_on_board = |square: &u16| {
+            let diagonal = square % side + square / side;
+            radius.is_none_or(|radius| (radius..=3 * radius).contains(&diagonal))
+        };
+        // A hexagon's six neighbours are its 3x3 window without (1, 1) and (-1, -1). Hex8 keeps those two taps,
+        // because there the border of a region spreads along them.
         let mut taps = [true; TAPS];
-        taps[0] = diagonal;
-        taps[TAPS - 1] = diagonal;
+        if board == Board::Hexagonal {
+            (taps[0], taps[TAPS - 1]) = (false, false);
+        }
         Self {
             board,
-            side,
-            squares,
+            side: side.into(),
+            squares: (0..side * side).filter(is_on_board).collect(),
             taps,
         }
     }
@@ -99,11 +83,6 @@ impl Frame {
         }
         mask
     }
-}
-
-fn narrow(square: usize) -> u16 {
-    #[expect(clippy::expect_used, reason = "the largest board is a 25 x 25 square")]
-    u16::try_from(square).expect("boards are far smaller than 256 x 256")
 }
 
 #[cfg(test)]

@@ -114,16 +114,14 @@ impl Encoder {
             (self.area(), GLOBALS),
             "buffer lengths must match the board"
         );
+        let position = decision.position();
         let Some(decider) = decision.decider() else {
-            panic!(
-                "a finished game has nothing to decide: {}",
-                decision.position()
-            );
+            panic!("a finished game has nothing to decide: {position}");
         };
         let view = View {
-            position: decision.position(),
+            position,
             decider,
-            players: decision.position().configuration().players(),
+            players: position.configuration().players(),
         };
         let mut writer = PlaneWriter {
             frame: self.frame,
@@ -300,19 +298,12 @@ impl GlobalRow<'_> {
             let hand = usize::from(score.hand);
             let rings = hand + usize::from(position.rings_on_board(seat));
             let had_action = position.tracker().had_action[seat.index()];
+            let (eliminated, territory) = (score.eliminated.into(), score.territory.into());
+            let markers = position.markers_of(seat).len();
             self.push_share(hand, configuration.board().rings_per_player());
-            self.push_share(
-                usize::from(score.eliminated),
-                configuration.elimination_threshold(),
-            );
-            self.push_share(
-                usize::from(score.territory),
-                configuration.territory_threshold(),
-            );
-            self.push_share(
-                position.markers_of(seat).len(),
-                configuration.board().cells(),
-            );
+            self.push_share(eliminated, configuration.elimination_threshold());
+            self.push_share(territory, configuration.territory_threshold());
+            self.push_share(markers, configuration.board().cells());
             self.push_flag(rings > 0);
             self.push_flag(!position.stacks_of(seat).is_empty());
             self.push_flag(had_action == Some(true));

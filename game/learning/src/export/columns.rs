@@ -9,11 +9,12 @@ use std::path::Path;
 
 use riftmesh_rules::{Configuration, Position, notation};
 
-use super::SegmentGame;
 use super::npz::{Element, NpzWriter};
-use crate::encode::GLOBALS;
+use crate::encode::{GLOBALS, planes_of};
+use crate::games::record::{GameRecord, SegmentHeader};
+use crate::games::replay::replay;
 use crate::net::weights::{SCORES_PER_SEAT, SEATS};
-use crate::step::rows::TrainingRow;
+use crate::step::rows::{TrainingRow, expected_values, rows_as_played};
 
 /// An array buffered in an unnamed temporary file, which disappears when the process exits.
 struct Column<T> {
@@ -149,8 +150,8 @@ impl Columns {
         self.row_game.length
     }
 
-    /// Adds a row of the game that is passed to [`Self::add_game`] next. `number` is the index of the row's decision.
-    pub(super) fn add_row(
+    /// `number` is the index of the row's decision.
+    fn add_row(
         &mut self,
         number: usize,
         row: &TrainingRow,
@@ -172,26 +173,30 @@ impl Columns {
         self.row_decision.push(&[number as u32])
     }
 
-    /// Adds a game after its rows. `first_row` is the index of its first row.
+    /// Replays a game, writes the planes of its rows to `out`, and keeps all its other data.
     pub(super) fn add_game(
         &mut self,
-        game: SegmentGame<'_>,
         configuration: Configuration,
-        first_row: usize,
+        header: &SegmentHeader,
+        record: &GameRecord,
+        out: &mut dyn FnMut(&[f32]) -> io::Result<()>,
     ) -> io::Result<()> {
-        let record = game.record;
-        self.game_job.push(&[game.job.0])?;
+        let replayed = replay(configuration, header.options(), record)
+            .map_err(|reject| io::Error::new(io::ErrorKind::InvalidData, reject))?;
+        self.mark_game_bound()?;
+        for (number, row) in rows_as_played(record, &replayed) {
+            let expected = expected_values(&replayed.decisions[number], &record.decisions[number]);
+            self.add_row(number, &row, expected)?;
+            out(&planes_of(&row.squares))?;
+        }
+        self.game_job.push(&[header.job.0])?;
         self.game_number.push(&[record.number])?;
         self.game_winner.push(&[record.winner])?;
-        self.game_row_start.push(&[first_row as u64])?;
-        self.move_start.push(&[self.moves.length as u64])?;
-        let mut position = Position::start(configuration, game.options);
+        let mut position = Position::start(configuration, header.options());
         for &action in &record.moves {
             self.moves.push(&notation::format(&position, action))?;
             position.apply(action);
         }
-        self.decision_start
-            .push(&[self.decision_action.length as u64])?;
         for decision in &record.decisions {
             self.decision_action.push(&[decision.chosen])?;
             self.decision_simulations.push(&[decision.simulations])?;
@@ -200,13 +205,18 @@ impl Columns {
         Ok(())
     }
 
+    /// Notes in the offset arrays that one game ends here, and any next one starts.
+    fn mark_game_bound(&mut self) -> io::Result<()> {
+        self.game_row_start.push(&[self.row_game.length as u64])?;
+        self.move_start.push(&[self.moves.length as u64])?;
+        let decisions = self.decision_action.length;
+        self.decision_start.push(&[decisions as u64])
+    }
+
     pub(super) fn finish(mut self, archive: &mut NpzWriter, side: usize) -> io::Result<()> {
         // Each offset array has one extra element: the end of the last item.
         self.policy_start.push(&[self.policy_index.length as u64])?;
-        self.game_row_start.push(&[self.row_game.length as u64])?;
-        self.move_start.push(&[self.moves.length as u64])?;
-        self.decision_start
-            .push(&[self.decision_action.length as u64])?;
+        self.mark_game_bound()?;
 
         self.globals.finish(archive, "globals", &[GLOBALS])?;
         self.policy_start.finish(archive, "policy_start", &[])?;

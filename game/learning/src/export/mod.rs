@@ -11,8 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use riftmesh_base::JobId;
-use riftmesh_rules::{Configuration, RuleOptions, UnknownConfiguration};
+use riftmesh_rules::{Configuration, UnknownConfiguration};
 use riftmesh_userio::output::{OutputFile, Replace};
 use serde::Serialize;
 
@@ -22,10 +21,9 @@ use crate::encode::codec::{CODEC_VERSION, Codec, SPECIALS};
 use crate::encode::frame::{Frame, TAPS};
 use crate::encode::{ENCODER_VERSION, PLANES};
 use crate::games::game_validation::GameValidator;
-use crate::games::record::{GameRecord, RULES_VERSION};
-use crate::games::replay::{GameDefect, replay};
+use crate::games::record::RULES_VERSION;
+use crate::games::replay::GameDefect;
 use crate::games::segment::{SegmentError, SegmentIndex};
-use crate::step::rows::{expected_values, rows_as_played};
 
 pub const EXPORT_VERSION: u16 = 1;
 /// The maximum number of rows per archive. Readers load whole arrays, and the planes of this many rows take 12 GB on
@@ -111,13 +109,6 @@ struct Description {
     revision: String,
 }
 
-#[derive(Clone, Copy)]
-struct SegmentGame<'a> {
-    job: JobId,
-    options: RuleOptions,
-    record: &'a GameRecord,
-}
-
 /// The games to export. They are read twice, to validate and to write, so that only one is in memory at a time.
 struct Selection {
     configuration: Configuration,
@@ -169,10 +160,7 @@ pub fn export(
 }
 
 fn describe(configuration: Configuration, revision: &str) -> Description {
-    let (frame, codec) = (
-        Frame::of(configuration.board()),
-        Codec::of(configuration.board()),
-    );
+    let frame = Frame::of(configuration.board());
     Description {
         format: "riftmesh games",
         version: EXPORT_VERSION,
@@ -182,7 +170,7 @@ fn describe(configuration: Configuration, revision: &str) -> Description {
         side: frame.side(),
         squares: frame.squares().to_vec(),
         taps: frame.taps(),
-        action_planes: codec.planes(),
+        action_planes: Codec::of(configuration.board()).planes(),
         specials: SPECIALS,
         rules: RULES_VERSION,
         codec: CODEC_VERSION,
@@ -199,14 +187,7 @@ fn select(
     let mut gate = GameValidator::new();
     let mut other_configurations = BTreeMap::new();
     let (mut selected, mut games, mut rows) = (Vec::new(), 0, 0);
-    let mut indexed = Vec::new();
-    for path in segments {
-        indexed.extend(
-            gate.unless_damaged(SegmentIndex::of_file(path))?
-                .unwrap_or_default(),
-        );
-    }
-    for segment in indexed {
+    for segment in gate.index(segments)? {
         if gate.unless_damaged(segment.verify())?.is_none() {
             continue;
         }
@@ -271,14 +252,8 @@ impl Selection {
                     if stop.load(Ordering::Relaxed) {
                         return Err(io::ErrorKind::Interrupted.into());
                     }
-                    let game = SegmentGame {
-                        job: segment.header.job,
-                        options: RuleOptions {
-                            swap: segment.header.swap,
-                        },
-                        record: &record.map_err(io::Error::other)?,
-                    };
-                    write_game(game, self.configuration, &mut columns, out)?;
+                    let record = record.map_err(io::Error::other)?;
+                    columns.add_game(self.configuration, &segment.header, &record, out)?;
                     progress(ExportProgress {
                         rows: columns.rows() as u64,
                         rows_planned: self.rows as u64,
@@ -289,22 +264,4 @@ impl Selection {
         })?;
         columns.finish(archive, side)
     }
-}
-
-/// Replays a game, writes the planes of its rows to `out`, and adds all other data to `columns`.
-fn write_game(
-    game: SegmentGame<'_>,
-    configuration: Configuration,
-    columns: &mut Columns,
-    out: &mut dyn FnMut(&[f32]) -> io::Result<()>,
-) -> io::Result<()> {
-    let replayed = replay(configuration, game.options, game.record)
-        .map_err(|reject| io::Error::new(io::ErrorKind::InvalidData, reject))?;
-    let first_row = columns.rows();
-    for (number, row) in rows_as_played(game.record, &replayed) {
-        let expected = expected_values(&replayed.decisions[number], &game.record.decisions[number]);
-        columns.add_row(number, &row, expected)?;
-        out(&crate::encode::planes_of(&row.squares))?;
-    }
-    columns.add_game(game, configuration, first_row)
 }

@@ -5,8 +5,8 @@
 
 use std::io::{self, BufWriter, Write};
 
-use flate2::Compression;
 use flate2::write::DeflateEncoder;
+use flate2::{Compression, CrcWriter};
 use rawzip::{CompressionMethod, ZipArchiveWriter};
 use riftmesh_userio::output::OutputFile;
 use serde::Serialize;
@@ -100,18 +100,15 @@ impl NpzWriter {
         shape: &[usize],
         fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (mut crc32, mut length) = (0, 0);
-        member(&mut self.archive, &format!("{name}.npy"), |out| {
-            out.write_all(&header(dtype, shape))?;
-            let mut summed = ChecksumWriter {
-                out,
-                hasher: crc32fast::Hasher::new(),
-                length: 0,
-            };
+        let (mut crc32, header) = (0, header(dtype, shape));
+        let size = member(&mut self.archive, &format!("{name}.npy"), |out| {
+            out.write_all(&header)?;
+            let mut summed = CrcWriter::new(out);
             fill(&mut summed)?;
-            (crc32, length) = (summed.hasher.finalize(), summed.length);
+            crc32 = summed.crc().sum();
             Ok(())
         })?;
+        let length = size as usize - header.len();
         if length != width * shape.iter().product::<usize>() {
             let text = format!("array {name} has {length} bytes, not the {shape:?} announced");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
@@ -139,31 +136,12 @@ impl NpzWriter {
     }
 }
 
-struct ChecksumWriter<'a> {
-    out: &'a mut dyn Write,
-    hasher: crc32fast::Hasher,
-    length: usize,
-}
-
-impl Write for ChecksumWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.out.write(bytes)?;
-        self.hasher.update(&bytes[..written]);
-        self.length += written;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
-    }
-}
-
-/// Writes a compressed member of the archive.
+/// Writes a compressed member of the archive, and returns its uncompressed size.
 fn member(
     archive: &mut ZipArchiveWriter<BufWriter<OutputFile>>,
     name: &str,
     fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> io::Result<()> {
+) -> io::Result<u64> {
     let builder = archive
         .new_file(name)
         .compression_method(CompressionMethod::DEFLATE);
@@ -172,8 +150,9 @@ fn member(
     fill(&mut writer)?;
     let (encoder, descriptor) = writer.finish().map_err(io::Error::other)?;
     encoder.finish()?;
+    let size = descriptor.uncompressed_size();
     entry.finish(descriptor).map_err(io::Error::other)?;
-    Ok(())
+    Ok(size)
 }
 
 /// The header of a `.npy` array, version 1.0: magic, version, length, and a Python literal padded to a multiple of 64.

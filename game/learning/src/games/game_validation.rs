@@ -3,14 +3,15 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
+use std::path::PathBuf;
 
 use riftmesh_base::{BlobHash, JobId};
-use riftmesh_rules::{Configuration, RuleOptions};
+use riftmesh_rules::Configuration;
 use serde::{Deserialize, Serialize};
 
 use super::record::{GameRecord, RULES_VERSION, SegmentHeader, game_id};
 use super::replay::{GameDefect, ReplayedGame, entropy, replay};
-use super::segment::SegmentError;
+use super::segment::{SegmentError, SegmentIndex};
 use crate::encode::codec::CODEC_VERSION;
 use crate::net::weights::SEATS;
 
@@ -144,18 +145,16 @@ impl GameValidator {
         configuration: Configuration,
     ) -> Result<(), GameDefect> {
         let reject = if header.rules != RULES_VERSION {
-            Some(GameDefect::RulesVersion)
+            GameDefect::RulesVersion
         } else if header.codec != CODEC_VERSION {
-            Some(GameDefect::CodecVersion)
+            GameDefect::CodecVersion
         } else if header.configuration.as_str() != configuration.to_string() {
-            Some(GameDefect::WrongConfiguration)
+            GameDefect::WrongConfiguration
         } else {
-            None
+            return Ok(());
         };
-        reject.map_or(Ok(()), |reject| {
-            *self.rejected.entry(reject).or_default() += games.max(1) as u64;
-            Err(reject)
-        })
+        *self.rejected.entry(reject).or_default() += games.max(1) as u64;
+        Err(reject)
     }
 
     /// Replays a game and compares the outcome with its record. A rejection is counted, and the first for each reason
@@ -166,8 +165,7 @@ impl GameValidator {
         configuration: Configuration,
         game: &GameRecord,
     ) -> Result<ReplayedGame, GameDefect> {
-        let options = RuleOptions { swap: header.swap };
-        self.admit_replayed(header, game, replay(configuration, options, game))
+        self.admit_replayed(header, game, replay(configuration, header.options(), game))
     }
 
     /// Like [`Self::admit_game`], for a game that the caller has replayed, perhaps on another thread.
@@ -177,10 +175,8 @@ impl GameValidator {
         game: &GameRecord,
         replayed: Result<T, GameDefect>,
     ) -> Result<T, GameDefect> {
-        let result = if self
-            .seen
-            .insert((game_id(header.job, game.number), game.end))
-        {
+        let id = (game_id(header.job, game.number), game.end);
+        let result = if self.seen.insert(id) {
             replayed
         } else {
             Err(GameDefect::Duplicate)
@@ -195,9 +191,8 @@ impl GameValidator {
             }
             Err(reject) => {
                 self.count(*reject);
-                self.samples
-                    .entry(*reject)
-                    .or_insert((header.job, game.number));
+                let sample = (header.job, game.number);
+                self.samples.entry(*reject).or_insert(sample);
             }
         }
         result
@@ -214,6 +209,16 @@ impl GameValidator {
 
     pub fn count(&mut self, reject: GameDefect) {
         *self.rejected.entry(reject).or_default() += 1;
+    }
+
+    /// Indexes the segments in the files at `paths`, without the damaged files.
+    pub(crate) fn index(&mut self, paths: &[PathBuf]) -> Result<Vec<SegmentIndex>, SegmentError> {
+        let mut segments = Vec::new();
+        for path in paths {
+            let indexed = self.unless_damaged(SegmentIndex::of_file(path))?;
+            segments.extend(indexed.unwrap_or_default());
+        }
+        Ok(segments)
     }
 
     /// Returns what was read, or counts it as damaged and returns `None`. Other errors are passed on.

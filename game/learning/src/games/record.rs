@@ -2,7 +2,7 @@
 //! not stored but encoded when a game is read, so that a new encoder never invalidates old games.
 
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Seed};
-use riftmesh_rules::Action;
+use riftmesh_rules::{Action, RuleOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::net::weights::SEATS;
@@ -36,6 +36,12 @@ pub struct SegmentHeader {
     pub seed: Seed,
     /// Simulations of a full search.
     pub simulations: u32,
+}
+
+impl SegmentHeader {
+    pub(crate) fn options(&self) -> RuleOptions {
+        RuleOptions { swap: self.swap }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -82,19 +88,14 @@ impl DecisionRecord {
 
 impl GameRecord {
     pub fn rows(&self) -> usize {
-        self.decisions
-            .iter()
-            .filter(|decision| decision.is_row())
-            .count()
+        self.decisions.iter().filter(|one| one.is_row()).count()
     }
 
     pub fn is_bounded(&self) -> bool {
+        let mut policies = self.decisions.iter().map(|decision| &decision.policy);
         self.moves.len() <= MOVES_MAX
             && self.decisions.len() <= DECISIONS_MAX
-            && self
-                .decisions
-                .iter()
-                .all(|decision| decision.policy.len() <= POLICY_MAX)
+            && policies.all(|policy| policy.len() <= POLICY_MAX)
     }
 }
 

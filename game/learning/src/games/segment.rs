@@ -34,6 +34,10 @@ const TRAILER: [u8; 4] = *b"RMst";
 /// Magic (4), version (2), start of the footer (8).
 const TRAILER_BYTES: usize = 14;
 
+const MISPLACED_FOOTER: &str = "the footer is not where it should be";
+const WRONG_HASH: &str = "the games do not match the footer's hash";
+const WRONG_INDEX: &str = "the games do not match the footer's index";
+
 #[derive(Debug, Serialize, Deserialize)]
 struct Footer {
     /// The byte offset of each game record.
@@ -61,6 +65,18 @@ pub enum SegmentError {
     /// The file has corruption that a torn write cannot explain. It should be quarantined.
     #[error("damaged at byte {at}: {what}")]
     Damaged { at: u64, what: String },
+}
+
+fn damaged(at: u64, what: impl std::fmt::Display) -> SegmentError {
+    let what = what.to_string();
+    SegmentError::Damaged { at, what }
+}
+
+fn cannot(act: &'static str, path: &Path) -> impl Fn(std::io::Error) -> SegmentError {
+    move |reason| {
+        let path = path.to_owned();
+        SegmentError::Io { act, path, reason }
+    }
 }
 
 impl SegmentError {
@@ -93,14 +109,9 @@ pub struct SegmentWriter {
 
 impl SegmentWriter {
     pub fn create(path: &Path, header: &SegmentHeader) -> Result<Self, SegmentError> {
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".part");
-        let temporary = PathBuf::from(temporary);
-        let file = File::create(&temporary).map_err(|reason| SegmentError::Io {
-            act: "write",
-            path: temporary.clone(),
-            reason,
-        })?;
+        let mut temporary = path.to_owned();
+        temporary.as_mut_os_string().push(".part");
+        let file = File::create(&temporary).map_err(cannot("write", &temporary))?;
         let mut writer = Self {
             path: path.to_owned(),
             temporary,
@@ -121,10 +132,6 @@ impl SegmentWriter {
         self.append(&seal(GAME, SEGMENT_VERSION, &encode(game)))
     }
 
-    pub fn games(&self) -> usize {
-        self.starts.len()
-    }
-
     /// Writes the footer and trailer, fsyncs, and renames the file to its final path. After a failure the file keeps
     /// its temporary name.
     pub fn finish(mut self) -> Result<SegmentSummary, SegmentError> {
@@ -136,18 +143,11 @@ impl SegmentWriter {
         let games = footer.starts.len() as u32;
         let start = self.length;
         self.append(&seal(FOOTER, SEGMENT_VERSION, &encode(&footer)))?;
-        let mut trailer = Vec::with_capacity(TRAILER_BYTES);
-        trailer.extend_from_slice(&TRAILER);
-        trailer.extend_from_slice(&SEGMENT_VERSION.to_le_bytes());
-        trailer.extend_from_slice(&start.to_le_bytes());
-        self.append(&trailer)?;
-        let finish = |reason| SegmentError::Io {
-            act: "finish",
-            path: self.path.clone(),
-            reason,
-        };
-        self.file.sync_all().map_err(finish)?;
-        fs::rename(&self.temporary, &self.path).map_err(finish)?;
+        let version = SEGMENT_VERSION.to_le_bytes();
+        self.append(&[&TRAILER[..], &version, &start.to_le_bytes()].concat())?;
+        let failed = cannot("finish", &self.path);
+        self.file.sync_all().map_err(&failed)?;
+        fs::rename(&self.temporary, &self.path).map_err(&failed)?;
         Ok(SegmentSummary {
             hash: BlobHash(*self.hasher.finalize().as_bytes()),
             bytes: self.length,
@@ -157,13 +157,8 @@ impl SegmentWriter {
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<(), SegmentError> {
-        self.file
-            .write_all(bytes)
-            .map_err(|reason| SegmentError::Io {
-                act: "write",
-                path: self.temporary.clone(),
-                reason,
-            })?;
+        let written = self.file.write_all(bytes);
+        written.map_err(cannot("write", &self.temporary))?;
         self.hasher.update(bytes);
         self.length += bytes.len() as u64;
         Ok(())
@@ -181,16 +176,11 @@ pub struct Segment {
 
 impl Segment {
     pub fn read(path: &Path) -> Result<Self, SegmentError> {
-        let io = |reason| SegmentError::Io {
-            act: "read",
-            path: path.to_owned(),
-            reason,
-        };
-        let length = fs::metadata(path).map_err(io)?.len();
+        let length = fs::metadata(path).map_err(cannot("read", path))?.len();
         if length > BLOB_BYTES_MAX {
             return Err(SegmentError::TooLarge(length));
         }
-        Self::from_bytes(&fs::read(path).map_err(io)?)
+        Self::from_bytes(&fs::read(path).map_err(cannot("read", path))?)
     }
 
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SegmentError> {
@@ -198,87 +188,61 @@ impl Segment {
             open(SEGMENT_MAGIC, SEGMENT_VERSION, bytes).map_err(SegmentError::Foreign)?;
         let header = decode(header).map_err(SegmentError::Foreign)?;
         let start = bytes.len() - rest.len();
-        match footer_start(bytes) {
-            Some(end) => Self::finished(header, bytes, start, end),
-            None => Self::torn(header, bytes, start),
-        }
-    }
-
-    fn finished(
-        header: SegmentHeader,
-        bytes: &[u8],
-        start: usize,
-        end: usize,
-    ) -> Result<Self, SegmentError> {
-        let damaged = |at: usize, what: String| SegmentError::Damaged {
-            at: at as u64,
-            what,
+        let (games, torn_bytes) = match footer_start(bytes) {
+            Some(end) => (finished_games(bytes, start, end)?, 0),
+            None => games_before_tear(bytes, start)?,
         };
-        let body = &bytes[..bytes.len() - TRAILER_BYTES];
-        let (footer, rest) = body
-            .get(end..)
-            .ok_or_else(|| {
-                damaged(
-                    bytes.len(),
-                    "the trailer points outside the file".to_owned(),
-                )
-            })
-            .and_then(|footer| {
-                open(FOOTER, SEGMENT_VERSION, footer)
-                    .map_err(|error| damaged(end, error.to_string()))
-            })?;
-        let footer: Footer = decode(footer).map_err(|error| damaged(end, error.to_string()))?;
-        if !rest.is_empty() || end < start {
-            return Err(damaged(
-                end,
-                "the footer is not where it should be".to_owned(),
-            ));
-        }
-        if BlobHash::of(&bytes[..end]) != footer.hash {
-            return Err(damaged(
-                end,
-                "the games do not match the footer's hash".to_owned(),
-            ));
-        }
-        let (games, stop) = read_games(bytes, start, end);
-        let rows: usize = games.iter().map(|(_, game)| game.rows()).sum();
-        let starts = games.iter().map(|(at, _)| *at as u64);
-        if stop != end || !starts.eq(footer.starts) || rows as u64 != footer.rows {
-            return Err(damaged(
-                stop,
-                "the games do not match the footer's index".to_owned(),
-            ));
-        }
         Ok(Self {
             header,
             games: games.into_iter().map(|(_, game)| game).collect(),
-            torn_bytes: 0,
-        })
-    }
-
-    fn torn(header: SegmentHeader, bytes: &[u8], start: usize) -> Result<Self, SegmentError> {
-        let (games, stop) = read_games(bytes, start, bytes.len());
-        // A torn write cannot leave a valid record after the tear.
-        let later = (stop + 1..bytes.len()).find(|&at| {
-            open(GAME, SEGMENT_VERSION, &bytes[at..]).is_ok()
-                || open(FOOTER, SEGMENT_VERSION, &bytes[at..]).is_ok()
-        });
-        if let Some(later) = later {
-            return Err(SegmentError::Damaged {
-                at: stop as u64,
-                what: format!("unreadable, yet a whole record follows at byte {later}"),
-            });
-        }
-        Ok(Self {
-            header,
-            games: games.into_iter().map(|(_, game)| game).collect(),
-            torn_bytes: (bytes.len() - stop) as u64,
+            torn_bytes,
         })
     }
 
     pub fn rows(&self) -> usize {
         self.games.iter().map(GameRecord::rows).sum()
     }
+}
+
+/// Games with their offsets.
+type PlacedGames = Vec<(usize, GameRecord)>;
+
+/// Reads the games between `start` and the footer at `end`, and checks them against it.
+fn finished_games(bytes: &[u8], start: usize, end: usize) -> Result<PlacedGames, SegmentError> {
+    let (at, length) = (end as u64, bytes.len() as u64);
+    let Some(sealed) = bytes[..bytes.len() - TRAILER_BYTES].get(end..) else {
+        return Err(damaged(length, "the trailer points outside the file"));
+    };
+    let (footer, rest) = open(FOOTER, SEGMENT_VERSION, sealed).map_err(|why| damaged(at, why))?;
+    let footer: Footer = decode(footer).map_err(|why| damaged(at, why))?;
+    if !rest.is_empty() || end < start {
+        return Err(damaged(at, MISPLACED_FOOTER));
+    }
+    if BlobHash::of(&bytes[..end]) != footer.hash {
+        return Err(damaged(at, WRONG_HASH));
+    }
+    let (games, stop) = read_games(bytes, start, end);
+    let rows: usize = games.iter().map(|(_, game)| game.rows()).sum();
+    let starts = games.iter().map(|(at, _)| *at as u64);
+    if stop != end || !starts.eq(footer.starts) || rows as u64 != footer.rows {
+        return Err(damaged(stop as u64, WRONG_INDEX));
+    }
+    Ok(games)
+}
+
+/// Reads the games of an unfinished segment. Also returns the number of bytes after them.
+fn games_before_tear(bytes: &[u8], start: usize) -> Result<(PlacedGames, u64), SegmentError> {
+    let (games, stop) = read_games(bytes, start, bytes.len());
+    // A torn write cannot leave a valid record after the tear.
+    let later = (stop + 1..bytes.len()).find(|&at| {
+        open(GAME, SEGMENT_VERSION, &bytes[at..]).is_ok()
+            || open(FOOTER, SEGMENT_VERSION, &bytes[at..]).is_ok()
+    });
+    if let Some(later) = later {
+        let what = format!("unreadable, yet a whole record follows at byte {later}");
+        return Err(damaged(stop as u64, what));
+    }
+    Ok((games, (bytes.len() - stop) as u64))
 }
 
 /// Returns the footer's offset from the trailer, or `None` if there is no trailer.
@@ -293,17 +257,15 @@ fn footer_start(bytes: &[u8]) -> Option<usize> {
 
 /// Reads games from `start` until `end` or the first invalid record. Returns the games with their offsets, and the
 /// offset where reading stopped.
-fn read_games(bytes: &[u8], start: usize, end: usize) -> (Vec<(usize, GameRecord)>, usize) {
+fn read_games(bytes: &[u8], start: usize, end: usize) -> (PlacedGames, usize) {
     let mut games = Vec::new();
     let mut at = start;
-    while at < end {
-        let Ok((payload, rest)) = open(GAME, SEGMENT_VERSION, &bytes[at..end]) else {
-            break;
-        };
-        match decode::<GameRecord>(payload) {
-            Ok(game) if game.is_bounded() => games.push((at, game)),
-            Ok(_) | Err(_) => break,
-        }
+    while at < end
+        && let Ok((payload, rest)) = open(GAME, SEGMENT_VERSION, &bytes[at..end])
+        && let Ok(game) = decode::<GameRecord>(payload)
+        && game.is_bounded()
+    {
+        games.push((at, game));
         at = end - rest.len();
     }
     (games, at)

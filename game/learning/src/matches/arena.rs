@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::{Engine, Seed};
 use riftmesh_rules::{Action, Board, Configuration, RuleOptions};
-use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, Search, Step};
+use riftmesh_search::{Evaluation, Evaluator, Game, Search, Step};
 use serde::{Deserialize, Serialize};
 
 use super::stats::MatchScore;
@@ -31,15 +31,6 @@ pub enum MatchEntrant {
 }
 
 impl MatchEntrant {
-    fn evaluator(&self, configuration: Configuration, backend: Backend) -> Option<NetEvaluator> {
-        match self {
-            Self::Fixed(_) => None,
-            Self::Network { weights, .. } => {
-                Some(NetEvaluator::new(weights, configuration, backend))
-            }
-        }
-    }
-
     fn play(&self) -> Play {
         match self {
             Self::Fixed(engine) => (*engine).into(),
@@ -128,15 +119,20 @@ pub fn play_match_on(
     progress: &mut dyn FnMut(&MatchScore),
     stop: &AtomicBool,
 ) -> MatchScore {
-    let schedule = MatchSchedule::new(configuration, settings);
-    let size = schedule.seatings.len() as u32;
+    let seatings = seatings(configuration.players(), settings.seating);
+    let size = seatings.len() as u32;
+    let schedule = MatchSchedule {
+        configuration,
+        settings,
+        seatings,
+        groups: settings.games.div_ceil(size),
+        next: AtomicU64::new(0),
+    };
     let mut groups = vec![MatchScore::default(); schedule.groups as usize];
     let (threads, concurrent) = match backend {
         Backend::Cpu => (1, settings.concurrent),
         Backend::Gpu(_) => {
-            let [first, second] = entrants
-                .each_ref()
-                .map(|entrant| entrant.play().simulations());
+            let [first, second] = entrants.each_ref().map(|one| one.play().simulations());
             let games = groups.len() * size as usize;
             game_threads::spread(games, cores, configuration.board(), first.max(second))
         }
@@ -179,23 +175,10 @@ struct MatchSchedule<'a> {
     next: AtomicU64,
 }
 
-impl<'a> MatchSchedule<'a> {
-    fn new(configuration: Configuration, settings: &'a MatchSettings) -> Self {
-        let seatings = seatings(configuration.players(), settings.seating);
-        Self {
-            configuration,
-            settings,
-            groups: settings.games.div_ceil(seatings.len() as u32),
-            seatings,
-            next: AtomicU64::new(0),
-        }
-    }
-
+impl MatchSchedule<'_> {
     fn next_game(&self) -> Option<MatchGame> {
-        let (number, size) = (
-            self.next.fetch_add(1, Ordering::Relaxed),
-            self.seatings.len() as u64,
-        );
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let size = self.seatings.len() as u64;
         let group = u32::try_from(number / size).ok()?;
         let seats = self.seatings[(number % size) as usize].clone();
         (group < self.groups)
@@ -211,9 +194,12 @@ impl<'a> MatchSchedule<'a> {
         emit: &mut dyn FnMut(MatchEvent) -> ControlFlow<()>,
         stop: &AtomicBool,
     ) {
-        let mut evaluators = entrants
-            .each_ref()
-            .map(|entrant| entrant.evaluator(self.configuration, backend));
+        let mut evaluators = entrants.each_ref().map(|entrant| match entrant {
+            MatchEntrant::Fixed(_) => None,
+            MatchEntrant::Network { weights, .. } => {
+                Some(NetEvaluator::new(weights, self.configuration, backend))
+            }
+        });
         let mut boards: Vec<MatchGame> = Vec::new();
         while !stop.load(Ordering::Relaxed) {
             let free = concurrent.max(1) - boards.len();
@@ -258,23 +244,17 @@ pub fn seatings(players: usize, seating: Seating) -> Vec<Vec<bool>> {
 
 /// Evaluates the pending leaves of one side's searches in a single batch.
 fn evaluate(boards: &mut [MatchGame], side: usize, evaluator: &mut NetEvaluator) {
-    let searching = |board: &&MatchGame| board.search.is_some() && board.side() == side;
-    let leaves: Vec<Leaf<'_, Decision>> = boards
-        .iter()
-        .filter(searching)
-        .filter_map(|board| board.search.as_ref())
-        .flat_map(Search::leaves)
-        .collect();
+    let own = boards.iter_mut().filter(|board| board.side() == side);
+    let searches: Vec<_> = own.filter_map(|board| board.search.as_mut()).collect();
+    let leaves: Vec<_> = searches.iter().flat_map(|search| search.leaves()).collect();
     if leaves.is_empty() {
         return;
     }
     let mut evaluations = evaluator.evaluate(&leaves).into_iter();
-    for board in boards.iter_mut().filter(|board| searching(&&**board)) {
-        if let Some(search) = &mut board.search {
-            let count = search.leaves().len();
-            let own: Vec<Evaluation> = evaluations.by_ref().take(count).collect();
-            search.resume(own);
-        }
+    for search in searches {
+        let count = search.leaves().len();
+        let own: Vec<Evaluation> = evaluations.by_ref().take(count).collect();
+        search.resume(own);
     }
 }
 
@@ -294,25 +274,19 @@ impl MatchGame {
         group: u32,
         seats: Vec<bool>,
     ) -> Self {
-        let mut opening =
-            Xoshiro256PlusPlus::seed_from_u64(settings.seed.derive("opening", u64::from(group)).0);
+        let MatchSettings { seed, swap, .. } = *settings;
+        let mut opening = Xoshiro256PlusPlus::seed_from_u64(seed.derive("opening", group.into()).0);
         let length = opening.random_range(settings.opening_min..=settings.opening_max);
         let seating = seats
             .iter()
             .fold(0, |mask, candidate| 2 * mask + u64::from(*candidate));
-        let stream = settings
-            .seed
-            .derive("match", u64::from(group))
+        let stream = seed
+            .derive("match", group.into())
             .derive("seating", seating);
         let mut game = Self {
             group,
             seats,
-            decision: Decision::start(
-                configuration,
-                RuleOptions {
-                    swap: settings.swap,
-                },
-            ),
+            decision: Decision::start(configuration, RuleOptions { swap }),
             search: None,
             rng: Xoshiro256PlusPlus::seed_from_u64(stream.0),
         };

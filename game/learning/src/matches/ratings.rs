@@ -156,10 +156,8 @@ fn fit(strengths: &mut [f64], links: &[Link]) -> Vec<f64> {
     for _ in 0..ITERATIONS_MAX {
         let mut gradient = vec![0.0; strengths.len()];
         let mut weights = vec![BTreeMap::new(); strengths.len()];
-        for &Link {
-            ends: [a, b], wins, ..
-        } in links
-        {
+        for link in links {
+            let ([a, b], wins) = (link.ends, link.wins);
             // The bound keeps the weight above zero.
             let odds = (strengths[a] - strengths[b]).clamp(-30.0, 30.0).exp();
             let (games, chance) = (wins[0] + wins[1], odds / (1.0 + odds));
@@ -243,10 +241,7 @@ impl Information {
         }
         vector[0] = 0.0;
         for one in self.0.iter().rev() {
-            let others = one
-                .shares
-                .iter()
-                .map(|(other, share)| share * vector[*other]);
+            let others = one.shares.iter().map(|(at, share)| share * vector[*at]);
             vector[one.player] = vector[one.player] / one.weight + others.sum::<f64>();
         }
         vector
@@ -256,22 +251,18 @@ impl Information {
     fn variances(&self) -> Vec<f64> {
         let mut covariances = vec![BTreeMap::new(); self.0.len() + 1];
         let mut variances = vec![0.0; self.0.len() + 1];
-        for Eliminated {
-            player,
-            weight,
-            shares,
-        } in self.0.iter().rev()
-        {
-            variances[*player] = 1.0 / weight;
+        for one in self.0.iter().rev() {
+            let (player, shares) = (one.player, &one.shares);
+            variances[player] = 1.0 / one.weight;
             for (other, share) in shares {
                 // Those of the reference are zero.
                 let known = |third: &usize| covariances[*other].get(third).unwrap_or(&0.0);
                 let covariance: f64 = shares.iter().map(|(third, part)| part * known(third)).sum();
-                covariances[*other].insert(*player, covariance);
-                covariances[*player].insert(*other, covariance);
-                variances[*player] += share * covariance;
+                covariances[*other].insert(player, covariance);
+                covariances[player].insert(*other, covariance);
+                variances[player] += share * covariance;
             }
-            covariances[*player].insert(*player, variances[*player]);
+            covariances[player].insert(player, variances[player]);
         }
         variances
     }

@@ -43,11 +43,8 @@ impl MatchScore {
     /// Returns the number of openings with more wins than a win rate of `chance` gives, and the number with fewer.
     pub fn decided(&self, chance: f64) -> (u32, u32) {
         let even = (chance * self.seatings()).round() as usize;
-        let (lost, won) = (
-            self.openings.iter().take(even),
-            self.openings.iter().skip(even + 1),
-        );
-        (won.sum(), lost.sum())
+        let won = self.openings.iter().skip(even + 1).sum();
+        (won, self.openings.iter().take(even).sum())
     }
 
     fn seatings(&self) -> f64 {
@@ -87,10 +84,8 @@ impl MatchScore {
         let spread =
             Z_95 * (self.rate() * (1.0 - self.rate()) / games + z2 / (4.0 * games * games)).sqrt();
         let scale = 1.0 + z2 / games;
-        (
-            ((centre - spread) / scale).max(0.0),
-            ((centre + spread) / scale).min(1.0),
-        )
+        let (low, high) = ((centre - spread) / scale, (centre + spread) / scale);
+        (low.max(0.0), high.min(1.0))
     }
 
     /// Elo difference and half the width of its 95 % interval, both with half a game added to each side so that they
@@ -99,10 +94,8 @@ impl MatchScore {
         let (wins, losses) = self.effective();
         let (wins, losses) = (wins + 0.5, losses + 0.5);
         let deviation = (1.0 / wins + 1.0 / losses).sqrt();
-        (
-            ELO_PER_LOGIT * (wins / losses).ln(),
-            ELO_PER_LOGIT * Z_95 * deviation,
-        )
+        let elo = ELO_PER_LOGIT * (wins / losses).ln();
+        (elo, ELO_PER_LOGIT * Z_95 * deviation)
     }
 }
 
@@ -118,19 +111,13 @@ pub fn interval_over_runs(matches: &[MatchScore]) -> (f64, f64) {
         return (0.0, 1.0);
     };
     let (runs, rate) = (matches.len() as f64, all.rate());
-    let quantile = STUDENT_95
-        .get(row)
-        .copied()
-        .unwrap_or(Z_95 + 2.7 / (runs - 1.0));
+    let beyond_table = Z_95 + 2.7 / (runs - 1.0);
+    let quantile = STUDENT_95.get(row).copied().unwrap_or(beyond_table);
     let squares: f64 = matches.iter().map(|one| (one.rate() - rate).powi(2)).sum();
-    let (margin, (low, high)) = (
-        quantile * (squares / (runs - 1.0) / runs).sqrt(),
-        all.wilson(),
-    );
-    (
-        (rate - margin).clamp(0.0, low),
-        (rate + margin).clamp(high, 1.0),
-    )
+    let margin = quantile * (squares / (runs - 1.0) / runs).sqrt();
+    let (low, high) = all.wilson();
+    let low = (rate - margin).clamp(0.0, low);
+    (low, (rate + margin).clamp(high, 1.0))
 }
 
 /// Adds games with the same seating.

@@ -8,7 +8,7 @@ use super::NetBenchmark;
 use crate::device::DeviceFault;
 use crate::device::choice::Backend;
 use crate::device::networks::BatchSizes;
-use crate::device::trainer::{TrainerState, first_gradient, trainer};
+use crate::device::trainer::{Trainer, TrainerState, first_gradient, trainer};
 use crate::net::infer::Inference;
 use crate::net::weights::Weights;
 use crate::reference::ReferenceNet;
@@ -60,12 +60,7 @@ impl NetBenchmark {
         let (logits, values) = self.forward_difference(positions, &batches)?;
         let (rows, loss) = (&self.rows[..positions], LossWeights::default());
         let repeated = vec![rows; repeats].concat();
-        let mut device = trainer(
-            self.backend,
-            TrainerState::fresh(&self.weights),
-            self.frame,
-            repeated.len(),
-        )?;
+        let mut device = self.trainer(self.backend, repeated.len())?;
         let (_, gradient) = first_gradient(device.as_mut(), &repeated, &loss)?;
         let steps = is_gpu.then(|| self.steps_difference(rows, &repeated, &loss));
         Ok(Disagreement {
@@ -77,6 +72,11 @@ impl NetBenchmark {
         })
     }
 
+    fn trainer(&self, backend: Backend, batch: usize) -> Result<Box<dyn Trainer>, DeviceFault> {
+        let state = TrainerState::fresh(&self.weights);
+        trainer(backend, state, self.frame, batch)
+    }
+
     /// Returns [`Disagreement::logits`] and [`Disagreement::values`] over `batches`. Each is a number of positions,
     /// and the size to which they are padded.
     fn forward_difference(
@@ -84,12 +84,8 @@ impl NetBenchmark {
         positions: usize,
         batches: &[(usize, usize)],
     ) -> Result<(f32, f32), DeviceFault> {
-        let inputs = self.inputs(
-            batches
-                .iter()
-                .map(|batch| batch.0)
-                .fold(positions, usize::max),
-        );
+        let counts = batches.iter().map(|batch| batch.0);
+        let inputs = self.inputs(counts.fold(positions, usize::max));
         let defined = ReferenceNet::new(&self.weights, self.frame).infer(&inputs[..positions]);
         // The reference is too slow for a whole batch, so the CPU's network answers for the other positions.
         let others = &inputs[positions..inputs.len().min(self.rows.len())];
@@ -124,12 +120,7 @@ impl NetBenchmark {
             ..OptimizerSettings::default()
         };
         let train = |backend, rows: &[TrainingRow]| -> Result<(Weights, f64), DeviceFault> {
-            let mut trainer = trainer(
-                backend,
-                TrainerState::fresh(&self.weights),
-                self.frame,
-                rows.len(),
-            )?;
+            let mut trainer = self.trainer(backend, rows.len())?;
             (0..STEPS).try_for_each(|_| trainer.step(rows, loss, &settings))?;
             let own = trainer.validate(rows, loss)?.total(loss);
             Ok((trainer.state()?.average, own.into()))
@@ -173,15 +164,8 @@ impl NetBenchmark {
 fn max_difference(a: &[f32], b: &[f32]) -> f32 {
     let distances = a.iter().zip(b).map(|(a, b)| (a - b).abs());
     // `f32::max` ignores NaN, which would let a broken device look exact.
-    distances
-        .map(|distance| {
-            if distance.is_nan() {
-                f32::INFINITY
-            } else {
-                distance
-            }
-        })
-        .fold(0.0, f32::max)
+    let or_infinite = |one: f32| if one.is_nan() { f32::INFINITY } else { one };
+    distances.map(or_infinite).fold(0.0, f32::max)
 }
 
 fn norm(values: impl IntoIterator<Item = f32>) -> f64 {

@@ -124,11 +124,8 @@ fn per_second(
 
 /// Counts two operations per weight used in inference, times the number of squares for convolution weights.
 fn operations(layout: &Layout, frame: &Frame) -> f64 {
-    let plays = layout
-        .tensors()
-        .iter()
-        .filter(|t| !t.name.starts_with("aux."));
-    let weights = plays.filter(|tensor| tensor.decays);
+    let weights = layout.tensors().iter().filter(|tensor| tensor.decays);
+    let weights = weights.filter(|tensor| !tensor.name.starts_with("aux."));
     let count = weights.map(|tensor| {
         let spatial = tensor.is_convolution;
         tensor.range.len() * if spatial { frame.area() } else { 1 }

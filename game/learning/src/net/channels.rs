@@ -52,10 +52,8 @@ pub(crate) fn add_scaled(sums: &mut Group, values: &Group, factor: f32) {
 #[inline(always)]
 pub(crate) fn gated(mut input: Group, branch: &Group, gains: &Group, shifts: &Group) -> Group {
     for (channel, value) in input.iter_mut().enumerate() {
-        *value = larger(
-            0.0,
-            *value + branch[channel] * gains[channel] + shifts[channel],
-        );
+        let sum = *value + branch[channel] * gains[channel] + shifts[channel];
+        *value = larger(0.0, sum);
     }
     input
 }
@@ -63,13 +61,9 @@ pub(crate) fn gated(mut input: Group, branch: &Group, gains: &Group, shifts: &Gr
 /// Returns the mean of each channel over `cells`, whose groups lie `stride` apart.
 #[inline(always)]
 pub(crate) fn means(cells: &[usize], features: &[Group], stride: usize) -> Group {
-    let mut means = [0.0; GROUP];
+    let (mut means, share) = ([0.0; GROUP], 1.0 / cells.len() as f32);
     for cell in cells {
-        add_scaled(
-            &mut means,
-            &features[cell * stride],
-            1.0 / cells.len() as f32,
-        );
+        add_scaled(&mut means, &features[cell * stride], share);
     }
     means
 }

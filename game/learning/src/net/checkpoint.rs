@@ -126,18 +126,19 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
+    /// Replaces the id in `manifest` by that of `weights`.
+    pub(crate) fn with_new_id(manifest: Manifest, weights: Weights) -> Self {
+        let mut checkpoint = Self { manifest, weights };
+        checkpoint.manifest.weights = BlobHash::of(&checkpoint.weights_bytes());
+        checkpoint
+    }
+
     pub fn from_bytes(manifest: &[u8], weights: &[u8]) -> Result<Self, CheckpointError> {
         Self::with_weights(parse_manifest(manifest)?, weights)
     }
 
     fn with_weights(manifest: Manifest, weights: &[u8]) -> Result<Self, CheckpointError> {
-        let found = BlobHash::of(weights);
-        if found != manifest.weights {
-            return Err(CheckpointError::Hash {
-                expected: manifest.weights,
-                found,
-            });
-        }
+        check_hash(manifest.weights, BlobHash::of(weights))?;
         check_dims(&manifest.dims)?;
         let weights = weights_from_bytes(weights, Layout::new(manifest.dims), manifest.version)?;
         Ok(Self { manifest, weights })
@@ -205,11 +206,7 @@ pub fn read_manifest_bytes(path: &Path) -> Result<Vec<u8>, CheckpointError> {
     decode_file(path, Cursor::new(stored))
         .take(MANIFEST_BYTES_MAX as u64 + 1)
         .read_to_end(&mut text)
-        .map_err(|reason| CheckpointError::Io {
-            act: "read",
-            path: path.to_owned(),
-            reason,
-        })?;
+        .map_err(cannot("read", path))?;
     bounded("the manifest", text.len() as u64, MANIFEST_BYTES_MAX)?;
     Ok(text)
 }
@@ -225,6 +222,13 @@ fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {
         });
     }
     Ok(manifest)
+}
+
+pub(crate) fn check_hash(expected: BlobHash, found: BlobHash) -> Result<(), CheckpointError> {
+    if found == expected {
+        return Ok(());
+    }
+    Err(CheckpointError::Hash { expected, found })
 }
 
 fn check_dims(dims: &NetDims) -> Result<(), CheckpointError> {
@@ -299,13 +303,8 @@ pub(crate) fn read_tensor(
     shape: &[usize],
 ) -> Result<Vec<f32>, CheckpointError> {
     let tensor = expect_tensor(file, name, Dtype::F32, shape)?;
-    let values: Vec<f32> = tensor
-        .data()
-        .as_chunks::<4>()
-        .0
-        .iter()
-        .map(|four| f32::from_le_bytes(*four))
-        .collect();
+    let numbers = tensor.data().as_chunks().0.iter().copied();
+    let values: Vec<f32> = numbers.map(f32::from_le_bytes).collect();
     if values.iter().all(|value| value.is_finite()) {
         Ok(values)
     } else {
@@ -342,10 +341,7 @@ fn expect_tensor<'a>(
 }
 
 pub(crate) fn view(shape: Vec<usize>, bytes: &[u8]) -> TensorView<'_> {
-    #[expect(
-        clippy::expect_used,
-        reason = "the bytes were cut to the shape by the layout"
-    )]
+    #[expect(clippy::expect_used, reason = "the layout cut the bytes to the shape")]
     TensorView::new(Dtype::F32, shape, bytes).expect("four bytes per element")
 }
 
@@ -363,10 +359,7 @@ pub(crate) fn serialize<'a>(views: impl IntoIterator<Item = (String, TensorView<
 }
 
 pub(crate) fn le_bytes(values: &[f32]) -> Vec<u8> {
-    values
-        .iter()
-        .flat_map(|value| value.to_le_bytes())
-        .collect()
+    values.iter().flat_map(|one| one.to_le_bytes()).collect()
 }
 
 pub(crate) fn bounded(what: &'static str, found: u64, limit: usize) -> Result<(), CheckpointError> {
@@ -377,11 +370,7 @@ pub(crate) fn bounded(what: &'static str, found: u64, limit: usize) -> Result<()
 }
 
 fn read_bounded(path: &Path, what: &'static str, limit: usize) -> Result<Vec<u8>, CheckpointError> {
-    let io = |reason| CheckpointError::Io {
-        act: "read",
-        path: path.to_owned(),
-        reason,
-    };
+    let io = &cannot("read", path);
     let file = File::open(path).map_err(io)?;
     let length = file.metadata().map_err(io)?.len();
     bounded(what, length, limit)?;
@@ -395,9 +384,12 @@ fn read_bounded(path: &Path, what: &'static str, limit: usize) -> Result<Vec<u8>
 
 /// Writes a file under a temporary name, syncs and renames it.
 pub fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
-    replace_file(path, bytes, 0o666).map_err(|reason| CheckpointError::Io {
-        act: "write",
-        path: path.to_owned(),
-        reason,
-    })
+    replace_file(path, bytes, 0o666).map_err(cannot("write", path))
+}
+
+fn cannot(act: &'static str, path: &Path) -> impl Fn(std::io::Error) -> CheckpointError {
+    move |reason| {
+        let path = path.to_owned();
+        CheckpointError::Io { act, path, reason }
+    }
 }

@@ -75,47 +75,6 @@ struct Buffers {
     policy: PolicyOutputs,
 }
 
-struct Packer<'a> {
-    weights: &'a Weights,
-    grid: &'a Grid,
-    precision: CpuPrecision,
-}
-
-impl Packer<'_> {
-    fn tensors(&self, name: &str) -> [&[f32]; 2] {
-        ["weight", "bias"].map(|part| self.weights.tensor(&format!("{name}.{part}")))
-    }
-
-    fn conv(&self, name: &str, taps: &[(usize, usize)]) -> CpuConv {
-        let spec = self.weights.layout.get(&format!("{name}.weight"));
-        #[expect(
-            clippy::expect_used,
-            reason = "the layout lists every parameter of the architecture"
-        )]
-        let spec = spec.expect("a parameter of the layout");
-        let [weight, bias] = self.tensors(name);
-        if self.precision == CpuPrecision::Int8 {
-            return CpuConv::Int8(QuantizedConv::new(spec, [weight, bias], self.grid, taps));
-        }
-        CpuConv::F32(PackedConv::new(spec, weight, bias, taps))
-    }
-
-    fn affine(&self, name: &str, length: usize) -> GroupedAffine {
-        let [weight, bias] = self.tensors(name);
-        GroupedAffine::new(weight, bias, length)
-    }
-
-    fn block(&self, index: usize) -> CpuBlock {
-        let (dims, taps) = (self.weights.layout.dims, self.grid.taps());
-        CpuBlock {
-            conv1: self.conv(&format!("block.{index}.conv1"), &taps),
-            conv2: self.conv(&format!("block.{index}.conv2"), &taps),
-            squeeze: self.affine(&format!("block.{index}.squeeze"), dims.squeeze()),
-            excite: self.affine(&format!("block.{index}.excite"), dims.channels),
-        }
-    }
-}
-
 impl CpuNet {
     pub fn new(weights: &Weights, frame: &Frame) -> Self {
         Self::with_precision(weights, frame, CpuPrecision::F32)
@@ -124,22 +83,36 @@ impl CpuNet {
     pub fn with_precision(weights: &Weights, frame: &Frame, precision: CpuPrecision) -> Self {
         let (dims, grid) = (weights.layout.dims, Grid::new(frame, 1));
         let groups = dims.channels.div_ceil(GROUP);
-        let packer = Packer {
-            weights,
-            grid: &grid,
-            precision,
+        let conv = |name: &str, taps: &[(usize, usize)]| {
+            let (spec, [weight, bias]) = weights.layer(name);
+            match precision {
+                CpuPrecision::F32 => CpuConv::F32(PackedConv::new(spec, weight, bias, taps)),
+                CpuPrecision::Int8 => {
+                    CpuConv::Int8(QuantizedConv::new(spec, [weight, bias], &grid, taps))
+                }
+            }
+        };
+        let affine = |name: &str, length| {
+            let [weight, bias] = weights.layer(name).1;
+            GroupedAffine::new(weight, bias, length)
+        };
+        let block = |index| CpuBlock {
+            conv1: conv(&format!("block.{index}.conv1"), &grid.taps()),
+            conv2: conv(&format!("block.{index}.conv2"), &grid.taps()),
+            squeeze: affine(&format!("block.{index}.squeeze"), dims.squeeze()),
+            excite: affine(&format!("block.{index}.excite"), dims.channels),
         };
         let (size, codec) = (grid.area() * groups, Codec::of(frame.board()));
         let layers = CpuLayers {
             dims,
             groups,
             stem: SparseStem::new(weights, &grid),
-            blocks: (0..dims.blocks).map(|index| packer.block(index)).collect(),
-            policy_hidden: packer.conv("policy.conv1", &grid.centre_tap()),
+            blocks: (0..dims.blocks).map(block).collect(),
+            policy_hidden: conv("policy.conv1", &grid.centre_tap()),
             policy: PolicyHead::new(weights, ["policy.conv2", "policy.rays"], codec),
-            policy_special: packer.affine("policy.special", dims.specials),
-            value_hidden: packer.affine("value.hidden", VALUE_HIDDEN),
-            value_out: packer.affine("value.out", SEATS),
+            policy_special: affine("policy.special", dims.specials),
+            value_hidden: affine("value.hidden", VALUE_HIDDEN),
+            value_out: affine("value.out", SEATS),
             owner_out: CellHead::new(weights, "aux.owner"),
             grid,
         };
@@ -162,12 +135,9 @@ impl CpuNet {
     pub fn owners(&mut self, position: PositionInput<'_>) -> Vec<Vec<f32>> {
         // This leaves the position's features in the trunk.
         self.infer(&[position]);
+        let (head, trunk) = (&self.layers.owner_out, &self.buffers.trunk);
         let owners = |&cell| {
-            let logit = |class| {
-                self.layers
-                    .owner_out
-                    .output(class, &self.buffers.trunk, cell)
-            };
+            let logit = |class| head.output(class, trunk, cell);
             let mut shares: Vec<f32> = (0..=position.players).map(logit).collect();
             softmax(&mut shares);
             shares.split_off(1)
@@ -187,31 +157,15 @@ impl CpuLayers {
         let Buffers { stem, trunk, .. } = buffers;
         (self.stem).apply(&self.grid, position.squares, position.globals, stem, trunk);
         for block in &self.blocks {
-            let Buffers {
-                trunk,
-                inner,
-                branch,
-                paired,
-                ..
-            } = buffers;
+            let (trunk, paired) = (&buffers.trunk, &mut buffers.paired);
+            let (inner, branch) = (&mut buffers.inner, &mut buffers.branch);
             self.convolve(simd, &block.conv1, Finish::Rectified, trunk, paired, inner);
             self.convolve(simd, &block.conv2, Finish::Plain, inner, paired, branch);
             self.add_gated_branch(block, buffers);
         }
-        let Buffers {
-            trunk,
-            inner,
-            paired,
-            ..
-        } = buffers;
-        self.convolve(
-            simd,
-            &self.policy_hidden,
-            Finish::Rectified,
-            trunk,
-            paired,
-            inner,
-        );
+        let (trunk, paired) = (&buffers.trunk, &mut buffers.paired);
+        let (conv, hidden) = (&self.policy_hidden, &mut buffers.inner);
+        self.convolve(simd, conv, Finish::Rectified, trunk, paired, hidden);
         let values = self.heads(position, buffers);
         let logits = &buffers.policy.logits;
         NetEvaluation { logits, values }
@@ -253,14 +207,8 @@ impl CpuLayers {
     /// Applies squeeze-excitation to the branch, and adds it to the trunk.
     #[inline(always)]
     fn add_gated_branch(&self, block: &CpuBlock, buffers: &mut Buffers) {
-        let Buffers {
-            trunk,
-            branch,
-            pooled,
-            hidden,
-            outputs,
-            ..
-        } = buffers;
+        let (trunk, branch, outputs) = (&mut buffers.trunk, &buffers.branch, &mut buffers.outputs);
+        let (pooled, hidden) = (&mut buffers.pooled, &mut buffers.hidden);
         self.write_means(branch, pooled);
         block.squeeze.apply(pooled, hidden);
         rectify(hidden.as_flattened_mut());
@@ -287,15 +235,9 @@ impl CpuLayers {
     /// Writes the logits to `buffers`, and returns the values.
     #[inline(always)]
     fn heads(&self, position: &PositionInput<'_>, buffers: &mut Buffers) -> [f32; SEATS] {
-        let Buffers {
-            policy,
-            trunk,
-            inner,
-            pooled,
-            hidden,
-            outputs,
-            ..
-        } = buffers;
+        let (trunk, inner, policy) = (&buffers.trunk, &buffers.inner, &mut buffers.policy);
+        let (pooled, hidden) = (&mut buffers.pooled, &mut buffers.hidden);
+        let outputs = &mut buffers.outputs;
         self.write_means(trunk, pooled);
         for group in 0..self.groups {
             pooled.extend_from_slice(&maxima(self.grid.of(0), &trunk[group..], self.groups));

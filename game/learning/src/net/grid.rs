@@ -15,10 +15,17 @@ pub(crate) struct Grid {
 impl Grid {
     pub(crate) fn new(frame: &Frame, chunk: usize) -> Self {
         let side = frame.side() + 2;
+        let centres = (0..chunk).flat_map(|slot| {
+            frame.squares().iter().map(move |&square| {
+                let square = usize::from(square);
+                let (row, column) = (square / frame.side(), square % frame.side());
+                (slot * side + row + 1) * side + column + 1
+            })
+        });
         Self {
             frame: frame.clone(),
             side,
-            centres: centres(frame, side, chunk),
+            centres: centres.collect(),
         }
     }
 
@@ -74,23 +81,4 @@ impl Grid {
     pub(crate) fn centre_tap(&self) -> [(usize, usize); 1] {
         [(0, self.corner())]
     }
-}
-
-fn centres(frame: &Frame, side: usize, chunk: usize) -> Vec<usize> {
-    let cell = |square: &u16| {
-        let (row, column) = (
-            usize::from(*square) / frame.side(),
-            usize::from(*square) % frame.side(),
-        );
-        (row + 1) * side + column + 1
-    };
-    (0..chunk)
-        .flat_map(|slot| {
-            let start = slot * side * side;
-            frame
-                .squares()
-                .iter()
-                .map(move |square| start + cell(square))
-        })
-        .collect()
 }

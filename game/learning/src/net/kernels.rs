@@ -221,10 +221,8 @@ fn convolve_tiles<S: Simd, const CELLS: usize>(simd: S, operands: Convolution<'_
     } = operands;
     let (input, groups) = (input.as_chunks::<GROUP>().0, conv.inputs / GROUP);
     let output = output.as_chunks_mut::<GROUP>().0;
-    let (reach, span) = (
-        (2 * windows.corner + 1) * groups,
-        conv.offsets.len() * groups,
-    );
+    let reach = (2 * windows.corner + 1) * groups;
+    let span = conv.offsets.len() * groups;
     let parts = GROUP / (2 * S::F32_LANES);
     for (block, part) in (0..conv.bias.len() * parts).map(|at| (at / parts, at % parts)) {
         let matrices = &conv.weights.as_chunks::<GROUP>().0[block * span..];
@@ -243,13 +241,8 @@ fn convolve_tiles<S: Simd, const CELLS: usize>(simd: S, operands: Convolution<'_
                     for (input, corner) in inputs.iter_mut().zip(corners) {
                         *input = &corner[offset * groups + group];
                     }
-                    add_products(
-                        simd,
-                        &matrices[tap * groups + group],
-                        part,
-                        inputs,
-                        &mut sums,
-                    );
+                    let matrix = &matrices[tap * groups + group];
+                    add_products(simd, matrix, part, inputs, &mut sums);
                 }
             }
             for (centre, sums) in centres.iter().zip(sums) {
@@ -275,12 +268,8 @@ fn add_products<S: Simd, const CELLS: usize>(
         for step in 0..UNROLLED {
             let input = run * UNROLLED + step;
             for cell in 0..CELLS {
-                multiply_add(
-                    simd,
-                    inputs[cell][input],
-                    pairs::<S>(&matrix[input])[part],
-                    &mut sums[cell],
-                );
+                let weights = pairs::<S>(&matrix[input])[part];
+                multiply_add(simd, inputs[cell][input], weights, &mut sums[cell]);
             }
         }
     }

@@ -17,10 +17,10 @@ pub(crate) struct CellHead {
 
 impl CellHead {
     pub(crate) fn new(weights: &Weights, name: &str) -> Self {
-        let channels = weights.layout.dims.channels;
+        let (channels, [weight, bias]) = (weights.layout.dims.channels, weights.layer(name).1);
         Self {
-            weights: grouped(weights.tensor(&format!("{name}.weight")), channels),
-            bias: weights.tensor(&format!("{name}.bias")).to_vec(),
+            weights: grouped(weight, channels),
+            bias: bias.to_vec(),
             groups: channels.div_ceil(GROUP),
         }
     }
@@ -37,10 +37,8 @@ impl CellHead {
 
     #[inline(always)]
     fn partial(&self, output: usize, features: &[Group], centre: usize) -> PartialSums {
-        partial_dot(
-            self.weights(output),
-            &features[centre * self.groups..][..self.groups],
-        )
+        let features = &features[centre * self.groups..][..self.groups];
+        partial_dot(self.weights(output), features)
     }
 }
 
@@ -99,12 +97,8 @@ impl PolicyHead {
         let head = &self.rays;
         rays.cells.clear();
         (rays.cells).resize(centres.len(), std::array::from_fn(|score| head.bias[score]));
-        for (partials, &centre) in partials
-            .as_chunks_mut::<RAY_SCORES>()
-            .0
-            .iter_mut()
-            .zip(centres)
-        {
+        let of_cells = partials.as_chunks_mut::<RAY_SCORES>().0;
+        for (partials, &centre) in of_cells.iter_mut().zip(centres) {
             for (score, partial) in partials.iter_mut().enumerate() {
                 *partial = head.partial(score, hidden, centre);
             }

@@ -47,11 +47,8 @@ pub(crate) fn convolve<S: Simd>(
 ) {
     let NonZeros { entries, ranges } = NonZeros::of(conv, windows, input);
     let outputs = conv.outputs();
-    let rows = conv.weights();
-    for (block, rows) in rows
-        .chunks_exact(conv.offsets().len() * conv.inputs())
-        .enumerate()
-    {
+    let block_rows = conv.offsets().len() * conv.inputs();
+    for (block, rows) in conv.weights().chunks_exact(block_rows).enumerate() {
         for centre in windows.centres {
             let mut sums = conv.bias[block];
             for (tap, offset) in conv.offsets().iter().enumerate() {
@@ -59,11 +56,8 @@ pub(crate) fn convolve<S: Simd>(
                 let (first, end) = ranges[centre - windows.corner + offset];
                 for &(channel, value) in &entries[first as usize..end as usize] {
                     let value = simd.splat_f32s(value);
-                    for (sum, weight) in S::as_mut_simd_f32s(&mut sums)
-                        .0
-                        .iter_mut()
-                        .zip(S::as_simd_f32s(&rows[channel as usize]).0)
-                    {
+                    let weights = S::as_simd_f32s(&rows[channel as usize]).0;
+                    for (sum, weight) in S::as_mut_simd_f32s(&mut sums).0.iter_mut().zip(weights) {
                         *sum = simd.mul_add_e_f32s(value, *weight, *sum);
                     }
                 }

@@ -137,11 +137,8 @@ impl SparseStem {
                 |plane, value| {
                     for group in 0..self.groups {
                         for (target, sums) in self.targets.iter().zip(&mut sums[group * taps..]) {
-                            add_scaled(
-                                &mut sums[plane],
-                                &window[target * self.groups + group],
-                                value,
-                            );
+                            let grads = &window[target * self.groups + group];
+                            add_scaled(&mut sums[plane], grads, value);
                         }
                     }
                 },

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::BlobHash;
 use riftmesh_rules::{Board, Configuration, Geometry, UnknownConfiguration};
 
 use super::checkpoint::{Checkpoint, CheckpointError, DataRange, MANIFEST_VERSION, Manifest};
@@ -81,21 +80,17 @@ pub fn transfer(
     for layer in GLOBALS_LAYERS {
         adapt_globals(&mut weights, layer, from, to);
     }
-    let mut child = Checkpoint {
-        manifest: Manifest {
-            version: MANIFEST_VERSION,
-            configuration: to.into(),
-            dims,
-            parent: Some(parent.manifest.weights),
-            data: DataRange::default(),
-            metrics: BTreeMap::new(),
-            revision: revision.to_owned(),
-            ..parent.manifest.clone()
-        },
-        weights,
+    let manifest = Manifest {
+        version: MANIFEST_VERSION,
+        configuration: to.into(),
+        dims,
+        parent: Some(parent.manifest.weights),
+        data: DataRange::default(),
+        metrics: BTreeMap::new(),
+        revision: revision.to_owned(),
+        ..parent.manifest.clone()
     };
-    child.manifest.weights = BlobHash::of(&child.weights_bytes());
-    Ok(child)
+    Ok(Checkpoint::with_new_id(manifest, weights))
 }
 
 /// Copies `parent` into `layout`, whose policy consists of these `planes` of the parent's.
@@ -105,11 +100,9 @@ fn with_policy_planes(parent: &Weights, layout: Layout, planes: &[usize]) -> Wei
         let known = parent.tensor(&tensor.name);
         if POLICY_LAYERS.contains(&layer_of(&tensor.name)) {
             let width = tensor.range.len() / planes.len();
-            values.extend(
-                planes
-                    .iter()
-                    .flat_map(|plane| &known[plane * width..][..width]),
-            );
+            for plane in planes {
+                values.extend(&known[plane * width..][..width]);
+            }
         } else {
             values.extend(known);
         }
@@ -171,9 +164,7 @@ fn repeat_previous(values: &mut [f32], width: usize, index: usize) {
 
 /// Makes `layer` respond to the globals of `to` as it did to those of `from`.
 fn adapt_globals(weights: &mut Weights, layer: &str, from: Configuration, to: Configuration) {
-    let Some(tensor) = weights.layout.get(&format!("{layer}.weight")) else {
-        return;
-    };
+    let tensor = weights.layout.spec(&format!("{layer}.weight"));
     let (width, end) = (tensor.shape[1], tensor.range.end);
     let rows = &mut weights.values[end - GLOBALS * width..end];
     // These flags never change within a configuration, so they have been trained as a bias. Their sum must stay.
@@ -187,11 +178,8 @@ fn adapt_globals(weights: &mut Weights, layer: &str, from: Configuration, to: Co
         rows[at(new_board)] = rows[at(board)] + lost;
     }
     for slot in from.players()..to.players() {
-        repeat_previous(
-            &mut rows[globals::SLOTS * width..],
-            globals::PER_SLOT * width,
-            slot,
-        );
+        let of_slots = &mut rows[globals::SLOTS * width..];
+        repeat_previous(of_slots, globals::PER_SLOT * width, slot);
         for first in globals::SLOT_FLAGS {
             repeat_previous(&mut rows[first * width..], width, slot);
         }

@@ -41,16 +41,6 @@ impl NetDims {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
-enum Init {
-    Zero,
-    /// Normal with deviation `gain * sqrt(2 / fan_in)`.
-    Normal {
-        fan_in: usize,
-        gain: f32,
-    },
-}
-
 #[derive(Debug, Clone, PartialEq)]
 pub struct TensorSpec {
     /// Its name in checkpoints, such as `block.0.conv1.weight`.
@@ -63,7 +53,8 @@ pub struct TensorSpec {
     pub is_convolution: bool,
     /// Range of its values in [`Weights::values`].
     pub range: Range<usize>,
-    init: Init,
+    /// The deviation of its normally distributed first values. A bias has none, and starts at zero.
+    deviation: Option<f32>,
 }
 
 /// The parameter tensors of a network in their fixed order. Convolutions are `[out, in, 3, 3]` or `[out, in]` for 1x1,
@@ -110,41 +101,31 @@ impl Layout {
         self.tensors.iter().find(|tensor| tensor.name == name)
     }
 
+    /// Panics if there is no such tensor, because callers name only tensors of the architecture.
+    pub(crate) fn spec(&self, name: &str) -> &TensorSpec {
+        self.get(name)
+            .unwrap_or_else(|| panic!("no parameter is called {name}"))
+    }
+
     fn trunk(&mut self) {
-        let NetDims {
-            channels,
-            planes,
-            globals,
-            blocks,
-            ..
-        } = self.dims;
-        let squeeze = self.dims.squeeze();
-        self.conv("stem.conv", channels, planes, 3, 1.0);
-        self.push("stem.globals.weight", &[globals, channels], globals, 0.5);
+        let dims = self.dims;
+        let (channels, globals, squeeze) = (dims.channels, dims.globals, dims.squeeze());
+        self.conv("stem.conv", channels, dims.planes, 3, 1.0);
+        self.weight("stem.globals", &[globals, channels], globals, 0.5);
         // There is no normalisation, so residual branches start small to keep activations from growing with depth.
-        let branch = 0.5 / (blocks as f32).sqrt();
-        for block in 0..blocks {
-            self.conv(&format!("block.{block}.conv1"), channels, channels, 3, 1.0);
-            self.conv(
-                &format!("block.{block}.conv2"),
-                channels,
-                channels,
-                3,
-                branch,
-            );
-            self.linear(&format!("block.{block}.squeeze"), channels, squeeze, 1.0);
-            self.linear(&format!("block.{block}.excite"), squeeze, 2 * channels, 0.1);
+        let branch = 0.5 / (dims.blocks as f32).sqrt();
+        for block in 0..dims.blocks {
+            let name = |layer: &str| format!("block.{block}.{layer}");
+            self.conv(&name("conv1"), channels, channels, 3, 1.0);
+            self.conv(&name("conv2"), channels, channels, 3, branch);
+            self.linear(&name("squeeze"), channels, squeeze, 1.0);
+            self.linear(&name("excite"), squeeze, 2 * channels, 0.1);
         }
     }
 
     fn heads(&mut self) {
-        let NetDims {
-            channels,
-            action_planes,
-            specials,
-            ..
-        } = self.dims;
-        let pooled = self.dims.pooled();
+        let (channels, action_planes) = (self.dims.channels, self.dims.action_planes);
+        let (specials, pooled) = (self.dims.specials, self.dims.pooled());
         self.conv("policy.conv1", channels, channels, 1, 1.0);
         self.conv("policy.conv2", action_planes, channels, 1, 0.1);
         self.linear("policy.special", pooled, specials, 0.1);
@@ -161,52 +142,40 @@ impl Layout {
     }
 
     fn conv(&mut self, name: &str, out: usize, inputs: usize, kernel: usize, gain: f32) {
-        let shape: &[usize] = if kernel == 1 {
-            &[out, inputs]
-        } else {
-            &[out, inputs, kernel, kernel]
-        };
-        self.push(
-            &format!("{name}.weight"),
-            shape,
-            inputs * kernel * kernel,
-            gain,
-        );
-        if let Some(weight) = self.tensors.last_mut() {
-            weight.is_convolution = true;
-        }
-        self.bias(name, out);
+        let shape = [out, inputs, kernel, kernel];
+        let shape = if kernel == 1 { &shape[..2] } else { &shape };
+        let weight = self.weight(name, shape, inputs * kernel * kernel, gain);
+        weight.is_convolution = true;
+        self.add(format!("{name}.bias"), &[out], None);
     }
 
     fn linear(&mut self, name: &str, inputs: usize, out: usize, gain: f32) {
-        self.push(&format!("{name}.weight"), &[inputs, out], inputs, gain);
-        self.bias(name, out);
+        self.weight(name, &[inputs, out], inputs, gain);
+        self.add(format!("{name}.bias"), &[out], None);
     }
 
-    fn bias(&mut self, name: &str, out: usize) {
-        self.add(format!("{name}.bias"), vec![out], false, Init::Zero);
+    fn weight(
+        &mut self,
+        layer: &str,
+        shape: &[usize],
+        fan_in: usize,
+        gain: f32,
+    ) -> &mut TensorSpec {
+        let deviation = gain * (2.0 / fan_in.max(1) as f32).sqrt();
+        self.add(format!("{layer}.weight"), shape, Some(deviation))
     }
 
-    fn push(&mut self, name: &str, shape: &[usize], fan_in: usize, gain: f32) {
-        self.add(
-            name.to_owned(),
-            shape.to_vec(),
-            true,
-            Init::Normal { fan_in, gain },
-        );
-    }
-
-    fn add(&mut self, name: String, shape: Vec<usize>, decays: bool, init: Init) {
+    fn add(&mut self, name: String, shape: &[usize], deviation: Option<f32>) -> &mut TensorSpec {
         let start = self.len;
         self.len += shape.iter().product::<usize>();
-        self.tensors.push(TensorSpec {
+        self.tensors.push_mut(TensorSpec {
             name,
-            shape,
-            decays,
+            shape: shape.to_vec(),
+            decays: deviation.is_some(),
             is_convolution: false,
             range: start..self.len,
-            init,
-        });
+            deviation,
+        })
     }
 }
 
@@ -222,10 +191,9 @@ impl Weights {
         let layout = Layout::new(dims);
         let mut values = vec![0.0; layout.len()];
         for (index, tensor) in layout.tensors().iter().enumerate() {
-            if let Init::Normal { fan_in, gain } = tensor.init {
+            if let Some(deviation) = tensor.deviation {
                 let stream = seed.derive("weights", index as u64);
                 let mut rng = Xoshiro256PlusPlus::seed_from_u64(stream.0);
-                let deviation = gain * (2.0 / fan_in.max(1) as f32).sqrt();
                 for value in &mut values[tensor.range.clone()] {
                     *value = deviation * normal(&mut rng);
                 }
@@ -234,11 +202,16 @@ impl Weights {
         Self { layout, values }
     }
 
-    /// Panics if the layout has no such tensor, because callers name only tensors of the architecture.
+    /// Panics if the layout has no such tensor.
     pub fn tensor(&self, name: &str) -> &[f32] {
-        let found = self.layout.get(name);
-        assert!(found.is_some(), "no parameter is called {name}");
-        found.map_or(&[], |tensor| &self.values[tensor.range.clone()])
+        &self.values[self.layout.spec(name).range.clone()]
+    }
+
+    /// Returns the description of a layer's weight, and the values of its weight and its bias.
+    pub(crate) fn layer(&self, name: &str) -> (&TensorSpec, [&[f32]; 2]) {
+        let spec = self.layout.spec(&format!("{name}.weight"));
+        let bias = self.tensor(&format!("{name}.bias"));
+        (spec, [&self.values[spec.range.clone()], bias])
     }
 }
 

@@ -55,13 +55,10 @@ fn network(weights: &Weights, configuration: Configuration) -> GraphProto {
     let side = frame.side();
     let planes = graph.add_input("planes", &[dims.planes, side, side]);
     let globals = graph.add_input("globals", &[dims.globals]);
+    let area_per_cell = frame.area() as f32 / frame.cells() as f32;
     let mut layers = Layers {
         mask: graph.floats("mask", &[side, side], &frame.mask()),
-        area_per_cell: graph.floats(
-            "area_per_cell",
-            &[],
-            &[frame.area() as f32 / frame.cells() as f32],
-        ),
+        area_per_cell: graph.floats("area_per_cell", &[], &[area_per_cell]),
         graph: &mut graph,
         weights,
         frame,

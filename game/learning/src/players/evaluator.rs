@@ -55,8 +55,7 @@ pub trait CountingEvaluator: Evaluator<Decision> {
 /// The leaves of the next batch.
 #[derive(Default)]
 struct QueuedLeaves {
-    /// Each leaf's decider, and where its evaluation will be.
-    leaves: Vec<(DeciderSeat, AnswerPlace)>,
+    leaves: Vec<QueuedLeaf>,
     /// The answers of the cache, which may forget them before they are taken.
     cached: NetEvaluations,
     /// The keys of the other leaves.
@@ -123,11 +122,7 @@ impl NetEvaluator {
         let results = self.inference.infer_shared(&positions);
         self.positions = Arc::into_inner(positions).unwrap_or_default();
         self.positions.clear();
-        assert_eq!(
-            results.len(),
-            keys.len(),
-            "a network answers every position"
-        );
+        assert_eq!(results.len(), keys.len(), "one answer per position");
         for (key, result) in keys.iter().zip(results.iter()) {
             self.cache.insert(*key, result);
         }
@@ -166,7 +161,11 @@ impl CountingEvaluator for NetEvaluator {
                 AnswerPlace::Computed(queued.keys.len() - 1)
             }
         };
-        queued.leaves.push((DeciderSeat::of(leaf.game), place));
+        queued.leaves.push(QueuedLeaf {
+            decider: leaf.game.mover().unwrap_or(0),
+            players: leaf.game.players(),
+            place,
+        });
     }
 
     fn flush(&mut self) -> BatchAnswers {
@@ -174,12 +173,12 @@ impl CountingEvaluator for NetEvaluator {
         let queued = std::mem::take(&mut self.queued);
         let (computed, mut next) = (self.compute(&queued.keys), 0);
         Box::new(move |evaluation| {
-            let (seat, place) = &queued.leaves[next];
-            let answer = match *place {
+            let leaf = &queued.leaves[next];
+            let answer = match leaf.place {
                 AnswerPlace::Cached(index) => queued.cached.at(index),
                 AnswerPlace::Computed(index) => computed.at(index),
             };
-            seat.by_seat(answer, evaluation);
+            leaf.by_seat(answer, evaluation);
             next += 1;
         })
     }
@@ -189,22 +188,15 @@ impl CountingEvaluator for NetEvaluator {
     }
 }
 
-#[derive(Clone, Copy)]
-struct DeciderSeat {
+struct QueuedLeaf {
     decider: usize,
     players: usize,
+    place: AnswerPlace,
 }
 
-impl DeciderSeat {
-    fn of(decision: &Decision) -> Self {
-        Self {
-            decider: decision.mover().unwrap_or(0),
-            players: decision.players(),
-        }
-    }
-
+impl QueuedLeaf {
     /// Turns a network's answer, whose values are relative to the decider, into an evaluation with values by seat.
-    fn by_seat(self, answer: NetEvaluation<'_>, evaluation: &mut Evaluation) {
+    fn by_seat(&self, answer: NetEvaluation<'_>, evaluation: &mut Evaluation) {
         const { assert!(SEATS == SEATS_MAX) };
         let mut values = SeatValues::default();
         let seats = (self.decider..self.players).chain(0..self.decider);

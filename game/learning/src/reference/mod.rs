@@ -43,10 +43,14 @@ impl ReferenceNet {
         }
     }
 
+    fn in_f64(&self) -> GenericNet<'_, f64> {
+        let values = self.weights.values.iter().copied().map(f64::from);
+        GenericNet::new(&self.weights.layout, values.collect(), &self.frame)
+    }
+
     /// Defines [`CpuNet::owners`](crate::CpuNet::owners).
     pub fn owners(&self, position: PositionInput<'_>) -> Vec<Vec<f32>> {
-        let values: Vec<f64> = self.weights.values.iter().map(|v| (*v).into()).collect();
-        let net = GenericNet::new(&self.weights.layout, values, &self.frame);
+        let net = self.in_f64();
         let owners = |logits: &Vec<f64>| {
             let present = log_softmax(&logits[..=position.players]);
             present[1..].iter().map(|log| log.exp() as f32).collect()
@@ -64,10 +68,7 @@ impl ReferenceNet {
         direction: &[f32],
     ) -> LossDerivative {
         let values = self.weights.values.iter().zip(direction);
-        let moving = values.map(|(value, derivative)| Dual {
-            value: (*value).into(),
-            derivative: (*derivative).into(),
-        });
+        let moving = values.map(|(&value, &derivative)| Dual::new(value.into(), derivative.into()));
         let net = GenericNet::new(&self.weights.layout, moving.collect(), &self.frame);
         let losses: Vec<Dual> = rows.par_iter().map(|row| net.loss(row, weights)).collect();
         let mean = sum(losses) / Dual::constant(rows.len() as f64);
@@ -80,8 +81,7 @@ impl ReferenceNet {
 
 impl Inference for ReferenceNet {
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> NetEvaluations {
-        let values: Vec<f64> = self.weights.values.iter().map(|v| (*v).into()).collect();
-        let net = GenericNet::new(&self.weights.layout, values, &self.frame);
+        let net = self.in_f64();
         let evaluate = |position: &PositionInput<'_>| {
             let heads = net.heads(position.squares, position.globals);
             let mut values = [0.0; SEATS];
@@ -89,13 +89,8 @@ impl Inference for ReferenceNet {
             for (value, log) in values.iter_mut().zip(present) {
                 *value = log.exp() as f32;
             }
-            let logits = position.actions.iter();
-            (
-                logits
-                    .map(|action| heads.policy.of(*action) as f32)
-                    .collect(),
-                values,
-            )
+            let logit = |action: &u32| heads.policy.of(*action) as f32;
+            (position.actions.iter().map(logit).collect(), values)
         };
         NetEvaluations::from_iter(batch.par_iter().map(evaluate).collect::<Vec<_>>())
     }
@@ -131,14 +126,12 @@ struct ActionLogits<T> {
 
 impl<T: Number> ActionLogits<T> {
     fn of(&self, action: u32) -> T {
-        let (plane, cell) = (
-            action as usize / self.cells.len(),
-            action as usize % self.cells.len(),
-        );
+        let (action, cells) = (action as usize, self.cells.len());
+        let (plane, cell) = (action / cells, action % cells);
         let planes = self.cells[cell].len();
         match self.cells[cell].get(plane) {
             Some(logit) => *logit,
-            None => self.specials[action as usize - planes * self.cells.len()],
+            None => self.specials[action - planes * cells],
         }
     }
 }
@@ -306,10 +299,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
     }
 
     fn tensor(&self, layer: &str, part: &str) -> &[T] {
-        let name = format!("{layer}.{part}");
-        let tensor = self.layout.get(&name);
-        assert!(tensor.is_some(), "no parameter is called {name}");
-        tensor.map_or(&[], |tensor| &self.values[tensor.range.clone()])
+        &self.values[self.layout.spec(&format!("{layer}.{part}")).range.clone()]
     }
 }
 
@@ -326,10 +316,8 @@ fn windows(frame: &Frame) -> Vec<Vec<(usize, usize)>> {
         let live = (0..TAPS).filter(|tap| frame.taps()[*tap]);
         // A tap's row and column are relative to the window's top-left corner.
         let under = |tap: usize| {
-            let (row, column) = (
-                (row + tap / 3).checked_sub(1)?,
-                (column + tap % 3).checked_sub(1)?,
-            );
+            let row = (row + tap / 3).checked_sub(1)?;
+            let column = (column + tap % 3).checked_sub(1)?;
             Some((tap, cell_at(row, column)?))
         };
         live.filter_map(under).collect()

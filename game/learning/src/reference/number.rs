@@ -46,14 +46,17 @@ pub(super) struct Dual {
     pub(super) derivative: f64,
 }
 
+impl Dual {
+    pub(super) fn new(value: f64, derivative: f64) -> Self {
+        Self { value, derivative }
+    }
+}
+
 impl Add for Dual {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
-        Self {
-            value: self.value + other.value,
-            derivative: self.derivative + other.derivative,
-        }
+        Self::new(self.value + other.value, self.derivative + other.derivative)
     }
 }
 
@@ -61,10 +64,7 @@ impl Sub for Dual {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {
-        Self {
-            value: self.value - other.value,
-            derivative: self.derivative - other.derivative,
-        }
+        Self::new(self.value - other.value, self.derivative - other.derivative)
     }
 }
 
@@ -72,10 +72,8 @@ impl Mul for Dual {
     type Output = Self;
 
     fn mul(self, other: Self) -> Self {
-        Self {
-            value: self.value * other.value,
-            derivative: self.derivative * other.value + self.value * other.derivative,
-        }
+        let derivative = self.derivative * other.value + self.value * other.derivative;
+        Self::new(self.value * other.value, derivative)
     }
 }
 
@@ -84,19 +82,14 @@ impl Div for Dual {
 
     fn div(self, other: Self) -> Self {
         let value = self.value / other.value;
-        Self {
-            value,
-            derivative: (self.derivative - value * other.derivative) / other.value,
-        }
+        let derivative = (self.derivative - value * other.derivative) / other.value;
+        Self::new(value, derivative)
     }
 }
 
 impl Number for Dual {
     fn constant(value: f64) -> Self {
-        Self {
-            value,
-            derivative: 0.0,
-        }
+        Self::new(value, 0.0)
     }
 
     fn value(self) -> f64 {
@@ -105,17 +98,11 @@ impl Number for Dual {
 
     fn exp(self) -> Self {
         let value = self.value.exp();
-        Self {
-            value,
-            derivative: self.derivative * value,
-        }
+        Self::new(value, self.derivative * value)
     }
 
     fn ln(self) -> Self {
-        Self {
-            value: self.value.ln(),
-            derivative: self.derivative / self.value,
-        }
+        Self::new(self.value.ln(), self.derivative / self.value)
     }
 }
 
@@ -186,10 +173,7 @@ mod tests {
 
     #[test]
     fn dual_numbers_differentiate() {
-        let x = Dual {
-            value: 0.7,
-            derivative: 1.0,
-        };
+        let x = Dual::new(0.7, 1.0);
         let two = Dual::constant(2.0);
         let expected = 1.0 / (1.0 + (-0.7_f64).exp());
         for (name, result, derivative) in [

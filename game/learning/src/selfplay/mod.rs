@@ -179,10 +179,7 @@ pub fn play<E: CountingEvaluator>(
                         return ControlFlow::Break(());
                     }
                 }
-                PlayEvent::Batch {
-                    decisions,
-                    evaluator,
-                } => {
+                PlayEvent::Batch(decisions, evaluator) => {
                     done.decisions += decisions;
                     counts[thread] = evaluator;
                     done.evaluator = counts.iter().copied().sum();
@@ -197,12 +194,8 @@ pub fn play<E: CountingEvaluator>(
 
 enum PlayEvent {
     Game(GameRecord),
-    /// A batch was evaluated.
-    Batch {
-        /// The number of decisions made since the previous batch.
-        decisions: u64,
-        evaluator: EvaluatorCounts,
-    },
+    /// A batch was evaluated. It has the number of decisions since the previous one, and the thread's totals.
+    Batch(u64, EvaluatorCounts),
 }
 
 /// Plays the games with these `numbers` until all are over, `stop` is set or `emit` returns `Break`.
@@ -217,11 +210,8 @@ fn play_numbers(
     let mut answers: BatchAnswers = Box::new(|_| {});
     while !stop.load(Ordering::Relaxed) {
         let free = job.settings.concurrent.max(1) - running.len();
-        running.extend(
-            numbers
-                .take(free)
-                .map(|number| RunningGame::new(job, number)),
-        );
+        let start = |number| RunningGame::new(job, number);
+        running.extend(numbers.take(free).map(start));
         if running.is_empty() {
             return;
         }
@@ -231,12 +221,7 @@ fn play_numbers(
                 return;
             }
         }
-        let evaluator = evaluator.counts();
-        let event = PlayEvent::Batch {
-            decisions,
-            evaluator,
-        };
-        if emit(event).is_break() {
+        if emit(PlayEvent::Batch(decisions, evaluator.counts())).is_break() {
             return;
         }
     }

@@ -81,11 +81,8 @@ pub(crate) struct RunningGame {
 
 impl RunningGame {
     pub(crate) fn new(job: &SelfPlayJob, number: u64) -> Self {
-        let options = RuleOptions {
-            swap: job.settings.swap,
-        };
-        let mut moves = Vec::new();
-        let start = Position::start(job.configuration, options);
+        let (swap, mut moves) = (job.settings.swap, Vec::new());
+        let start = Position::start(job.configuration, RuleOptions { swap });
         let decision = Decision::after(start, &mut |action| moves.push(action));
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("game", number).0);
         Self {

@@ -67,23 +67,14 @@ impl HeadLosses {
     }
 
     pub fn named(&self) -> [(&'static str, f32); HEADS + 1] {
-        let Self {
-            policy,
-            value,
-            owner,
-            rank,
-            scores,
-            soft,
-            policy_entropy,
-        } = *self;
         [
-            ("policy", policy),
-            ("value", value),
-            ("owner", owner),
-            ("rank", rank),
-            ("scores", scores),
-            ("soft", soft),
-            ("policy_entropy", policy_entropy),
+            ("policy", self.policy),
+            ("value", self.value),
+            ("owner", self.owner),
+            ("rank", self.rank),
+            ("scores", self.scores),
+            ("soft", self.soft),
+            ("policy_entropy", self.policy_entropy),
         ]
     }
 

@@ -96,14 +96,19 @@ impl OptimizerSettings {
 
     /// Returns the factors of the optimiser's step number `step`, counted from 1.
     pub(crate) fn factors(&self, step: u64) -> StepFactors {
-        let rate = self.rate * warmup(step, self.warmup_steps);
+        let rate = if step < self.warmup_steps {
+            self.rate * (step as f32 / self.warmup_steps as f32)
+        } else {
+            self.rate
+        };
         let power = step.min(1 << 20) as i32;
         StepFactors {
             rate,
             decay: rate * self.decay,
             unbias_1: 1.0 - BETA_1.powi(power),
             unbias_2: 1.0 - BETA_2.powi(power),
-            keep: average_share(step, self.average),
+            // Below its limit, the average covers about the last tenth of all steps.
+            keep: self.average.min((step as f32 + 1.0) / (step as f32 + 10.0)),
         }
     }
 }
@@ -142,11 +147,7 @@ impl OptimizerState {
         gradient: &[f32],
         average: &mut [f32],
     ) -> f32 {
-        assert_eq!(
-            gradient.len(),
-            self.live.len(),
-            "one gradient per parameter"
-        );
+        assert_eq!(gradient.len(), self.live.len(), "one value per parameter");
         assert_eq!(average.len(), self.live.len(), "one average per parameter");
         self.steps += 1;
         let norm = norm(gradient);
@@ -244,20 +245,6 @@ impl TensorState<'_> {
 
 fn norm(gradient: &[f32]) -> f32 {
     bases::dot(gradient, gradient).sqrt() as f32
-}
-
-fn warmup(step: u64, steps: u64) -> f32 {
-    if step >= steps {
-        return 1.0;
-    }
-    step as f32 / steps as f32
-}
-
-/// Returns the moving average's decay at `step`, at most `limit`. Below the limit, the average covers about the last
-/// tenth of all steps.
-fn average_share(step: u64, limit: f32) -> f32 {
-    let step = step as f32;
-    limit.min((step + 1.0) / (step + 10.0))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use safetensors::tensor::{SafeTensors, TensorView};
 use super::bases;
 use super::optimizer::OptimizerState;
 use crate::net::checkpoint::{
-    CheckpointError, WEIGHTS_BYTES_MAX, bounded, check_magnitude, le_bytes, parse, raw,
+    CheckpointError, WEIGHTS_BYTES_MAX, bounded, check_hash, check_magnitude, le_bytes, parse, raw,
     read_tensor, refuse_unknown, serialize, u8_view, view,
 };
 use crate::net::weights::{Layout, TensorSpec};
@@ -45,13 +45,7 @@ pub fn optimizer_from_bytes(
 ) -> Result<OptimizerState, CheckpointError> {
     bounded("the optimiser state", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
     let file = parse(bytes)?;
-    let found = BlobHash(raw(&file, "model")?);
-    if found != model {
-        return Err(CheckpointError::Hash {
-            expected: model,
-            found,
-        });
-    }
+    check_hash(model, BlobHash(raw(&file, "model")?))?;
     let steps = u64::from_le_bytes(raw(&file, "steps")?);
     read_optimizer(&file, &["model", "steps"], layout, steps)
 }

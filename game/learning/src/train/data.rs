@@ -6,7 +6,6 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rayon::prelude::*;
 use riftmesh_base::Seed;
-use riftmesh_rules::RuleOptions;
 
 use super::window::WindowGame;
 use crate::games::game_validation::{GameValidationReport, GameValidator};
@@ -148,23 +147,16 @@ fn bytes(segments: &[SegmentIndex]) -> u64 {
 
 /// Indexes the segments that fit the job's configuration. Those found damaged take up no room in the window.
 fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, SegmentError> {
-    let mut segments = Vec::new();
-    for path in &job.segments {
-        segments.extend(
-            gate.unless_damaged(SegmentIndex::of_file(path))?
-                .unwrap_or_default(),
-        );
-    }
+    let segments = gate.index(&job.segments)?;
     // Hashing a large window would take longer than the training. Each game that is read has a checksum of its own.
     let is_small = bytes(&segments) <= job.settings.sample_bytes_max;
     let verify = |segment: &SegmentIndex| if is_small { segment.verify() } else { Ok(()) };
     let checks: Vec<_> = segments.par_iter().map(verify).collect();
     let mut intact = Vec::new();
     for (segment, check) in segments.into_iter().zip(checks) {
+        let (header, games) = (&segment.header, segment.games());
         if gate.unless_damaged(check)?.is_some()
-            && gate
-                .admit_segment(&segment.header, segment.games(), job.configuration)
-                .is_ok()
+            && gate.admit_segment(header, games, job.configuration).is_ok()
         {
             intact.push(segment);
         }
@@ -186,13 +178,10 @@ fn sample_segment(
     segment: &SegmentIndex,
     mut is_wanted: impl FnMut() -> bool,
 ) -> Result<Vec<CheckedGame>, SegmentError> {
-    let options = RuleOptions {
-        swap: segment.header.swap,
-    };
     let mut games = Vec::new();
     for record in segment.read_games(|_| is_wanted())? {
         let record = record?;
-        let checked = outline(job.configuration, options, &record);
+        let checked = outline(job.configuration, segment.header.options(), &record);
         games.push((record, checked));
     }
     Ok(games)
@@ -217,11 +206,8 @@ pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
     };
     if window.shares.iter().any(|share| *share < 1.0) {
         // The manifest describes the window. The validation report counts the games that were read.
-        range.games = window
-            .segments
-            .iter()
-            .map(|segment| segment.games() as u64)
-            .sum();
+        let games = window.segments.iter().map(SegmentIndex::games);
+        range.games = games.sum::<usize>() as u64;
         range.rows = window.rows;
     }
     Ok(Data {

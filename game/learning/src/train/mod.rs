@@ -90,13 +90,8 @@ impl TrainSettings {
             settings.optimizer.refresh_steps = 0;
         }
         settings.value_target.search_share = f64::from(recipe.search_target_percent) / 100.0;
-        let LossWeights {
-            owner,
-            rank,
-            scores,
-            ..
-        } = &mut settings.loss;
-        for weight in [owner, rank, scores] {
+        let loss = &mut settings.loss;
+        for weight in [&mut loss.owner, &mut loss.rank, &mut loss.scores] {
             *weight *= recipe.side_heads_percent as f32 / 100.0;
         }
         settings
@@ -231,26 +226,33 @@ pub fn untrained(
     revision: &str,
 ) -> Checkpoint {
     let weights = Weights::fresh(dims_of(shape, configuration), seed);
-    let mut checkpoint = Checkpoint {
-        manifest: Manifest {
-            version: MANIFEST_VERSION,
-            weights: BlobHash([0; 32]),
-            configuration: configuration.into(),
-            shape,
-            dims: weights.layout.dims,
-            codec: CODEC_VERSION,
-            encoder: ENCODER_VERSION,
-            parent: None,
-            data: DataRange::default(),
-            rows: 0,
-            steps: 0,
-            seed,
-            metrics: BTreeMap::new(),
-            recipe: None,
-            revision: revision.to_owned(),
-        },
-        weights,
+    without_history(weights, configuration, shape, seed, revision)
+}
+
+/// Returns a checkpoint of `weights` whose manifest tells of no training.
+fn without_history(
+    weights: Weights,
+    configuration: Configuration,
+    shape: NetShape,
+    seed: Seed,
+    revision: &str,
+) -> Checkpoint {
+    let manifest = Manifest {
+        version: MANIFEST_VERSION,
+        weights: BlobHash([0; 32]),
+        configuration: configuration.into(),
+        shape,
+        dims: weights.layout.dims,
+        codec: CODEC_VERSION,
+        encoder: ENCODER_VERSION,
+        parent: None,
+        data: DataRange::default(),
+        rows: 0,
+        steps: 0,
+        seed,
+        metrics: BTreeMap::new(),
+        recipe: None,
+        revision: revision.to_owned(),
     };
-    checkpoint.manifest.weights = BlobHash::of(&checkpoint.weights_bytes());
-    checkpoint
+    Checkpoint::with_new_id(manifest, weights)
 }

@@ -79,11 +79,8 @@ impl TrainResumeState {
         let notes = file
             .tensor(NOTES)
             .map_err(|_| CheckpointError::MissingTensor(NOTES.to_owned()))?;
-        bounded(
-            "the saved run's metadata",
-            notes.data().len() as u64,
-            NOTES_BYTES_MAX,
-        )?;
+        let size = notes.data().len() as u64;
+        bounded("the saved run's metadata", size, NOTES_BYTES_MAX)?;
         let notes = read_notes(notes.data())?;
         let tensor = |name| read_parameters(&file, name, layout);
         let average = tensor("average")?;

@@ -1,23 +1,17 @@
 //! The training loop: steps, validation, early stopping and the final checkpoint.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-
-use riftmesh_base::BlobHash;
 
 use super::resume::{ResumeMetadata, TrainResumeState};
 use super::window::WindowGame;
 use crate::device::DeviceFault;
 use crate::device::choice::Backend;
 use crate::device::trainer::{Trainer, TrainerState, trainer};
-use crate::encode::ENCODER_VERSION;
-use crate::encode::codec::CODEC_VERSION;
 use crate::encode::frame::Frame;
 use crate::games::game_validation::{GameValidationReport, GameValidator};
-use crate::net::checkpoint::{Checkpoint, DataRange, MANIFEST_VERSION, Manifest};
+use crate::net::checkpoint::{Checkpoint, DataRange};
 use crate::net::weights::Weights;
 use crate::step::loss::HeadLosses;
-use crate::step::optimizer::OptimizerState;
 use crate::step::rows::TrainingRow;
 
 use super::data::{Data, GameSample, PIE_RULE_SHARE, SampledWindow};
@@ -25,6 +19,7 @@ use super::growth::first_weights;
 use super::stream::{RowStream, RowStreamSettings};
 use super::{
     TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
+    without_history,
 };
 
 const REPORT_EVERY: u64 = 20;
@@ -233,40 +228,27 @@ impl<'a> Run<'a> {
         training: &HeadLosses,
         validation: Option<&HeadLosses>,
     ) -> Checkpoint {
-        let parent = self.job.parent.as_ref().map(|parent| &parent.manifest);
-        let steps = self.taken();
-        let rows = steps * self.job.settings.batch as u64;
-        let mut metrics = metrics_of("training", training);
-        if let Some(validation) = validation {
-            metrics.extend(metrics_of("validation", validation));
+        let (job, seed) = (self.job, self.job.seed);
+        let mut model = without_history(weights, job.configuration, job.shape, seed, &job.revision);
+        let manifest = &mut model.manifest;
+        manifest.data = self.notes.data;
+        manifest.steps = self.taken();
+        manifest.rows = self.taken() * job.settings.batch as u64;
+        if let Some(parent) = &job.parent {
+            manifest.parent = Some(parent.manifest.weights);
+            manifest.steps += parent.manifest.steps;
+            manifest.rows += parent.manifest.rows;
         }
-        metrics.extend(
-            self.window
-                .pie_rule_share()
-                .map(|share| (PIE_RULE_SHARE.to_owned(), share)),
-        );
-        let mut checkpoint = Checkpoint {
-            manifest: Manifest {
-                version: MANIFEST_VERSION,
-                weights: BlobHash([0; 32]),
-                configuration: self.job.configuration.into(),
-                shape: self.job.shape,
-                dims: weights.layout.dims,
-                codec: CODEC_VERSION,
-                encoder: ENCODER_VERSION,
-                parent: parent.map(|parent| parent.weights),
-                data: self.notes.data,
-                rows: rows + parent.map_or(0, |parent| parent.rows),
-                steps: steps + parent.map_or(0, |parent| parent.steps),
-                seed: self.job.seed,
-                metrics,
-                recipe: None,
-                revision: self.job.revision.clone(),
-            },
-            weights,
-        };
-        checkpoint.manifest.weights = BlobHash::of(&checkpoint.weights_bytes());
-        checkpoint
+        for (prefix, losses) in [("training", Some(training)), ("validation", validation)] {
+            for (name, loss) in losses.into_iter().flat_map(HeadLosses::named) {
+                let key = format!("{prefix}_{name}");
+                manifest.metrics.insert(key, loss.into());
+            }
+        }
+        if let Some(share) = self.window.pie_rule_share() {
+            manifest.metrics.insert(PIE_RULE_SHARE.to_owned(), share);
+        }
+        model
     }
 }
 
@@ -313,26 +295,23 @@ fn validate(
 
 /// Returns the state before the first step: the parent's, or that of a new network.
 fn fresh(job: &TrainJob, data: DataRange) -> (TrainerState, ResumeMetadata) {
-    let average = first_weights(job);
-    let inherited = job.optimizer.clone();
-    let inherited = inherited.filter(|state| state.live.len() == average.values.len());
-    let optimizer = inherited.unwrap_or_else(|| OptimizerState::fresh(&average));
+    let mut state = TrainerState::fresh(&first_weights(job));
+    if let Some(inherited) = &job.optimizer
+        && inherited.live.len() == state.best.len()
+    {
+        state.optimizer.clone_from(inherited);
+    }
     let notes = ResumeMetadata {
         seed: job.seed,
         parent: job.parent.as_ref().map(|parent| parent.manifest.weights),
         data,
         batch: job.settings.batch as u64,
-        first_step: optimizer.steps,
-        steps: optimizer.steps,
+        first_step: state.optimizer.steps,
+        steps: state.optimizer.steps,
         best: None,
         misses: 0,
         recent: Vec::new(),
         last: HeadLosses::default(),
-    };
-    let state = TrainerState {
-        best: average.values.clone(),
-        average,
-        optimizer,
     };
     (state, notes)
 }
@@ -366,11 +345,4 @@ fn mean(losses: &[HeadLosses]) -> Option<HeadLosses> {
         mean.add(part, 1.0 / losses.len() as f32);
     }
     (!losses.is_empty()).then_some(mean)
-}
-
-fn metrics_of(prefix: &str, losses: &HeadLosses) -> BTreeMap<String, f64> {
-    let named = losses.named().into_iter();
-    named
-        .map(|(name, loss)| (format!("{prefix}_{name}"), f64::from(loss)))
-        .collect()
 }

@@ -190,16 +190,10 @@ struct Visit {
 }
 
 impl Visit {
-    fn write(&self, game: &WindowGame, value_target: ValueTarget, rows: &mut [TrainingRow]) {
-        write_rows(
-            &game.record,
-            game.options,
-            &game.outline,
-            self.symmetry,
-            value_target,
-            self.wanted.start,
-            rows,
-        );
+    fn write(&self, game: &WindowGame, target: ValueTarget, rows: &mut [TrainingRow]) {
+        let (symmetry, first) = (self.symmetry, self.wanted.start);
+        let (record, options, outline) = (&game.record, game.options, &game.outline);
+        write_rows(record, options, outline, symmetry, target, first, rows);
     }
 }
 

@@ -59,7 +59,7 @@ pub struct WindowGame {
 impl WindowGame {
     pub fn new(header: &SegmentHeader, record: GameRecord, outline: GameOutline) -> Self {
         Self {
-            options: RuleOptions { swap: header.swap },
+            options: header.options(),
             id: game_id(header.job, record.number),
             record,
             outline,

@@ -1,7 +1,7 @@
 //! Reads single games through a segment's footer, so that neither time nor memory depends on the games left unread.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -11,8 +11,8 @@ use riftmesh_base::{BlobHash, DecodeError, decode};
 use serde::de::DeserializeOwned;
 
 use super::{
-    FOOTER, Footer, GAME, SEGMENT_MAGIC, SEGMENT_VERSION, Segment, SegmentError, TRAILER_BYTES,
-    footer_start, merged, read_games,
+    FOOTER, Footer, GAME, MISPLACED_FOOTER, SEGMENT_MAGIC, SEGMENT_VERSION, Segment, SegmentError,
+    TRAILER_BYTES, WRONG_HASH, WRONG_INDEX, cannot, damaged, footer_start, merged, read_games,
 };
 use crate::games::record::{DECISIONS_MAX, GameRecord, SegmentHeader};
 
@@ -36,10 +36,8 @@ impl SegmentIndex {
         let file = Source::open(path)?;
         let length = file.length()?;
         let ranges = merged::ranges(&file.record(0..length)?, length)?;
-        ranges
-            .into_iter()
-            .map(|range| Self::read(&file, range))
-            .collect()
+        let read = |range| Self::read(&file, range);
+        ranges.into_iter().map(read).collect()
     }
 
     fn read(file: &Source<'_>, range: Range<u64>) -> Result<Self, SegmentError> {
@@ -53,7 +51,7 @@ impl SegmentIndex {
                 let at = start.saturating_add(end as u64).min(trailer);
                 let record = file.record(at..trailer)?;
                 if at + record.len() as u64 != trailer {
-                    return Err(damaged(at, "the footer is not where it should be"));
+                    return Err(damaged(at, MISPLACED_FOOTER));
                 }
                 let footer: Footer = unseal(FOOTER, &record).map_err(|error| damaged(at, error))?;
                 (footer.starts, end, footer.rows, Some(footer.hash))
@@ -62,21 +60,14 @@ impl SegmentIndex {
                 let bytes = file.read(range)?;
                 let rows = Segment::from_bytes(&bytes)?.rows() as u64;
                 let (games, end) = read_games(&bytes, first, bytes.len());
-                (
-                    games.iter().map(|(at, _)| *at as u64).collect(),
-                    end,
-                    rows,
-                    None,
-                )
+                let starts = games.iter().map(|(at, _)| *at as u64);
+                (starts.collect(), end, rows, None)
             }
         };
         let rows_max = (bounds.len() * DECISIONS_MAX) as u64;
         bounds.push(end as u64);
         if bounds[0] != first as u64 || !bounds.is_sorted() || rows > rows_max {
-            return Err(damaged(
-                trailer,
-                "the games do not match the footer's index",
-            ));
+            return Err(damaged(trailer, WRONG_INDEX));
         }
         Ok(Self {
             header,
@@ -99,17 +90,12 @@ impl SegmentIndex {
 
     /// Checks all games against the footer's hash.
     pub fn verify(&self) -> Result<(), SegmentError> {
-        let Some(expected) = self.hash else {
-            return Ok(());
-        };
-        let length = self.bytes();
-        if Source::open(&self.path)?.hash(self.start, length)? == expected {
-            return Ok(());
+        if let Some(expected) = self.hash
+            && Source::open(&self.path)?.hash(self.start, self.bytes())? != expected
+        {
+            return Err(damaged(self.start + self.bytes(), WRONG_HASH));
         }
-        Err(damaged(
-            self.start + length,
-            "the games do not match the footer's hash",
-        ))
+        Ok(())
     }
 
     /// Reads, one at a time, the games whose position in the segment is `wanted`, and checks the checksum of each.
@@ -142,21 +128,6 @@ fn unseal<T: DeserializeOwned>(magic: [u8; 4], bytes: &[u8]) -> Result<T, Decode
     decode(open(magic, SEGMENT_VERSION, bytes)?.0)
 }
 
-fn damaged(at: u64, what: impl std::fmt::Display) -> SegmentError {
-    SegmentError::Damaged {
-        at,
-        what: what.to_string(),
-    }
-}
-
-fn unreadable(path: &Path) -> impl Fn(io::Error) -> SegmentError {
-    move |reason| SegmentError::Io {
-        act: "read",
-        path: path.to_owned(),
-        reason,
-    }
-}
-
 /// An open file whose errors name its path.
 struct Source<'a> {
     path: &'a Path,
@@ -165,12 +136,13 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     fn open(path: &'a Path) -> Result<Self, SegmentError> {
-        let file = File::open(path).map_err(unreadable(path))?;
+        let file = File::open(path).map_err(cannot("read", path))?;
         Ok(Self { path, file })
     }
 
     fn length(&self) -> Result<u64, SegmentError> {
-        match self.file.metadata().map_err(unreadable(self.path))?.len() {
+        let metadata = self.file.metadata().map_err(cannot("read", self.path))?;
+        match metadata.len() {
             length @ ..=BLOB_BYTES_MAX => Ok(length),
             length => Err(SegmentError::TooLarge(length)),
         }
@@ -181,7 +153,7 @@ impl<'a> Source<'a> {
         let mut file = &self.file;
         file.seek(SeekFrom::Start(range.start))
             .and_then(|_| file.read_exact(&mut bytes))
-            .map_err(unreadable(self.path))?;
+            .map_err(cannot("read", self.path))?;
         Ok(bytes)
     }
 
@@ -200,12 +172,10 @@ impl<'a> Source<'a> {
 
     fn hash(mut self, start: u64, length: u64) -> Result<BlobHash, SegmentError> {
         let mut hasher = blake3::Hasher::new();
-        self.file
-            .seek(SeekFrom::Start(start))
-            .map_err(unreadable(self.path))?;
-        hasher
-            .update_reader(self.file.take(length))
-            .map_err(unreadable(self.path))?;
+        let failed = cannot("read", self.path);
+        self.file.seek(SeekFrom::Start(start)).map_err(&failed)?;
+        let part = self.file.take(length);
+        hasher.update_reader(part).map_err(&failed)?;
         Ok(BlobHash(*hasher.finalize().as_bytes()))
     }
 }

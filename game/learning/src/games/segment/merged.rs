@@ -31,9 +31,8 @@ pub fn merge(files: &[Vec<u8>]) -> Result<Vec<u8>, SegmentError> {
 /// Returns the segments of a merged file, or any other file as it is.
 pub fn split(file: &[u8]) -> Result<Vec<&[u8]>, SegmentError> {
     let ranges = ranges(file, file.len() as u64)?.into_iter();
-    Ok(ranges
-        .map(|range| &file[range.start as usize..range.end as usize])
-        .collect())
+    let bytes = |range: Range<u64>| &file[range.start as usize..range.end as usize];
+    Ok(ranges.map(bytes).collect())
 }
 
 /// Locates the segments in a file of `length` bytes whose first sealed record is in `head`.

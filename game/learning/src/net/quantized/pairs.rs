@@ -59,27 +59,21 @@ pub(super) struct Term {
     pub shares: [f32; 3],
 }
 
+impl Term {
+    const fn new(combination: Combination, column: usize, shares: [f32; 3]) -> Self {
+        Self {
+            combination,
+            column,
+            shares,
+        }
+    }
+}
+
 pub(super) const TERMS: [Term; 4] = [
-    Term {
-        combination: Combination::Fall,
-        column: 0,
-        shares: [1.0, 0.0, 0.0],
-    },
-    Term {
-        combination: Combination::Sum,
-        column: 1,
-        shares: [0.5, 0.5, 0.5],
-    },
-    Term {
-        combination: Combination::Rise,
-        column: 1,
-        shares: [0.5, -0.5, 0.5],
-    },
-    Term {
-        combination: Combination::Fall,
-        column: 1,
-        shares: [0.0, 0.0, -1.0],
-    },
+    Term::new(Combination::Fall, 0, [1.0, 0.0, 0.0]),
+    Term::new(Combination::Sum, 1, [0.5, 0.5, 0.5]),
+    Term::new(Combination::Rise, 1, [0.5, -0.5, 0.5]),
+    Term::new(Combination::Fall, 1, [0.0, 0.0, -1.0]),
 ];
 
 /// Two neighbouring cells of a row.
@@ -144,12 +138,8 @@ impl PairedInput {
     fn maximum(&self, input: &[Group]) -> f32 {
         let (first, last) = (&self.rows[0], &self.rows[self.rows.len() - 1]);
         let values = input[first.start..last.end].as_flattened();
-        f32::from_bits(
-            values
-                .iter()
-                .map(|value| value.to_bits() as i32)
-                .fold(0, i32::max) as u32,
-        )
+        let bits = values.iter().map(|value| value.to_bits() as i32);
+        f32::from_bits(bits.fold(0, i32::max) as u32)
     }
 
     #[inline(always)]
