@@ -14,7 +14,8 @@ use riftmesh_learning::selfplay::{SelfPlayJob, SelfPlaySettings, play};
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowGame;
 use riftmesh_learning::train::{
-    TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, train_resumable,
+    TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
+    train_resumable,
 };
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration, RuleOptions};
@@ -102,6 +103,25 @@ pub fn segment(job: &SelfPlayJob, folder: &Path, name: &str) -> PathBuf {
     }
     writer.finish().unwrap();
     path
+}
+
+/// A tiny network from random weights, which holds no games out for validation.
+pub fn training(segments: Vec<PathBuf>, seed: u64, batch: usize, steps_max: u64) -> TrainJob {
+    TrainJob {
+        configuration: hex8(),
+        shape: NetShape::Tiny,
+        segments,
+        parent: None,
+        optimizer: None,
+        seed: Seed(seed),
+        settings: TrainSettings {
+            batch,
+            steps_max,
+            validation_share: 0.0,
+            ..TrainSettings::default()
+        },
+        revision: "test".to_owned(),
+    }
 }
 
 struct Callbacks<'a> {

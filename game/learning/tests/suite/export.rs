@@ -112,7 +112,7 @@ fn archive_matches_the_played_games() {
     assert!((sum - summary.rows as f32).abs() < 1e-2, "{sum}");
     assert_eq!(
         texts(&members["moves.npy"]),
-        moves(&played[..1], job.configuration, &played[1..])
+        moves(&played, job.configuration)
     );
 }
 
@@ -127,9 +127,9 @@ fn texts(member: &[u8]) -> Vec<String> {
         .collect()
 }
 
-fn moves(first: &[GameRecord], configuration: Configuration, rest: &[GameRecord]) -> Vec<String> {
+fn moves(games: &[GameRecord], configuration: Configuration) -> Vec<String> {
     let mut texts = Vec::new();
-    for game in first.iter().chain(rest) {
+    for game in games {
         let mut position = Position::start(configuration, RuleOptions::default());
         for &action in &game.moves {
             texts.push(notation::format(&position, action));
@@ -231,7 +231,7 @@ fn python_reads_games_without_packages() {
         found["moves"],
         played.iter().map(|game| game.moves.len()).sum::<usize>()
     );
-    assert_eq!(found["first_moves"][0], moves(&played, hex8(), &[])[0]);
+    assert_eq!(found["first_moves"][0], moves(&played, hex8())[0]);
     assert_eq!(found["value_sum"], summary.rows as f64);
 
     let mut bytes = fs::read(&path).unwrap();
@@ -281,12 +281,7 @@ fn pytorch_outputs_match() {
         let summary = write(&segments, &path("games.npz")).unwrap();
         let model = without_zeros(configuration, shape, blocks, version);
         model.write(&path("manifest"), &path("weights")).unwrap();
-        expect(
-            &path("games.npz"),
-            &model.weights,
-            configuration,
-            &path("expected.npz"),
-        );
+        expect(folder.path(), &model.weights, configuration);
         let output = python()
             .arg(script("network.py"))
             .args([path("weights"), path("games.npz"), path("expected.npz")])
@@ -324,12 +319,7 @@ fn onnx_runtime_outputs_match_for_every_shape() {
         write(&segments, &path("games.npz")).unwrap();
         let model = without_zeros(configuration, shape, blocks, version);
         fs::write(path("model.onnx"), to_onnx(&model, configuration)).unwrap();
-        expect(
-            &path("games.npz"),
-            &model.weights,
-            configuration,
-            &path("expected.npz"),
-        );
+        expect(folder.path(), &model.weights, configuration);
         let output = python()
             .arg(script("onnx_check.py"))
             .args(["model.onnx", "games.npz", "expected.npz"].map(path))
@@ -343,9 +333,12 @@ fn onnx_runtime_outputs_match_for_every_shape() {
     }
 }
 
-/// Writes the CPU network's outputs for the rows of `archive` to `out`.
-fn expect(archive: &Path, weights: &Weights, configuration: Configuration, out: &Path) {
-    let members = members(archive);
+/// Writes the CPU network's outputs for the rows of `games.npz` in `folder` to `expected.npz`.
+fn expect(folder: &Path, weights: &Weights, configuration: Configuration) {
+    let (members, out) = (
+        members(&folder.join("games.npz")),
+        folder.join("expected.npz"),
+    );
     let floats = |name: &str| numbers(&members[name], f32::from_le_bytes);
     let (planes, globals) = (floats("planes.npy"), floats("globals.npy"));
     let starts = numbers(&members["policy_start.npy"], u64::from_le_bytes);
@@ -374,7 +367,7 @@ fn expect(archive: &Path, weights: &Weights, configuration: Configuration, out: 
         .flat_map(|result| result.logits.to_vec())
         .collect();
     let values: Vec<f32> = results.iter().flat_map(|result| result.values).collect();
-    let mut file = NpzWriter::new(OutputFile::create(out, Replace::AnyFile).unwrap());
+    let mut file = NpzWriter::new(OutputFile::create(&out, Replace::AnyFile).unwrap());
     file.array("logits", &[logits.len()], |out| out(&logits))
         .unwrap();
     file.array("values", &[inputs.len(), 4], |out| out(&values))

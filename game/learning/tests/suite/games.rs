@@ -237,6 +237,7 @@ fn recorded_games_replay() {
 
 #[test]
 fn invalid_records_get_specific_reasons() {
+    use GameDefect::*;
     let job = job(hex8(), 1, 4, 11);
     let good = games(&job).remove(0);
     let verdict = |change: &dyn Fn(&mut GameRecord)| {
@@ -246,47 +247,29 @@ fn invalid_records_get_specific_reasons() {
     };
     assert_eq!(verdict(&|_| {}), None);
     let illegal = u32::MAX;
-    assert_eq!(
-        verdict(&|game| game.decisions[3].chosen = illegal),
-        Some(GameDefect::IllegalMove)
-    );
-    assert_eq!(
-        verdict(&|game| game.winner = 1 - game.winner),
-        Some(GameDefect::WinnerDiffers)
-    );
-    assert_eq!(verdict(&|game| game.end ^= 1), Some(GameDefect::EndDiffers));
-    assert_eq!(
-        verdict(&|game| game.moves.truncate(4)),
-        Some(GameDefect::MovesDiffer)
-    );
-    assert_eq!(
-        verdict(&|game| game.decisions[0].policy[0].1 += 0.01),
-        Some(GameDefect::PolicySum)
-    );
-    assert_eq!(
-        verdict(&|game| game.decisions[0].policy[0].1 = f32::NAN),
-        Some(GameDefect::NotANumber)
-    );
-    assert_eq!(
-        verdict(&|game| game.decisions[0].values[0] = f32::INFINITY),
-        Some(GameDefect::NotANumber)
-    );
+    let refused =
+        |defect, change: &dyn Fn(&mut GameRecord)| assert_eq!(verdict(change), Some(defect));
+    refused(IllegalMove, &|game| game.decisions[3].chosen = illegal);
+    refused(WinnerDiffers, &|game| game.winner = 1 - game.winner);
+    refused(EndDiffers, &|game| game.end ^= 1);
+    refused(MovesDiffer, &|game| game.moves.truncate(4));
+    refused(PolicySum, &|game| game.decisions[0].policy[0].1 += 0.01);
+    refused(NotANumber, &|game| game.decisions[0].policy[0].1 = f32::NAN);
+    let infinite = |game: &mut GameRecord| game.decisions[0].values[0] = f32::INFINITY;
+    refused(NotANumber, &infinite);
     let foreign = |game: &mut GameRecord| game.decisions[0].policy.push((illegal, 0.0));
-    assert_eq!(verdict(&foreign), Some(GameDefect::PolicyIllegal));
+    refused(PolicyIllegal, &foreign);
     let legal_earlier = |game: &mut GameRecord| {
         let (earlier, later) = (game.decisions[0].policy[0].0, &mut game.decisions[1].policy);
         later.insert(0, (earlier, 0.0));
     };
-    assert_eq!(verdict(&legal_earlier), Some(GameDefect::PolicyIllegal));
+    refused(PolicyIllegal, &legal_earlier);
     let cut = |game: &mut GameRecord| {
         let replayed = replay(job.configuration, RuleOptions::default(), game).unwrap();
         assert!(replayed.decisions.len() > 2);
         game.decisions.pop();
     };
-    assert_matches!(
-        verdict(&cut),
-        Some(GameDefect::MovesDiffer | GameDefect::Unfinished)
-    );
+    assert_matches!(verdict(&cut), Some(MovesDiffer | Unfinished));
 }
 
 #[test]

@@ -5,15 +5,14 @@ use std::path::{Path, PathBuf};
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use riftmesh_base::{JobId, Seed};
-use riftmesh_learning::NetShape;
+use riftmesh_base::JobId;
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::segment::{
     Segment, SegmentError, SegmentIndex, SegmentWriter, merge, split,
 };
-use riftmesh_learning::train::{TrainJob, TrainOutcome, TrainSettings};
+use riftmesh_learning::train::{TrainOutcome, TrainSettings};
 
-use crate::common::{hex8, job, segment, train};
+use crate::common::{hex8, job, segment, train, training};
 
 fn indexed_games(path: &Path) -> Result<Vec<GameRecord>, SegmentError> {
     let mut games = Vec::new();
@@ -39,21 +38,9 @@ fn files(folder: &Path) -> ([PathBuf; 2], PathBuf) {
 }
 
 fn trained(segments: Vec<PathBuf>) -> TrainOutcome {
-    let job = TrainJob {
-        configuration: hex8(),
-        shape: NetShape::Tiny,
-        segments,
-        parent: None,
-        optimizer: None,
-        seed: Seed(3),
-        settings: TrainSettings {
-            batch: 8,
-            steps_max: 2,
-            window: None,
-            ..TrainSettings::default()
-        },
-        revision: "test".to_owned(),
-    };
+    let mut job = training(segments, 3, 8, 2);
+    job.settings.validation_share = TrainSettings::default().validation_share;
+    job.settings.window = None;
     train(&job).unwrap()
 }
 
@@ -117,21 +104,19 @@ fn a_short_run_reads_the_newest_games_and_a_sample_of_the_others() {
     let mut played = Segment::read(&files(folder.path()).0[0]).unwrap();
     let game = played.games.remove(0);
     let copies = 8_000 / game.rows() as u64;
-    let window = [1, 2, 3].map(|job| {
+    let mut write = |job, count, winner| {
         played.header.job = JobId(job);
         let path = folder.path().join(format!("copy-{job}"));
         let mut writer = SegmentWriter::create(&path, &played.header).unwrap();
-        (0..copies).for_each(|number| {
-            writer
-                .push(&GameRecord {
-                    number,
-                    ..game.clone()
-                })
-                .unwrap()
-        });
+        let mut copy = game.clone();
+        for number in 0..count {
+            (copy.number, copy.winner) = (number, winner);
+            writer.push(&copy).unwrap();
+        }
         writer.finish().unwrap();
         path
-    });
+    };
+    let window = [1, 2, 3].map(|job| write(job, copies, game.winner));
     let outcome = trained(window.to_vec());
     assert_eq!(outcome.checkpoint.manifest.data.games, 3 * copies);
     assert!(
@@ -141,20 +126,7 @@ fn a_short_run_reads_the_newest_games_and_a_sample_of_the_others() {
     );
 
     // These games have the wrong winner, so the report counts those that are read.
-    let newest = folder.path().join("newest");
-    played.header.job = JobId(4);
-    let mut writer = SegmentWriter::create(&newest, &played.header).unwrap();
-    for number in 0..copies / 3 {
-        let winner = 1 - game.winner;
-        writer
-            .push(&GameRecord {
-                number,
-                winner,
-                ..game.clone()
-            })
-            .unwrap();
-    }
-    writer.finish().unwrap();
+    let newest = write(4, copies / 3, 1 - game.winner);
     let gate = trained([&window[..], &[newest]].concat()).gate;
     assert_eq!(gate.rejected.values().sum::<u64>(), copies / 3, "{gate}");
 }

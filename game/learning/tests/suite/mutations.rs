@@ -4,7 +4,6 @@
 use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::PathBuf;
 
 use rand::RngExt;
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -19,12 +18,12 @@ use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::selfplay::SelfPlayJob;
 use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
 use riftmesh_learning::step::optimizer_file::{optimizer_from_bytes, optimizer_to_bytes};
-use riftmesh_learning::train::{TrainError, TrainJob, TrainOutcome, TrainSettings, untrained};
+use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape};
 use riftmesh_rules::RuleOptions;
 use riftmesh_search::{Search, SearchSettings, run};
 
-use crate::common::{games, hex8, job, segment, train};
+use crate::common::{games, hex8, job, segment, train, training};
 use crate::damage::{COPIES, damaged, generator};
 
 fn played() -> SelfPlayJob {
@@ -74,28 +73,6 @@ fn damaged_segments_are_refused_or_read_as_written() {
     assert_eq!(outcomes.len(), 3, "every outcome occurs: {outcomes:?}");
 }
 
-fn training(segments: Vec<PathBuf>) -> TrainJob {
-    TrainJob {
-        configuration: hex8(),
-        shape: NetShape::Tiny,
-        segments,
-        parent: None,
-        optimizer: None,
-        seed: Seed(5),
-        settings: TrainSettings {
-            batch: 16,
-            steps_max: 2,
-            validation_share: 0.0,
-            ..TrainSettings::default()
-        },
-        revision: "test".to_owned(),
-    }
-}
-
-fn outcome(job: &TrainJob) -> Result<TrainOutcome, TrainError> {
-    train(job)
-}
-
 /// Corrupt segments are counted, and the trained network is bit-identical to training on the valid segment alone.
 #[test]
 fn corrupt_segments_do_not_affect_training() {
@@ -109,8 +86,8 @@ fn corrupt_segments_do_not_affect_training() {
     }
     let bad = files.len() as u64 - 1;
     assert!(bad > COPIES / 2, "{bad}");
-    let alone = outcome(&training(vec![good])).unwrap();
-    let beside = outcome(&training(files)).unwrap();
+    let alone = train(&training(vec![good], 5, 16, 2)).unwrap();
+    let beside = train(&training(files, 5, 16, 2)).unwrap();
     assert_eq!(
         beside.gate.rejected,
         BTreeMap::from([(GameDefect::Damaged, bad)])

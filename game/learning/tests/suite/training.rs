@@ -1,7 +1,7 @@
 //! Training fits its data, is reproducible, and can resume.
 
 use std::assert_matches;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::Seed;
@@ -14,28 +14,22 @@ use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_learning::train::{
     PIE_RULE_SHARE, TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress,
-    TrainSettings, train_resumable, untrained,
+    train_resumable, untrained,
 };
 use riftmesh_learning::{Backend, NetShape};
 
 use crate::common::{hex8, job, segment, train, train_until};
 
 fn training(segments: Vec<PathBuf>, steps: u64) -> TrainJob {
-    TrainJob {
-        configuration: hex8(),
-        shape: NetShape::Tiny,
-        segments,
-        parent: None,
-        optimizer: None,
-        seed: Seed(21),
-        settings: TrainSettings {
-            batch: 32,
-            steps_max: steps,
-            validation_share: 0.0,
-            ..TrainSettings::default()
-        },
-        revision: "test".to_owned(),
-    }
+    crate::common::training(segments, 21, 32, steps)
+}
+
+/// A training in small batches that holds half of its `games` out for validation.
+fn validated(folder: &Path, games: u64, seed: u64, steps: u64) -> TrainJob {
+    let games = segment(&job(hex8(), games, 2, seed), folder, "s");
+    let mut spec = training(vec![games], steps);
+    (spec.settings.batch, spec.settings.validation_share) = (8, 0.5);
+    spec
 }
 
 fn run(job: &TrainJob) -> TrainOutcome {
@@ -58,12 +52,11 @@ fn network_can_overfit_a_few_games() {
         ..OptimizerSettings::default()
     };
     let mut first = None;
-    let mut progress = |progress: riftmesh_learning::train::TrainProgress| {
+    let mut progress = |progress: TrainProgress| {
         first.get_or_insert(progress.losses);
     };
     let outcome = train_until(&job, &mut progress, &AtomicBool::new(false)).unwrap();
-    let gap =
-        |losses: riftmesh_learning::step::loss::HeadLosses| losses.policy - losses.policy_entropy;
+    let gap = |losses: HeadLosses| losses.policy - losses.policy_entropy;
     let (before, after) = (gap(first.unwrap()), gap(outcome.training));
     assert!(after < 0.05, "policy gap {before} to {after}");
     assert!(outcome.training.value < 0.2, "{:?}", outcome.training);
@@ -105,6 +98,16 @@ struct SaveOnce {
     saved: Option<TrainResumeState>,
 }
 
+impl SaveOnce {
+    fn after(after: u64) -> Self {
+        Self {
+            after,
+            asked: 0,
+            saved: None,
+        }
+    }
+}
+
 impl TrainObserver for SaveOnce {
     fn progress(&mut self, _progress: TrainProgress) {}
 
@@ -126,10 +129,7 @@ impl TrainObserver for SaveOnce {
 #[test]
 fn resumed_run_matches_uninterrupted_run() {
     let folder = tempfile::tempdir().unwrap();
-    let segments = vec![segment(&job(hex8(), 6, 2, 4), folder.path(), "s")];
-    let mut spec = training(segments, 24);
-    spec.settings.batch = 8;
-    spec.settings.validation_share = 0.5;
+    let mut spec = validated(folder.path(), 6, 4, 24);
     (spec.settings.validate_every, spec.settings.patience) = (7, 2);
     let whole = run(&spec);
     assert!(!whole.waited_for_rows.is_zero());
@@ -142,11 +142,7 @@ fn resumed_run_matches_uninterrupted_run() {
     let bytes = pause.to_bytes();
     let layout = &part.checkpoint.weights.layout;
     let pause = TrainResumeState::from_bytes(&bytes, layout).unwrap();
-    let mut saving = SaveOnce {
-        after: 9,
-        asked: 0,
-        saved: None,
-    };
+    let mut saving = SaveOnce::after(9);
     let saved = train_resumable(&spec, None, Backend::Cpu, &mut saving).unwrap();
     assert_eq!(saved.checkpoint, whole.checkpoint);
     assert_eq!(saved.pause, None);
@@ -185,11 +181,7 @@ fn a_window_beyond_the_memory_is_read_in_samples_and_resumes_in_any() {
     assert_eq!((whole.steps, whole.checkpoint.manifest.data.games), (9, 24));
     assert!(whole.gate.is_clean(), "{}", whole.gate);
     for after in 2..=5 {
-        let mut saving = SaveOnce {
-            after,
-            asked: 0,
-            saved: None,
-        };
+        let mut saving = SaveOnce::after(after);
         train_resumable(&spec, None, Backend::Cpu, &mut saving).unwrap();
         let rest = train_resumable(&spec, saving.saved.clone(), Backend::Cpu, &mut saving).unwrap();
         assert_eq!(rest.checkpoint, whole.checkpoint, "after {after} steps");
@@ -226,19 +218,12 @@ fn the_manifest_tells_of_games_with_the_pie_rule() {
 #[test]
 fn resuming_measures_the_best_weights_again() {
     let folder = tempfile::tempdir().unwrap();
-    let segments = vec![segment(&job(hex8(), 6, 2, 4), folder.path(), "s")];
-    let mut spec = training(segments, 6);
-    spec.settings.batch = 8;
-    spec.settings.validation_share = 0.5;
+    let mut spec = validated(folder.path(), 6, 4, 6);
     (spec.settings.validate_every, spec.settings.patience) = (3, 1);
     let saved = |rows, pause: Option<TrainResumeState>| {
         let mut spec = spec.clone();
         spec.settings.validation_rows_max = rows;
-        let mut saving = SaveOnce {
-            after: if pause.is_some() { 0 } else { 4 },
-            asked: 0,
-            saved: None,
-        };
+        let mut saving = SaveOnce::after(if pause.is_some() { 0 } else { 4 });
         train_resumable(&spec, pause, Backend::Cpu, &mut saving).unwrap();
         saving.saved
     };
@@ -259,12 +244,10 @@ fn a_device_fault_is_the_source_of_its_error() {
 #[test]
 fn early_stopping_restores_best_weights() {
     let folder = tempfile::tempdir().unwrap();
-    let segments = vec![segment(&job(hex8(), 12, 2, 6), folder.path(), "s")];
-    let mut spec = training(segments, 400);
+    let mut spec = validated(folder.path(), 12, 6, 400);
     // The network soon knows the winners of so few games by heart.
     spec.settings.value_target.search_share = 0.0;
-    spec.settings.batch = 8;
-    spec.settings.validation_share = 0.5;
+
     (spec.settings.validate_every, spec.settings.patience) = (4, 2);
     spec.settings.optimizer = OptimizerSettings {
         rate: 5e-3,
@@ -288,10 +271,7 @@ fn early_stopping_restores_best_weights() {
 #[test]
 fn a_flat_validation_loss_does_not_end_a_training() {
     let folder = tempfile::tempdir().unwrap();
-    let segments = vec![segment(&job(hex8(), 6, 2, 6), folder.path(), "s")];
-    let mut spec = training(segments, 12);
-    spec.settings.batch = 8;
-    spec.settings.validation_share = 0.5;
+    let mut spec = validated(folder.path(), 6, 6, 12);
     (spec.settings.validate_every, spec.settings.patience) = (1, 2);
     spec.settings.optimizer.rate = 0.0;
     let outcome = run(&spec);

@@ -6,12 +6,12 @@ use riftmesh_base::Seed;
 use riftmesh_learning::decision::Decision;
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::net::transfer::{TransferError, transfer};
-use riftmesh_learning::train::{TrainJob, TrainSettings, untrained};
+use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Backend, Checkpoint, CpuPrecision, NetEvaluator, NetShape};
 use riftmesh_rules::{Board, Configuration, RuleOptions};
 use riftmesh_search::{Evaluation, Evaluator, Leaf};
 
-use crate::common::{configuration, hex8, job, segment, train};
+use crate::common::{configuration, hex8, job, segment, train, training};
 
 /// Returns a two-player network with a distinct value bias for each slot.
 fn parent() -> Checkpoint {
@@ -92,21 +92,9 @@ fn a_transferred_network_rates_all_opponents_alike_and_trains() {
     assert_eq!(values[1], values[2]);
 
     let folder = tempfile::tempdir().unwrap();
-    let job = TrainJob {
-        configuration: three,
-        shape: NetShape::Tiny,
-        segments: vec![segment(&job(three, 1, 2, 51), folder.path(), "s")],
-        parent: Some(child.clone()),
-        optimizer: None,
-        seed: Seed(7),
-        settings: TrainSettings {
-            batch: 16,
-            steps_max: 2,
-            validation_share: 0.0,
-            ..TrainSettings::default()
-        },
-        revision: "test".to_owned(),
-    };
+    let games = segment(&job(three, 1, 2, 51), folder.path(), "s");
+    let mut job = training(vec![games], 7, 16, 2);
+    (job.configuration, job.parent) = (three, Some(child.clone()));
     let outcome = train(&job).unwrap();
     assert_eq!(
         outcome.checkpoint.manifest.parent,
