@@ -1,23 +1,22 @@
-//! The forward and backward passes of the heads, for one position.
+//! The forward and backward passes of the heads, and the losses of [`crate::step::loss`], for one position.
 
-use super::backward::relu_mask;
-use super::layers::{groups, groups_mut};
-use super::losses::{cross_entropy, losses};
+use super::layers::{LayerSums, Loader, MatrixLayer, add_scaled, groups, groups_mut};
 use super::network::{TrainNet, Workspace};
-use super::policy::PolicyGrads;
+use super::trunk::relu_mask;
+use crate::encode::codec::Codec;
 use crate::net::channels::{GROUP, larger, padded, rectify};
-use crate::net::policy::PolicyOutputs;
-use crate::net::weights::{OWNER_CLASSES, VALUE_HIDDEN};
-use crate::step::loss::{HeadLosses, LossWeights};
+use crate::net::policy::{CellHead, PolicyHead, PolicyOutputs};
+use crate::net::weights::{OWNER_CLASSES, SCORES_PER_SEAT, SEATS, VALUE_HIDDEN};
+use crate::step::loss::{HeadLosses, LossWeights, softened};
 use crate::step::rows::{ABSENT, TrainingRow};
 
 /// The head outputs of one position. [`losses`] overwrites them with their gradients.
-pub(super) struct HeadOutputs {
-    pub(super) policy: PolicyOutputs,
-    pub(super) soft: PolicyOutputs,
-    pub(super) value: Vec<f32>,
-    pub(super) rank: Vec<f32>,
-    pub(super) scores: Vec<f32>,
+struct HeadOutputs {
+    policy: PolicyOutputs,
+    soft: PolicyOutputs,
+    value: Vec<f32>,
+    rank: Vec<f32>,
+    scores: Vec<f32>,
 }
 
 struct Pooled {
@@ -183,4 +182,174 @@ impl TrainNet<'_> {
             grads[place as usize][channel % GROUP] += grad;
         }
     }
+}
+
+pub(super) struct PolicyLayers {
+    head: PolicyHead,
+    planes: LayerSums,
+    rays: LayerSums,
+    special: MatrixLayer,
+}
+
+impl PolicyLayers {
+    pub(super) fn load(load: &mut Loader<'_>, [planes, rays, special]: [&str; 3]) -> Self {
+        let codec = Codec::of(load.grid.frame().board());
+        Self {
+            head: PolicyHead::new(load.weights, [planes, rays], codec),
+            planes: load.matrix_sums(planes, false),
+            rays: load.matrix_sums(rays, false),
+            special: load.matrix(special),
+        }
+    }
+}
+
+/// The policy's hidden layer, its gradient and the gradients of the weights, while one row is backpropagated.
+struct PolicyGrads<'a> {
+    hidden: &'a [f32],
+    hidden_grads: &'a mut [f32],
+    sums: &'a mut [f32],
+}
+
+impl TrainNet<'_> {
+    /// Computes the logits of the row in `slot` from the policy's `hidden` layer and the `pooled` trunk.
+    #[inline(always)]
+    fn policy(
+        &self,
+        layers: &PolicyLayers,
+        (slot, row): (usize, &TrainingRow),
+        hidden: &[f32],
+        pooled: &[f32],
+    ) -> PolicyOutputs {
+        let (specials, centres) = (layers.special.apply(pooled), self.grid.of(slot));
+        let actions: Vec<u32> = row.policy.iter().map(|entry| entry.0).collect();
+        let mut outputs = PolicyOutputs::default();
+        (layers.head).apply(&actions, centres, groups(hidden), &specials, &mut outputs);
+        outputs
+    }
+
+    /// Backpropagates from the gradients in `outputs` to the layers on the cells. Returns the gradients of the special
+    /// actions' logits, with zero for illegal ones.
+    #[inline(always)]
+    fn policy_back(
+        &self,
+        layers: &PolicyLayers,
+        (slot, row): (usize, &TrainingRow),
+        outputs: &PolicyOutputs,
+        grads: &mut PolicyGrads<'_>,
+    ) -> Vec<f32> {
+        let (head, centres) = (&layers.head, self.grid.of(slot));
+        let indices = row.policy.iter().map(|entry| entry.0);
+        let actions = indices.zip(outputs.logits.iter().copied());
+        let mut specials = vec![0.0; self.dims.specials];
+        for (action, grad) in actions.clone() {
+            match head.codec.plane_and_cell(action) {
+                (plane, number) if plane == self.dims.action_planes => specials[number] += grad,
+                (plane, cell) => {
+                    grads.add((&head.planes, &layers.planes), plane, centres[cell], grad)
+                }
+            }
+        }
+        let cells = outputs.rays.gradients(head.codec, actions);
+        for (scores, &centre) in cells.iter().zip(centres) {
+            for (output, &grad) in scores.iter().enumerate() {
+                if grad != 0.0 {
+                    grads.add((&head.rays, &layers.rays), output, centre, grad);
+                }
+            }
+        }
+        specials
+    }
+}
+
+impl PolicyGrads<'_> {
+    /// Backpropagates `grad`, the gradient of one output of a head on the grid cell `centre`.
+    #[inline(always)]
+    fn add(
+        &mut self,
+        (head, sums): (&CellHead, &LayerSums),
+        output: usize,
+        centre: usize,
+        grad: f32,
+    ) {
+        let weights = head.weights(output).as_flattened();
+        let width = weights.len();
+        let hidden_grads = &mut self.hidden_grads[centre * width..][..width];
+        add_scaled(grad, weights, hidden_grads);
+        let weight_grads = &mut self.sums[sums.weight.start + output * width..][..width];
+        add_scaled(grad, &self.hidden[centre * width..][..width], weight_grads);
+        self.sums[sums.bias.start + output] += grad;
+    }
+}
+
+/// A logit further below the largest would send subnormal numbers through the backward pass, which are slow.
+const LOGIT_MIN: f32 = -40.0;
+
+/// Returns the cross-entropy of `targets` under the softmax of `logits`, in nats. Overwrites the logits with their
+/// gradients, scaled by `factor`. Targets need not sum to 1.
+fn cross_entropy(logits: &mut [f32], targets: &[f32], factor: f32) -> f32 {
+    let largest = logits.iter().copied().fold(f32::MIN, larger);
+    let (mut sum, mut total, mut loss) = (0.0, 0.0, 0.0);
+    for (logit, target) in logits.iter_mut().zip(targets) {
+        loss += target * (largest - *logit);
+        *logit = (*logit - largest).max(LOGIT_MIN).exp();
+        sum += *logit;
+        total += target;
+    }
+    let scale = total / sum;
+    for (logit, target) in logits.iter_mut().zip(targets) {
+        *logit = factor * (scale * *logit - target);
+    }
+    loss + total * sum.ln()
+}
+
+/// Returns the losses of a row, except for the owner loss, which is computed per cell. Overwrites `outputs` with the
+/// gradients of the weighted total loss, scaled by `share`.
+fn losses(
+    outputs: &mut HeadOutputs,
+    row: &TrainingRow,
+    weights: &LossWeights,
+    share: f32,
+) -> HeadLosses {
+    let policy: Vec<f32> = row.policy.iter().map(|entry| entry.1).collect();
+    let soft = softened(&row.policy);
+    let (present, absent) = outputs.value.split_at_mut(row.players);
+    absent.fill(0.0);
+    HeadLosses {
+        policy: cross_entropy(&mut outputs.policy.logits, &policy, share),
+        value: cross_entropy(present, &row.value[..row.players], weights.value * share),
+        owner: 0.0,
+        rank: rank(&mut outputs.rank, row, weights.rank * share),
+        scores: scores(&mut outputs.scores, row, weights.scores * share),
+        soft: cross_entropy(&mut outputs.soft.logits, &soft, weights.soft * share),
+        policy_entropy: crate::games::replay::entropy(policy.iter().copied()) as f32,
+    }
+}
+
+fn rank(logits: &mut [f32], row: &TrainingRow, factor: f32) -> f32 {
+    let mut loss = 0.0;
+    for (logits, rank) in logits.as_chunks_mut::<SEATS>().0.iter_mut().zip(row.rank) {
+        let mut target = [0.0; SEATS];
+        if rank != ABSENT {
+            target[usize::from(rank)] = 1.0 / row.players as f32;
+        }
+        loss += cross_entropy(logits, &target, factor);
+    }
+    loss
+}
+
+fn scores(outputs: &mut [f32], row: &TrainingRow, factor: f32) -> f32 {
+    let present = row.players * SCORES_PER_SEAT;
+    let mut loss = 0.0;
+    let targets = row.scores.as_flattened();
+    for (number, (output, target)) in outputs.iter_mut().zip(targets).enumerate() {
+        let share = if number < present {
+            1.0 / present as f32
+        } else {
+            0.0
+        };
+        let error = *output - target;
+        loss += share * error * error;
+        *output = 2.0 * factor * share * error;
+    }
+    loss
 }

@@ -6,13 +6,10 @@
 //!
 //! Tests check agreement with burn for every parameter tensor.
 
-mod backward;
-mod forward;
 mod heads;
 mod layers;
-mod losses;
 mod network;
-mod policy;
+mod trunk;
 mod weight_gradient;
 
 use aligned_vec::AVec;

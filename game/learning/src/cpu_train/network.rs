@@ -5,8 +5,8 @@ use std::ops::Range;
 use aligned_vec::AVec;
 
 use super::CHUNK_ROWS;
+use super::heads::PolicyLayers;
 use super::layers::{ConvLayer, GradientMapping, LayerSums, Loader, MatrixLayer};
-use super::policy::PolicyLayers;
 use crate::net::channels::{GROUP, padded, zeros};
 use crate::net::grid::Grid;
 use crate::net::stem::{SparseStem, StemBuffers};

@@ -4,13 +4,11 @@
 //! of the [`Codec`], and `values` has each player's chance to win, starting with the player to move.
 
 mod graph;
-mod proto;
 
 use prost::Message;
 use riftmesh_rules::Configuration;
 
-use self::graph::ints;
-use self::proto::{GraphProto, ModelProto, OperatorSetProto, PropertyProto};
+use self::graph::{GraphProto, ModelProto, OperatorSetProto, PropertyProto, ints};
 use crate::encode::codec::{Codec, PLACE_PLANES};
 use crate::encode::frame::Frame;
 use crate::net::checkpoint::Checkpoint;

@@ -1,7 +1,6 @@
 //! A player consists of an engine and an evaluator, which may have a network.
 
 pub mod engine;
-mod evaluation_cache;
 pub mod evaluator;
 pub(crate) mod game_threads;
 pub mod heuristic_evaluator;

@@ -247,7 +247,6 @@ fn early_stopping_restores_best_weights() {
     let mut spec = validated(folder.path(), 12, 6, 400);
     // The network soon knows the winners of so few games by heart.
     spec.settings.value_target.search_share = 0.0;
-
     (spec.settings.validate_every, spec.settings.patience) = (4, 2);
     spec.settings.optimizer = OptimizerSettings {
         rate: 5e-3,
