@@ -5,8 +5,8 @@ use std::ops::Range;
 use aligned_vec::AVec;
 
 use super::CHUNK_ROWS;
+use super::heads::PolicyLayers;
 use super::layers::{ConvLayer, GradientMapping, LayerSums, Loader, MatrixLayer};
-use super::policy::PolicyLayers;
 use crate::net::channels::{GROUP, padded, zeros};
 use crate::net::grid::Grid;
 use crate::net::stem::{SparseStem, StemBuffers};
@@ -107,8 +107,8 @@ impl<'a> TrainNet<'a> {
     /// Converts the accumulated `sums` of all chunks to a gradient in layout order.
     pub(super) fn gradient(&self, weights: &Weights, sums: &[f32]) -> Vec<f32> {
         let mut gradient = vec![0.0; weights.values.len()];
-        for place in &self.mappings {
-            place.copy(sums, &mut gradient);
+        for copy in &self.mappings {
+            copy(sums, &mut gradient);
         }
         gradient
     }

@@ -4,13 +4,11 @@
 //! of the [`Codec`], and `values` has each player's chance to win, starting with the player to move.
 
 mod graph;
-mod proto;
 
 use prost::Message;
 use riftmesh_rules::Configuration;
 
-use self::graph::ints;
-use self::proto::{GraphProto, ModelProto, OperatorSetProto, PropertyProto};
+use self::graph::{GraphProto, ModelProto, OperatorSetProto, PropertyProto, ints};
 use crate::encode::codec::{Codec, PLACE_PLANES};
 use crate::encode::frame::Frame;
 use crate::net::checkpoint::Checkpoint;
@@ -55,13 +53,10 @@ fn network(weights: &Weights, configuration: Configuration) -> GraphProto {
     let side = frame.side();
     let planes = graph.add_input("planes", &[dims.planes, side, side]);
     let globals = graph.add_input("globals", &[dims.globals]);
+    let area_per_cell = frame.area() as f32 / frame.cells() as f32;
     let mut layers = Layers {
         mask: graph.floats("mask", &[side, side], &frame.mask()),
-        area_per_cell: graph.floats(
-            "area_per_cell",
-            &[],
-            &[frame.area() as f32 / frame.cells() as f32],
-        ),
+        area_per_cell: graph.floats("area_per_cell", &[], &[area_per_cell]),
         graph: &mut graph,
         weights,
         frame,

@@ -1,12 +1,13 @@
 //! Uses a network as the search's evaluator: encodes decisions, batches them and caches the results.
 
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 use std::iter::Sum;
 use std::sync::Arc;
 
 use riftmesh_rules::Configuration;
 use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, SEATS_MAX, SeatValues};
 
-use super::evaluation_cache::EvaluationCache;
 use crate::decision::Decision;
 use crate::device::choice::Backend;
 use crate::device::load_network_with;
@@ -55,8 +56,7 @@ pub trait CountingEvaluator: Evaluator<Decision> {
 /// The leaves of the next batch.
 #[derive(Default)]
 struct QueuedLeaves {
-    /// Each leaf's decider, and where its evaluation will be.
-    leaves: Vec<(DeciderSeat, AnswerPlace)>,
+    leaves: Vec<QueuedLeaf>,
     /// The answers of the cache, which may forget them before they are taken.
     cached: NetEvaluations,
     /// The keys of the other leaves.
@@ -123,11 +123,7 @@ impl NetEvaluator {
         let results = self.inference.infer_shared(&positions);
         self.positions = Arc::into_inner(positions).unwrap_or_default();
         self.positions.clear();
-        assert_eq!(
-            results.len(),
-            keys.len(),
-            "a network answers every position"
-        );
+        assert_eq!(results.len(), keys.len(), "one answer per position");
         for (key, result) in keys.iter().zip(results.iter()) {
             self.cache.insert(*key, result);
         }
@@ -166,7 +162,11 @@ impl CountingEvaluator for NetEvaluator {
                 AnswerPlace::Computed(queued.keys.len() - 1)
             }
         };
-        queued.leaves.push((DeciderSeat::of(leaf.game), place));
+        queued.leaves.push(QueuedLeaf {
+            decider: leaf.game.mover().unwrap_or(0),
+            players: leaf.game.players(),
+            place,
+        });
     }
 
     fn flush(&mut self) -> BatchAnswers {
@@ -174,12 +174,12 @@ impl CountingEvaluator for NetEvaluator {
         let queued = std::mem::take(&mut self.queued);
         let (computed, mut next) = (self.compute(&queued.keys), 0);
         Box::new(move |evaluation| {
-            let (seat, place) = &queued.leaves[next];
-            let answer = match *place {
+            let leaf = &queued.leaves[next];
+            let answer = match leaf.place {
                 AnswerPlace::Cached(index) => queued.cached.at(index),
                 AnswerPlace::Computed(index) => computed.at(index),
             };
-            seat.by_seat(answer, evaluation);
+            leaf.by_seat(answer, evaluation);
             next += 1;
         })
     }
@@ -189,22 +189,15 @@ impl CountingEvaluator for NetEvaluator {
     }
 }
 
-#[derive(Clone, Copy)]
-struct DeciderSeat {
+struct QueuedLeaf {
     decider: usize,
     players: usize,
+    place: AnswerPlace,
 }
 
-impl DeciderSeat {
-    fn of(decision: &Decision) -> Self {
-        Self {
-            decider: decision.mover().unwrap_or(0),
-            players: decision.players(),
-        }
-    }
-
+impl QueuedLeaf {
     /// Turns a network's answer, whose values are relative to the decider, into an evaluation with values by seat.
-    fn by_seat(self, answer: NetEvaluation<'_>, evaluation: &mut Evaluation) {
+    fn by_seat(&self, answer: NetEvaluation<'_>, evaluation: &mut Evaluation) {
         const { assert!(SEATS == SEATS_MAX) };
         let mut values = SeatValues::default();
         let seats = (self.decider..self.players).chain(0..self.decider);
@@ -214,5 +207,88 @@ impl DeciderSeat {
         evaluation.values = values;
         evaluation.logits.clear();
         (evaluation.logits).extend(answer.logits.iter().copied().map(f64::from));
+    }
+}
+
+/// The capacity of each of the two generations.
+const GENERATION_POSITIONS: usize = 8_192;
+
+/// The latest evaluations by the key of their decision, because a search meets many positions of the one before it.
+/// When `young` is full, it replaces `old`.
+#[derive(Default)]
+struct EvaluationCache {
+    young: CacheGeneration,
+    old: CacheGeneration,
+}
+
+#[derive(Default)]
+struct CacheGeneration {
+    /// The index of each key's evaluation.
+    places: HashMap<u64, usize, BuildHasherDefault<KeyHasher>>,
+    evaluations: NetEvaluations,
+}
+
+impl EvaluationCache {
+    fn get(&self, key: u64) -> Option<NetEvaluation<'_>> {
+        let mut generations = [&self.young, &self.old].into_iter();
+        generations.find_map(|kept| Some(kept.evaluations.at(*kept.places.get(&key)?)))
+    }
+
+    fn insert(&mut self, key: u64, evaluation: NetEvaluation<'_>) {
+        if self.young.places.len() >= GENERATION_POSITIONS {
+            std::mem::swap(&mut self.young, &mut self.old);
+            self.young.places.clear();
+            self.young.evaluations.clear();
+        }
+        // A batch may hold a position many times, which must not take more room.
+        self.young.places.entry(key).or_insert_with(|| {
+            self.young.evaluations.push(evaluation);
+            self.young.evaluations.len() - 1
+        });
+    }
+}
+
+/// Passes on a key, which is a hash already.
+#[derive(Default)]
+struct KeyHasher(u64);
+
+impl Hasher for KeyHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
+        }
+    }
+
+    fn write_u64(&mut self, key: u64) {
+        self.0 = key;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_keeps_the_last_two_generations() {
+        let key = |number: usize| (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let evaluation = |number: usize| NetEvaluation {
+            logits: &[1.0, 2.0, 3.0, 4.0, 5.0][number % 5..],
+            values: [number as f32; SEATS],
+        };
+        let mut cache = EvaluationCache::default();
+        let count = 2 * GENERATION_POSITIONS + 10;
+        for number in 0..count {
+            cache.insert(key(number), evaluation(number));
+        }
+        cache.insert(key(count - 1), evaluation(count - 1));
+        for number in 0..count {
+            let expected = (number >= GENERATION_POSITIONS).then(|| evaluation(number));
+            assert_eq!(cache.get(key(number)), expected, "{number}");
+        }
+        assert_eq!(cache.young.evaluations.len(), 10);
     }
 }
