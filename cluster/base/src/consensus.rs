@@ -33,13 +33,7 @@ pub enum RaftRole {
 
 impl fmt::Display for RaftRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Candidate => "candidate",
-            Self::Learner => "learner",
-            Self::Stopped => "stopped",
-        })
+        self.serialize(f)
     }
 }
 

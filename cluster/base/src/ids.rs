@@ -293,19 +293,12 @@ impl FromStr for ConfigurationName {
     type Err = ParseIdError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let fits = (1..=CONFIGURATION_NAME_BYTES_MAX).contains(&text.len());
-        if fits
-            && text
-                .bytes()
-                .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
-        {
-            Ok(Self(text.to_owned()))
-        } else {
-            Err(ParseIdError::new(
-                "configuration name",
-                text,
-                "a name such as `hex8_2p`",
-            ))
+        let is_plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_';
+        if !fits || !text.bytes().all(is_plain) {
+            let expected = "a name such as `hex8_2p`";
+            return Err(ParseIdError::new("configuration name", text, expected));
         }
+        Ok(Self(text.to_owned()))
     }
 }
 
@@ -317,9 +310,8 @@ impl Serialize for ConfigurationName {
 
 impl<'de> Deserialize<'de> for ConfigurationName {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?
-            .parse()
-            .map_err(serde::de::Error::custom)
+        let text = String::deserialize(deserializer)?;
+        text.parse().map_err(serde::de::Error::custom)
     }
 }
 

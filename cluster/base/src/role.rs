@@ -19,9 +19,6 @@ pub enum Role {
 
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Voter => "voter",
-            Self::Worker => "worker",
-        })
+        self.serialize(f)
     }
 }

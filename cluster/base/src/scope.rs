@@ -35,12 +35,7 @@ impl Scope {
 
 impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Read => "read",
-            Self::Play => "play",
-            Self::Submit => "submit",
-            Self::Admin => "admin",
-        })
+        self.serialize(f)
     }
 }
 

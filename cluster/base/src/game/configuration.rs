@@ -103,22 +103,16 @@ pub struct Configuration {
 impl Configuration {
     /// Every configuration there is, small boards and few players first.
     pub const ALL: [Self; 12] = {
-        let boards = [
-            Board::Square8,
-            Board::Hex8,
-            Board::Square19,
-            Board::Hexagonal,
-        ];
+        use Board::{Hex8, Hexagonal, Square8, Square19};
+        let boards = [Square8, Hex8, Square19, Hexagonal];
         let mut all = [Self {
-            board: Board::Square8,
+            board: Square8,
             players: 2,
         }; 12];
         let mut i = 0;
         while i < 12 {
-            all[i] = Self {
-                board: boards[i / 3],
-                players: 2 + (i % 3) as u8,
-            };
+            all[i].board = boards[i / 3];
+            all[i].players += (i % 3) as u8;
             i += 1;
         }
         all
@@ -232,9 +226,8 @@ impl Serialize for Configuration {
 
 impl<'de> Deserialize<'de> for Configuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?
-            .parse()
-            .map_err(serde::de::Error::custom)
+        let text = String::deserialize(deserializer)?;
+        text.parse().map_err(serde::de::Error::custom)
     }
 }
 

@@ -91,33 +91,22 @@ impl TemperatureSchedule {
 /// The highest accepted temperature. It makes all moves almost equally likely.
 const TEMPERATURE_MAX: f64 = 100.0;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "`{0}` is not a temperature schedule: expected constant:VALUE, linear:START:UNTIL, exponential:START:HALF_LIFE, \
+     step:VALUE:UNTIL, cosine:START:UNTIL, adaptive:MAX:UNTIL or curriculum:START:END:UNTIL, with temperatures \
+     from 0 to {TEMPERATURE_MAX} and numbers of decisions from 1"
+)]
 pub struct UnknownSchedule(String);
-
-impl fmt::Display for UnknownSchedule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "`{}` is not a temperature schedule: expected constant:VALUE, linear:START:UNTIL, exponential:START:HALF_LIFE, \
-             step:VALUE:UNTIL, cosine:START:UNTIL, adaptive:MAX:UNTIL or curriculum:START:END:UNTIL, with temperatures \
-             from 0 to {TEMPERATURE_MAX} and numbers of decisions from 1",
-            self.0
-        )
-    }
-}
-
-impl std::error::Error for UnknownSchedule {}
 
 impl FromStr for TemperatureSchedule {
     type Err = UnknownSchedule;
 
     fn from_str(text: &str) -> Result<Self, UnknownSchedule> {
         let unknown = || UnknownSchedule(text.chars().take(80).collect());
-        let temperature = |text: &str| {
-            let value = text.parse::<f64>().ok();
-            value
-                .filter(|value| (0.0..=TEMPERATURE_MAX).contains(value))
-                .ok_or_else(unknown)
+        let temperature = |text: &str| match text.parse() {
+            Ok(value @ 0.0..=TEMPERATURE_MAX) => Ok(value),
+            _ => Err(unknown()),
         };
         let decisions = |text: &str| {
             let count = text.parse::<u32>().ok();

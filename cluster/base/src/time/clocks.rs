@@ -16,10 +16,7 @@ const CLOCK: ClockId = ClockId::Monotonic;
 
 /// Time since an arbitrary point before the start of this process.
 fn since_boot() -> Duration {
-    let now = clock_gettime(CLOCK);
-    let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
-    let nanos = u32::try_from(now.tv_nsec).unwrap_or(0);
-    Duration::new(seconds, nanos)
+    Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
 }
 
 /// A monotonic clock that includes time spent suspended, so that a node knows how stale its state is after resuming. It
