@@ -65,10 +65,7 @@ impl Ending {
     fn left(position: &Position, reason: &'static str) -> Self {
         let others = position.configuration().seats();
         let mut others = others.filter(|&seat| Some(seat) != position.to_move());
-        let winner = match (others.next(), others.next()) {
-            (Some(other), None) => Some(other),
-            _ => None,
-        };
+        let winner = others.next().filter(|_| others.next().is_none());
         Self { reason, winner }
     }
 }
@@ -121,25 +118,18 @@ impl Case {
 /// invalid.
 fn possible(position: &Position, action: Action) -> Result<(), String> {
     let holds_stack = |cell| matches!(position.content(cell), CellContent::Stack(_));
-    let lands = |cell| {
-        matches!(
-            position.content(cell),
-            CellContent::Empty | CellContent::Marker(_)
-        )
-    };
+    let is_empty = |cell| position.content(cell) == CellContent::Empty;
+    let lands = |cell| is_empty(cell) || matches!(position.content(cell), CellContent::Marker(_));
     let straight = |from, to| position.geometry().direction_and_distance(from, to);
     let fits = match action {
         Action::Place { to, count } => {
             let mover = position.to_move().unwrap_or(Seat(0));
-            let free = position.content(to) == CellContent::Empty || holds_stack(to);
-            free && u16::from(count) <= position.score(mover).hand
+            (is_empty(to) || holds_stack(to)) && u16::from(count) <= position.score(mover).hand
         }
         Action::Move { from, to } => holds_stack(from) && lands(to) && straight(from, to).is_some(),
         Action::Capture { from, over, to } | Action::ContinueCapture { from, over, to } => {
-            let distance = |to| straight(from, to).map(|(_, distance)| distance);
-            let between = straight(from, over).map(|(direction, _)| direction)
-                == straight(from, to).map(|(direction, _)| direction)
-                && distance(over) < distance(to);
+            let rays = straight(from, over).zip(straight(from, to));
+            let between = rays.is_some_and(|(near, far)| near.0 == far.0 && near.1 < far.1);
             holds_stack(from) && holds_stack(over) && lands(to) && between && from != over
         }
         Action::PayLine { from } | Action::PayTerritory { from } | Action::Eliminate { from } => {
@@ -151,13 +141,8 @@ fn possible(position: &Position, action: Action) -> Result<(), String> {
             .any(|colour| Some(colour) == position.to_move()),
         _ => true,
     };
-    if fits {
-        Ok(())
-    } else {
-        Err(format!(
-            "{action:?} uses pieces that do not exist, in {position}"
-        ))
-    }
+    let problem = || format!("{action:?} uses pieces that do not exist, in {position}");
+    fits.then_some(()).ok_or_else(problem)
 }
 
 /// Plays no-line and no-territory moves until both phases end, even if lines or regions remain.
@@ -185,10 +170,8 @@ const PHASES: [(&str, Phase); 8] = [
 
 /// Returns the phase that the reference project calls `name`, such as `ring_placement`.
 pub fn phase_named(name: &str) -> Option<Phase> {
-    PHASES
-        .iter()
-        .find(|(known, _)| *known == name)
-        .map(|&(_, phase)| phase)
+    let found = PHASES.iter().find(|(known, _)| *known == name);
+    found.map(|&(_, phase)| phase)
 }
 
 /// Returns the value of the assertion `name` as text.
@@ -202,20 +185,14 @@ fn observe(
         return Ok(text);
     }
     let value = match name {
-        "currentPlayer" => after
-            .to_move()
-            .map_or("0".to_owned(), |seat| seat.to_string()),
+        "currentPlayer" => after.to_move().map_or(0, Seat::number).to_string(),
         "currentPhase" if ending.is_some() => "game_over".to_owned(),
         "currentPhase" => PHASES
             .iter()
             .find(|(_, phase)| *phase == after.phase())
             .map_or(String::new(), |(name, _)| (*name).to_owned()),
-        "gameStatus" => if ending.is_some() {
-            "completed"
-        } else {
-            "active"
-        }
-        .to_owned(),
+        "gameStatus" if ending.is_some() => "completed".to_owned(),
+        "gameStatus" => "active".to_owned(),
         "stackCount" => count(after, Position::stacks_of).to_string(),
         "markerCount" => count(after, Position::markers_of).to_string(),
         "collapsedCount" => count(after, Position::territory_of).to_string(),
@@ -250,11 +227,8 @@ fn observe_seat(name: &str, after: &Position) -> Option<String> {
 }
 
 fn count(position: &Position, set: fn(&Position, Seat) -> crate::CellSet) -> usize {
-    position
-        .configuration()
-        .seats()
-        .map(|seat| set(position, seat).len())
-        .sum()
+    let seats = position.configuration().seats();
+    seats.map(|seat| set(position, seat).len()).sum()
 }
 
 /// Returns the total of markers, collapsed cells and eliminated rings. No move decreases it.

@@ -1,12 +1,12 @@
 //! Draws positions for terminals: squares in a grid, hexagons in shifted rows. Diagrams are fully readable without
 //! colour.
 
-use std::fmt::Write;
+use std::fmt;
 
 use crate::configuration::{RuleOptions, Seat};
 use crate::content::CellContent;
 use crate::words::describe_phase;
-use crate::{Cell, Position, Row, TextError};
+use crate::{Cell, Position, TextError};
 
 /// Columns per cell: a gap that holds the anchor's mark, and three characters. A stack of ten rings or more has four
 /// and fills the gap. Even, so that rows of hexagons can be shifted by half a cell.
@@ -37,32 +37,14 @@ impl Diagram {
 
     /// The diagram of a canonical text. Rings need not add up, and the game may be over.
     pub fn read(text: &str) -> Result<Self, TextError> {
-        let fields: Vec<&str> = text.split(';').collect();
-        let options = RuleOptions::default();
-        match fields[..] {
-            [
-                version,
-                board,
-                players,
-                "F",
-                "0",
-                "GO",
-                "-",
-                "-",
-                "-",
-                ref rest @ ..,
-            ] => {
-                // The board of a finished game, read as if player 1 were to move.
-                let head = [version, board, players, "A;1;RP;-;-;0::0:0"];
-                let text = [&head, rest].concat().join(";");
-                let position = Position::parse_partial(&text, options)?;
-                Ok(Self {
-                    position,
-                    finished: true,
-                })
-            }
-            _ => Ok(Self::of(&Position::parse_partial(text, options)?)),
+        let mut fields: Vec<&str> = text.split(';').collect();
+        let finished = fields.get(3..9) == Some(&["F", "0", "GO", "-", "-", "-"]);
+        if finished {
+            // The board of a finished game is read as if player 1 were to move.
+            fields[3..9].copy_from_slice(&["A", "1", "RP", "-", "-", "0::0:0"]);
         }
+        let position = Position::parse_partial(&fields.join(";"), RuleOptions::default())?;
+        Ok(Self { position, finished })
     }
 
     /// Returns the drawn position. For a finished game parsed from text, only the board and scores are valid.
@@ -75,20 +57,15 @@ impl Diagram {
     }
 
     /// Draws the player to move, the phase, the board, the scores and a list of mixed-colour stacks.
-    pub fn draw(&self, ink: ColourMode) -> String {
-        let mut out = String::new();
-        // Writing to a string does not fail.
-        let written = self.write(&mut out, ink);
-        debug_assert!(written.is_ok(), "writing to a String cannot fail");
-        out
+    pub fn draw(&self, mode: ColourMode) -> String {
+        fmt::from_fn(|out| self.write(out, mode)).to_string()
     }
 
-    fn write(&self, out: &mut String, ink: ColourMode) -> std::fmt::Result {
-        writeln!(out, "{}", self.headline())?;
-        out.push('\n');
-        self.write_board(out, ink)?;
-        out.push('\n');
-        self.write_players(out, ink)?;
+    fn write(&self, out: &mut fmt::Formatter<'_>, mode: ColourMode) -> fmt::Result {
+        writeln!(out, "{}\n", self.headline())?;
+        self.write_board(out, mode)?;
+        writeln!(out)?;
+        self.write_players(out, mode)?;
         self.write_mixed_stacks(out)?;
         writeln!(
             out,
@@ -100,19 +77,14 @@ impl Diagram {
         let position = &self.position;
         let configuration = position.configuration();
         if let Some(outcome) = position.outcome() {
-            return format!(
-                "{configuration}: player {} has won by {}",
-                outcome.winner, outcome.rule
-            );
+            let (winner, rule) = (outcome.winner, outcome.rule);
+            return format!("{configuration}: player {winner} has won by {rule}");
         }
         let Some(seat) = position.to_move().filter(|_| !self.finished) else {
             return format!("{configuration}: the game is over");
         };
-        let mut line = format!(
-            "{configuration}: player {seat} to move, phase {} ({})",
-            position.phase().code(),
-            describe_phase(position.phase())
-        );
+        let (code, phase) = (position.phase().code(), describe_phase(position.phase()));
+        let mut line = format!("{configuration}: player {seat} to move, phase {code} ({phase})");
         if let Some(anchor) = position.anchor() {
             line += &format!(", with the stack on {anchor}");
         }
@@ -123,30 +95,21 @@ impl Diagram {
         line
     }
 
-    fn write_board(&self, out: &mut String, ink: ColourMode) -> std::fmt::Result {
+    fn write_board(&self, out: &mut fmt::Formatter<'_>, mode: ColourMode) -> fmt::Result {
         let geometry = self.position.geometry();
-        let hex = geometry.board().is_hex();
+        let shift = usize::from(geometry.board().is_hex()) * CELL_WIDTH / 2;
         for row in geometry.rows() {
             // A row of hexagons starts half a cell further in for every cell that it lacks.
-            let indent = if hex {
-                (geometry.size() - row.length) * CELL_WIDTH / 2
-            } else {
-                0
-            };
-            let line = format!("{:indent$}{}", "", self.row(row, ink));
+            let mut line = " ".repeat((geometry.size() - row.length) * shift);
+            let cells = row.start..row.start + row.length;
+            line.extend(cells.map(|cell| self.cell(cell as Cell, mode)));
             writeln!(out, "{}", line.trim_end())?;
         }
         Ok(())
     }
 
-    fn row(&self, row: &Row, ink: ColourMode) -> String {
-        (row.start..row.start + row.length)
-            .map(|cell| self.cell(cell as Cell, ink))
-            .collect()
-    }
-
     /// One cell, [`CELL_WIDTH`] columns wide.
-    fn cell(&self, cell: Cell, ink: ColourMode) -> String {
+    fn cell(&self, cell: Cell, mode: ColourMode) -> String {
         let (text, colour) = match self.position.content(cell) {
             CellContent::Empty => (cell.to_string(), "2"),
             CellContent::Marker(seat) => (format!("({seat})"), colour_of(seat)),
@@ -163,12 +126,8 @@ impl Diagram {
         let padding = CELL_WIDTH - gap.len() - text.len();
         let (left, right) = (padding / 2, padding - padding / 2);
         let bold = matches!(self.position.content(cell), CellContent::Stack(_));
-        let colour = if bold {
-            format!("1;{colour}")
-        } else {
-            colour.to_owned()
-        };
-        let text = painted(ink, &colour, &text);
+        let weight = if bold { "1;" } else { "" };
+        let text = painted(mode, &format!("{weight}{colour}"), &text);
         format!("{gap}{:left$}{text}{:right$}", "", "")
     }
 
@@ -182,13 +141,11 @@ impl Diagram {
         }
     }
 
-    fn write_players(&self, out: &mut String, ink: ColourMode) -> std::fmt::Result {
+    fn write_players(&self, out: &mut fmt::Formatter<'_>, mode: ColourMode) -> fmt::Result {
         let position = &self.position;
         let configuration = position.configuration();
-        let (rings, cells) = (
-            configuration.elimination_threshold(),
-            configuration.territory_threshold(),
-        );
+        let rings = configuration.elimination_threshold();
+        let cells = configuration.territory_threshold();
         writeln!(
             out,
             "{:<10}{:>8}{:>10}{:>21}{:>21}{:>9}",
@@ -205,7 +162,7 @@ impl Diagram {
             writeln!(
                 out,
                 "{}{:>8}{:>10}{:>21}{:>21}{:>9}{}",
-                painted(ink, colour_of(seat), &name),
+                painted(mode, colour_of(seat), &name),
                 score.hand,
                 position.rings_on_board(seat),
                 score.eliminated,
@@ -220,31 +177,25 @@ impl Diagram {
     /// Describes the progress of `seat` towards a last-player-standing win, if any.
     fn alone(&self, seat: Seat) -> String {
         let tracker = self.position.tracker();
-        if tracker.exclusive == Some(seat) && tracker.rounds > 0 {
-            format!(
-                "   alone able to act for {} of {} rounds",
-                tracker.rounds,
-                self.position.last_standing_rounds()
-            )
-        } else {
-            String::new()
+        if tracker.exclusive != Some(seat) || tracker.rounds == 0 {
+            return String::new();
         }
+        let (rounds, needed) = (tracker.rounds, self.position.last_standing_rounds());
+        format!("   alone able to act for {rounds} of {needed} rounds")
     }
 
     /// Lists the rings of every stack that has several colours or whose height does not fit in a cell.
-    fn write_mixed_stacks(&self, out: &mut String) -> std::fmt::Result {
+    fn write_mixed_stacks(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let position = &self.position;
-        let listed =
-            |&cell: &Cell| position.cap(cell) < position.height(cell) || position.height(cell) > 99;
-        let cells = 0..position.geometry().cells() as Cell;
-        for cell in cells.filter(listed) {
-            let rings: String = position.rings(cell).map(|ring| ring.to_string()).collect();
-            writeln!(
-                out,
-                "stack on {cell}: {rings} from the top, height {}, cap {}",
-                position.height(cell),
-                position.cap(cell)
-            )?;
+        for cell in 0..position.geometry().cells() as Cell {
+            let (height, cap) = (position.height(cell), position.cap(cell));
+            if cap < height || height > 99 {
+                let rings: String = position.rings(cell).map(|ring| ring.to_string()).collect();
+                writeln!(
+                    out,
+                    "stack on {cell}: {rings} from the top, height {height}, cap {cap}"
+                )?;
+            }
         }
         Ok(())
     }
@@ -263,8 +214,8 @@ pub fn differing_cells(one: &Position, other: &Position) -> Vec<Cell> {
         .collect()
 }
 
-fn painted(ink: ColourMode, colour: &str, text: &str) -> String {
-    match ink {
+fn painted(mode: ColourMode, colour: &str, text: &str) -> String {
+    match mode {
         ColourMode::Plain => text.to_owned(),
         ColourMode::Ansi => format!("\x1b[{colour}m{text}{RESET}"),
     }

@@ -1,6 +1,6 @@
 //! The text of actions, as recorded games use it (`docs/concepts/ringrift.md`, Moves as text).
 
-use std::fmt::Write;
+use std::fmt;
 
 use crate::ranges::{self, number};
 use crate::{Action, Cell, Position};
@@ -24,53 +24,43 @@ pub enum NotationError {
 
 /// Returns the notation of `action`, which must be legal in `position`.
 pub fn format(position: &Position, action: Action) -> String {
-    let mut text = String::new();
-    // Writing to a string does not fail.
-    let written = write_action(&mut text, position, action);
-    debug_assert!(written.is_ok(), "writing to a String cannot fail");
-    text
-}
-
-fn write_action(out: &mut String, position: &Position, action: Action) -> std::fmt::Result {
     let window = position.configuration().line_length();
+    // A line lists its cells in ascending order, without ranges.
+    let line = |axis, low, length| {
+        let cells = position.cells_along(axis, low, length);
+        Vec::from_iter(cells.map(|cell| cell.to_string())).join(",")
+    };
     match action {
-        Action::Place { to, count } => write!(out, "P{to}x{count}"),
-        Action::Move { from, to } => write!(out, "M{from}-{to}"),
-        Action::Capture { from, over, to } => write!(out, "C{from}x{over}-{to}"),
-        Action::ContinueCapture { from, over, to } => write!(out, "K{from}x{over}-{to}"),
-        Action::RecoverLineAll { from, to, pay } => write!(out, "R{from}-{to}L@{pay}"),
-        Action::RecoverFallback { from, to, pay } => write!(out, "R{from}-{to}F@{pay}"),
-        Action::RecoverStrike { from, to, pay } => write!(out, "R{from}-{to}S@{pay}"),
+        Action::Place { to, count } => format!("P{to}x{count}"),
+        Action::Move { from, to } => format!("M{from}-{to}"),
+        Action::Capture { from, over, to } => format!("C{from}x{over}-{to}"),
+        Action::ContinueCapture { from, over, to } => format!("K{from}x{over}-{to}"),
+        Action::RecoverLineAll { from, to, pay } => format!("R{from}-{to}L@{pay}"),
+        Action::RecoverFallback { from, to, pay } => format!("R{from}-{to}F@{pay}"),
+        Action::RecoverStrike { from, to, pay } => format!("R{from}-{to}S@{pay}"),
         Action::RecoverLineWindow {
             from,
             to,
             axis,
             window: low,
-        } => {
-            write!(out, "R{from}-{to}L=")?;
-            write_line(out, position, axis, low, window)
-        }
-        Action::LineAll { axis, low } => {
-            let length = position.line_around(axis, low).length;
-            out.push(if length > window { 'O' } else { 'L' });
-            write_line(out, position, axis, low, length)?;
-            out.write_str(if length > window { "=all" } else { "" })
-        }
+        } => format!("R{from}-{to}L={}", line(axis, low, window)),
+        Action::LineAll { axis, low } => match position.line_around(axis, low).length {
+            length if length > window => format!("O{}=all", line(axis, low, length)),
+            length => format!("L{}", line(axis, low, length)),
+        },
         Action::LineWindow { axis, low } => {
-            let line = position.line_around(axis, low);
-            out.push('O');
-            write_line(out, position, axis, line.low, line.length)?;
-            out.push('=');
-            write_line(out, position, axis, low, window)
+            let whole = position.line_around(axis, low);
+            let whole = line(axis, whole.low, whole.length);
+            format!("O{whole}={}", line(axis, low, window))
         }
-        Action::PayLine { from } => write!(out, "EL{from}"),
+        Action::PayLine { from } => format!("EL{from}"),
         Action::Territory { wall, low } => {
-            out.push('T');
-            ranges::write(out, position.region_cells(wall, low).iter())
+            let cells = position.region_cells(wall, low);
+            format!("T{}", fmt::from_fn(|out| ranges::write(out, cells.iter())))
         }
-        Action::PayTerritory { from } => write!(out, "ET{from}"),
-        Action::PayExtraction { from } => write!(out, "ER{from}"),
-        Action::Eliminate { from } => write!(out, "F{from}"),
+        Action::PayTerritory { from } => format!("ET{from}"),
+        Action::PayExtraction { from } => format!("ER{from}"),
+        Action::Eliminate { from } => format!("F{from}"),
         Action::SkipPlacement
         | Action::NoPlacement
         | Action::Swap
@@ -80,13 +70,15 @@ fn write_action(out: &mut String, position: &Position, action: Action) -> std::f
         | Action::NoLine
         | Action::SkipTerritory
         | Action::NoTerritory => {
-            let name = WORDS
-                .iter()
-                .find(|(_, word)| *word == action)
-                .map_or("", |(name, _)| name);
-            out.write_str(name)
+            let found = WORDS.iter().find(|(_, word)| *word == action);
+            found.map_or("", |(name, _)| name).to_owned()
         }
     }
+}
+
+/// Returns the notation of each of `actions`, which must be legal in `position`.
+pub fn format_all(position: &Position, actions: &[Action]) -> Vec<String> {
+    Vec::from_iter(actions.iter().map(|&action| format(position, action)))
 }
 
 /// Actions that name no cell.
@@ -101,22 +93,6 @@ const WORDS: [(&str, Action); 9] = [
     ("st", Action::SkipTerritory),
     ("nt", Action::NoTerritory),
 ];
-
-/// Writes the cells of a line in ascending order, without ranges.
-fn write_line(
-    out: &mut String,
-    position: &Position,
-    axis: u8,
-    low: Cell,
-    length: usize,
-) -> std::fmt::Result {
-    let mut separator = "";
-    for cell in position.cells_along(axis, low, length) {
-        write!(out, "{separator}{cell}")?;
-        separator = ",";
-    }
-    Ok(())
-}
 
 /// Parses an action, looking up lines and regions in `position`. Legality is checked by [`Position::try_apply`], not
 /// here.
@@ -260,12 +236,8 @@ impl Reader<'_> {
     ) -> Result<(u8, Cell, usize), NotationError> {
         let geometry = self.position.geometry();
         // Limit the work: no line on any board is longer than 25 cells.
-        let cells: Result<Vec<Cell>, _> = text
-            .split(',')
-            .take(32)
-            .map(|part| self.cell(part))
-            .collect();
-        let cells = cells?;
+        let cells = text.split(',').take(32).map(|part| self.cell(part));
+        let cells = cells.collect::<Result<Vec<_>, _>>()?;
         let [first, second, ..] = cells[..] else {
             return Err(self.malformed());
         };
@@ -302,12 +274,11 @@ impl Reader<'_> {
         if choice == "all" {
             return Ok(all);
         }
-        let (whole_axis, whole_low, whole_length) = self.straight(whole, None)?;
+        let (whole_axis, first, length) = self.straight(whole, None)?;
         let (axis, low, _) = self.straight(choice, Some(self.window()))?;
-        let mut line =
-            self.position
-                .cells_along(whole_axis, whole_low, whole_length + 1 - self.window());
-        if axis == whole_axis && line.any(|cell| cell == low) {
+        let windows = length + 1 - self.window();
+        let mut starts = self.position.cells_along(whole_axis, first, windows);
+        if axis == whole_axis && starts.any(|cell| cell == low) {
             Ok(Action::LineWindow { axis, low })
         } else {
             Err(self.no_such_cells())

@@ -9,8 +9,8 @@ mod write;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Position;
-use crate::configuration::{Board, Seat};
+use crate::configuration::{Board, RuleOptions, Seat};
+use crate::{Action, Position};
 
 pub use replay::{RecordedMoves, ReplayError};
 pub use verify::{Mismatch, MismatchStates, VerifiedGame, verify_game};
@@ -137,27 +137,38 @@ impl RecordedGame {
     /// Checks that the version and rule parameters are supported. The error is (property, recorded value, supported
     /// value).
     fn supported(&self) -> Result<(), (&'static str, String, String)> {
-        let rules = self.rules;
-        let facts = [
-            ("format version", self.v.to_string(), "1".to_owned()),
-            (
-                "last-player-standing rounds",
-                rules.lps_rounds.to_string(),
-                crate::LAST_STANDING_ROUNDS.to_string(),
-            ),
-            (
-                "rings per player",
-                rules
-                    .rings_per_player
-                    .map_or("default".to_owned(), |rings| rings.to_string()),
-                "default".to_owned(),
-            ),
-        ];
-        facts
-            .into_iter()
-            .find(|(_, recorded, supported)| recorded != supported)
-            .map_or(Ok(()), Err)
+        let (rounds, usual) = (self.rules.lps_rounds, crate::LAST_STANDING_ROUNDS);
+        let (what, recorded, supported) = if self.v != 1 {
+            ("format version", self.v.to_string(), "1".to_owned())
+        } else if rounds != usual {
+            let what = "last-player-standing rounds";
+            (what, rounds.to_string(), usual.to_string())
+        } else if let Some(rings) = self.rules.rings_per_player {
+            ("rings per player", rings.to_string(), "default".to_owned())
+        } else {
+            return Ok(());
+        };
+        Err((what, recorded, supported))
     }
+
+    fn options(&self) -> RuleOptions {
+        let swap = self.rules.swap;
+        RuleOptions { swap }
+    }
+}
+
+pub(crate) fn legal_actions(position: &Position) -> Vec<Action> {
+    let mut legal = Vec::new();
+    position.legal(&mut legal);
+    legal
+}
+
+/// Keeps the first `most` moves, followed by a count of the rest.
+fn abridged(mut moves: Vec<String>, most: usize) -> Vec<String> {
+    let more = moves.len().saturating_sub(most);
+    moves.truncate(most);
+    moves.extend((more > 0).then(|| format!("and {more} more")));
+    moves
 }
 
 fn hex(hash: u64) -> String {

@@ -5,6 +5,7 @@ use std::fmt::{self, Write};
 use crate::cells::BitSet;
 use crate::configuration::{Board, Configuration, RuleOptions, Seat};
 use crate::content::Content;
+use crate::pieces::Pieces;
 use crate::state::{NO_CELL, State};
 use crate::turn::{Flags, Phase, Score, Tracker};
 use crate::validate::Inconsistency;
@@ -43,27 +44,15 @@ pub(crate) struct Fields<'a> {
 impl<'a> Fields<'a> {
     pub(crate) fn split(text: &'a str) -> Result<Self, TextError> {
         if text.len() > TEXT_BYTES_MAX {
-            return Err(invalid(
-                "all",
-                format_args!("{} bytes, more than any position has", text.len()),
-            ));
+            let problem = format!("{} bytes, more than any position has", text.len());
+            return Err(invalid("all", problem));
         }
-        let mut fields = [""; 14];
-        let mut count = 0;
-        for part in text.split(';') {
-            if let Some(field) = fields.get_mut(count) {
-                *field = part;
-            }
-            count += 1;
-        }
-        if count != fields.len() {
-            return Err(invalid("all", format_args!("{count} fields instead of 14")));
-        }
+        let parts: Vec<_> = text.split(';').collect();
+        let fields = <[&str; 14]>::try_from(parts)
+            .map_err(|parts| invalid("all", format!("{} fields instead of 14", parts.len())))?;
         if fields[0] != "RR1" {
-            return Err(invalid(
-                "version",
-                format_args!("expected RR1, found `{}`", fields[0]),
-            ));
+            let problem = format!("expected RR1, found `{}`", fields[0]);
+            return Err(invalid("version", problem));
         }
         let board: Board = fields[1].parse().map_err(|e| invalid("board", e))?;
         let configuration = number("players", fields[2])
@@ -93,21 +82,14 @@ impl<'a> Fields<'a> {
 
     /// Parses a seat number, where 0 means `None`.
     fn seat_or_none(&self, field: &'static str, text: &str) -> Result<Option<Seat>, TextError> {
-        if text == "0" {
-            Ok(None)
-        } else {
-            self.seat(field, text).map(Some)
-        }
+        (text != "0").then(|| self.seat(field, text)).transpose()
     }
 
     fn cell(&self, field: &'static str, text: &str) -> Result<Cell, TextError> {
         let cells = self.configuration.board().cells();
         match number(field, text)? {
             cell if usize::from(cell) < cells => Ok(cell),
-            cell => Err(invalid(
-                field,
-                format_args!("cell {cell} of a board of {cells}"),
-            )),
+            cell => Err(invalid(field, format!("cell {cell} of a board of {cells}"))),
         }
     }
 
@@ -139,14 +121,8 @@ impl<'a> Fields<'a> {
 
     fn tracker(&self) -> Result<Tracker, TextError> {
         const FIELD: &str = "tracker";
-        let mut parts = self.fields[8].split(':');
-        let (Some(first), Some(mask), Some(exclusive), Some(rounds), None) = (
-            parts.next(),
-            parts.next(),
-            parts.next(),
-            parts.next(),
-            parts.next(),
-        ) else {
+        let parts: Vec<_> = self.fields[8].split(':').collect();
+        let [first, mask, exclusive, rounds] = parts[..] else {
             return Err(invalid(FIELD, "expected four parts"));
         };
         let mut tracker = Tracker {
@@ -162,11 +138,8 @@ impl<'a> Fields<'a> {
                 (_, Some(seat)) => (self.seat(FIELD, seat)?, false),
                 _ => return Err(invalid(FIELD, "a seat without + or -")),
             };
-            if tracker.had_action[seat.index()..]
-                .iter()
-                .any(Option::is_some)
-                || seat.index() < i
-            {
+            let later = &tracker.had_action[seat.index()..];
+            if later.iter().any(Option::is_some) || seat.index() < i {
                 return Err(invalid(FIELD, "seats not in ascending order"));
             }
             tracker.had_action[seat.index()] = Some(acted);
@@ -189,10 +162,7 @@ impl<'a> Fields<'a> {
 
     fn score(&self, text: &str) -> Result<Score, TextError> {
         const FIELD: &str = "counts";
-        let mut parts = text.split(',');
-        let (Some(hand), Some(eliminated), Some(territory), None) =
-            (parts.next(), parts.next(), parts.next(), parts.next())
-        else {
+        let [hand, eliminated, territory] = text.split(',').collect::<Vec<_>>()[..] else {
             return Err(invalid(FIELD, "expected hand, eliminated and territory"));
         };
         let score = Score {
@@ -205,10 +175,8 @@ impl<'a> Fields<'a> {
             || usize::from(score.eliminated) > self.configuration.rings()
             || usize::from(score.territory) > board.cells()
         {
-            return Err(invalid(
-                FIELD,
-                format_args!("`{text}` exceeds the number of rings or cells"),
-            ));
+            let problem = format!("`{text}` exceeds the number of rings or cells");
+            return Err(invalid(FIELD, problem));
         }
         Ok(score)
     }
@@ -229,19 +197,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         options: RuleOptions,
     ) -> Result<Self, TextError> {
         let mut state = Self::start(fields.configuration, options);
-        let [
-            ..,
-            mover,
-            phase,
-            anchor,
-            _,
-            _,
-            swapped,
-            counts,
-            stacks,
-            markers,
-            collapsed,
-        ] = fields.fields;
+        let [_, _, _, _, mover, phase, anchor, ..] = fields.fields;
+        let [.., swapped, counts, stacks, markers, collapsed] = fields.fields;
         state.mover = fields.seat("player to move", mover)?;
         state.phase = Phase::from_code(phase)
             .filter(|&phase| phase != Phase::Over)
@@ -260,16 +217,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             state.scores[seat.index()] = fields.score(text)?;
         }
         state.read_stacks(fields, stacks)?;
-        for (seat, text) in fields.per_player("markers", markers)? {
-            state.read_cells("markers", text, |state, cell| {
-                state.pieces.put_marker(cell, seat)
-            })?;
-        }
-        for (seat, text) in fields.per_player("collapsed cells", collapsed)? {
-            state.read_cells("collapsed cells", text, |state, cell| {
-                state.pieces.collapse(cell, seat)
-            })?;
-        }
+        state.read_sets(fields, "markers", markers, Pieces::put_marker)?;
+        state.read_sets(fields, "collapsed cells", collapsed, Pieces::collapse)?;
         state.swap_open &= state.swap_still_open();
         Ok(state)
     }
@@ -294,10 +243,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
                 .ok_or_else(|| invalid(FIELD, "expected `cell:rings`"))?;
             let cell = self.empty_cell(FIELD, fields.cell(FIELD, cell)?)?;
             if previous.replace(cell) > Some(cell) {
-                return Err(invalid(
-                    FIELD,
-                    format_args!("cell {cell} is not above the one before it"),
-                ));
+                let problem = format!("cell {cell} is not above the one before it");
+                return Err(invalid(FIELD, problem));
             }
             rings_left = rings_left
                 .checked_sub(rings.len())
@@ -312,16 +259,19 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         Ok(())
     }
 
-    fn read_cells(
+    /// Reads a set of cells for each player, and fills them with `put`.
+    fn read_sets<'a>(
         &mut self,
+        fields: &Fields<'a>,
         field: &'static str,
-        text: &str,
-        put: impl Fn(&mut Self, Cell),
+        text: &'a str,
+        put: fn(&mut Pieces<WORDS, CELLS, RINGS>, Cell, Seat),
     ) -> Result<(), TextError> {
-        let cells = ranges::parse(text, self.geometry.cells()).map_err(|e| invalid(field, e))?;
-        for cell in cells {
-            let cell = self.empty_cell(field, cell)?;
-            put(self, cell);
+        for (seat, set) in fields.per_player(field, text)? {
+            for cell in ranges::parse(set, self.geometry.cells()).map_err(|e| invalid(field, e))? {
+                let cell = self.empty_cell(field, cell)?;
+                put(&mut self.pieces, cell, seat);
+            }
         }
         Ok(())
     }
@@ -337,16 +287,12 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     pub(crate) fn write_text(&self, out: &mut impl Write) -> fmt::Result {
         let board = self.configuration.board();
         let over = self.phase == Phase::Over;
-        let (status, mover) = if over {
-            ('F', 0)
+        write!(out, "RR1;{board};{};", self.configuration.players())?;
+        if over {
+            out.write_str("F;0;")?;
         } else {
-            ('A', self.mover.number())
-        };
-        write!(
-            out,
-            "RR1;{board};{};{status};{mover};",
-            self.configuration.players()
-        )?;
+            write!(out, "A;{};", self.mover)?;
+        }
         write!(out, "{};", self.phase.code())?;
         match self.anchor {
             NO_CELL => out.write_str("-;")?,
@@ -360,11 +306,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
         write!(out, "{};", u8::from(self.swapped))?;
         for seat in self.configuration.seats() {
-            let Score {
-                hand,
-                eliminated,
-                territory,
-            } = self.score(seat);
+            let score = self.score(seat);
+            let (hand, eliminated, territory) = (score.hand, score.eliminated, score.territory);
             write!(out, "{}{hand},{eliminated},{territory}", slash(seat))?;
         }
         out.write_char(';')?;
@@ -374,42 +317,29 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     }
 
     fn write_flags(&self, out: &mut impl Write) -> fmt::Result {
-        let Flags {
-            acted,
-            line_due,
-            recovered,
-            territory_due,
-        } = self.flags;
-        let flags = [
-            (acted, 'a'),
-            (line_due, 'l'),
-            (recovered, 'r'),
-            (territory_due, 't'),
+        let letters = [
+            (self.flags.acted, 'a'),
+            (self.flags.line_due, 'l'),
+            (self.flags.recovered, 'r'),
+            (self.flags.territory_due, 't'),
         ];
         if self.flags == Flags::default() {
             out.write_char('-')?;
         }
-        flags
-            .iter()
-            .filter(|(set, _)| *set)
-            .try_for_each(|&(_, letter)| out.write_char(letter))
+        let mut set = letters.into_iter().filter(|(is_set, _)| *is_set);
+        set.try_for_each(|(_, letter)| out.write_char(letter))
     }
 
     fn write_tracker(&self, out: &mut impl Write) -> fmt::Result {
         let number = |seat: Option<Seat>| seat.map_or(0, Seat::number);
-        let Tracker {
-            first,
-            had_action,
-            exclusive,
-            rounds,
-        } = self.tracker;
-        write!(out, ";{}:", number(first))?;
-        for (seat, acted) in self.configuration.seats().zip(had_action) {
+        let tracker = self.tracker;
+        write!(out, ";{}:", number(tracker.first))?;
+        for (seat, acted) in self.configuration.seats().zip(tracker.had_action) {
             if let Some(acted) = acted {
                 write!(out, "{seat}{}", if acted { '+' } else { '-' })?;
             }
         }
-        write!(out, ":{}:{rounds};", number(exclusive))
+        write!(out, ":{}:{};", number(tracker.exclusive), tracker.rounds)
     }
 
     fn write_stacks(&self, out: &mut impl Write) -> fmt::Result {

@@ -31,19 +31,16 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     fn validate_conservation(&self) -> Result<(), Inconsistency> {
         let rings = self.configuration.rings();
         let seats = || self.configuration.seats();
-        let counted: usize = seats()
-            .map(|seat| {
-                let score = self.score(seat);
-                usize::from(score.hand + score.eliminated + self.pieces.rings_of(seat))
-            })
-            .sum();
+        let own = |seat| usize::from(self.score(seat).hand + self.pieces.rings_of(seat));
+        let eliminated = |seat| usize::from(self.score(seat).eliminated);
+        let counted: usize = seats().map(|seat| own(seat) + eliminated(seat)).sum();
         ensure!(
             counted == rings,
             "{counted} rings in hands, on the board and eliminated, not {rings}"
         );
         let most = self.configuration.board().rings_per_player();
         for seat in seats() {
-            let own = usize::from(self.score(seat).hand + self.pieces.rings_of(seat));
+            let own = own(seat);
             ensure!(own <= most, "player {seat} has {own} of {most} rings");
         }
         Ok(())
@@ -53,10 +50,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     pub(crate) fn validate_structure(&self) -> Result<(), Inconsistency> {
         self.pieces.validate(self.geometry.cells())?;
         for seat in self.configuration.seats() {
-            let (counted, owned) = (
-                self.score(seat).territory,
-                self.pieces.collapsed_of(seat).len(),
-            );
+            let counted = self.score(seat).territory;
+            let owned = self.pieces.collapsed_of(seat).len();
             ensure!(
                 usize::from(counted) == owned,
                 "player {seat} has {counted} territory counted but owns {owned}"
@@ -82,22 +77,17 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             return Ok(());
         }
         ensure!(self.outcome.is_none(), "an outcome in an unfinished game");
-        let Flags {
-            line_due,
-            recovered,
-            territory_due,
-            acted,
-        } = self.flags;
+        let (flags, phase) = (self.flags, self.phase.code());
         ensure!(
-            !line_due || self.phase == Phase::Lines,
+            !flags.line_due || self.phase == Phase::Lines,
             "a line price due outside the line phase"
         );
         ensure!(
-            !territory_due || self.phase == Phase::Territory,
+            !flags.territory_due || self.phase == Phase::Territory,
             "a territory price due outside the territory phase"
         );
         ensure!(
-            acted || !(line_due || recovered || territory_due),
+            flags.acted || !(flags.line_due || flags.recovered || flags.territory_due),
             "a price or recovery flag without the acted flag"
         );
         let anchored = match self.phase {
@@ -109,18 +99,10 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             }
             _ => self.anchor == NO_CELL,
         };
-        ensure!(
-            anchored,
-            "phase {} has an invalid anchor",
-            self.phase.code()
-        );
+        ensure!(anchored, "phase {phase} has an invalid anchor");
         let mut actions = Vec::new();
         self.legal(&mut actions);
-        ensure!(
-            !actions.is_empty(),
-            "phase {} without a legal move",
-            self.phase.code()
-        );
+        ensure!(!actions.is_empty(), "phase {phase} without a legal move");
         Ok(())
     }
 }

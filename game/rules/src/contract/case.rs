@@ -6,6 +6,7 @@ use serde::Deserialize;
 
 use super::phase_named;
 use crate::configuration::{Board, Configuration, RuleOptions};
+use crate::record::legal_actions;
 use crate::{Action, Cell, Geometry, Line, Phase, PieceSetup, Position};
 
 #[derive(Debug, Deserialize)]
@@ -245,9 +246,8 @@ impl Input {
             Some(line) => self.cells(&line.positions)?,
             None => vec![self.given(self.played.to)?],
         };
-        let lines = position.own_lines().into_iter();
-        let mut through = lines.filter(|line| {
-            let cells: Vec<_> = cells_of(position, *line).collect();
+        let mut through = position.own_lines().into_iter().filter(|line| {
+            let cells = Vec::from_iter(position.cells_along(line.axis, line.low, line.length));
             named.iter().all(|cell| cells.contains(cell))
         });
         match (through.next(), through.next()) {
@@ -267,8 +267,7 @@ impl Input {
     }
 
     fn line_option(&self, position: &Position) -> Result<Action, String> {
-        let line = self.named_line(position)?;
-        let Line { axis, low, length } = line;
+        let Line { axis, low, length } = self.named_line(position)?;
         let chosen = self.cells(self.played.collapsed_markers.iter().flatten())?;
         if chosen.is_empty() || chosen.len() == length {
             return Ok(Action::LineAll { axis, low });
@@ -310,9 +309,7 @@ impl Input {
             }
             _ => false,
         };
-        let mut legal = Vec::new();
-        position.legal(&mut legal);
-        let mut fitting = legal.into_iter().filter(fits);
+        let mut fitting = legal_actions(position).into_iter().filter(fits);
         match (fitting.next(), fitting.next()) {
             (Some(action), None) => Ok(action),
             (None, _) => Err(format!("no such recovery slide is legal in {position}")),
@@ -326,13 +323,8 @@ impl Input {
     /// consecutive turns.
     fn turn(&self) -> &[PastMove] {
         let (history, mover) = (&self.state.move_history, self.state.current_player);
-        let begins = |played: &PastMove| {
-            let kind = played.kind.as_str();
-            matches!(
-                kind,
-                "place_ring" | "skip_placement" | "no_placement_action"
-            )
-        };
+        let firsts = ["place_ring", "skip_placement", "no_placement_action"];
+        let begins = |played: &PastMove| firsts.contains(&played.kind.as_str());
         let other = history.iter().rposition(|played| played.player != mover);
         let own = &history[other.map_or(0, |at| at + 1)..];
         &own[own.iter().rposition(begins).unwrap_or(0)..]
@@ -349,11 +341,8 @@ impl Input {
         let is_idle = |kind: &str| kind.starts_with("skip_") || kind.starts_with("no_");
         let acted = line_due || turn.iter().any(|played| !is_idle(&played.kind));
         let flags = [(acted, 'a'), (line_due, 'l'), (recovered, 'r')];
-        let set: String = flags
-            .iter()
-            .filter(|(set, _)| *set)
-            .map(|(_, letter)| letter)
-            .collect();
+        let set = flags.into_iter().filter(|(is_set, _)| *is_set);
+        let set: String = set.map(|(_, letter)| letter).collect();
         if set.is_empty() { "-".to_owned() } else { set }
     }
 
@@ -387,31 +376,23 @@ impl Input {
     fn pieces(&self, players: usize) -> Result<PieceSetup, String> {
         let (board, mut pieces) = (&self.state.board, PieceSetup::default());
         for player in &self.state.players {
-            pieces
-                .rings
-                .push((player.rings_in_hand, player.eliminated_rings));
+            let rings = (player.rings_in_hand, player.eliminated_rings);
+            pieces.rings.push(rings);
         }
         pieces.rings.resize(players, (0, 0));
         for stack in board.stacks.values() {
-            pieces
-                .stacks
-                .insert(self.cell(stack.position)?, stack.rings.clone());
+            let cell = self.cell(stack.position)?;
+            pieces.stacks.insert(cell, stack.rings.clone());
         }
         for marker in board.markers.values() {
-            pieces
-                .markers
-                .insert(self.cell(marker.position)?, marker.player);
+            let cell = self.cell(marker.position)?;
+            pieces.markers.insert(cell, marker.player);
         }
         for (key, &owner) in &board.collapsed_spaces {
             pieces.collapsed.insert(self.cell(point_of(key)?)?, owner);
         }
         Ok(pieces)
     }
-}
-
-/// The cells of `line`, ascending.
-fn cells_of(position: &Position, line: Line) -> impl Iterator<Item = Cell> + use<> {
-    position.cells_along(line.axis, line.low, line.length)
 }
 
 /// Returns the cells that a line-window action collapses, or no cells for other actions.

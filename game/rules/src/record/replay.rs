@@ -1,6 +1,6 @@
 //! Replays the moves of a recorded game without verifying its other fields.
 
-use super::RecordedGame;
+use super::{RecordedGame, abridged, legal_actions};
 use crate::configuration::RuleOptions;
 use crate::text::TextError;
 use crate::{Action, Position, notation};
@@ -49,14 +49,11 @@ impl RecordedGame {
                 recorded,
                 supported,
             })?;
-        let options = RuleOptions {
-            swap: self.rules.swap,
-        };
+        let options = self.options();
         let start = Position::parse(&self.init, options)?;
         let (mut position, mut actions) = (start.clone(), Vec::new());
         for (ply, recorded) in self.plies.iter().enumerate() {
-            let action = read(&mut position, ply, &recorded.m)?;
-            actions.push(action);
+            actions.push(read(&mut position, ply, &recorded.m)?);
         }
         Ok(RecordedMoves {
             start,
@@ -86,26 +83,11 @@ fn read(position: &mut Position, ply: usize, text: &str) -> Result<Action, Repla
         },
         Err(error) => format!("cannot be read ({error})"),
     };
+    let legal = notation::format_all(position, &legal_actions(position));
     Err(ReplayError::Ply {
         ply,
         read: text.chars().take(80).collect(),
         problem,
-        legal: legal_texts(position),
+        legal: abridged(legal, LISTED_MOVES_MAX),
     })
-}
-
-/// Returns the notation of the first [`LISTED_MOVES_MAX`] legal moves, followed by a count of the rest.
-fn legal_texts(position: &Position) -> Vec<String> {
-    let mut legal = Vec::new();
-    position.legal(&mut legal);
-    let more = legal.len().saturating_sub(LISTED_MOVES_MAX);
-    legal.truncate(LISTED_MOVES_MAX);
-    let mut texts: Vec<_> = legal
-        .iter()
-        .map(|&action| notation::format(position, action))
-        .collect();
-    if more > 0 {
-        texts.push(format!("and {more} more"));
-    }
-    texts
 }

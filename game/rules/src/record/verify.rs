@@ -1,7 +1,7 @@
 //! Replays a recorded game and verifies every field.
 
-use super::{RecordedGame, RecordedPly, end_of, hex};
-use crate::configuration::{Configuration, RuleOptions, Seat};
+use super::{RecordedGame, RecordedPly, abridged, end_of, hex, legal_actions};
+use crate::configuration::{Configuration, Seat};
 use crate::hash::text_hash;
 use crate::{Action, Outcome, Position, notation};
 
@@ -89,18 +89,20 @@ pub fn verify_game(game: &RecordedGame) -> Result<VerifiedGame, Mismatch> {
         ply: None,
     };
     let mut position = start_of(game, &check)?;
-    let mut replay = Replay::default();
+    let mut decisions = 0;
     for (number, ply) in game.plies.iter().enumerate() {
         check.ply = Some(number);
         check.same("ply number", ply.n, number)?;
-        replay.play(&check, &mut position, ply)?;
+        let legal = legal_actions(&position);
+        decisions += usize::from(legal.len() > 1);
+        play(&check, &mut position, &legal, ply)?;
     }
     check.ply = None;
     check_end(game, &check, &position)?;
     Ok(VerifiedGame {
         configuration: position.configuration(),
         plies: game.plies.len(),
-        decisions: replay.decisions,
+        decisions,
         outcome: position.outcome().copied(),
         id: game.id.clone(),
     })
@@ -108,12 +110,9 @@ pub fn verify_game(game: &RecordedGame) -> Result<VerifiedGame, Mismatch> {
 
 fn check_end(game: &RecordedGame, check: &Check<'_>, position: &Position) -> Result<(), Mismatch> {
     check.same("number of plies", game.n_plies, game.plies.len())?;
-    check.same(
-        "unfinished",
-        game.end.is_none(),
-        position.outcome().is_none(),
-    )?;
-    check.same("truncated", game.truncated, game.end.is_none())?;
+    let is_cut_off = game.end.is_none();
+    check.same("unfinished", is_cut_off, position.outcome().is_none())?;
+    check.same("truncated", game.truncated, is_cut_off)?;
     if let Some(end) = &game.end {
         let computed = end_of(position);
         if computed.as_ref() != Some(end) {
@@ -126,168 +125,82 @@ fn check_end(game: &RecordedGame, check: &Check<'_>, position: &Position) -> Res
 fn start_of(game: &RecordedGame, check: &Check<'_>) -> Result<Position, Mismatch> {
     game.supported()
         .map_err(|(what, recorded, supported)| check.mismatch(what, recorded, supported))?;
-    let position = Position::parse(
-        &game.init,
-        RuleOptions {
-            swap: game.rules.swap,
-        },
-    )
-    .map_err(|error| check.mismatch("start position", &game.init, error))?;
+    let position = Position::parse(&game.init, game.options())
+        .map_err(|error| check.mismatch("start position", &game.init, error))?;
     let configuration = Configuration::new(game.board, game.players);
     if configuration != Some(position.configuration()) {
         let recorded = format!("{}_{}p", game.board, game.players);
         return Err(check.mismatch("configuration", recorded, position.configuration()));
     }
-    check.same(
-        "start position",
-        game.init.as_str(),
-        position.canonical_text(),
-    )?;
-    check.same(
-        "start hash",
-        game.init_hash.as_str(),
-        hex(position.text_hash()),
-    )?;
+    check.same("start position", &game.init, &position.canonical_text())?;
+    check.same("start hash", &game.init_hash, &hex(position.text_hash()))?;
     Ok(position)
 }
 
-#[derive(Default)]
-struct Replay {
-    legal: Vec<Action>,
-    texts: Vec<(String, Action)>,
-    decisions: usize,
-}
-
-impl Replay {
-    /// Verifies and plays one ply. Adds the surrounding positions to any mismatch.
-    fn play(
-        &mut self,
-        check: &Check<'_>,
-        position: &mut Position,
-        ply: &RecordedPly,
-    ) -> Result<(), Mismatch> {
-        // The text is needed only on a mismatch, and cloning is much cheaper than formatting.
-        let before = position.clone();
-        let agreed = self
-            .compare_before(check, position, ply)
-            .and_then(|action| {
-                position.apply(action);
-                compare_after(check, position, ply)
-            });
-        agreed.map_err(|mismatch| Mismatch {
-            states: Some(Box::new(self.states(before, ply))),
-            ..mismatch
-        })
-    }
-
-    fn states(&self, before: Position, ply: &RecordedPly) -> MismatchStates {
-        let text = before.canonical_text();
-        let mut after = before;
-        let computed = self.chosen(ply).map(|action| {
-            after.apply(action);
-            after.canonical_text()
-        });
-        MismatchStates {
-            before: text,
-            played: ply.m.clone(),
-            recorded: ply.s.clone(),
-            computed,
-        }
-    }
-
-    /// The recorded move, if it is among the legal ones.
-    fn chosen(&self, ply: &RecordedPly) -> Option<Action> {
-        let chosen = self.texts.iter().find(|(text, _)| *text == ply.m);
-        chosen.map(|&(_, action)| action)
-    }
-
-    fn compare_before(
-        &mut self,
-        check: &Check<'_>,
-        position: &Position,
-        ply: &RecordedPly,
-    ) -> Result<Action, Mismatch> {
-        self.list(position);
-        let mover = position.to_move().map_or(0, Seat::number);
-        check.same("player to move", ply.p, mover)?;
-        check.same("phase", ply.ph.as_str(), position.phase().code())?;
-        self.compare_legal(check, ply)?;
-        self.chosen(ply).ok_or_else(|| {
-            let legal = self.texts.iter().map(|(text, _)| text.as_str());
-            let legal = named(legal);
-            check.mismatch("move played", &ply.m, format!("not legal; legal: {legal}"))
-        })
-    }
-
-    /// Fills in the legal moves and their texts.
-    fn list(&mut self, position: &Position) {
-        position.legal(&mut self.legal);
-        self.decisions += usize::from(self.legal.len() > 1);
-        self.texts.clear();
-        self.texts.extend(
-            self.legal
-                .iter()
-                .map(|&action| (notation::format(position, action), action)),
-        );
-        self.texts.sort();
-    }
-
-    fn compare_legal(&self, check: &Check<'_>, ply: &RecordedPly) -> Result<(), Mismatch> {
-        let texts: Vec<&str> = self.texts.iter().map(|(text, _)| text.as_str()).collect();
-        let computed = texts.join(" ");
-        let recorded = match (&ply.l, &ply.k) {
-            (Some(list), _) => list,
-            (None, Some(_)) => &ply.m,
-            (None, None) => return Err(check.mismatch("legal list", "absent", named(texts))),
-        };
-        if *recorded != computed {
-            return Err(self.list_mismatch(check, recorded));
-        }
-        check.same("number of legal moves", ply.nl, self.legal.len())?;
-        check.same(
-            "legal list hash",
-            ply.lh.as_str(),
-            hex(text_hash(&computed)).as_str(),
-        )
-    }
-
-    /// Reports only the moves that differ, because the full lists can have hundreds of entries.
-    fn list_mismatch(&self, check: &Check<'_>, recorded: &str) -> Mismatch {
-        let theirs: Vec<&str> = recorded.split(' ').collect();
-        let ours: Vec<&str> = self.texts.iter().map(|(text, _)| text.as_str()).collect();
-        let only = |list: &[&'_ str], other: &[&str]| {
-            named(list.iter().copied().filter(|text| !other.contains(text)))
-        };
-        check.mismatch(
-            "legal list, moves that only one side has (both empty: other order)",
-            only(&theirs, &ours),
-            only(&ours, &theirs),
-        )
-    }
-}
-
-/// Formats the first [`LISTED_MOVES_MAX`] moves, followed by a count of the rest.
-fn named<'a>(moves: impl IntoIterator<Item = &'a str>) -> String {
-    let mut moves = moves.into_iter();
-    let first: Vec<&str> = moves.by_ref().take(LISTED_MOVES_MAX).collect();
-    match moves.count() {
-        0 => first.join(" "),
-        more => format!("{} and {more} more", first.join(" ")),
-    }
-}
-
-fn compare_after(
+/// Verifies and plays one ply. Adds the surrounding positions to any mismatch.
+fn play(
     check: &Check<'_>,
-    position: &Position,
+    position: &mut Position,
+    legal: &[Action],
     ply: &RecordedPly,
 ) -> Result<(), Mismatch> {
-    let text = position.canonical_text();
-    if let Some(recorded) = &ply.s {
-        check.same("position", recorded.as_str(), text.as_str())?;
+    // The text is needed only on a mismatch, and cloning is much cheaper than formatting.
+    let before = position.clone();
+    let mut texts = notation::format_all(position, legal);
+    let chosen = texts.iter().position(|text| *text == ply.m);
+    if let Some(index) = chosen {
+        position.apply(legal[index]);
     }
-    check.same(
-        "position hash",
-        ply.h.as_str(),
-        hex(text_hash(&text)).as_str(),
-    )
+    let after = chosen.map(|_| position.canonical_text());
+    texts.sort();
+    compare(check, ply, &before, &texts, after.as_ref()).map_err(|mismatch| Mismatch {
+        states: Some(Box::new(MismatchStates {
+            before: before.canonical_text(),
+            played: ply.m.clone(),
+            recorded: ply.s.clone(),
+            computed: after,
+        })),
+        ..mismatch
+    })
+}
+
+/// Compares a ply with the sorted `legal` moves and the text `after` its move, which an illegal move does not have.
+fn compare(
+    check: &Check<'_>,
+    ply: &RecordedPly,
+    before: &Position,
+    legal: &[String],
+    after: Option<&String>,
+) -> Result<(), Mismatch> {
+    let mover = before.to_move().map_or(0, Seat::number);
+    check.same("player to move", ply.p, mover)?;
+    check.same("phase", ply.ph.as_str(), before.phase().code())?;
+    let computed = legal.join(" ");
+    let recorded = match (&ply.l, &ply.k) {
+        (Some(list), _) => list,
+        (None, Some(_)) => &ply.m,
+        (None, None) => return Err(check.mismatch("legal list", "absent", named(legal, &[]))),
+    };
+    if *recorded != computed {
+        // Only the moves that differ are reported, because the full lists can have hundreds of entries.
+        let theirs: Vec<_> = recorded.split(' ').map(str::to_owned).collect();
+        let what = "legal list, moves that only one side has (both empty: other order)";
+        return Err(check.mismatch(what, named(&theirs, legal), named(legal, &theirs)));
+    }
+    check.same("number of legal moves", ply.nl, legal.len())?;
+    check.same("legal list hash", &ply.lh, &hex(text_hash(&computed)))?;
+    let Some(after) = after else {
+        let problem = format!("not legal; legal: {}", named(legal, &[]));
+        return Err(check.mismatch("move played", &ply.m, problem));
+    };
+    if let Some(recorded) = &ply.s {
+        check.same("position", recorded, after)?;
+    }
+    check.same("position hash", &ply.h, &hex(text_hash(after)))
+}
+
+/// Lists the first of the `moves` that are not `excepted`, followed by a count of the rest.
+fn named(moves: &[String], excepted: &[String]) -> String {
+    let moves = moves.iter().filter(|text| !excepted.contains(text));
+    abridged(moves.cloned().collect(), LISTED_MOVES_MAX).join(" ")
 }

@@ -1,6 +1,6 @@
 //! Writing a played game as a record.
 
-use super::{RecordedGame, RecordedPly, RecordedRules, end_of, hex};
+use super::{RecordedGame, RecordedPly, RecordedRules, end_of, hex, legal_actions};
 use crate::apply::IllegalAction;
 use crate::configuration::{RuleOptions, Seat};
 use crate::hash::text_hash;
@@ -55,17 +55,11 @@ fn record_ply(
     action: Action,
     with_text: bool,
 ) -> Result<RecordedPly, IllegalAction> {
-    let mut legal = Vec::new();
-    position.legal(&mut legal);
-    let mut texts: Vec<_> = legal
-        .iter()
-        .map(|&action| notation::format(position, action))
-        .collect();
-    texts.sort();
-    let list = texts.join(" ");
-    let mut after = position.clone();
-    after.try_apply(action)?;
-    let before = std::mem::replace(position, after);
+    let mut legal = notation::format_all(position, &legal_actions(position));
+    legal.sort();
+    let list = legal.join(" ");
+    let before = position.clone();
+    position.try_apply(action)?;
     let text = position.canonical_text();
     let forced = is_bookkeeping(action);
     Ok(RecordedPly {
