@@ -15,10 +15,7 @@ pub fn legal_moves(position: &Position) -> Vec<Action> {
 }
 
 pub fn legal_line(position: &Position) -> String {
-    let moves: Vec<_> = legal_moves(position)
-        .into_iter()
-        .map(|action| notation::format(position, action))
-        .collect();
+    let moves = notation::format_all(position, &legal_moves(position));
     format!("legal {}", moves.join(" "))
 }
 
@@ -33,11 +30,8 @@ pub fn play_forced(position: &mut Position) -> Result<Vec<String>, String> {
 }
 
 fn check_running(position: &Position) -> Result<(), String> {
-    match position.outcome() {
-        Some(outcome) => Err(format!(
-            "moves: the game is over, player {} has won",
-            outcome.winner
-        )),
+    match position.outcome().map(|outcome| outcome.winner) {
+        Some(seat) => Err(format!("moves: the game is over, player {seat} has won")),
         None => Ok(()),
     }
 }
@@ -101,14 +95,9 @@ pub fn parse_legal(position: &Position, legal: &[Action], text: &str) -> Result<
     if legal.contains(&action) {
         return Ok(action);
     }
-    let examples: Vec<_> = legal
-        .iter()
-        .take(EXAMPLES)
-        .map(|action| notation::format(position, *action))
-        .collect();
+    let count = legal.len();
+    let examples = notation::format_all(position, &legal[..count.min(EXAMPLES)]).join(" ");
     Err(format!(
-        "`{text}` is not legal; player {seat} has {} moves, such as {}",
-        legal.len(),
-        examples.join(" ")
+        "`{text}` is not legal; player {seat} has {count} moves, such as {examples}"
     ))
 }

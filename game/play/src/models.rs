@@ -50,13 +50,11 @@ impl LoadedModel {
         backend: Backend,
         precision: CpuPrecision,
     ) -> Box<dyn CountingEvaluator> {
+        let configuration = self.label.configuration;
+        let network =
+            |weights| NetEvaluator::with_precision(weights, configuration, backend, precision);
         match &self.weights {
-            Some(weights) => Box::new(NetEvaluator::with_precision(
-                weights,
-                self.label.configuration,
-                backend,
-                precision,
-            )),
+            Some(weights) => Box::new(network(weights)),
             None => Box::new(HeuristicEvaluator::default()),
         }
     }
@@ -83,11 +81,8 @@ impl ModelSet {
     /// If `configuration` has no model, the error lists the configurations that have one.
     pub fn get(&self, configuration: Configuration) -> Result<&Arc<LoadedModel>, String> {
         self.0.get(&configuration).ok_or_else(|| {
-            let known: Vec<_> = self.0.keys().map(ToString::to_string).collect();
-            format!(
-                "no model plays {configuration} here, only {}",
-                known.join(", ")
-            )
+            let known = Vec::from_iter(self.0.keys().map(ToString::to_string)).join(", ");
+            format!("no model plays {configuration} here, only {known}")
         })
     }
 

@@ -18,9 +18,8 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
 /// Returns the effort that `request` asks for. A budget that it leaves open stays within `simulations_max`. An error
 /// starts with the field at fault.
 pub fn effort(request: &MoveRequest, simulations_max: u32) -> Result<SearchEffort, String> {
-    let time = request
-        .milliseconds
-        .map(|ms| Duration::from_millis(ms.into()));
+    let milliseconds = request.milliseconds.map(u64::from);
+    let time = milliseconds.map(Duration::from_millis);
     match (request.simulations, time, request.level) {
         (simulations, None, None) => Ok(SearchEffort {
             simulations: simulations.unwrap_or(SIMULATIONS_DEFAULT.min(simulations_max)),
@@ -100,13 +99,9 @@ pub fn prediction(
     result: AnalysisResult,
     model: &LoadedModel,
 ) -> PositionPrediction {
-    let (moves, probabilities) = result
-        .probabilities
-        .into_iter()
-        .map(|(action, probability)| (notation::format(position, action), probability))
-        .unzip();
+    let (actions, probabilities): (Vec<_>, _) = result.probabilities.into_iter().unzip();
     PositionPrediction {
-        moves,
+        moves: notation::format_all(position, &actions),
         probabilities,
         values: result.values,
         model: model.label.clone(),

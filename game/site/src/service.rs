@@ -199,11 +199,8 @@ impl SiteService {
     fn model(&self, position: &Position) -> Result<Arc<LoadedModel>, SiteReply> {
         let configuration = position.configuration();
         let model = self.models.get(configuration)?;
-        match self
-            .offered
-            .get(&configuration)
-            .and_then(|label| label.hash)
-        {
+        let offered = self.offered.get(&configuration);
+        match offered.and_then(|label| label.hash) {
             Some(hash) if model.label.hash != Some(hash) => Err(SiteReply::NeedsNetwork(hash)),
             _ => Ok(Arc::clone(model)),
         }

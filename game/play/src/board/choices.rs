@@ -98,9 +98,8 @@ fn area(position: &Position, action: Action) -> Vec<Cell> {
     };
     let mut after = position.clone();
     after.apply(action);
-    (after.territory_of(seat) - position.territory_of(seat))
-        .iter()
-        .collect()
+    let gained = after.territory_of(seat) - position.territory_of(seat);
+    gained.iter().collect()
 }
 
 /// Explains the pending decision to somebody who does not know the rules.

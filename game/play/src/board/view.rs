@@ -94,16 +94,14 @@ pub struct MoveView {
 impl BoardView {
     pub(super) fn new(position: &Position, history: Vec<MoveView>, line: Vec<MoveView>) -> Self {
         let configuration = position.configuration();
-        let legal = legal_moves(position);
+        let legal = legal_moves(position).into_iter();
+        let seats = configuration.seats();
         let cells = (0..).take(position.geometry().cells());
         Self {
             position: position.canonical_text(),
             hexagonal: configuration.board().is_hex(),
             cells: cells.map(|cell| CellView::new(position, cell)).collect(),
-            seats: configuration
-                .seats()
-                .map(|seat| SeatView::new(position, seat))
-                .collect(),
+            seats: seats.map(|seat| SeatView::new(position, seat)).collect(),
             rings_to_win: configuration.elimination_threshold(),
             territory_to_win: configuration.territory_threshold(),
             line_length: configuration.eligible_length(),
@@ -114,10 +112,7 @@ impl BoardView {
                 Some(outcome) => explain_victory(outcome.rule),
                 None => choices::explain(position),
             },
-            choices: legal
-                .into_iter()
-                .map(|action| BoardChoice::new(position, action))
-                .collect(),
+            choices: legal.map(|it| BoardChoice::new(position, it)).collect(),
             history,
             line,
             positions: None,
@@ -165,15 +160,12 @@ impl SeatView {
 impl MoveView {
     /// `action` must be legal in `position`.
     pub fn new(position: &Position, action: Action) -> Self {
+        let picks = choices::picks(action);
         Self {
             text: notation::format(position, action),
             seat: position.to_move().map(Seat::number),
             words: words::describe(position, action),
-            path: choices::picks(action)
-                .iter()
-                .take(2)
-                .map(|pick| pick.cell)
-                .collect(),
+            path: picks.iter().take(2).map(|pick| pick.cell).collect(),
         }
     }
 }
