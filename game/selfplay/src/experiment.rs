@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, bail, ensure};
 use riftmesh_api::payload::{Payload, TrainParameters};
 use riftmesh_base::{BlobHash, JobId, NetShape};
-use riftmesh_learning::{Backend, Checkpoint};
+use riftmesh_learning::{Backend, Checkpoint, Manifest};
 
 use crate::planner::growth::{follow_shape, grow_with_games};
 use crate::planner::list::ListEntry;
@@ -96,16 +96,18 @@ impl ExperimentRun {
         Ok(())
     }
 
+    fn manifest(&self) -> Option<&Manifest> {
+        self.network.as_ref().map(|network| &network.manifest)
+    }
+
     fn play(&mut self, settings: &LoopSettings, stop: &AtomicBool) -> anyhow::Result<()> {
         let usual = if self.device == Backend::Cpu {
             settings.first_games
         } else {
             settings.first_games_gpu
         };
-        let payload = settings.selfplay(
-            settings.games_per_job.unwrap_or(usual),
-            settings.selfplay_simulations,
-        );
+        let games = settings.games_per_job.unwrap_or(usual);
+        let payload = settings.selfplay(games, settings.selfplay_simulations);
         let out = self.folder.join("games").join(self.jobs.to_string());
         if let Some(JobOutput::Segment {
             file,
@@ -119,10 +121,7 @@ impl ExperimentRun {
                 leaves > 0,
                 "these games were not searched, so there is nothing to learn from"
             );
-            let shape = self
-                .network
-                .as_ref()
-                .map_or(NetShape::Tiny, |network| network.manifest.shape);
+            let shape = self.manifest().map_or(NetShape::Tiny, |it| it.shape);
             self.segments
                 .push((BlobHash::of(&fs::read(&file)?), file, rows.into()));
             self.games += u64::from(games);
@@ -141,10 +140,7 @@ impl ExperimentRun {
         let sizes: Vec<u64> = self.segments.iter().map(|(.., rows)| *rows).collect();
         let window = &self.segments[sizes.len() - settings.window_rule().segments(&sizes)..];
         let order = TrainParameters {
-            parent: self
-                .network
-                .as_ref()
-                .map(|network| network.manifest.weights),
+            parent: self.manifest().map(|manifest| manifest.weights),
             segments: window.iter().map(|(hash, ..)| *hash).collect(),
             ..settings.training(draws.div_ceil(settings.batch.into()), sizes.iter().sum())
         };
@@ -169,19 +165,13 @@ impl ExperimentRun {
         // Games are told apart by their job's id, also where a report reads several runs.
         let job = JobId(self.entry.settings.seed.derive("experiment", self.jobs).0);
         self.jobs += 1;
-        let model = self
-            .network
-            .as_ref()
-            .map(|network| network.manifest.weights);
+        let model = self.manifest().map(|manifest| manifest.weights);
         let own_file =
             |name| BTreeMap::from_iter(model.map(|model| (model, self.folder.join(name))));
         let mut inputs = own_file("weights");
         if let Payload::Train(_) = payload {
-            inputs.extend(
-                self.segments
-                    .iter()
-                    .map(|(hash, file, _)| (*hash, file.clone())),
-            );
+            let segments = self.segments.iter();
+            inputs.extend(segments.map(|(hash, file, _)| (*hash, file.clone())));
         }
         fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
         let assignment = Assignment {

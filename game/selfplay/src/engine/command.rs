@@ -67,6 +67,7 @@ impl EngineCommand {
             text: (start != "startpos").then(|| start.to_owned()),
             moves: moves.iter().map(ToString::to_string).collect(),
         };
+        let expected = |form| Err(format!("expected {form}"));
         Ok(match words[..] {
             ["hello"] => Self::Hello,
             ["isready"] => Self::IsReady,
@@ -74,18 +75,12 @@ impl EngineCommand {
                 name: name.to_owned(),
                 value: value.to_owned(),
             },
-            ["setoption", ..] => {
-                return Err("expected `setoption name NAME value VALUE`".to_owned());
-            }
+            ["setoption", ..] => return expected("`setoption name NAME value VALUE`"),
             ["newgame", name] => Self::NewGame(name.parse().map_err(|error| format!("{error}"))?),
-            ["newgame", ..] => {
-                return Err("expected a configuration, as in `newgame hex8_2p`".to_owned());
-            }
+            ["newgame", ..] => return expected("a configuration, as in `newgame hex8_2p`"),
             ["position", start] => position(start, &[]),
             ["position", start, "moves", ref moves @ ..] => position(start, moves),
-            ["position", ..] => {
-                return Err("expected `position startpos|TEXT [moves MOVE...]`".to_owned());
-            }
+            ["position", ..] => return expected("`position startpos|TEXT [moves MOVE...]`"),
             ["show"] => Self::Show,
             ["legal"] => Self::Legal,
             ["encode"] => Self::Encode { slide: None },
@@ -130,15 +125,12 @@ impl GoLimits {
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let number = |min, max| number(name, value, min, max);
         match name {
-            "level" => self.level = Some(effort_of(number(name, value, 1, 10)? as u8)?),
-            "simulations" => {
-                self.simulations = Some(number(name, value, 0, SIMULATIONS_MAX.into())? as u32)
-            }
-            "movetime" => {
-                self.movetime = Some(Duration::from_millis(number(name, value, 1, 86_400_000)?))
-            }
-            "mistakes" => self.mistakes = Some(number(name, value, 0, 100)? as f64 / 100.0),
+            "level" => self.level = Some(effort_of(number(1, 10)? as u8)?),
+            "simulations" => self.simulations = Some(number(0, SIMULATIONS_MAX.into())? as u32),
+            "movetime" => self.movetime = Some(Duration::from_millis(number(1, 86_400_000)?)),
+            "mistakes" => self.mistakes = Some(number(0, 100)? as f64 / 100.0),
             _ => {
                 return Err(format!(
                     "`{name}` is not a limit or an option here; `hello` lists them"
@@ -150,11 +142,10 @@ impl GoLimits {
 
     /// Returns these limits, with those of `base` where there are none. A level brings its own budget.
     pub fn over(self, base: Self) -> Self {
+        let budget = base.simulations.filter(|_| self.level.is_none());
         Self {
             level: self.level.or(base.level),
-            simulations: self
-                .simulations
-                .or(base.simulations.filter(|_| self.level.is_none())),
+            simulations: self.simulations.or(budget),
             movetime: self.movetime.or(base.movetime),
             mistakes: self.mistakes.or(base.mistakes),
             infinite: self.infinite,
@@ -163,10 +154,8 @@ impl GoLimits {
 
     /// Returns the effort. A search that only time or `stop` ends grows to `open_budget` simulations at most.
     pub fn effort(&self, open_budget: u32) -> SearchEffort {
-        let budget = self
-            .simulations
-            .or(self.level.map(|level| level.simulations))
-            .filter(|_| !self.infinite);
+        let of_level = self.level.map(|level| level.simulations);
+        let budget = self.simulations.or(of_level).filter(|_| !self.infinite);
         let deepens = budget.is_none() && (self.infinite || self.movetime.is_some());
         let level = self.level.unwrap_or_default();
         SearchEffort {
@@ -221,9 +210,6 @@ fn switch(name: &str, text: &str) -> Result<bool, String> {
 }
 
 fn number(name: &str, text: &str, min: u64, max: u64) -> Result<u64, String> {
-    let number = text
-        .parse()
-        .ok()
-        .filter(|number| (min..=max).contains(number));
+    let number = text.parse().ok().filter(|it| (min..=max).contains(it));
     number.ok_or_else(|| format!("{name}: expected a number from {min} to {max}, found `{text}`"))
 }

@@ -77,10 +77,7 @@ impl ExternalEngine {
 
     /// Waits for the engine's move. A missed deadline or an illegal move is an error.
     pub fn action(&mut self, position: &Position) -> anyhow::Result<Action> {
-        let limit = self
-            .simulations
-            .map(|count| format!(" simulations {count}"))
-            .unwrap_or_default();
+        let limit = (self.simulations).map_or_default(|count| format!(" simulations {count}"));
         let legal = match self.wants_legal {
             true => legal_line(position) + "\n",
             false => String::new(),
@@ -91,19 +88,16 @@ impl ExternalEngine {
             request = format!("setoption name swap value {}\n{request}", self.swap);
         }
         let text = self.ask(&request, "bestmove", MOVE_DEADLINE)?;
+        let command = &self.command;
         parse_legal(position, &legal_moves(position), &text).map_err(|error| {
-            anyhow!(
-                "the engine `{}` gave a bad move: {error}\nposition: {position}",
-                self.command
-            )
+            anyhow!("the engine `{command}` gave a bad move: {error}\nposition: {position}")
         })
     }
 
     /// Sends `request`, and returns the word after `keyword` in the next line that starts with it.
     fn ask(&mut self, request: &str, keyword: &str, deadline: Duration) -> anyhow::Result<String> {
-        let answer = self
-            .send(request)
-            .and_then(|()| self.receive(keyword, deadline));
+        let sent = self.send(request);
+        let answer = sent.and_then(|()| self.receive(keyword, deadline));
         answer.with_context(|| format!("the engine `{}` sent no `{keyword}`", self.command))
     }
 
@@ -132,10 +126,8 @@ impl ExternalEngine {
                 _ => {}
             }
         }
-        bail!(
-            "its {} s are over; does it flush its output after each line?",
-            deadline.as_secs()
-        )
+        let seconds = deadline.as_secs();
+        bail!("its {seconds} s are over; does it flush its output after each line?")
     }
 }
 

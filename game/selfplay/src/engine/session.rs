@@ -115,10 +115,8 @@ impl<'a> EngineSession<'a> {
         (self.say)(concat!("id name riftmesh ", env!("CARGO_PKG_VERSION")));
         for model in self.models.labels() {
             let hash = model.hash.map_or("-".to_owned(), |hash| hash.to_string());
-            (self.say)(&format!(
-                "id model {} {hash} {}",
-                model.configuration, model.name
-            ));
+            let (configuration, name) = (model.configuration, &model.name);
+            (self.say)(&format!("id model {configuration} {hash} {name}"));
         }
         for option in OPTIONS {
             (self.say)(&format!("option name {option}"));
@@ -129,25 +127,18 @@ impl<'a> EngineSession<'a> {
     fn select(&mut self, configuration: Configuration) -> Result<(), String> {
         self.game.take_if(|(current, _)| *current != configuration);
         if self.game.is_none() {
-            self.game = Some((
-                configuration,
-                self.models
-                    .get(configuration)?
-                    .evaluator(self.backend, CpuPrecision::Int8),
-            ));
+            let model = self.models.get(configuration)?;
+            let evaluator = model.evaluator(self.backend, CpuPrecision::Int8);
+            self.game = Some((configuration, evaluator));
         }
         Ok(())
     }
 
     fn set_position(&mut self, text: Option<String>, moves: Vec<String>) -> Result<(), String> {
-        let configuration = match text {
-            Some(_) => None,
-            None => Some(
-                self.game
-                    .as_ref()
-                    .ok_or("there is no game; send `newgame` first")?
-                    .0,
-            ),
+        let configuration = match (&text, &self.game) {
+            (Some(_), _) => None,
+            (None, Some((configuration, _))) => Some(*configuration),
+            (None, None) => return Err("there is no game; send `newgame` first".to_owned()),
         };
         let mut position = position_of(&MoveRequest {
             configuration,
@@ -167,22 +158,16 @@ impl<'a> EngineSession<'a> {
     }
 
     fn go(&mut self, limits: GoLimits, inbox: &mut Inbox) -> Result<(), String> {
-        let (position, (_, evaluator)) = self
-            .position
-            .as_ref()
-            .zip(self.game.as_mut())
-            .ok_or(NO_POSITION)?;
+        let position = self.position.as_ref().ok_or(NO_POSITION)?;
+        let (_, evaluator) = self.game.as_mut().ok_or(NO_POSITION)?;
         // The skipped moves may have passed over a whole turn, so the caller cannot know who moves.
         if let Some(seat) = position.to_move().filter(|_| !self.skipped.is_empty()) {
             let skipped = self.skipped.join(" ");
             (self.say)(&format!("info seat {seat} forced {skipped}"));
         }
         let effort = limits.effort((TREE_CELLS_MAX / position.geometry().cells()) as u32);
-        let mut analysis = Analysis::new(AnalysisTask::new(
-            position.clone(),
-            effort,
-            self.options.seed,
-        ));
+        let task = AnalysisTask::new(position.clone(), effort, self.options.seed);
+        let mut analysis = Analysis::new(task);
         let (start, mut next_info, mut reported) = (Instant::now(), INFO_INTERVAL, 0);
         while analysis.step(start.elapsed()) == Step::Evaluate {
             let evaluations = evaluator.evaluate(&analysis.leaves().collect::<Vec<_>>());
@@ -204,20 +189,14 @@ impl<'a> EngineSession<'a> {
         if limits.infinite {
             inbox.wait_for_stop(self.say);
         }
-        (self.say)(&format!(
-            "bestmove {}",
-            notation::format(position, result.line[0])
-        ));
+        let best = notation::format(position, result.line[0]);
+        (self.say)(&format!("bestmove {best}"));
         Ok(())
     }
 }
 
 fn info(position: &Position, result: &AnalysisResult, elapsed: Duration) -> String {
-    let values: Vec<_> = result
-        .values
-        .iter()
-        .map(|value| format!("{value:.3}"))
-        .collect();
+    let values = Vec::from_iter(result.values.iter().map(|value| format!("{value:.3}")));
     format!(
         "info simulations {} time {} values {} pv {}",
         result.simulations,

@@ -27,12 +27,10 @@ pub fn refill(input: &LoopInput, fleet: &Fleet, device: DeviceNeed) -> Vec<Plann
     };
     let unfinished_max = slots + slots.div_ceil(SLOTS_PER_SPARE_JOB);
     let ready_max = (input.effort.share * f64::from(unfinished_max)).ceil() as u32;
-    let own = || {
-        let jobs = copy.own_jobs.iter();
-        jobs.filter(|job| job.kind == JobKind::Selfplay && job.device == device)
-    };
-    let unfinished = own().count() as u32;
-    let ready = own().filter(|job| job.phase == JobPhase::Ready).count() as u32;
+    let jobs = copy.own_jobs.iter();
+    let own = jobs.filter(|job| job.kind == JobKind::Selfplay && job.device == device);
+    let unfinished = own.clone().count() as u32;
+    let ready = own.filter(|job| job.phase == JobPhase::Ready).count() as u32;
     let wanted = unfinished_max.min(unfinished + ready_max.saturating_sub(ready));
     let suffix = match device {
         DeviceNeed::Any => "",
@@ -41,12 +39,8 @@ pub fn refill(input: &LoopInput, fleet: &Fleet, device: DeviceNeed) -> Vec<Plann
     let is_long = sizing.job_cost(JobKind::Selfplay, device) >= PREEMPTIBLE_FROM.0 as f64;
     let jobs = (unfinished..wanted).map(|number| {
         let serial = format!("{}.{number}{suffix}", copy.serial);
-        let mut job = selfplay_job(
-            settings,
-            sizing.selfplay_games(device),
-            sizing.budget(),
-            &serial,
-        );
+        let (games, budget) = (sizing.selfplay_games(device), sizing.budget());
+        let mut job = selfplay_job(settings, games, budget, &serial);
         job.spec.needs.device = device;
         job.spec.not_before = backoff_until(&copy.deaths, copy.now, JobKind::Selfplay);
         let label = fleet.selfplay_label(settings.selfplay_device, device);
@@ -66,5 +60,5 @@ fn awaits_given_network(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> bool {
         && (copy.models.iter()).any(|model| model.state == ModelState::Candidate)
         // Nobody waits for a verdict that may never come.
         && copy.deaths.get(&JobKind::Evaluate) == Some(&0)
-        && sizing.fleet.has_reliable(JobKind::Evaluate, sizing.match_device())
+        && sizing.fleet.has_reliable(JobKind::Evaluate, sizing.device(JobKind::Evaluate))
 }

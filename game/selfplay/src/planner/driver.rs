@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
 use riftmesh_raft::RaftNode;
-use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::{Body, State};
 use riftmesh_transport::link::BoxFuture;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -70,9 +70,8 @@ impl LoopPlanner {
 
     /// Returns the commands for the learning loops, if the state has changed since the last plan.
     async fn plan(&mut self, proposer: &Proposer) -> Vec<Body> {
-        let (index, setting) = self
-            .raft
-            .read(|index, state| (index, record_start(state, &self.start)));
+        let (raft, start) = (&self.raft, &self.start);
+        let (index, setting) = raft.read(|index, state| (index, record_start(state, start)));
         let files = Arc::clone(&self.files);
         let are_stores_full = spawn_blocking(move || files.current().is_full()).await;
         let are_stores_full = are_stores_full.unwrap_or(self.were_stores_full);
@@ -119,10 +118,8 @@ impl Planner for LoopPlanner {
         Box::pin(async move {
             if Instant::now() >= self.next_retention {
                 self.next_retention = Instant::now() + RETENTION_INTERVAL;
-                for body in self
-                    .raft
-                    .read(|_, state| retention::due_commands(state, &self.gone()))
-                {
+                let due = |_, state: &State| retention::due_commands(state, &self.gone());
+                for body in self.raft.read(due) {
                     proposer.propose(body).await;
                 }
             }

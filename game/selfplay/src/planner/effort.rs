@@ -81,14 +81,8 @@ impl Results {
         });
         // Copying the pairs is the expensive part, and only a target needs them.
         let measured = champion.filter(|_| settings.effort.target.is_some());
-        let won = measured.map(|model| {
-            score(
-                model,
-                settings.match_simulations,
-                &Player::Heuristic,
-                &state.pairs(name),
-            )
-        });
+        let simulations = settings.match_simulations;
+        let won = measured.map(|it| score(it, simulations, &Player::Heuristic, &state.pairs(name)));
         Self {
             against_heuristic: won.unwrap_or_default(),
             rejections: losses_in_a_row(challengers),
@@ -112,61 +106,47 @@ fn efforts_of(state: &State, entries: Vec<ListEntry>) -> Vec<Effort> {
 fn weigh(results: Results, entry: ListEntry) -> (Effort, f64) {
     let (rules, won) = (entry.settings.effort, results.against_heuristic);
     let is_known = won.games() >= entry.settings.games_per_match;
-    let reached = rules
-        .target
-        .filter(|target| is_known && won.rate() >= f64::from(*target) / 100.0);
-    let reached = reached.map(|target| {
-        format!(
-            "target of {target} % reached ({} of {} games)",
-            won.wins,
-            won.games()
-        )
+    let is_reached = |target: &u32| is_known && won.rate() >= f64::from(*target) / 100.0;
+    let reached = rules.target.filter(is_reached).map(|target| {
+        let (wins, games) = (won.wins, won.games());
+        format!("target of {target} % reached ({wins} of {games} games)")
     });
     let (weight, rejections) = (rules.weight, results.rejections);
-    let is_stalled = rules
-        .stall_after
-        .is_some_and(|limit| rejections >= limit as usize);
+    let is_stalled = |limit| rejections >= limit as usize;
     let (state, factor, reason) = match (entry.state, &entry.invalid, reached) {
         (ListState::Removed, ..) => (LearningState::Removed, 0.0, "removed".to_owned()),
         (ListState::Paused, ..) => (LearningState::Paused, 0.0, "paused".to_owned()),
         (_, Some(error), _) => (LearningState::Invalid, 0.0, format!("stopped: {error}")),
         (_, _, Some(reached)) => match rules.at_target {
             AtTarget::Stop => (LearningState::Finished, 0.0, format!("finished: {reached}")),
-            AtTarget::Slow => (
-                LearningState::Learning,
-                0.25,
-                format!("a quarter of weight {weight}: {reached}"),
-            ),
+            AtTarget::Slow => {
+                let reason = format!("a quarter of weight {weight}: {reached}");
+                (LearningState::Learning, 0.25, reason)
+            }
         },
-        _ if is_stalled => (
-            LearningState::Learning,
-            0.5,
+        _ if rules.stall_after.is_some_and(is_stalled) => {
             // The dashboard knows a stall by `stalled, `.
-            format!("half of weight {weight}: stalled, {rejections} rejected in a row"),
-        ),
+            let reason =
+                format!("half of weight {weight}: stalled, {rejections} rejected in a row");
+            (LearningState::Learning, 0.5, reason)
+        }
         _ => (LearningState::Learning, 1.0, format!("weight {weight}")),
     };
-    let name = entry.settings.configuration.clone();
-    (
-        Effort {
-            name,
-            state,
-            share: 0.0,
-            reason,
-            entry,
-        },
-        factor * f64::from(weight),
-    )
+    let effort = Effort {
+        name: entry.settings.configuration.clone(),
+        state,
+        share: 0.0,
+        reason,
+        entry,
+    };
+    (effort, factor * f64::from(weight))
 }
 
 /// Divides the time by weight. A configuration below its floor gets the floor, and the others divide the rest.
 fn divide(mut weighed: Vec<(Effort, f64)>) -> Vec<Effort> {
     let floor =
         |effort: &Effort| f64::from(effort.entry.settings.effort.floor.unwrap_or(0)) / 100.0;
-    let mut open: Vec<_> = weighed
-        .iter_mut()
-        .filter(|(_, weight)| *weight > 0.0)
-        .collect();
+    let mut open = Vec::from_iter(weighed.iter_mut().filter(|(_, weight)| *weight > 0.0));
     // Those that need their floor most come first, so that one pass is enough.
     open.sort_by(|a, b| (floor(&b.0) / b.1).total_cmp(&(floor(&a.0) / a.1)));
     let (mut time, mut weights) = (1.0, open.iter().map(|(_, weight)| *weight).sum::<f64>());

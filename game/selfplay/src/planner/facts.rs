@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, Engine, JobId, Millis, NodeId};
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Player};
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, ModelRecord, Player};
 use riftmesh_statemachine::models::{Evidence, ModelState, StoredModel};
 use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::query::{LedgerTotals, PairView};
@@ -15,12 +15,10 @@ use riftmesh_statemachine::query::{LedgerTotals, PairView};
 use super::plan::{LoopFacts, ModelFact, SegmentFact};
 use super::settings::LoopSettings;
 use super::sizing::Sizing;
-use crate::data::window::keepers;
-use crate::data::window::{TrainingInputs, UsableFiles, training_inputs};
+use crate::data::window::{TrainingInputs, UsableFiles, keepers, training_inputs};
 use crate::promotion::baseline::{BaselineStatus, score};
 use crate::promotion::gate::regression;
-use crate::promotion::lineage;
-use crate::promotion::lineage::Lineage;
+use crate::promotion::lineage::{self, Lineage};
 
 /// An unfinished job that the scheduler submitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,6 +98,11 @@ impl LoopSnapshot {
             voter_since: voters.map(|voter| voter.admitted).max().unwrap_or_default(),
         }
     }
+
+    /// Returns the records of the models, oldest first.
+    pub fn records(&self) -> impl DoubleEndedIterator<Item = &ModelRecord> {
+        self.models.iter().map(|model| &model.record)
+    }
 }
 
 /// Returns the newest segments with an available holder, up to `window` rows, oldest first.
@@ -127,30 +130,28 @@ fn segments(
 }
 
 fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
-    let jobs = state
-        .scheduled_jobs()
-        .filter(|(job, _)| job.spec.configuration() == Some(name));
-    let mut jobs: Vec<_> = jobs
-        .filter_map(|(job, purpose)| {
-            let payload =
-                (purpose == JobPurpose::Training).then(|| Payload::from_json(&job.spec.payload));
-            Some(OwnJob {
-                parent: match payload {
-                    Some(Ok(Payload::Train(order))) => order.parent,
-                    _ => None,
-                },
-                job: job.id,
-                purpose,
-                phase: job.state.phase(),
-                kind: job.spec.kind()?,
-                device: job.spec.needs.device,
-                gpu_memory_mib: job.terms.gpu_memory_mib,
-                labels: job.terms.labels.clone(),
-                submitted: job.submitted,
-                has_checkpoint: state.checkpoint(job.id).is_some(),
-            })
+    let jobs = state.scheduled_jobs();
+    let own = jobs.filter(|(job, _)| job.spec.configuration() == Some(name));
+    let jobs = own.filter_map(|(job, purpose)| {
+        let payload =
+            (purpose == JobPurpose::Training).then(|| Payload::from_json(&job.spec.payload));
+        Some(OwnJob {
+            parent: match payload {
+                Some(Ok(Payload::Train(order))) => order.parent,
+                _ => None,
+            },
+            job: job.id,
+            purpose,
+            phase: job.state.phase(),
+            kind: job.spec.kind()?,
+            device: job.spec.needs.device,
+            gpu_memory_mib: job.terms.gpu_memory_mib,
+            labels: job.terms.labels.clone(),
+            submitted: job.submitted,
+            has_checkpoint: state.checkpoint(job.id).is_some(),
         })
-        .collect();
+    });
+    let mut jobs: Vec<_> = jobs.collect();
     jobs.sort_unstable_by_key(|job| std::cmp::Reverse(job.job));
     jobs
 }
@@ -160,7 +161,7 @@ const LOST_AFTER: Millis = Millis::from_secs(60);
 
 pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
     let (settings, fleet) = (sizing.settings, sizing.fleet);
-    let judges = fleet.available(JobKind::Evaluate, sizing.match_device());
+    let judges = fleet.available(JobKind::Evaluate, sizing.device(JobKind::Evaluate));
     let lineages = lineage::lineages(&copy.models);
     let models = copy.models.iter().filter_map(|entry| {
         let lineage = *lineages.get(&entry.record.hash)?;
@@ -173,11 +174,7 @@ pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
         verdict_rows: sizing.verdict_rows(),
         draws_in_time: sizing.draws_in_time(),
         lowered_reuse_percent: sizing.lowered_reuse_percent(),
-        live: copy
-            .own_jobs
-            .iter()
-            .map(|job| job.purpose.clone())
-            .collect(),
+        live: Vec::from_iter(copy.own_jobs.iter().map(|job| job.purpose.clone())),
         rows: copy.ledger.rows,
         segments: copy.segments.clone(),
         window: copy.window.clone(),
@@ -196,8 +193,7 @@ fn unmeasured_rows(copy: &LoopSnapshot) -> u64 {
     let pairs = copy.pairs.iter().map(|pair| [&pair.first, &pair.second]);
     let met = pairs.filter(|pair| pair.contains(&&two_turn)).flatten();
     let met: BTreeSet<_> = met.filter_map(Player::model).collect();
-    let mut models = copy.models.iter().map(|entry| &entry.record);
-    let last = models.rfind(|model| met.contains(&model.hash));
+    let last = copy.records().rfind(|model| met.contains(&model.hash));
     if !copy.has_level_10 || copy.champion.is_some_and(|it| met.contains(&it)) {
         return 0;
     }
@@ -226,20 +222,16 @@ fn model(
     // Only the champion and candidates need baseline results, and each lookup scans all pairs.
     let is_candidate = entry.state == ModelState::Candidate;
     let is_measured = is_candidate || champion == Some(hash);
-    let baselines = settings
-        .baselines
-        .iter()
-        .filter(|_| is_measured)
-        .map(|baseline| {
-            let opponent = baseline.against.player();
-            let simulations = settings.match_simulations;
-            let score = score(hash, simulations, &opponent, &copy.pairs);
-            // Jobs may be short, but the regression check needs a full match.
-            match score.games() < settings.games_per_match.min(baseline.games_max) {
-                true => BaselineStatus::Open,
-                false => baseline.status(&score),
-            }
-        });
+    let simulations = settings.match_simulations;
+    let baselines = settings.baselines.iter().filter(|_| is_measured);
+    let baselines = baselines.map(|baseline| {
+        let score = score(hash, simulations, &baseline.against.player(), &copy.pairs);
+        // Jobs may be short, but the regression check needs a full match.
+        match score.games() < settings.games_per_match.min(baseline.games_max) {
+            true => BaselineStatus::Open,
+            false => baseline.status(&score),
+        }
+    });
     let bare_match = is_measured && score(hash, 0, &Player::Random, &copy.pairs).games() > 0;
     let has_live_holder = entry.holders.iter().any(|node| copy.keepers.contains(node));
     ModelFact {
@@ -255,9 +247,7 @@ fn model(
         bare_match,
         passes_promotion_test,
         baselines: baselines.collect(),
-        regression: beaten_champion.and_then(|champion| {
-            regression(hash, champion, settings.match_simulations, &copy.pairs)
-        }),
+        regression: beaten_champion.and_then(|it| regression(hash, it, simulations, &copy.pairs)),
     }
 }
 
@@ -266,16 +256,14 @@ fn model(
 pub fn unmeasured(state: &State, copy: &LoopSnapshot, settings: &LoopSettings) -> LoopFacts {
     let fleet = &super::fleet::Fleet::of(state, &BTreeSet::new(), &BTreeMap::new());
     let usage = &super::usage::LoopUsage::default();
-    of(
-        copy,
-        &Sizing {
-            settings,
-            share: 1.0,
-            usage,
-            ledger: copy.ledger,
-            fleet,
-        },
-    )
+    let sizing = Sizing {
+        settings,
+        share: 1.0,
+        usage,
+        ledger: copy.ledger,
+        fleet,
+    };
+    of(copy, &sizing)
 }
 
 #[cfg(test)]

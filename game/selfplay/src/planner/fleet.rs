@@ -61,9 +61,8 @@ impl FleetWorker {
 
     fn offers(&self, labels: &[String]) -> bool {
         let own = node_label(self.session.node);
-        labels
-            .iter()
-            .all(|label| *label == own || self.session.offers(label))
+        let is_offered = |label: &String| *label == own || self.session.offers(label);
+        labels.iter().all(is_offered)
     }
 }
 
@@ -92,7 +91,9 @@ impl FleetTotals {
             false => anywhere(worker),
         };
         let cpus = workers.iter().filter(|worker| !worker.session.cuda);
-        let gpus = with_gpu(workers).filter(|worker| worker.session.takes(kind));
+        let gpus = workers
+            .iter()
+            .filter(|it| it.session.cuda && it.gets_jobs && it.session.takes(kind));
         Self {
             anywhere: workers.iter().map(anywhere).sum(),
             without_gpus: cpus.clone().map(anywhere).sum(),
@@ -104,10 +105,6 @@ impl FleetTotals {
                 .any(|worker| worker.is_reliable && on_gpus(worker) > 0),
         }
     }
-}
-
-fn with_gpu(workers: &[FleetWorker]) -> impl Iterator<Item = &FleetWorker> {
-    (workers.iter()).filter(|worker| worker.session.cuda && worker.gets_jobs)
 }
 
 /// True if a worker can run the loops' jobs. From level 10 on these carry a recipe, which workers of 47a9616 refuse.
@@ -127,19 +124,17 @@ pub struct Fleet {
 impl Fleet {
     /// Copies the sessions. `gone` has the nodes that gossip reports as down or left.
     pub fn of(state: &State, gone: &BTreeSet<NodeId>, speeds: &BTreeMap<NodeId, f64>) -> Self {
-        let jobs = state.scheduled_jobs().map(|(job, _)| job);
-        let trainings: Vec<_> = jobs
-            .filter(|job| job.spec.kind() == Some(JobKind::Train))
-            .collect();
-        let planned: BTreeSet<_> = state.scheduled_jobs().map(|(job, _)| job.id).collect();
+        let jobs = || state.scheduled_jobs().map(|(job, _)| job);
+        let trainings = jobs().filter(|job| job.spec.kind() == Some(JobKind::Train));
+        let trainings: Vec<_> = trainings.collect();
+        let planned: BTreeSet<_> = jobs().map(|job| job.id).collect();
         let workers = state.roster().into_iter().filter_map(|row| {
             let (node, session) = (row.node.record.id, row.session?);
             if !runs_planned_jobs(state, &session.record) {
                 return None;
             }
-            let is_failing = state
-                .node_record(node)
-                .is_some_and(|record| !record.consecutive_faults.is_empty());
+            let record = state.node_record(node);
+            let is_failing = record.is_some_and(|record| !record.consecutive_faults.is_empty());
             let label = node_label(node);
             let own = trainings
                 .iter()
@@ -185,9 +180,8 @@ impl Fleet {
     }
 
     fn reliable(&self, kind: JobKind, device: DeviceNeed) -> impl Iterator<Item = &FleetWorker> {
-        self.workers
-            .iter()
-            .filter(move |worker| worker.is_reliable && worker.capacity(kind, device) > 0)
+        let workers = self.workers.iter();
+        workers.filter(move |worker| worker.is_reliable && worker.capacity(kind, device) > 0)
     }
 
     /// True if a worker for such jobs is neither draining, down nor failing.
@@ -255,13 +249,9 @@ impl Fleet {
     /// Self-play does not count as occupying a worker. One that never plays goes first, because it would be idle.
     /// The `kept` one stays unless another is clearly better.
     pub fn reserve_trainer(&mut self, device: DeviceNeed, kept: Option<NodeId>) -> Option<String> {
-        let trainers = || {
-            self.reliable(JobKind::Train, device)
-                .filter(|worker| !worker.is_taken())
-        };
-        let free = || {
-            trainers().filter(|worker| worker.trainings < worker.capacity(JobKind::Train, device))
-        };
+        let reliable = || self.reliable(JobKind::Train, device);
+        let trainers = || reliable().filter(|worker| !worker.is_taken());
+        let free = || trainers().filter(|it| it.trainings < it.capacity(JobKind::Train, device));
         let by_speed = |a: &&FleetWorker, b: &&FleetWorker| a.speed.total_cmp(&b.speed);
         let plays = |worker: &FleetWorker| worker.session.takes(JobKind::Selfplay);
         let idle = free().filter(|worker| !plays(worker));
@@ -274,10 +264,8 @@ impl Fleet {
             Some(worker.session.node) == kept && plays(worker) == plays(best) && is_as_fast(worker)
         });
         let node = staying.unwrap_or(best).session.node;
-        self.workers
-            .iter_mut()
-            .find(|worker| worker.session.node == node)?
-            .trainings += 1;
+        let mut workers = self.workers.iter_mut();
+        workers.find(|it| it.session.node == node)?.trainings += 1;
         Some(node_label(node))
     }
 

@@ -18,9 +18,7 @@ const DOUBLINGS_MAX: u32 = 3;
 /// Adjusts `entry` to the cluster's run, and notes the reasons in it.
 pub fn grow(entry: &mut ListEntry, state: &State) {
     let name = &entry.settings.configuration;
-    let champion = state
-        .champion(name)
-        .and_then(|hash| state.model(name, hash));
+    let champion = state.champion(name).and_then(|it| state.model(name, it));
     let ledger = state.ledger(name);
     grow_with_games(entry, ledger.games, ledger.rows);
     if let Some(shape) = champion.and_then(|model| model.record.shape.parse().ok()) {
@@ -30,9 +28,7 @@ pub fn grow(entry: &mut ListEntry, state: &State) {
 
 /// Takes a champion's `shape` if it is larger, because no training can shrink a network.
 pub fn follow_shape(entry: &mut ListEntry, shape: NetShape) {
-    if shape > entry.settings.shape
-        && let Some(shape) = choose(entry, "shape", shape, "the champion's")
-    {
+    if shape > entry.settings.shape && choose(entry, "shape", shape, "the champion's") {
         entry.settings.shape = shape;
     }
 }
@@ -48,29 +44,20 @@ pub fn grow_with_games(entry: &mut ListEntry, games: u64, rows: u64) {
     let Some(last) = doublings.checked_sub(1) else {
         return;
     };
-    let (usual, factor) = (entry.settings.clone(), 2 << last);
+    let factor = 2 << last;
     let reason = format!("over {} games", FIRST_DOUBLING_GAMES << (2 * last));
+    let budget = entry.settings.selfplay_simulations * factor;
     // Jobs with a fixed number of games cannot shrink as the budget grows.
-    if usual.games_per_job.is_none()
-        && let Some(budget) = choose(
-            entry,
-            "budget",
-            usual.selfplay_simulations * factor,
-            &reason,
-        )
-    {
+    if entry.settings.games_per_job.is_none() && choose(entry, "budget", budget, &reason) {
         entry.settings.selfplay_simulations = budget;
     }
-    if let Some(batch) = choose(entry, "batch", usual.batch * factor, &reason) {
+    let batch = entry.settings.batch * factor;
+    if choose(entry, "batch", batch, &reason) {
         entry.settings.batch = batch;
     }
     // Trainings so keep their number of steps.
-    if let Some(rows) = choose(
-        entry,
-        "training-rows",
-        usual.rows_step * u64::from(factor),
-        &reason,
-    ) {
+    let rows = entry.settings.rows_step * u64::from(factor);
+    if choose(entry, "training-rows", rows, &reason) {
         entry.settings.rows_step = rows;
     }
 }
@@ -84,14 +71,13 @@ pub fn is_free(entry: &ListEntry, key: &str) -> bool {
         })
 }
 
-/// Notes `value` as the choice for `key` and returns it, if that key is free.
-fn choose<T: Display>(entry: &mut ListEntry, key: &str, value: T, reason: &str) -> Option<T> {
-    if !is_free(entry, key) {
-        return None;
+/// Notes `value` as the choice for `key` and returns true, if that key is free.
+fn choose(entry: &mut ListEntry, key: &str, value: impl Display, reason: &str) -> bool {
+    let is_free = is_free(entry, key);
+    if is_free && let Some(shown) = entry.values.iter_mut().find(|shown| shown.key == key) {
+        shown.chosen = Some(format!("{value}; {reason}"));
     }
-    let shown = entry.values.iter_mut().find(|shown| shown.key == key)?;
-    shown.chosen = Some(format!("{value}; {reason}"));
-    Some(value)
+    is_free
 }
 
 #[cfg(test)]

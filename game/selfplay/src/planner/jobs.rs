@@ -40,32 +40,29 @@ impl PlannedJob {
             is_preemptible: is_preemptible(payload),
         }
     }
+
+    fn to_new(&self, gpu_share_mib: u32) -> NewJob {
+        let spec = self.spec.clone();
+        let needs_gpu = spec.needs.device == DeviceNeed::Cuda;
+        let terms = Terms {
+            labels: self.labels.clone(),
+            gpu_memory_mib: if needs_gpu { gpu_share_mib } else { 0 },
+            ..Terms::default()
+        };
+        NewJob {
+            request: JobRequest { spec, terms },
+            options: Vec::new(),
+            purpose: Some(self.purpose.clone()),
+        }
+    }
 }
 
 /// Returns the commands that submit `jobs`. Those that need a GPU reserve `gpu_share_mib` of it, or all for zero.
 pub fn submissions(jobs: &[PlannedJob], gpu_share_mib: u32) -> Vec<Body> {
     let mut bodies = Vec::new();
     for is_preemptible in [false, true] {
-        let jobs = jobs
-            .iter()
-            .filter(|job| job.is_preemptible == is_preemptible);
-        let jobs: Vec<_> = jobs
-            .map(|job| NewJob {
-                request: JobRequest {
-                    spec: job.spec.clone(),
-                    terms: Terms {
-                        labels: job.labels.clone(),
-                        gpu_memory_mib: match job.spec.needs.device {
-                            DeviceNeed::Cuda => gpu_share_mib,
-                            DeviceNeed::Any => 0,
-                        },
-                        ..Terms::default()
-                    },
-                },
-                options: Vec::new(),
-                purpose: Some(job.purpose.clone()),
-            })
-            .collect();
+        let jobs = jobs.iter().filter(|it| it.is_preemptible == is_preemptible);
+        let jobs: Vec<_> = jobs.map(|job| job.to_new(gpu_share_mib)).collect();
         bodies.extend(jobs.chunks(SUBMIT_JOBS_MAX).map(|jobs| {
             Body::Submit(Submission {
                 jobs: jobs.to_vec(),
@@ -121,6 +118,7 @@ pub fn match_payload(
 }
 
 pub fn job_spec(settings: &LoopSettings, payload: &Payload, priority: u8, key: String) -> JobSpec {
+    let configuration = settings.configuration.clone();
     JobSpec {
         priority,
         unique_key: Some(key),
@@ -136,10 +134,6 @@ pub fn job_spec(settings: &LoopSettings, payload: &Payload, priority: u8, key: S
             backoff: Millis(2_000),
             backoff_max: Millis(30_000),
         },
-        ..JobSpec::plain(
-            payload.kind(),
-            settings.configuration.clone(),
-            payload.to_json(),
-        )
+        ..JobSpec::plain(payload.kind(), configuration, payload.to_json())
     }
 }

@@ -111,12 +111,7 @@ pub const KEYS: &[LearningKey] = &[
         takes: "0.000001 to 1, or auto",
         help: "The peak learning rate.",
         read: |of| or_word(of.rate, AUTO),
-        write: |to, text| {
-            store(
-                &mut to.rate,
-                unless(AUTO, text, |text| within(text, 1e-6..=1.0)),
-            )
-        },
+        write: |to, text| store(&mut to.rate, within_or(AUTO, text, 1e-6..=1.0)),
     },
     LearningKey {
         name: "window",
@@ -139,10 +134,8 @@ pub const KEYS: &[LearningKey] = &[
         help: "The rows that training draws for each new one.",
         read: |of| (of.reuse_percent / 100).to_string(),
         write: |to, text| {
-            store(
-                &mut to.reuse_percent,
-                within(text, 1..=100).map(|draws: u64| 100 * draws),
-            )
+            to.reuse_percent = 100 * within::<u64>(text, 1..=100)?;
+            Ok(())
         },
     },
     recipe_key!(
@@ -181,13 +174,11 @@ pub const KEYS: &[LearningKey] = &[
         takes: "0 to 100, or auto",
         help: "The share of a value that comes from counting material. With auto, which is the default on the large boards, it falls with the games.",
         read: |of| {
-            or_word(
-                (!of.outgrows_material).then_some(of.recipe.material_percent),
-                AUTO,
-            )
+            let percent = of.recipe.material_percent;
+            or_word((!of.outgrows_material).then_some(percent), AUTO)
         },
         write: |to, text| {
-            let percent = unless(AUTO, text, |text| within(text, 0..=100))?;
+            let percent = within_or(AUTO, text, 0..=100)?;
             (to.outgrows_material, to.recipe.material_percent) =
                 (percent.is_none(), percent.unwrap_or(0));
             Ok(())
@@ -217,12 +208,7 @@ pub const KEYS: &[LearningKey] = &[
         takes: "1 to 100000, or auto",
         help: "The games per self-play job.",
         read: |of| or_word(of.games_per_job, AUTO),
-        write: |to, text| {
-            store(
-                &mut to.games_per_job,
-                unless(AUTO, text, |text| within(text, 1..=GAMES_MAX)),
-            )
-        },
+        write: |to, text| store(&mut to.games_per_job, within_or(AUTO, text, 1..=GAMES_MAX)),
     },
     LearningKey {
         name: "job-time",
@@ -269,7 +255,7 @@ pub const KEYS: &[LearningKey] = &[
         help: "The new rows between verdicts.",
         read: |of| or_word((!of.spaces_verdicts).then_some(of.rows_judged), AUTO),
         write: |to, text| {
-            let rows = unless(AUTO, text, |text| within(text, 1..=ROWS_MAX))?;
+            let rows = within_or(AUTO, text, 1..=ROWS_MAX)?;
             to.spaces_verdicts = rows.is_none();
             to.rows_judged = rows.unwrap_or(to.rows_judged);
             Ok(())
@@ -308,12 +294,7 @@ pub const KEYS: &[LearningKey] = &[
         takes: "1 to 100, or off",
         help: "The percent of wins against the heuristic that is enough.",
         read: |of| or_word(of.effort.target, OFF),
-        write: |to, text| {
-            store(
-                &mut to.effort.target,
-                unless(OFF, text, |text| within(text, 1..=100)),
-            )
-        },
+        write: |to, text| store(&mut to.effort.target, within_or(OFF, text, 1..=100)),
     },
     LearningKey {
         name: "at-target",
@@ -327,24 +308,14 @@ pub const KEYS: &[LearningKey] = &[
         takes: "1 to 100, or off",
         help: "The rejections in a row that halve the weight. Narrow leads do not count.",
         read: |of| or_word(of.effort.stall_after, OFF),
-        write: |to, text| {
-            store(
-                &mut to.effort.stall_after,
-                unless(OFF, text, |text| within(text, 1..=100)),
-            )
-        },
+        write: |to, text| store(&mut to.effort.stall_after, within_or(OFF, text, 1..=100)),
     },
     LearningKey {
         name: "floor",
         takes: "1 to 8, or off",
         help: "The least percent of the time.",
         read: |of| or_word(of.effort.floor, OFF),
-        write: |to, text| {
-            store(
-                &mut to.effort.floor,
-                unless(OFF, text, |text| within(text, 1..=FLOOR_MAX)),
-            )
-        },
+        write: |to, text| store(&mut to.effort.floor, within_or(OFF, text, 1..=FLOOR_MAX)),
     },
     LearningKey {
         name: "keep-games",
@@ -418,28 +389,19 @@ fn parameter_specs(
     configuration: Option<&ConfigurationName>,
     start: &StartOptions,
 ) -> Vec<SettingSpec> {
-    let name = configuration
-        .cloned()
-        .unwrap_or_else(|| Configuration::ALL[0].into());
+    let name = configuration.map_or_else(|| Configuration::ALL[0].into(), Clone::clone);
     let defaults = LearningList::defaults(&name, start);
     let specs = KEYS.iter().zip(defaults).map(|(key, default)| {
         let name = name.clone();
         let check = move |_: &str, text: &str| {
-            (key.write)(
-                &mut LoopSettings::preset(Preset::Tiny, name.clone(), Seed(0)),
-                text,
-            )
+            let mut settings = LoopSettings::preset(Preset::Tiny, name.clone(), Seed(0));
+            (key.write)(&mut settings, text)
         };
         let role = configuration.map_or(SettingRole::General, |_| SettingRole::Specific {
             general: Some(setting_key(None, key.name)),
         });
-        SettingSpec::new(
-            setting_key(configuration, key.name),
-            key.takes,
-            key.help,
-            check,
-        )
-        .with(role, Some(default.value))
+        let setting = setting_key(configuration, key.name);
+        SettingSpec::new(setting, key.takes, key.help, check).with(role, Some(default.value))
     });
     specs.collect()
 }
@@ -479,24 +441,24 @@ fn within<T: FromStr + PartialOrd + Display>(
     text: &str,
     range: RangeInclusive<T>,
 ) -> Result<T, String> {
-    let number = text
-        .parse::<T>()
-        .ok()
-        .filter(|number| range.contains(number));
-    number.ok_or_else(|| {
-        format!(
-            "`{text}` is not a number from {} to {}",
-            range.start(),
-            range.end()
-        )
-    })
+    let number = text.parse().ok().filter(|number| range.contains(number));
+    let (least, most) = range.into_inner();
+    number.ok_or_else(|| format!("`{text}` is not a number from {least} to {most}"))
+}
+
+fn within_or<T: FromStr + PartialOrd + Display>(
+    none: &str,
+    text: &str,
+    range: RangeInclusive<T>,
+) -> Result<Option<T>, String> {
+    unless(none, text, |text| within(text, range))
 }
 
 /// Parses `text`, or returns `None` if it is the word `none`.
 fn unless<T>(
     none: &str,
     text: &str,
-    parse: impl Fn(&str) -> Result<T, String>,
+    parse: impl FnOnce(&str) -> Result<T, String>,
 ) -> Result<Option<T>, String> {
     let value = (text != none).then(|| parse(text)).transpose();
     value.map_err(|reason| format!("{reason} (`{none}` is allowed too)"))

@@ -33,10 +33,8 @@ impl LearningList {
 
     pub fn new<'a>(records: impl Iterator<Item = &'a SettingRecord>) -> Self {
         let own = records.filter(|record| record.key.starts_with(PREFIX));
-        Self(
-            own.map(|record| (record.key.clone(), record.value.clone()))
-                .collect(),
-        )
+        let values = own.map(|record| (record.key.clone(), record.value.clone()));
+        Self(values.collect())
     }
 
     /// Uses `start` if the cluster has not recorded its start options yet.
@@ -58,10 +56,8 @@ impl LearningList {
         let Some(start) = self.start() else {
             return Vec::new();
         };
-        let names = Configuration::ALL.into_iter().map(ConfigurationName::from);
-        names
-            .filter_map(|name| self.resolve(&name, &start))
-            .collect()
+        let names = Configuration::ALL.map(ConfigurationName::from);
+        Vec::from_iter(names.iter().filter_map(|name| self.resolve(name, &start)))
     }
 
     pub fn entry(&self, name: &ConfigurationName) -> Option<ListEntry> {
@@ -107,9 +103,8 @@ impl LearningList {
 
     /// Returns the value that each of [`KEYS`] has while nothing is set.
     pub(super) fn defaults(name: &ConfigurationName, start: &StartOptions) -> Vec<LearningValue> {
-        Self(BTreeMap::new())
-            .entry_in(Ok(ListState::Learning), name, start)
-            .values
+        let list = Self(BTreeMap::new());
+        list.entry_in(Ok(ListState::Learning), name, start).values
     }
 
     fn entry_in(
@@ -129,22 +124,16 @@ impl LearningList {
         };
         let usual = LoopSettings::for_any_board(start.preset, name.clone(), start.seed);
         let mut flags: BTreeMap<_, _> = start.tuning.options().into_iter().collect();
-        flags.extend(
-            start
-                .configurations
-                .weight(name)
-                .map(|weight| ("weight", weight.to_string())),
-        );
+        let weight = start.configurations.weight(name);
+        flags.extend(weight.map(|weight| ("weight", weight.to_string())));
         for key in KEYS {
             let mut source = match (key.read)(&entry.settings) == (key.read)(&usual) {
                 true => ValueSource::Preset,
                 false => ValueSource::Board,
             };
+            let own = self.0.get(&setting_key(Some(name), key.name));
             for (layer, text) in [
-                (
-                    ValueSource::Configuration,
-                    self.0.get(&setting_key(Some(name), key.name)),
-                ),
+                (ValueSource::Configuration, own),
                 (ValueSource::All, self.0.get(&setting_key(None, key.name))),
                 (ValueSource::StartOption, flags.get(key.name)),
             ] {

@@ -46,13 +46,11 @@ pub fn overview(round: &RoundInput) -> BTreeMap<ConfigurationName, LearningAnswe
 fn chosen(value: &LearningValue, sizing: &Sizing<'_>) -> Option<String> {
     let settings = sizing.settings;
     let per_device = |figure: &dyn Fn(DeviceNeed) -> String| {
-        let used = DEVICES
-            .iter()
-            .filter(|(device, _)| sizing.slots(*device) > 0);
+        let used = DEVICES.iter().filter(|(it, _)| sizing.slots(*it) > 0);
         let figures = used.map(|(device, name)| format!("{} on a {name}", figure(*device)));
         figures.reduce(|first, second| format!("{first}, {second}"))
     };
-    let device = |kind| match sizing.fleet.device(kind, settings.device(kind)) {
+    let device = |kind| match sizing.device(kind) {
         DeviceNeed::Any => "any".to_owned(),
         DeviceNeed::Cuda => "cuda".to_owned(),
     };
@@ -77,10 +75,8 @@ fn chosen(value: &LearningValue, sizing: &Sizing<'_>) -> Option<String> {
             None
         }
         ("budget", _) => sizing.overload().map(|load| {
-            format!(
-                "{}; play is {load:.1} times training's pace",
-                sizing.budget()
-            )
+            let budget = sizing.budget();
+            format!("{budget}; play is {load:.1} times training's pace")
         }),
         ("rate", AUTO) => Some(OptimizerSettings::of(settings.shape).rate.to_string()),
         ("material-percent", AUTO) => Some(settings.recipe.material_percent.to_string()),

@@ -118,8 +118,7 @@ pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     if facts.slots == 0 {
         return Vec::new();
     }
-    let mut jobs = Vec::new();
-    jobs.extend(match_jobs(facts, settings));
+    let mut jobs = match_jobs(facts, settings);
     jobs.extend(train_job(facts, settings));
     jobs.extend(bare_job(facts, settings));
     jobs.extend(two_turn_job(facts, settings));
@@ -149,13 +148,8 @@ pub fn selfplay_job(
     serial: &str,
 ) -> PlannedJob {
     let payload = settings.selfplay(games, simulations);
-    PlannedJob::new(
-        settings,
-        JobPurpose::Selfplay,
-        &payload,
-        PRIORITY_SELFPLAY,
-        serial,
-    )
+    let purpose = JobPurpose::Selfplay;
+    PlannedJob::new(settings, purpose, &payload, PRIORITY_SELFPLAY, serial)
 }
 
 /// Returns the rows that are missing for the next training. For the first network of a shape, all rows count as new.
@@ -189,14 +183,10 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         list: facts.window.list,
         ..settings.training(steps, facts.rows)
     };
-    let payload = Payload::Train(order);
-    Some(PlannedJob::new(
-        settings,
-        JobPurpose::Training,
-        &payload,
-        PRIORITY_TRAIN,
-        facts.models.len(),
-    ))
+    let (purpose, payload) = (JobPurpose::Training, Payload::Train(order));
+    let serial = facts.models.len();
+    let job = PlannedJob::new(settings, purpose, &payload, PRIORITY_TRAIN, serial);
+    Some(job)
 }
 
 /// Returns the most steps of a training. Without a parent, it draws the window's rows as often as new ones.
@@ -213,23 +203,16 @@ fn steps_max(facts: &LoopFacts, settings: &LoopSettings, has_parent: bool) -> u6
 /// Returns the steps with which a trainer that is behind still ends in time, so that self-play gets its network.
 fn steps_in_time(facts: &LoopFacts, settings: &LoopSettings) -> Option<u64> {
     let least = LATE_TRAINING_FACTOR * settings.rows_step * settings.reuse_percent / 100;
-    Some(
-        facts
-            .draws_in_time?
-            .max(least)
-            .div_ceil(settings.batch.into()),
-    )
+    let draws = facts.draws_in_time?.max(least);
+    Some(draws.div_ceil(settings.batch.into()))
 }
 
 /// Returns the available rows added since `model`'s training was planned, or all of them for `None`. Lost segments do
 /// not count, because training cannot use them.
 fn rows_since(facts: &LoopFacts, model: Option<&ModelFact>) -> u64 {
     let begin = model.map_or(0, |model| model.rows);
-    let segments = facts.segments.iter();
-    let newer = segments.filter(|segment| segment.end > begin);
-    newer
-        .map(|segment| u64::from(segment.rows).min(segment.end - begin))
-        .sum()
+    let unseen = |segment: &SegmentFact| segment.end.saturating_sub(begin).min(segment.rows.into());
+    facts.segments.iter().map(unseen).sum()
 }
 
 /// Returns the models of this shape, oldest first.
@@ -282,25 +265,12 @@ fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> 
             else {
                 continue;
             };
-            let opponent = baseline.against.player();
-            let purpose = JobPurpose::Baseline {
-                model: model.hash,
-                opponent: opponent.clone(),
-            };
-            if !facts.live.contains(&purpose) {
-                let player = Player::Model {
-                    model: model.hash,
-                    simulations: settings.match_simulations,
-                };
-                let payload = match_payload(settings, player, opponent, facts.match_games);
-                jobs.push(PlannedJob::new(
-                    settings,
-                    purpose,
-                    &payload,
-                    priority,
-                    facts.serial,
-                ));
-            }
+            let (model, opponent) = (model.hash, baseline.against.player());
+            let simulations = settings.match_simulations;
+            let player = Player::Model { model, simulations };
+            let payload = match_payload(settings, player, opponent.clone(), facts.match_games);
+            let purpose = JobPurpose::Baseline { model, opponent };
+            jobs.extend(unless_live(facts, settings, purpose, &payload, priority));
         }
     }
     jobs
@@ -336,11 +306,10 @@ fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     };
     // A started match keeps its budget, even if the setting has changed.
     let games = candidate.evidence_games();
+    let (usual, earlier) = (settings.match_simulations, candidate.evidence.simulations);
     let simulations = match games {
-        0 => settings
-            .match_simulations
-            .max(candidate.evidence.simulations),
-        _ => candidate.evidence.simulations,
+        0 => usual.max(earlier),
+        _ => earlier,
     };
     let opponent = match facts.champion {
         Some(model) => Player::Model { model, simulations },
@@ -350,23 +319,19 @@ fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
         candidate: candidate.hash,
         champion: facts.champion,
     };
-    let live = count_live(facts, &purpose);
+    let live = facts.live.iter().filter(|live| **live == purpose).count();
     let missing = EVIDENCE_GAMES_MAX.saturating_sub(games);
     let missing = missing.div_ceil(facts.match_games.max(1));
     // At least one, because a verdict is requested only after new results.
     let wanted = (facts.slots / 2).min(missing).max(1) as usize;
-    (live..wanted)
-        .enumerate()
-        .map(|(i, _)| {
-            let player = Player::Model {
-                model: candidate.hash,
-                simulations,
-            };
-            let payload = match_payload(settings, player, opponent.clone(), facts.match_games);
-            let serial = format!("{}.{i}", facts.serial);
-            PlannedJob::new(settings, purpose.clone(), &payload, PRIORITY_MATCH, serial)
-        })
-        .collect()
+    let model = candidate.hash;
+    let player = Player::Model { model, simulations };
+    let payload = match_payload(settings, player, opponent, facts.match_games);
+    let jobs = (0..wanted.saturating_sub(live)).map(|i| {
+        let serial = format!("{}.{i}", facts.serial);
+        PlannedJob::new(settings, purpose.clone(), &payload, PRIORITY_MATCH, serial)
+    });
+    jobs.collect()
 }
 
 /// True for a promotion match whose candidate has a verdict or has already won, or whose champion was replaced.
@@ -384,38 +349,36 @@ pub fn is_settled(facts: &LoopFacts, purpose: &JobPurpose) -> bool {
 
 /// Returns a match of the champion, without search, against random play.
 fn bare_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
-    let champion = champion(facts).filter(|model| !model.bare_match)?;
-    let purpose = JobPurpose::PolicyRating {
-        model: champion.hash,
-    };
-    let player = Player::Model {
-        model: champion.hash,
-        simulations: 0,
-    };
+    let model = champion(facts).filter(|model| !model.bare_match)?.hash;
+    let (purpose, simulations) = (JobPurpose::PolicyRating { model }, 0);
+    let player = Player::Model { model, simulations };
     let payload = match_payload(settings, player, Player::Random, settings.bare_games);
-    let is_live = facts.live.contains(&purpose);
-    (!is_live)
-        .then(|| PlannedJob::new(settings, purpose, &payload, PRIORITY_BASELINE, facts.serial))
+    unless_live(facts, settings, purpose, &payload, PRIORITY_BASELINE)
 }
 
 /// Returns a match of the champion against `two-turn`, seldom enough to take a few percent of the time.
 fn two_turn_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     const ROWS_PER_OPPONENT: u64 = 250_000;
-    let opponents = Configuration::try_from(&settings.configuration)
-        .ok()?
-        .players() as u64
-        - 1;
+    let configuration = Configuration::try_from(&settings.configuration).ok()?;
+    let opponents = configuration.players() as u64 - 1;
     let (model, opponent) = (facts.champion?, Player::from(Engine::TwoTurn));
     let player = Player::new(Some(model), Default::default(), settings.match_simulations);
     let payload = match_payload(settings, player, opponent.clone(), 24);
     let purpose = JobPurpose::Baseline { model, opponent };
     let is_due = facts.unmeasured_rows >= ROWS_PER_OPPONENT * opponents;
-    (is_due && !facts.live.contains(&purpose))
-        .then(|| PlannedJob::new(settings, purpose, &payload, PRIORITY_BASELINE, facts.serial))
+    unless_live(facts, settings, purpose, &payload, PRIORITY_BASELINE).filter(|_| is_due)
 }
 
-fn count_live(facts: &LoopFacts, purpose: &JobPurpose) -> usize {
-    facts.live.iter().filter(|live| *live == purpose).count()
+/// Returns a job, unless one with this purpose is unfinished.
+fn unless_live(
+    facts: &LoopFacts,
+    settings: &LoopSettings,
+    purpose: JobPurpose,
+    payload: &Payload,
+    priority: u8,
+) -> Option<PlannedJob> {
+    let is_live = facts.live.contains(&purpose);
+    (!is_live).then(|| PlannedJob::new(settings, purpose, payload, priority, facts.serial))
 }
 
 #[cfg(test)]

@@ -87,9 +87,8 @@ impl RoundInput {
     }
 
     pub fn learning(&self) -> impl Iterator<Item = &LoopInput> {
-        self.loops
-            .iter()
-            .filter(|input| input.effort.state == LearningState::Learning)
+        let loops = self.loops.iter();
+        loops.filter(|input| input.effort.state == LearningState::Learning)
     }
 
     /// Returns the commands to propose, in order.
@@ -108,9 +107,9 @@ impl RoundInput {
                 jobs.extend(refill(input, &self.fleet, device));
             }
         }
+        let label = self.fleet.has_recipes.then(|| RECIPES_LABEL.to_owned());
         for job in &mut jobs {
-            job.labels
-                .extend(self.fleet.has_recipes.then(|| RECIPES_LABEL.to_owned()));
+            job.labels.extend(label.clone());
             job.labels.sort();
         }
         let cancelled = self.unwanted.iter().copied().chain(self.outdated(&jobs));
@@ -142,17 +141,10 @@ impl RoundInput {
                     && !job.has_checkpoint
                     && input.copy.now.since(job.submitted) > SELFPLAY_AGE_MAX
             };
-            let queued = input
-                .copy
-                .own_jobs
-                .iter()
-                .filter(|job| is_queued(job.phase));
-            queued.filter(move |job| {
-                is_old(job)
-                    || self
-                        .fleet
-                        .is_misplaced(job, input.settings().device(job.kind))
-            })
+            let (fleet, settings) = (&self.fleet, input.settings());
+            let is_misplaced = |job: &OwnJob| fleet.is_misplaced(job, settings.device(job.kind));
+            let jobs = input.copy.own_jobs.iter();
+            jobs.filter(move |job| is_queued(job.phase) && (is_old(job) || is_misplaced(job)))
         });
         outdated.map(|job| job.job).collect()
     }
@@ -178,9 +170,8 @@ fn is_queued(phase: JobPhase) -> bool {
 
 fn unwanted_jobs(state: &State, efforts: &[Effort]) -> Vec<JobId> {
     let jobs = state.scheduled_jobs().map(|(job, _)| job).filter(|job| {
-        let effort = efforts
-            .iter()
-            .find(|effort| Some(&effort.name) == job.spec.configuration());
+        let name = job.spec.configuration();
+        let effort = efforts.iter().find(|effort| Some(&effort.name) == name);
         let phase = job.state.phase();
         match effort.map(|effort| effort.state) {
             // A guest needs no slot, and only a worker that slices time would claim it beside its other jobs.
@@ -204,17 +195,16 @@ fn place(
     sizing: &Sizing<'_>,
     fleet: &mut Fleet,
 ) -> PlannedJob {
-    let kind = job.spec.kind;
-    job.spec.needs.device = fleet.device(kind, sizing.settings.device(kind));
-    if kind == JobKind::Train {
+    let device = sizing.device(job.spec.kind);
+    job.spec.needs.device = device;
+    if job.spec.kind == JobKind::Train {
         // The first training of a shape has no optimiser to keep. It is long, and if tied could not resume elsewhere.
         let payload = Payload::from_json(&job.spec.payload);
-        let mut records = copy.models.iter().map(|model| &model.record);
+        let mut records = copy.records();
         let follows_another = matches!(payload, Ok(Payload::Train(order))
             if records.any(|it| Some(it.hash) == order.parent && it.shape == order.shape.name()));
         let kept = sizing.kept_trainer().filter(|_| follows_another);
-        job.labels
-            .extend(fleet.reserve_trainer(job.spec.needs.device, kept));
+        job.labels.extend(fleet.reserve_trainer(device, kept));
     }
     job
 }

@@ -42,9 +42,7 @@ impl Sizing<'_> {
     /// little about its speed.
     fn trainer_load(&self) -> Option<f64> {
         let (settings, cpu) = (self.settings, DeviceNeed::Any);
-        if self.fleet.device(JobKind::Train, settings.train_device) != cpu
-            || self.slots(DeviceNeed::Cuda) > 0
-        {
+        if self.device(JobKind::Train) != cpu || self.slots(DeviceNeed::Cuda) > 0 {
             return None;
         }
         // One slot trains, or part of one if the configurations take turns on few trainers.
@@ -89,9 +87,8 @@ impl Sizing<'_> {
         match (self.trainer_load(), self.lowered_reuse_percent()) {
             (Some(load), Some(reuse)) if is_free => {
                 let factor = load * reuse as f64 / settings.reuse_percent as f64;
-                ((f64::from(usual) * factor).round() as u32)
-                    .min(BUDGET_MAX)
-                    .max(usual)
+                let raised = (f64::from(usual) * factor).round() as u32;
+                raised.min(BUDGET_MAX).max(usual)
             }
             _ => usual,
         }
@@ -103,10 +100,8 @@ impl Sizing<'_> {
 
     /// Returns the milliseconds of a self-play game at the budget of the settings.
     fn usual_game_cost(&self, device: DeviceNeed) -> Option<f64> {
-        Some(
-            self.usage.unit_cost(JobKind::Selfplay, device)?
-                * f64::from(self.settings.selfplay_simulations),
-        )
+        let cost = self.usage.unit_cost(JobKind::Selfplay, device)?;
+        Some(cost * f64::from(self.settings.selfplay_simulations))
     }
 
     fn game_cost(&self, device: DeviceNeed) -> Option<f64> {
@@ -116,23 +111,22 @@ impl Sizing<'_> {
     /// Returns the time for which a job should run. It is shorter if the configuration gets only part of a CPU slot.
     /// A GPU needs many games at once, so its jobs are always long.
     pub fn job_time(&self, device: DeviceNeed) -> Millis {
+        let slots = f64::from(self.playing_slots(device));
         let part = match device {
-            DeviceNeed::Any if self.has_short_jobs() => (BUSY_PART_PER_SLOT
-                * f64::from(self.playing_slots(device)))
-            .clamp(BUSY_PART_MIN, BUSY_PART_MAX),
-            DeviceNeed::Any => (self.share * f64::from(self.playing_slots(device).max(1))).min(1.0),
+            DeviceNeed::Any if self.has_short_jobs() => {
+                (BUSY_PART_PER_SLOT * slots).clamp(BUSY_PART_MIN, BUSY_PART_MAX)
+            }
+            DeviceNeed::Any => (self.share * slots.max(1.0)).min(1.0),
             DeviceNeed::Cuda => 1.0,
         };
-        self.settings
-            .job_time
-            .unwrap_or(Millis((JOB_TIME.0 as f64 * part).round() as u64))
+        let usual = Millis((JOB_TIME.0 as f64 * part).round() as u64);
+        self.settings.job_time.unwrap_or(usual)
     }
 
     /// Returns the expected length of a job in milliseconds.
     pub fn job_cost(&self, kind: JobKind, device: DeviceNeed) -> f64 {
-        self.usage
-            .job_cost(kind, device)
-            .unwrap_or_else(|| self.job_time(device).0 as f64)
+        let measured = self.usage.job_cost(kind, device);
+        measured.unwrap_or_else(|| self.job_time(device).0 as f64)
     }
 
     pub fn slots(&self, device: DeviceNeed) -> u32 {
@@ -186,7 +180,8 @@ impl Sizing<'_> {
     /// Returns the games of the next evaluation job, an even number. With a fixed size of self-play and no job time,
     /// matches have a fixed size too.
     pub fn match_games(&self) -> u32 {
-        let (most, device) = (self.settings.games_per_match, self.match_device());
+        let most = self.settings.games_per_match;
+        let device = self.device(JobKind::Evaluate);
         // A GPU plays the games of a match at once, so fewer would end no sooner.
         let is_sized = (self.settings.games_per_job.is_none() && device == DeviceNeed::Any)
             || self.settings.job_time.is_some();
@@ -201,9 +196,7 @@ impl Sizing<'_> {
 
     /// Returns the rows that a training can draw before its network is due, once its speed is known.
     pub fn draws_in_time(&self) -> Option<u64> {
-        let device = self
-            .fleet
-            .device(JobKind::Train, self.settings.train_device);
+        let device = self.device(JobKind::Train);
         let time = match self.has_short_jobs() {
             true => self.job_time(device),
             false => self.settings.job_time.unwrap_or(JOB_TIME),
@@ -217,7 +210,7 @@ impl Sizing<'_> {
         if !self.settings.spaces_verdicts {
             return self.settings.rows_judged;
         }
-        let device = self.match_device();
+        let device = self.device(JobKind::Evaluate);
         let costs = self.match_game_cost(device).zip(self.game_cost(device));
         let ratio = costs.map_or(self.match_effort(), |(judging, playing)| judging / playing);
         let rows_per_match = f64::from(EVIDENCE_GAMES_MAX) * ratio * self.rows_per_game();
@@ -235,16 +228,14 @@ impl Sizing<'_> {
             / (full + quick)
     }
 
-    pub fn match_device(&self) -> DeviceNeed {
-        self.fleet
-            .device(JobKind::Evaluate, self.settings.match_device)
+    pub fn device(&self, kind: JobKind) -> DeviceNeed {
+        self.fleet.device(kind, self.settings.device(kind))
     }
 
     fn match_game_cost(&self, device: DeviceNeed) -> Option<f64> {
         let estimate = || Some(self.match_effort() * self.usual_game_cost(device)?);
-        self.usage
-            .unit_cost(JobKind::Evaluate, device)
-            .or_else(estimate)
+        let measured = self.usage.unit_cost(JobKind::Evaluate, device);
+        measured.or_else(estimate)
     }
 
     fn rows_per_game(&self) -> f64 {

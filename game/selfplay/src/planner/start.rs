@@ -73,12 +73,8 @@ impl WeightedConfigurations {
             "all" => Configuration::ALL.to_vec(),
             name => vec![Configuration::from_str(name).map_err(|error| error.to_string())?],
         };
-        Ok(Self(
-            named
-                .into_iter()
-                .map(|known| (known.into(), weight))
-                .collect(),
-        ))
+        let weighted = named.into_iter().map(|known| (known.into(), weight));
+        Ok(Self(weighted.collect()))
     }
 }
 

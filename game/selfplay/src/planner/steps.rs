@@ -45,12 +45,8 @@ pub fn judged_by(proposal: &Body) -> Option<BlobHash> {
 
 /// Cancels the remaining games of a decided match, and a training that would wait for a lost network for ever.
 fn cancel_obsolete(copy: &LoopSnapshot, facts: &LoopFacts) -> Vec<Body> {
-    let is_open = |job: &&OwnJob| {
-        matches!(
-            job.phase,
-            JobPhase::Delayed | JobPhase::Ready | JobPhase::Leased
-        )
-    };
+    let phases = [JobPhase::Delayed, JobPhase::Ready, JobPhase::Leased];
+    let is_open = |job: &&OwnJob| phases.contains(&job.phase);
     let open = copy.own_jobs.iter().filter(is_open);
     let has_lost_parent = |job: &OwnJob| {
         let mut lost = facts.models.iter().filter(|model| model.is_lost);
@@ -69,32 +65,27 @@ fn judgements(facts: &LoopFacts, settings: &LoopSettings, judged: &mut Judged) -
     let candidates = candidates.filter(|model| model.is_candidate);
     let verdicts = candidates.filter_map(|model| {
         let configuration = settings.configuration.clone();
-        if plan::is_passed_over(facts, model) {
-            return Some(Body::RejectModel {
-                configuration,
-                model: model.hash,
-                reason: Note::Value(ModelReason::PassedOver),
-            });
-        }
-        match gate(facts, settings, model) {
+        let verdict = if plan::is_passed_over(facts, model) {
+            PromotionGate::Closed(ModelReason::PassedOver)
+        } else {
+            gate(facts, settings, model)
+        };
+        match verdict {
             PromotionGate::Pending => None,
             PromotionGate::Closed(reason) => Some(Body::RejectModel {
                 configuration,
                 model: model.hash,
                 reason: Note::Value(reason),
             }),
-            PromotionGate::Open
-                if model.evidence_games() == 0
-                    || judged.insert(model.hash, model.evidence.clone()).as_ref()
-                        == Some(&model.evidence) =>
-            {
-                None
+            PromotionGate::Open if model.evidence_games() == 0 => None,
+            PromotionGate::Open => {
+                let earlier = judged.insert(model.hash, model.evidence.clone());
+                (earlier.as_ref() != Some(&model.evidence)).then_some(Body::Promote {
+                    configuration,
+                    model: model.hash,
+                    expected: facts.champion,
+                })
             }
-            PromotionGate::Open => Some(Body::Promote {
-                configuration,
-                model: model.hash,
-                expected: facts.champion,
-            }),
         }
     });
     verdicts.collect()

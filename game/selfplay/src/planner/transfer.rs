@@ -32,45 +32,28 @@ pub struct DueTransfer {
 /// Returns the teachers of `input` that are on the list, the best first.
 fn sources_of<'a>(round: &'a RoundInput, input: &LoopInput) -> impl Iterator<Item = &'a LoopInput> {
     let known = Configuration::try_from(&input.effort.name).ok();
-    let names = known
-        .into_iter()
-        .flat_map(teachers)
-        .map(ConfigurationName::from);
+    let names = known.into_iter().flat_map(teachers);
+    let names = names.map(ConfigurationName::from);
     names.filter_map(|name| round.loops.iter().find(|other| other.effort.name == name))
 }
 
 pub fn due_transfers(round: &RoundInput) -> Vec<DueTransfer> {
     let due = round.learning().filter_map(|input| {
         let teacher = sources_of(round, input).find(|source| source.copy.champion.is_some())?;
-        let (settings, from) = (input.settings(), &teacher.copy);
-        let source = &from
-            .models
-            .iter()
-            .find(|model| Some(model.record.hash) == from.champion)?
-            .record;
-        let own = || {
-            input
-                .copy
-                .models
-                .iter()
-                .map(|model| &model.record)
-                .filter(|own| own.shape == source.shape)
-        };
-        let is_ahead = own().all(|own| {
+        let (settings, copy, from) = (input.settings(), &input.copy, &teacher.copy);
+        let source = from.records().find(|it| Some(it.hash) == from.champion)?;
+        let mut own = copy.records().filter(|own| own.shape == source.shape);
+        let is_ahead = own.all(|own| {
             own.parent != Some(source.hash) && own.steps.saturating_mul(STEPS_AHEAD) <= source.steps
         });
         // The result of a running training would be newer, and training would continue from that.
-        let is_training = input
-            .copy
-            .own_jobs
-            .iter()
-            .any(|job| job.kind == JobKind::Train);
+        let is_training = copy.own_jobs.iter().any(|job| job.kind == JobKind::Train);
         let shape: NetShape = source.shape.parse().ok()?;
         let is_growth = shape > settings.shape && is_free(&input.effort.entry, "shape");
         let is_due =
             settings.transfer && (shape == settings.shape || is_growth) && is_ahead && !is_training;
-        let mut records = input.copy.models.iter().map(|model| &model.record);
-        let trained = records.rfind(|own| own.shape == settings.shape.name());
+        let shape = settings.shape.name();
+        let trained = copy.records().rfind(|own| own.shape == shape);
         is_due.then(|| DueTransfer {
             source: source.clone(),
             to: input.effort.name.clone(),
@@ -83,23 +66,19 @@ pub fn due_transfers(round: &RoundInput) -> Vec<DueTransfer> {
 /// Returns the teacher's network from which the champion descends, as far as the registries remember.
 pub fn transferred_from(round: &RoundInput, input: &LoopInput) -> Option<BlobHash> {
     let mut ancestor = input.copy.champion?;
-    for model in input.copy.models.iter().rev() {
-        if model.record.hash == ancestor {
-            ancestor = model.record.parent?;
+    for model in input.copy.records().rev() {
+        if model.hash == ancestor {
+            ancestor = model.parent?;
         }
     }
-    sources_of(round, input)
-        .flat_map(|source| &source.copy.models)
-        .any(|model| model.record.hash == ancestor)
-        .then_some(ancestor)
+    let mut models = sources_of(round, input).flat_map(|source| source.copy.records());
+    models.any(|it| it.hash == ancestor).then_some(ancestor)
 }
 
 impl DueTransfer {
     /// True once this voter has copied the source.
     pub fn is_possible(&self, blobs: &BlobAccess) -> bool {
-        [self.source.hash, self.source.manifest]
-            .iter()
-            .all(|hash| blobs.local(hash).is_some())
+        blobs.local(&self.source.hash).is_some() && blobs.local(&self.source.manifest).is_some()
     }
 
     /// Stores the adapted network on this node, `holder`, and returns the command that registers it.

@@ -55,14 +55,9 @@ impl Tuning {
     }
 
     pub fn options(&self) -> Vec<(&'static str, String)> {
-        let options = [
-            ("shape", self.shape.map(|shape| shape.to_string())),
-            ("budget", self.budget.map(|budget| budget.to_string())),
-            ("batch", self.batch.map(|batch| batch.to_string())),
-        ];
-        let chosen = options.into_iter();
-        chosen
-            .filter_map(|(name, value)| Some((name, value?)))
-            .collect()
+        let mut options = Vec::from_iter(self.shape.map(|shape| ("shape", shape.to_string())));
+        options.extend(self.budget.map(|budget| ("budget", budget.to_string())));
+        options.extend(self.batch.map(|batch| ("batch", batch.to_string())));
+        options
     }
 }

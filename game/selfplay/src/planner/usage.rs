@@ -66,13 +66,9 @@ pub struct LoopUsage {
 
 impl LoopUsage {
     pub fn of(state: &State, name: &ConfigurationName) -> Self {
-        let keys = SPEED_KEYS
-            .iter()
-            .flat_map(|key| [setting_key(None, key), setting_key(Some(name), key)]);
-        let keys: Vec<_> = keys.chain([START.to_owned()]).collect();
-        let change = state
-            .setting_changes(None)
-            .find(|change| keys.contains(&change.key));
+        let keys = SPEED_KEYS.map(|key| [setting_key(None, key), setting_key(Some(name), key)]);
+        let mut changes = state.setting_changes(None);
+        let change = changes.find(|it| it.key == START || keys.as_flattened().contains(&it.key));
         // Earlier jobs had other parameters.
         let since = change.map_or(Millis(0), |change| change.at);
         let ledger = state.ledger(name);
@@ -202,12 +198,10 @@ pub fn node_speeds<'a>(loops: impl Iterator<Item = &'a LoopUsage>) -> BTreeMap<N
             *jobs += 1.0;
         }
     }
-    times
-        .into_iter()
-        .map(|(node, (usual, taken, jobs))| {
-            (node, (usual / taken).powf(jobs / (jobs + PRIOR_JOBS)))
-        })
-        .collect()
+    let speeds = times.into_iter().map(|(node, (usual, taken, jobs))| {
+        (node, (usual / taken).powf(jobs / (jobs + PRIOR_JOBS)))
+    });
+    speeds.collect()
 }
 
 #[cfg(test)]

@@ -18,8 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::assignment::{Assignment, FinishedJob, JobOutput};
-use super::run;
-use super::run::{RemainingWork, ResumePoint};
+use super::run::{self, JobError, RemainingWork, ResumePoint};
 use super::save::{CHECKPOINT_FILE, write_checkpoint};
 use super::warm::{GpuWatch, WarmSettings, self_test};
 
@@ -58,7 +57,7 @@ pub fn run(warm: Option<&WarmSettings>) -> bool {
         grant: None,
         is_warm: warm.is_some(),
     };
-    let last = serve(warm, node).unwrap_or_else(|error| Some(failed(&error.into())));
+    let last = serve(warm, node).unwrap_or_else(|error| Some(JobError::from(error).line()));
     if let Some(last) = &last {
         node.send(last);
     }
@@ -152,25 +151,10 @@ fn is_device_failure(line: &ChildLine) -> bool {
     matches!(line, ChildLine::Failed { machine, .. } if *machine == Some(MachineFault::NoDevice))
 }
 
-fn failed(error: &run::JobError) -> ChildLine {
-    ChildLine::Failed {
-        error: format!("{:#}", error.error),
-        retry: error.cause != run::FailureCause::Job,
-        machine: match error.cause {
-            run::FailureCause::Machine(fault) => Some(fault),
-            run::FailureCause::Unknown | run::FailureCause::Job => None,
-        },
-    }
-}
-
 /// Makes the OOM killer prefer this process to its node. Never lowers the score, which would need privileges.
 fn raise_oom_score() -> std::io::Result<()> {
     let score = std::fs::read_to_string(OOM_SCORE_FILE)?;
-    if score
-        .trim()
-        .parse()
-        .is_ok_and(|score: i32| score >= OOM_SCORE)
-    {
+    if matches!(score.trim().parse(), Ok(OOM_SCORE..)) {
         return Ok(());
     }
     std::fs::write(OOM_SCORE_FILE, OOM_SCORE.to_string())
@@ -188,10 +172,8 @@ fn last_line(outcome: run::JobOutcome, out: &Path, is_warm: bool) -> anyhow::Res
             return Ok(ChildLine::Done { made });
         }
         (RemainingWork::Rest(ResumePoint::Games(done)), JobOutput::Segment { file, .. }) => {
-            Some(Saved {
-                file: file.clone(),
-                done,
-            })
+            let file = file.clone();
+            Some(Saved { file, done })
         }
         (RemainingWork::Rest(ResumePoint::Training(pause)), _) => {
             Some(write_checkpoint(&pause, out.join(CHECKPOINT_FILE))?)
@@ -204,10 +186,8 @@ fn last_line(outcome: run::JobOutcome, out: &Path, is_warm: bool) -> anyhow::Res
 fn watch_stdin(sender: SyncSender<Event>) -> std::io::Result<()> {
     spawn("lifeline", &sender.clone(), move || {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
-            if sender
-                .send(parse(&line).unwrap_or_else(Event::Malformed))
-                .is_err()
-            {
+            let event = parse(&line).unwrap_or_else(Event::Malformed);
+            if sender.send(event).is_err() {
                 break;
             }
         }
@@ -241,7 +221,7 @@ fn spawn(
 fn work(assignment: &Assignment, mut node: ToNode, stop: &AtomicBool) -> ChildLine {
     run::run(assignment, &mut node, stop)
         .and_then(|outcome| Ok(last_line(outcome, &assignment.out, node.is_warm)?))
-        .unwrap_or_else(|error| failed(&error))
+        .unwrap_or_else(|error| error.line())
 }
 
 /// Writes the lines of one job, or of the runner itself, to the node.

@@ -16,7 +16,7 @@ use riftmesh_learning::selfplay::{
     SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play, spread_for_gpu,
 };
 
-use super::assignment::{Assignment, JobOutput};
+use super::assignment::JobOutput;
 use super::replay_check::{ReplayCheck, Sample};
 use super::run::{
     JobContext, JobError, JobOutcome, Progress, RemainingWork, ResumePoint, permanent,
@@ -31,17 +31,11 @@ impl JobContext<'_> {
         settings: SelfPlaySettings,
         progress: &mut Progress<'_>,
     ) -> Result<JobOutcome, JobError> {
-        let Assignment {
-            champion,
-            job,
-            seed,
-            ..
-        } = self.assignment;
         let job = SelfPlayJob {
             configuration: self.configuration,
-            job: *job,
-            seed: *seed,
-            model: *champion,
+            job: self.assignment.job,
+            seed: self.assignment.seed,
+            model: self.assignment.champion,
             settings,
         };
         let (job, threads) = match self.backend {
@@ -63,15 +57,10 @@ impl JobContext<'_> {
         };
         let report = &mut |done| report_progress(progress, done, figures());
         let played = match player {
-            None => play(
-                &job,
-                earlier,
-                threads,
-                HeuristicEvaluator::material,
-                finished,
-                report,
-                stop,
-            ),
+            None => {
+                let evaluator = HeuristicEvaluator::material;
+                play(&job, earlier, threads, evaluator, finished, report, stop)
+            }
             Some(player) => {
                 let frame = Frame::of(self.configuration.board());
                 let network = || meter.on(load_network(&player.weights, frame, self.backend));
@@ -110,23 +99,18 @@ impl JobContext<'_> {
         sample: &Sample,
         progress: &mut Progress<'_>,
     ) -> ReplayCheck {
+        if player.is_some() && self.backend != Backend::Cpu {
+            return ReplayCheck::default();
+        }
+        let network = |weights| NetEvaluator::new(weights, self.configuration, self.backend);
         let evaluator = || -> Box<dyn CountingEvaluator> {
             match player {
                 None => Box::new(HeuristicEvaluator::material()),
-                Some(player) => Box::new(NetEvaluator::new(
-                    &player.weights,
-                    self.configuration,
-                    self.backend,
-                )),
+                Some(player) => Box::new(network(&player.weights)),
             }
         };
-        match (player, self.backend) {
-            (Some(_), Backend::Gpu(_)) => ReplayCheck::default(),
-            (None, _) | (_, Backend::Cpu) => {
-                let stop = progress.stop;
-                sample.play(job, evaluator, &mut || progress.working(), stop)
-            }
-        }
+        let stop = progress.stop;
+        sample.play(job, evaluator, &mut || progress.working(), stop)
     }
 
     /// The games of an earlier attempt at this job, if it left any.
@@ -134,19 +118,13 @@ impl JobContext<'_> {
         let Some(path) = &self.assignment.resume else {
             return Vec::new();
         };
-        match Segment::read(path) {
-            Ok(segment) if segment.header == job.header() => segment.games,
-            Ok(_) => {
-                print_warning("the saved games belong to another job or model; restarting the job");
-                Vec::new()
-            }
-            Err(error) => {
-                print_warning(&format!(
-                    "the saved games cannot be read: {error}; restarting the job"
-                ));
-                Vec::new()
-            }
-        }
+        let problem = match Segment::read(path) {
+            Ok(segment) if segment.header == job.header() => return segment.games,
+            Ok(_) => "belong to another job or model".to_owned(),
+            Err(error) => format!("cannot be read: {error}"),
+        };
+        print_warning(&format!("the saved games {problem}; restarting the job"));
+        Vec::new()
     }
 
     /// Returns the assigned model, or the `beginner` if there is none. `None` means the heuristic evaluator.

@@ -101,9 +101,8 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
     if let Payload::Train(order) = &mut payload
         && let Some(list) = order.list.take()
     {
-        order
-            .segments
-            .extend(resolve_list(job.client, configuration, list).await?);
+        let listed = resolve_list(job.client, configuration, list).await?;
+        order.segments.extend(listed);
     }
     let (mut needed, games) = match &payload {
         Payload::Train(order) => (order.parent.into_iter().collect(), &order.segments[..]),
@@ -120,9 +119,8 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
     }
     // Voters can resupply networks. A segment may be the only copy, and training skips corrupt ones.
     let networks = obtained.manifests.iter().flat_map(|(model, manifest)| {
-        let manifest = manifest
-            .file_name()
-            .and_then(|name| name.to_str()?.parse().ok());
+        let name = manifest.file_name().and_then(|name| name.to_str());
+        let manifest = name.and_then(|name| name.parse().ok());
         manifest.into_iter().chain([*model])
     });
     let replaceable = networks.collect();
@@ -152,31 +150,25 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
 /// Downloads the model that played a partial segment. A resumed job must keep it, because a segment holds one
 /// model's games.
 async fn player_of(job: LocalJob<'_>, games: &Path) -> anyhow::Result<Option<BlobHash>> {
-    let model = segment_model(games.to_owned()).await?;
-    let wanted: Vec<_> = model.into_iter().collect();
-    job.blobs
-        .obtain(job.client, job.grant.spec.configuration(), &wanted)
-        .await?;
+    let file = games.to_owned();
+    // This reads the whole file.
+    let read = tokio::task::spawn_blocking(move || Segment::read(&file)).await?;
+    let model = read.context("the games so far")?.header.model;
+    let name = job.grant.spec.configuration();
+    job.blobs.obtain(job.client, name, model.as_slice()).await?;
     Ok(model)
 }
 
 /// Asks the leader for the current self-play model. Running jobs keep the model that they started with.
 async fn selfplay_model(job: LocalJob<'_>) -> anyhow::Result<Option<BlobHash>> {
-    let request = Request::SelfplayModel {
-        configuration: configuration_of(job)?.clone(),
-    };
+    let configuration = configuration_of(job)?.clone();
+    let request = Request::SelfplayModel { configuration };
     match job.client.ask_leader(request, deadlines::COMMAND).await? {
         Response::SelfplayModel { model } => Ok(model),
         other => {
             anyhow::bail!("unexpected response to the request for the self-play model: {other:?}")
         }
     }
-}
-
-/// Returns the model that played a segment. This reads the whole file.
-async fn segment_model(file: PathBuf) -> anyhow::Result<Option<BlobHash>> {
-    let read = tokio::task::spawn_blocking(move || Segment::read(&file)).await?;
-    Ok(read.context("the games so far")?.header.model)
 }
 
 /// Stores the job's output files as blobs and returns their record.
@@ -221,11 +213,7 @@ async fn store(
                 holder: job.node,
             }))
         }
-        JobOutput::Match(MatchScore {
-            wins,
-            losses,
-            openings,
-        }) => {
+        JobOutput::Match(score) => {
             let Payload::Evaluate {
                 candidate,
                 opponent,
@@ -237,9 +225,9 @@ async fn store(
             Ok(Output::Match(MatchRecord {
                 candidate: candidate.clone(),
                 opponent: opponent.clone(),
-                wins,
-                losses,
-                openings: Openings(openings),
+                wins: score.wins,
+                losses: score.losses,
+                openings: Openings(score.openings),
             }))
         }
     }

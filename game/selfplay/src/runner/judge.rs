@@ -1,7 +1,7 @@
 //! Matches between two players.
 
 use std::cmp::min;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{NetShape, Seed};
@@ -120,7 +120,17 @@ impl JobContext<'_> {
                 seed,
                 ..MatchSettings::of(self.configuration)
             };
-            let score = self.play_round(pairing, &settings, &mut report, stop)?;
+            let entrant = |player| self.entrant(player, pairing, seed.0);
+            let entrants = [entrant(pairing.candidate)?, entrant(pairing.opponent)?];
+            let score = play_match_on(
+                self.backend,
+                self.assignment.cores,
+                self.configuration,
+                &entrants,
+                &settings,
+                &mut report,
+                stop,
+            );
             played += &score;
         }
         // Matches are short, so a partial result is not worth a checkpoint.
@@ -139,32 +149,7 @@ impl JobContext<'_> {
             return Ok(false);
         };
         let metrics = self.checkpoint(&model)?.manifest.metrics;
-        Ok(metrics
-            .get(PIE_RULE_SHARE)
-            .is_some_and(|share| *share > 0.5))
-    }
-
-    fn play_round(
-        &self,
-        pairing: &Pairing<'_>,
-        settings: &MatchSettings,
-        report: &mut dyn FnMut(&MatchScore),
-        stop: &AtomicBool,
-    ) -> Result<MatchScore, JobError> {
-        let draw = settings.seed.0;
-        let entrants = [
-            self.entrant(pairing.candidate, pairing, draw)?,
-            self.entrant(pairing.opponent, pairing, draw)?,
-        ];
-        Ok(play_match_on(
-            self.backend,
-            self.assignment.cores,
-            self.configuration,
-            &entrants,
-            settings,
-            report,
-            stop,
-        ))
+        Ok(metrics.get(PIE_RULE_SHARE).is_some_and(|it| *it > 0.5))
     }
 
     fn entrant(
@@ -197,9 +182,8 @@ impl JobContext<'_> {
 #[cfg(test)]
 mod tests {
     use std::assert_matches;
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::sync::atomic::AtomicBool;
 
-    use riftmesh_base::JobId;
     use riftmesh_learning::Manifest;
     use riftmesh_learning::train::untrained;
 
@@ -214,27 +198,16 @@ mod tests {
         opponent: Player,
         games: u32,
     ) -> Assignment {
+        let payload = Payload::Evaluate {
+            seed: Seed(1),
+            shape: NetShape::Tiny,
+            candidate,
+            opponent,
+            games,
+        };
         Assignment {
-            job: JobId(1),
             configuration: configuration.parse().unwrap(),
-            payload: Payload::Evaluate {
-                seed: Seed(1),
-                shape: NetShape::Tiny,
-                candidate,
-                opponent,
-                games,
-            },
-            seed: Seed(2),
-            champion: None,
-            inputs: BTreeMap::new(),
-            manifests: BTreeMap::new(),
-            missing: BTreeSet::new(),
-            resume: None,
-            out: "unused".into(),
-            optimizers: "unused".into(),
-            device: "cpu".to_owned(),
-            cores: 0,
-            save_every: None,
+            ..crate::runner::training::tests::assignment("unused".as_ref(), payload)
         }
     }
 

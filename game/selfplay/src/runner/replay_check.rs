@@ -47,12 +47,8 @@ impl Sample {
 
     /// Records a game if the job's seed selects it for the sample.
     pub(super) fn see(&mut self, job: &SelfPlayJob, game: &GameRecord) {
-        let drawn = job
-            .seed
-            .derive("again", game.number)
-            .0
-            .is_multiple_of(ONE_IN);
-        if drawn && !self.foreign.contains(&game.number) {
+        let drawn = job.seed.derive("again", game.number).0;
+        if drawn.is_multiple_of(ONE_IN) && !self.foreign.contains(&game.number) {
             self.games.insert(game.number, hash(game));
         }
     }

@@ -28,7 +28,7 @@ use super::judge::Pairing;
 use super::training::TrainTuning;
 use riftmesh_api::payload::Payload;
 use riftmesh_node::runtime::fault::MachineFault;
-use riftmesh_node::worker::wire::Saved;
+use riftmesh_node::worker::wire::{ChildLine, Saved};
 
 /// Games in play at a time: one batch of the evaluator.
 pub const CONCURRENT: usize = 32;
@@ -53,6 +53,20 @@ pub enum FailureCause {
     Machine(MachineFault),
 }
 
+impl JobError {
+    /// Returns the line that tells the node of this error.
+    pub(super) fn line(&self) -> ChildLine {
+        ChildLine::Failed {
+            error: format!("{:#}", self.error),
+            retry: self.cause != FailureCause::Job,
+            machine: match self.cause {
+                FailureCause::Machine(fault) => Some(fault),
+                FailureCause::Unknown | FailureCause::Job => None,
+            },
+        }
+    }
+}
+
 impl From<anyhow::Error> for JobError {
     fn from(error: anyhow::Error) -> Self {
         let cause = machine_fault(&error).map_or(FailureCause::Unknown, FailureCause::Machine);
@@ -68,7 +82,7 @@ pub(super) fn permanent(error: impl Into<anyhow::Error>) -> JobError {
     }
 }
 
-fn no_device(error: anyhow::Error) -> JobError {
+pub(super) fn no_device(error: anyhow::Error) -> JobError {
     JobError {
         error,
         cause: FailureCause::Machine(MachineFault::NoDevice),
@@ -81,8 +95,8 @@ fn device(name: &str) -> anyhow::Result<Backend> {
 }
 
 /// Describes the failure of a GPU in the words of its driver.
-pub(super) fn gpu_failure(gpu: Gpu, fault: &DeviceFault) -> String {
-    format!("{gpu} failed: {}", fault.reason)
+pub(super) fn gpu_failure(gpu: Gpu, fault: &DeviceFault) -> JobError {
+    no_device(anyhow::anyhow!("{gpu} failed: {}", fault.reason))
 }
 
 /// Replaces an error with the failure of the GPU, if that is its cause.
@@ -90,17 +104,13 @@ fn blame_gpu(error: JobError, backend: Backend) -> JobError {
     let Backend::Gpu(gpu) = backend else {
         return error;
     };
-    let named = error
-        .error
-        .chain()
-        .find_map(|cause| match cause.downcast_ref() {
-            Some(TrainError::Device(fault)) => Some(fault),
-            _ => cause.downcast_ref::<DeviceFault>(),
-        });
-    match named.cloned().or_else(|| fault_of(gpu)) {
-        Some(fault) => no_device(anyhow::Error::msg(gpu_failure(gpu, &fault))),
-        None => error,
-    }
+    let mut causes = error.error.chain();
+    let named = causes.find_map(|cause| match cause.downcast_ref() {
+        Some(TrainError::Device(fault)) => Some(fault),
+        _ => cause.downcast_ref::<DeviceFault>(),
+    });
+    let fault = named.cloned().or_else(|| fault_of(gpu));
+    fault.map_or(error, |fault| gpu_failure(gpu, &fault))
 }
 
 fn panicked(text: &str) -> JobError {
@@ -159,11 +169,8 @@ impl Progress<'_> {
         total: u64,
         figures: [(&'static str, f64); N],
     ) {
-        if done == total
-            || self
-                .last_report
-                .is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
-        {
+        let is_due = |last: Instant| last.elapsed() >= REPORT_INTERVAL;
+        if done == total || self.last_report.is_none_or(is_due) {
             self.last_heartbeat = Instant::now();
             self.last_report = Some(self.last_heartbeat);
             let figures = figures.to_vec();
@@ -226,12 +233,13 @@ pub fn run_tuned(
     listener: &mut dyn JobListener,
     stop: &AtomicBool,
 ) -> Result<JobOutcome, JobError> {
-    let backend = catch_unwind(|| device(&assignment.device).map_err(no_device))
-        .unwrap_or_else(|panic| Err(panicked(&panic_text(panic.as_ref()))))?;
-    let work = AssertUnwindSafe(|| run_on(backend, assignment, tuning, listener, stop));
-    catch_unwind(work)
-        .unwrap_or_else(|panic| Err(panicked(&panic_text(panic.as_ref()))))
+    let backend = caught(|| device(&assignment.device).map_err(no_device))?;
+    caught(|| run_on(backend, assignment, tuning, listener, stop))
         .map_err(|error| blame_gpu(error, backend))
+}
+
+fn caught<T>(work: impl FnOnce() -> Result<T, JobError>) -> Result<T, JobError> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| panicked(&panic_text(panic.as_ref())))?
 }
 
 fn run_on(
@@ -318,27 +326,20 @@ fn run_on(
 
 impl JobContext<'_> {
     pub(super) fn untrained(&self, shape: NetShape, run_seed: Seed, draw: u64) -> Checkpoint {
-        untrained(
-            self.configuration,
-            shape,
-            run_seed.derive("untrained", draw),
-            &name_and_version(),
-        )
+        let seed = run_seed.derive("untrained", draw);
+        untrained(self.configuration, shape, seed, &name_and_version())
     }
 
     pub(super) fn checkpoint(&self, model: &BlobHash) -> Result<Checkpoint, JobError> {
-        let manifest = self.assignment.manifests.get(model);
-        let manifest =
-            manifest.with_context(|| format!("model {} has no manifest", model.short()))?;
-        Ok(Checkpoint::read(manifest, &self.input(model)?)
-            .with_context(|| format!("model {}", model.short()))?)
+        let (manifest, name) = (self.assignment.manifests.get(model), model.short());
+        let manifest = manifest.with_context(|| format!("model {name} has no manifest"))?;
+        let checkpoint = Checkpoint::read(manifest, &self.input(model)?);
+        Ok(checkpoint.with_context(|| format!("model {name}"))?)
     }
 
     pub(super) fn input(&self, hash: &BlobHash) -> Result<PathBuf, JobError> {
-        let path = self.assignment.inputs.get(hash);
-        Ok(path
-            .with_context(|| format!("the job is missing its input {}", hash.short()))?
-            .clone())
+        let path = self.assignment.inputs.get(hash).cloned();
+        Ok(path.with_context(|| format!("the job is missing its input {}", hash.short()))?)
     }
 }
 

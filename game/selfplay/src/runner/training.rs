@@ -78,21 +78,15 @@ impl JobContext<'_> {
                  them; train on newer ones"
             )));
         }
-        let parent = order
-            .parent
-            .map(|model| self.checkpoint(&model))
-            .transpose()?;
+        let parent = order.parent.map(|it| self.checkpoint(&it)).transpose()?;
         let optimizer = parent.as_ref().and_then(|parent| self.optimizer(parent));
         let settings = self.tuning.settings(order, parent.as_ref());
+        let segments = order.segments.iter();
+        let kept = segments.filter(|hash| !self.assignment.missing.contains(*hash));
         let job = TrainJob {
             configuration: self.configuration,
             shape: order.shape,
-            segments: order
-                .segments
-                .iter()
-                .filter(|hash| !self.assignment.missing.contains(*hash))
-                .map(|hash| self.input(hash))
-                .collect::<Result<_, _>>()?,
+            segments: kept.map(|it| self.input(it)).collect::<Result<_, _>>()?,
             parent,
             optimizer,
             seed: self.assignment.seed,
@@ -123,26 +117,17 @@ impl JobContext<'_> {
             ..recipe
         });
         if missing > 0 {
-            manifest
-                .metrics
-                .insert("missing_segments".to_owned(), missing as f64);
+            let name = "missing_segments".to_owned();
+            manifest.metrics.insert(name, missing as f64);
         }
-        let (weights, manifest) = (
-            self.assignment.out.join("weights"),
-            self.assignment.out.join("manifest"),
-        );
-        outcome
-            .checkpoint
-            .write(&manifest, &weights)
-            .context("checkpoint")?;
-        self.keep_optimizer(
-            outcome.checkpoint.manifest.weights,
-            &outcome.optimizer_bytes(),
-        )?;
+        let [weights, manifest] = ["weights", "manifest"].map(|it| self.assignment.out.join(it));
+        let network = &outcome.checkpoint;
+        network.write(&manifest, &weights).context("checkpoint")?;
+        self.keep_optimizer(network.manifest.weights, &outcome.optimizer_bytes())?;
         let made = JobOutput::Model {
             weights,
             manifest,
-            steps: outcome.checkpoint.manifest.steps,
+            steps: network.manifest.steps,
             earlier,
             missing,
             gate: outcome.gate,
@@ -162,13 +147,12 @@ impl JobContext<'_> {
         let pause = fs::read(path)
             .map_err(anyhow::Error::from)
             .and_then(|bytes| Ok(TrainResumeState::from_bytes(&bytes, &layout)?));
-        pause
-            .map_err(|error| {
-                print_warning(&format!(
-                    "the checkpoint cannot be read: {error:#}; training starts from scratch"
-                ))
-            })
-            .ok()
+        if let Err(error) = &pause {
+            print_warning(&format!(
+                "the checkpoint cannot be read: {error:#}; training starts from scratch"
+            ));
+        }
+        pause.ok()
     }
 
     /// Loads the parent's optimiser state, if the parent was trained on this worker. Otherwise the optimiser is reset,
@@ -190,9 +174,8 @@ impl JobContext<'_> {
     }
 
     fn optimizer_path(&self, model: BlobHash) -> PathBuf {
-        self.assignment
-            .optimizers
-            .join(format!("{model}.safetensors"))
+        let name = format!("{model}.safetensors");
+        self.assignment.optimizers.join(name)
     }
 }
 
@@ -213,7 +196,7 @@ fn forget_old(dir: &Path) -> std::io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::sync::atomic::AtomicBool;
 
@@ -228,7 +211,7 @@ mod tests {
     use crate::runner::assignment::Assignment;
     use crate::runner::run::{FailureCause, ProgressReport, run};
 
-    fn assignment(out: &Path, payload: Payload) -> Assignment {
+    pub fn assignment(out: &Path, payload: Payload) -> Assignment {
         Assignment {
             job: JobId(1),
             configuration: "hex8_2p".parse().unwrap(),

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use riftmesh_learning::device::choice::{Backend, DeviceChoice, DeviceError, Gpu};
+use riftmesh_learning::device::choice::{Backend, DeviceChoice, DeviceError, Gpu, panic_text};
 use riftmesh_learning::device::{fault_of, load_of};
 
-use riftmesh_node::runtime::fault::MachineFault;
 use riftmesh_node::worker::wire::{ChildLine, DeviceTotals};
+
+use super::run::{gpu_failure, no_device};
 
 const CACHE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -26,23 +27,12 @@ pub(super) fn self_test(gpu: Gpu) -> ChildLine {
         Ok(backend.pci_address())
     };
     let tested = std::panic::catch_unwind(test).unwrap_or_else(|panic| {
-        let reason = riftmesh_learning::device::choice::panic_text(panic.as_ref());
-        Err(DeviceError::Broken {
-            device: gpu,
-            reason,
-        })
+        let (device, reason) = (gpu, panic_text(panic.as_ref()));
+        Err(DeviceError::Broken { device, reason })
     });
     match tested {
         Ok(pci_address) => ChildLine::Ready { pci_address },
-        Err(error) => no_device(error.to_string()),
-    }
-}
-
-fn no_device(error: String) -> ChildLine {
-    ChildLine::Failed {
-        error,
-        retry: true,
-        machine: Some(MachineFault::NoDevice),
+        Err(error) => no_device(anyhow::anyhow!("{error}")).line(),
     }
 }
 
@@ -67,7 +57,7 @@ impl<'a> GpuWatch<'a> {
     /// Returns the runner's last line if the GPU has failed.
     pub(super) fn failure(&self) -> Option<ChildLine> {
         let gpu = self.settings.gpu;
-        fault_of(gpu).map(|fault| no_device(super::run::gpu_failure(gpu, &fault)))
+        fault_of(gpu).map(|fault| gpu_failure(gpu, &fault).line())
     }
 
     /// Returns a line for each thing that has changed since the last call.

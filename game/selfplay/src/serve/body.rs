@@ -30,16 +30,11 @@ pub async fn read_filtered<T: DeserializeOwned>(
 ) -> Result<T, ApiError> {
     // Pages of other origins cannot send this content type, and so cannot keep the server busy.
     let kind = request.headers().get(header::CONTENT_TYPE);
-    if !kind.is_some_and(|kind| {
-        kind.as_bytes()
-            .to_ascii_lowercase()
-            .starts_with(JSON.as_bytes())
-    }) {
-        return Err(ApiError::new(
-            StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "invalid",
-            "body: send it with `Content-Type: application/json`",
-        ));
+    let kind = kind.map_or_default(|kind| kind.as_bytes().to_ascii_lowercase());
+    if !kind.starts_with(JSON.as_bytes()) {
+        let message = "body: send it with `Content-Type: application/json`";
+        let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+        return Err(ApiError::new(status, "invalid", message));
     }
     let (mut pieces, mut sent, mut kept) = (request.into_body().into_data_stream(), 0, Vec::new());
     while let Some(piece) = pieces.next().await {
@@ -57,11 +52,8 @@ fn check_size(bytes: usize, limit: usize) -> Result<(), ApiError> {
         return Ok(());
     }
     let message = format!("body: it is over the limit of {limit} bytes");
-    Err(ApiError::new(
-        StatusCode::PAYLOAD_TOO_LARGE,
-        "too-large",
-        message,
-    ))
+    let status = StatusCode::PAYLOAD_TOO_LARGE;
+    Err(ApiError::new(status, "too-large", message))
 }
 
 /// Runs `work`. If it `is_long`, another thread serves this thread's connections meanwhile.
@@ -75,17 +67,11 @@ pub fn blocking_if<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
 }
 
 pub fn invalid(message: impl AsRef<str>) -> ApiError {
-    ApiError::new(
-        StatusCode::BAD_REQUEST,
-        "invalid",
-        shorten(message.as_ref()),
-    )
+    let message = shorten(message.as_ref());
+    ApiError::new(StatusCode::BAD_REQUEST, "invalid", message)
 }
 
 pub fn invalid_position(message: impl AsRef<str>) -> ApiError {
-    ApiError::new(
-        StatusCode::UNPROCESSABLE_ENTITY,
-        "invalid-position",
-        shorten(message.as_ref()),
-    )
+    let status = StatusCode::UNPROCESSABLE_ENTITY;
+    ApiError::new(status, "invalid-position", shorten(message.as_ref()))
 }

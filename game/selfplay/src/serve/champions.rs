@@ -50,11 +50,8 @@ impl ChampionFollower {
     /// Creates a follower for the configurations that have no network in `models`. Until they have a champion, the
     /// models that `state` already serves play them, or else the heuristic.
     pub fn new(cluster: ApiClient, models: ModelSet, state: Arc<ServeState>) -> Self {
-        let pinned = models
-            .labels()
-            .filter(|model| model.hash.is_some())
-            .map(|model| model.configuration)
-            .collect();
+        let networks = models.labels().filter(|model| model.hash.is_some());
+        let pinned = networks.map(|model| model.configuration).collect();
         let mut models = state.models.borrow().as_deref().cloned().unwrap_or(models);
         models.fill_with_heuristic();
         Self {
@@ -73,18 +70,14 @@ impl ChampionFollower {
             std::thread::park_timeout(POLL_INTERVAL);
             self.poll();
         };
-        std::thread::Builder::new()
-            .name("champions".to_owned())
-            .spawn(follow)
-            .map(drop)
+        let thread = std::thread::Builder::new().name("champions".to_owned());
+        thread.spawn(follow).map(drop)
     }
 
     fn poll(&mut self) {
         let outcome = self.refresh();
-        let was_stale = self
-            .state
-            .is_stale
-            .swap(outcome.is_err(), Ordering::Relaxed);
+        let is_stale = outcome.is_err();
+        let was_stale = self.state.is_stale.swap(is_stale, Ordering::Relaxed);
         match outcome {
             Err(error) if !was_stale => {
                 tracing::warn!("cannot fetch the champions, still trying: {error:#}")
@@ -102,56 +95,36 @@ impl ChampionFollower {
         }?;
         let mut outcome = Ok(());
         for champion in listed.answer.iter().filter(|model| model.champion) {
-            let updated = self
-                .update(champion)
-                .with_context(|| champion.configuration);
-            outcome = outcome.and(updated);
+            let updated = self.update(champion.configuration, &champion.entry);
+            outcome = outcome.and(updated.with_context(|| champion.configuration));
         }
         // The heuristic must not stand in for a champion whose first download failed. A server that is ready anyway
         // plays the champions that it has.
         self.has_champions |= outcome.is_ok() || self.state.models.borrow().is_some();
         if self.has_champions {
-            self.state
-                .models
-                .send_replace(Some(Arc::new(self.models.clone())));
+            let models = Arc::new(self.models.clone());
+            self.state.models.send_replace(Some(models));
         }
         outcome
     }
 
-    fn update(
-        &mut self,
-        Listed {
-            configuration,
-            entry,
-            ..
-        }: &Listed,
-    ) -> anyhow::Result<()> {
+    fn update(&mut self, configuration: Configuration, entry: &Entry) -> anyhow::Result<()> {
         let hash = entry.record.hash;
-        let is_current = self
-            .models
-            .get(*configuration)
-            .is_ok_and(|model| model.label.hash == Some(hash));
-        if is_current || self.pinned.contains(configuration) {
+        let current = self.models.get(configuration);
+        let is_current = current.is_ok_and(|model| model.label.hash == Some(hash));
+        if is_current || self.pinned.contains(&configuration) {
             return Ok(());
         }
-        let bundle = self.cluster.download(
-            &format!("/v1/models/{hash}/parcel"),
-            BUNDLE_BYTES_MAX as u64,
-        )?;
+        let path = format!("/v1/models/{hash}/parcel");
+        let bundle = self.cluster.download(&path, BUNDLE_BYTES_MAX as u64)?;
         let (manifest, weights) = unpack(&bundle).map_err(anyhow::Error::msg)?;
-        let model = LoadedModel::network(
-            format!("champion #{}", entry.number),
-            Checkpoint::from_bytes(manifest, weights)?,
-        )?;
+        let name = format!("champion #{}", entry.number);
+        let model = LoadedModel::network(name.clone(), Checkpoint::from_bytes(manifest, weights)?)?;
         ensure!(
-            model.label.hash == Some(hash) && model.label.configuration == *configuration,
+            model.label.hash == Some(hash) && model.label.configuration == configuration,
             "received another network than {hash}"
         );
-        tracing::info!(
-            "{} ({}) plays {configuration}",
-            model.label.name,
-            hash.short()
-        );
+        tracing::info!("{name} ({}) plays {configuration}", hash.short());
         self.models.insert(model);
         Ok(())
     }

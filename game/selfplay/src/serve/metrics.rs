@@ -33,28 +33,17 @@ pub fn gather(state: &ServeState, http: &HttpMetrics, guard: &Guard) -> Expositi
     ] {
         out.counter(name, help).value(counter.load(Relaxed) as f64);
     }
+    let (refusals, notices) = (guard.refusals().into_iter(), state.notices.counts());
     out.counter(
         "riftmesh_serve_refused_total",
         "Requests refused for their key or its limits.",
     )
-    .by(
-        "reason",
-        guard
-            .refusals()
-            .into_iter()
-            .map(|(reason, count)| (reason, count as f64)),
-    );
+    .by("reason", refusals.map(|(why, count)| (why, count as f64)));
     out.counter(
         "riftmesh_serve_unsupported_total",
         "Requests of RingRift's game server about a game that this server cannot play.",
     )
-    .by(
-        "reason",
-        state
-            .notices
-            .counts()
-            .map(|(reason, count)| (reason, count as f64)),
-    );
+    .by("reason", notices.map(|(why, count)| (why, count as f64)));
     out.gauge(
         "riftmesh_serve_queued",
         "Places in the queue that are taken.",

@@ -68,11 +68,7 @@ pub async fn players(call: ServeCall) -> Json<PlayersAnswer> {
 }
 
 fn respond(answer: &impl Serialize) -> Result<Response, ApiError> {
-    serde_json::to_string(answer).map(json).map_err(|error| {
-        ApiError::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "internal",
-            error.to_string(),
-        )
-    })
+    let status = StatusCode::INTERNAL_SERVER_ERROR;
+    let failed = |error: serde_json::Error| ApiError::new(status, "internal", error.to_string());
+    serde_json::to_string(answer).map(json).map_err(failed)
 }

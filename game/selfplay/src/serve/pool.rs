@@ -100,17 +100,12 @@ impl SearchPool {
         tasks: Vec<(Arc<LoadedModel>, AnalysisTask)>,
         arrived: Instant,
     ) -> Result<Vec<AnalysisResult>, ApiError> {
-        let needed = self
-            .capacity
-            .min(tasks.len().div_ceil(POSITIONS_PER_PLACE) as u32);
-        let places = Arc::new(self.take_places(needed)?);
+        let needed = tasks.len().div_ceil(POSITIONS_PER_PLACE) as u32;
+        let places = Arc::new(self.take_places(needed.min(self.capacity))?);
         let mut replies = Vec::with_capacity(tasks.len());
         for (model, task) in tasks {
-            let thread = self
-                .threads
-                .iter()
-                .min_by_key(|thread| thread.load.load(Ordering::Relaxed))
-                .ok_or_else(failed)?;
+            let load = |thread: &&ThreadHandle| thread.load.load(Ordering::Relaxed);
+            let thread = self.threads.iter().min_by_key(load).ok_or_else(failed)?;
             let cells = (task.effort.simulations as usize + 1) * task.position.geometry().cells();
             thread.load.fetch_add(cells, Ordering::Relaxed);
             let reservation = Reservation {
@@ -119,18 +114,13 @@ impl SearchPool {
                 _places: Arc::clone(&places),
             };
             let (reply, result) = oneshot::channel();
-            thread
-                .queue
-                .send((
-                    task,
-                    TaskContext {
-                        model,
-                        arrived,
-                        reply,
-                        reservation,
-                    },
-                ))
-                .map_err(|_| failed())?;
+            let context = TaskContext {
+                model,
+                arrived,
+                reply,
+                reservation,
+            };
+            thread.queue.send((task, context)).map_err(|_| failed())?;
             replies.push(result);
         }
         let results = in_time(arrived, futures::future::try_join_all(replies)).await?;
@@ -156,10 +146,8 @@ impl SearchPool {
     fn take_places(&self, count: u32) -> Result<OwnedSemaphorePermit, ApiError> {
         let places = Arc::clone(&self.places).try_acquire_many_owned(count);
         places.map_err(|_| {
-            try_later(
-                "busy",
-                format!("the queue of {} requests is full; try again", self.capacity),
-            )
+            let message = format!("the queue of {} requests is full; try again", self.capacity);
+            try_later("busy", message)
         })
     }
 
@@ -171,18 +159,11 @@ impl SearchPool {
 
 async fn in_time<T>(arrived: Instant, work: impl Future<Output = T>) -> Result<T, ApiError> {
     let done = tokio::time::timeout_at((arrived + ANSWER_DEADLINE).into(), work).await;
-    done.map_err(|_| {
-        try_later(
-            "busy",
-            "the server is too busy to answer in time; try again",
-        )
-    })
+    let message = "the server is too busy to answer in time; try again";
+    done.map_err(|_| try_later("busy", message))
 }
 
 fn failed() -> ApiError {
-    ApiError::new(
-        StatusCode::INTERNAL_SERVER_ERROR,
-        "search-failed",
-        "the search failed; the server's log has the reason",
-    )
+    let message = "the search failed; the server's log has the reason";
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "search-failed", message)
 }

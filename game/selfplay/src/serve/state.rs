@@ -41,12 +41,9 @@ impl ServeState {
         if self.is_stopping.load(Ordering::Relaxed) {
             return Err(try_later("stopping", "the server is stopping"));
         }
-        self.models.borrow().clone().ok_or_else(|| {
-            try_later(
-                "not-ready",
-                "the champions have not been fetched yet; the server's log has the reason",
-            )
-        })
+        let message = "the champions have not been fetched yet; the server's log has the reason";
+        let models = self.models.borrow().clone();
+        models.ok_or_else(|| try_later("not-ready", message))
     }
 }
 
@@ -66,14 +63,10 @@ impl FromRequestParts<Arc<ServeState>> for ServeCall {
         request: &mut Parts,
         state: &Arc<ServeState>,
     ) -> Result<Self, ApiError> {
-        let forwarded = request
-            .headers
-            .get(SIMULATIONS_HEADER)
-            .and_then(|value| value.to_str().ok()?.parse().ok());
-        let of_key = request
-            .extensions
-            .get::<WhoAmI>()
-            .and_then(|caller| caller.simulations);
+        let header = request.headers.get(SIMULATIONS_HEADER);
+        let forwarded = header.and_then(|value| value.to_str().ok()?.parse().ok());
+        let caller = request.extensions.get::<WhoAmI>();
+        let of_key = caller.and_then(|caller| caller.simulations);
         let limits = [forwarded, of_key].into_iter().flatten();
         let models = state.ready_models()?;
         state.calls.fetch_add(1, Ordering::Relaxed);
@@ -102,26 +95,18 @@ impl ServeCall {
             ApiError::new(StatusCode::FORBIDDEN, "too-many-simulations", message)
         })?;
         let model = self.model(&task.position)?;
-        let mut results = self
-            .state
-            .pool
-            .analyse(vec![(Arc::clone(model), task)], self.arrived)
-            .await?;
+        let tasks = vec![(Arc::clone(model), task)];
+        let mut results = self.state.pool.analyse(tasks, self.arrived).await?;
         Ok((results.remove(0), model.label.clone()))
     }
 
     /// Evaluates positions without a search.
     pub async fn evaluate(&self, positions: &[Position]) -> Result<Vec<AnalysisResult>, ApiError> {
-        let task = |position: &Position| {
-            Ok((
-                Arc::clone(self.model(position)?),
-                AnalysisTask::new(position.clone(), SearchEffort::default(), 0),
-            ))
-        };
-        let tasks = positions
-            .iter()
-            .map(task)
-            .collect::<Result<_, ApiError>>()?;
+        let mut tasks = Vec::new();
+        for position in positions {
+            let task = AnalysisTask::new(position.clone(), SearchEffort::default(), 0);
+            tasks.push((Arc::clone(self.model(position)?), task));
+        }
         self.state.pool.analyse(tasks, self.arrived).await
     }
 

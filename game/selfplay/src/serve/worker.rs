@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Weak};
 
@@ -73,12 +73,8 @@ impl SearchThread<'_> {
     }
 
     fn has_room(&self) -> bool {
-        let cells: usize = self
-            .running
-            .iter()
-            .map(|one| one.context.reservation.cells)
-            .sum();
-        self.running.len() < RUNNING_MAX && cells < TREE_CELLS_MAX
+        let cells = self.running.iter().map(|one| one.context.reservation.cells);
+        self.running.len() < RUNNING_MAX && cells.sum::<usize>() < TREE_CELLS_MAX
     }
 
     fn start(&mut self, (task, context): (AnalysisTask, TaskContext)) {
@@ -117,20 +113,11 @@ impl SearchThread<'_> {
         let leaves: Vec<_> = batch.iter().flat_map(|one| one.analysis.leaves()).collect();
         let before = evaluator.counts();
         let mut evaluations = evaluator.evaluate(&leaves).into_iter();
-        let after = evaluator.counts();
-        for (counter, added) in [
-            (
-                &self.counters.evaluations,
-                after.evaluations - before.evaluations,
-            ),
-            (&self.counters.batches, after.batches - before.batches),
-            (
-                &self.counters.cache_hits,
-                after.cache_hits - before.cache_hits,
-            ),
-        ] {
-            counter.fetch_add(added, Ordering::Relaxed);
-        }
+        let (after, totals) = (evaluator.counts(), self.counters);
+        let add = |total: &AtomicU64, more| total.fetch_add(more, Ordering::Relaxed);
+        add(&totals.evaluations, after.evaluations - before.evaluations);
+        add(&totals.batches, after.batches - before.batches);
+        add(&totals.cache_hits, after.cache_hits - before.cache_hits);
         for Running { analysis, .. } in batch {
             let count = analysis.leaves().count();
             analysis.resume(evaluations.by_ref().take(count).collect());
@@ -143,40 +130,32 @@ impl SearchThread<'_> {
         model: &Arc<LoadedModel>,
         precision: CpuPrecision,
     ) -> &mut dyn CountingEvaluator {
-        self.evaluators
-            .retain(|(model, ..)| model.strong_count() > 0);
-        let known = self
-            .evaluators
+        let all = &mut self.evaluators;
+        all.retain(|(model, ..)| model.strong_count() > 0);
+        let known = all
             .iter()
             .position(|(known, its, _)| known.as_ptr() == Arc::as_ptr(model) && *its == precision);
         let index = known.unwrap_or_else(|| {
-            self.evaluators.push((
-                Arc::downgrade(model),
-                precision,
-                model.evaluator(self.backend, precision),
-            ));
-            self.evaluators.len() - 1
+            let evaluator = model.evaluator(self.backend, precision);
+            all.push((Arc::downgrade(model), precision, evaluator));
+            all.len() - 1
         });
-        self.evaluators[index].2.as_mut()
+        all[index].2.as_mut()
     }
 
     /// Answers the analyses that are done, and drops those whose client has left.
     fn advance(&mut self) {
         self.running.retain(|one| !one.context.reply.is_closed());
         for _ in 0..self.running.len() {
-            let Some(Running {
-                mut analysis,
-                context,
-            }) = self.running.pop_front()
-            else {
+            let Some(mut one) = self.running.pop_front() else {
                 return;
             };
-            match analysis.step(context.arrived.elapsed()) {
-                Step::Evaluate => self.running.push_back(Running { analysis, context }),
+            match one.analysis.step(one.context.arrived.elapsed()) {
+                Step::Evaluate => self.running.push_back(one),
                 Step::Done => {
                     // Free the place first, so that the client's next request finds it.
-                    drop(context.reservation);
-                    context.reply.send(analysis.result()).ok();
+                    drop(one.context.reservation);
+                    one.context.reply.send(one.analysis.result()).ok();
                 }
             }
         }
