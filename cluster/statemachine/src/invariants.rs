@@ -93,9 +93,12 @@ impl State {
         // The default tenant has a pass too.
         check("passes", self.tenants.stride.passes.len(), TENANTS_MAX + 1);
         check("locks", self.locks.held.len(), LOCKS_MAX);
-        for table in [&self.settings, &self.leader_records] {
-            check("settings", table.records.len(), SETTINGS_MAX);
-            check("setting changes", table.history.len(), SETTING_CHANGES_KEPT);
+        for (name, table) in [
+            ("settings", &self.settings),
+            ("leader's records", &self.leader_records),
+        ] {
+            check(name, table.records.len(), SETTINGS_MAX);
+            check(name, table.history.len(), SETTING_CHANGES_KEPT);
         }
         check("match names", self.matches.len(), bounds.matches_kept);
         let configurations = self.configurations.len();

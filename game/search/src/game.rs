@@ -38,8 +38,8 @@ pub trait Game: Clone {
     }
 
     /// Counts what the mover can gain in this turn, if a count says much about this game. Lowers the `logits` of the
-    /// moves that gain less than others, and returns the lead of seat 0 over seat 1 as log-odds. Where the moves are too
-    /// many for every position of a search, it follows them to about `wide_endings` ends of the turn.
+    /// moves that gain less than others, and returns the lead of seat 0 over seat 1 as log-odds. Where the moves are
+    /// too many for every position of a search, it follows them to about `wide_endings` ends of the turn.
     fn count(&self, logits: &mut [f64], wide_endings: u64) -> Option<f64> {
         let _ = (logits, wide_endings);
         None

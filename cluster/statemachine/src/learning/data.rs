@@ -6,7 +6,6 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
-use crate::learning::configuration::existing;
 use crate::learning::curves::CurveSample;
 use crate::queue::job::SegmentRecord;
 use crate::reply::Reply;
@@ -83,12 +82,14 @@ impl State {
                 self.accept(name, NO_JOB, record);
             }
             DataVerb::Merge(merge) => self.begin_merge(name, merge)?,
-            DataVerb::Record(sample) => {
-                existing(&mut self.configurations, name)?;
-                self.record_sample(name, sample);
+            DataVerb::Record(_) | DataVerb::WriteOff(_)
+                if self.configurations.get(name).is_none() =>
+            {
+                let configuration = name.clone();
+                return Err(Cause::UnknownConfiguration { configuration });
             }
+            DataVerb::Record(sample) => self.record_sample(name, sample),
             DataVerb::WriteOff(files) => {
-                existing(&mut self.configurations, name)?;
                 Quantity::Files.check(files.len())?;
                 for file in files {
                     self.write_off(name, *file);
