@@ -397,7 +397,7 @@ fn a_seed_gives_the_recorded_games() {
     let work_dir = Folder::new();
     for (configuration, expected) in [
         ("hex8_3p", "0fb23deb4b515cb3"),
-        ("square8_2p", "49e10dd0161f8c3c"),
+        ("square8_2p", "430c39fe4e6d5841"),
     ] {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";

@@ -190,7 +190,11 @@ impl Batcher {
         let inputs = batch.inputs();
         let computed = networks[index].1.compute(&inputs, batch.size)?;
         // A missing evaluation would leave its request waiting for ever.
-        assert_eq!(computed.evaluations.len(), inputs.len());
+        assert_eq!(
+            computed.evaluations.len(),
+            inputs.len(),
+            "a batch needs one evaluation per position"
+        );
         Ok(computed)
     }
 
