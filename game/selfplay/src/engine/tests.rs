@@ -346,9 +346,9 @@ fn a_limit_replaces_only_its_own_option() {
         ("level=1", "go movetime 100", (0, Some(100), 0.85)),
         ("level=1", "go simulations 8", (8, None, 0.85)),
         ("level=1 movetime=5", "go infinite", (999, None, 0.85)),
-        ("simulations=5 level=9", "go", (400, None, 0.0)),
+        ("simulations=5 level=9", "go", (800, None, 0.0)),
         ("level=9 simulations=5", "go", (5, None, 0.0)),
-        ("simulations=5 mistakes=50", "go level 9", (400, None, 0.5)),
+        ("simulations=5 mistakes=50", "go level 9", (800, None, 0.5)),
         ("movetime=7", "go simulations 5 level 9", (5, Some(7), 0.0)),
     ] {
         let mut set = EngineOptions::default();
