@@ -224,7 +224,7 @@ impl BlobAccess {
     }
 }
 
-/// What a node knows about its blobs beyond what its disk shows. It is forgotten at a restart, to the safe side.
+/// A node remembers these facts about its blobs, which its disk does not show. Losing them at a restart is safe.
 #[derive(Debug, Default)]
 pub(super) struct Remembered {
     /// The blobs for which no command is on its way, and since when. If the state does not name one, it was deleted.
