@@ -42,14 +42,13 @@ struct Metric {
 
 pub fn render(node: &Machine, serve: &ServeProcess) -> String {
     let source = sources::product();
-    let declared = declarations(&source);
     let is_rare = |name: &str| RARE.iter().any(|(rare, _)| *rare == name);
     let mut awaited = None;
     let mut metrics = wait("every metric that is not in RARE", &[node], || {
         let mut metrics = parse(&serve.get("/metrics").text);
         metrics.extend(parse(&node.text("/metrics")?));
-        let mut names = declared.keys();
-        let missing = names.find(|name| !is_rare(name) && !metrics.contains_key(**name));
+        let mut names = names(&source);
+        let missing = names.find(|name| !is_rare(name) && !metrics.contains_key(*name));
         if missing != awaited {
             eprintln!("the first metric without a sample: {missing:?}");
             awaited = missing;
@@ -60,7 +59,7 @@ pub fn render(node: &Machine, serve: &ServeProcess) -> String {
         let metric = Metric {
             kind: rare_kind(name).to_owned(),
             labels: labels.iter().map(ToString::to_string).collect(),
-            help: (*declared.get(name).expect(name)).to_owned(),
+            help: help(&source, name).expect(name).to_owned(),
         };
         if let Some(scraped) = metrics.insert((*name).to_owned(), metric) {
             assert_eq!(scraped, metrics[*name], "{name} in RARE");
@@ -110,16 +109,16 @@ fn rare_kind(name: &str) -> &'static str {
     }
 }
 
-/// Finds each string literal that is a metric's name and is followed by a sentence, its help.
-fn declarations(source: &str) -> BTreeMap<&str, &str> {
+/// Returns the names of all metrics. No other string literal of the product begins as they do.
+fn names(source: &str) -> impl Iterator<Item = &str> {
     let starts = source.match_indices("\"riftmesh_");
-    let found = starts.filter_map(|(at, _)| {
-        let (name, rest) = source[at + 1..].split_once('"')?;
-        let rest = rest.strip_prefix(',')?.trim_start().strip_prefix('"')?;
-        let (help, _) = rest.split_once('"')?;
-        help.ends_with('.').then_some((name, help))
-    });
-    found.collect()
+    starts.filter_map(|(at, _)| source[at + 1..].split('"').next())
+}
+
+/// Returns the string literal that follows a metric's name.
+fn help<'a>(source: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = source.split_once(&format!("\"{name}\","))?;
+    rest.trim_start().strip_prefix('"')?.split('"').next()
 }
 
 /// Parses the text format of Prometheus, in which each metric begins with its help.
