@@ -37,7 +37,7 @@ use riftmesh_base::limits::{DATAGRAM_BYTES_MAX, MESSAGE_BYTES_MAX};
 use riftmesh_base::traffic::PeerTraffic;
 use riftmesh_base::{ClusterId, NodeId};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::certificate_checks::CertificateChecks;
@@ -47,7 +47,7 @@ use self::exchange::{Stream, call_result, may_answer};
 use self::frame::Kind;
 use self::join_endpoint::JoinEndpoint;
 use self::pool::{Class, Dialled, Pool};
-use self::relay::{RelayServer, RelaySocket, Tunnels};
+use self::relay::{ARRIVALS_MAX, RelayServer, RelaySocket, Tunnels};
 use self::serve::Server;
 use self::udp::Udp;
 use crate::address_book::AddressBook;
@@ -121,15 +121,15 @@ impl QuicLink {
         let failed = |error| BindError::Socket { address, error };
         let socket = settings::socket(address).map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
-        let (arrived, arrivals) = RelaySocket::queue();
+        let (arrived, arrivals) = mpsc::channel(ARRIVALS_MAX);
         let address_book = Arc::new(AddressBook::new(credential.node(), address));
         let book = Arc::clone(&address_book);
-        let relay_server = RelayServer::start(credential.node(), book, &settings, arrived.clone());
-        let tunnels = Arc::new(Tunnels::new(Arc::clone(&relay_server), arrived));
+        let relay_server = RelayServer::start(credential.node(), book, &settings, arrived);
+        let tunnels = Arc::new(Tunnels::new(Arc::clone(&relay_server)));
         let ports = Arc::new(ClosedPorts::default());
         let udp = Udp::new(socket, Arc::clone(&ports)).map_err(failed)?;
         let socket = RelaySocket::new(Arc::new(udp), Arc::clone(&tunnels), arrivals);
-        let sent = socket.sent();
+        let sent = Arc::clone(&socket.sent);
         let endpoint = Endpoint::new_with_abstract_socket(
             settings::endpoint(credential)?,
             Some(server.usual),
@@ -139,15 +139,10 @@ impl QuicLink {
         .map_err(failed)?;
         let trusted = credential.trusted_keys()?;
         let checks = Arc::new(CertificateChecks::new(credential.cluster(), trusted));
-        let pool = Arc::new(Pool::new(
-            endpoint.clone(),
-            Arc::clone(&checks),
-            Arc::clone(&address_book),
-            ports,
-            client,
-            &settings,
-        ));
-        tunnels.dial_with(&pool);
+        let (checking, book) = (Arc::clone(&checks), Arc::clone(&address_book));
+        let pool = Pool::new(endpoint.clone(), checking, book, ports, client, &settings);
+        let pool = Arc::new(pool);
+        tunnels.pool.get_or_init(|| Arc::downgrade(&pool));
         Ok(Arc::new(Self {
             node: credential.node(),
             cluster: credential.cluster(),
@@ -238,15 +233,14 @@ impl QuicLink {
         self.pool.round_trips()
     }
 
-    /// Runs `begin` on a connection to `to` before the deadline, redialling once if the connection is closed. The retry
-    /// is safe because `begin` sends no request.
+    /// Runs `begin` on a connection before the deadline, redialling once if the connection is closed. The retry is safe
+    /// because `begin` sends no request.
     async fn begin<T>(
         &self,
-        to: Target,
-        class: Class,
-        until: Until,
+        errand: Errand,
         begin: impl AsyncFn(&Dialled) -> Result<T, ConnectionError>,
     ) -> Result<(Arc<Dialled>, T), CallError> {
+        let Errand { to, class, .. } = errand;
         let twice = async {
             let dialled = self.pool.get(to, class).await?;
             if let Ok(begun) = begin(&dialled).await {
@@ -257,61 +251,48 @@ impl QuicLink {
             let begun = begin(&dialled).await.map_err(lost)?;
             Ok((dialled, begun))
         };
-        let begun = timeout_at(until.end, twice).await;
-        begun.map_err(|_| no_connection(to, until.deadline))?
+        let begun = timeout_at(errand.end, twice).await;
+        begun.map_err(|_| no_connection(to, errand.deadline))?
     }
 
     /// Awaits `exchange`, failing if the deadline passes or the peer's port is found closed.
     async fn await_response<T>(
         &self,
-        to: Target,
-        class: Class,
-        until: Until,
+        errand: Errand,
         dialled: &Dialled,
         exchange: Pin<&mut impl Future<Output = Result<T, CallError>>>,
     ) -> Result<T, CallError> {
+        let Errand { to, class, .. } = errand;
         tokio::select! {
-            result = timeout_at(until.end, exchange) => result.unwrap_or_else(|_| {
+            result = timeout_at(errand.end, exchange) => result.unwrap_or_else(|_| {
                 self.pool.suspect(class, dialled);
-                let reason = format!("{to} did not answer within {:?}", until.deadline);
+                let reason = format!("{to} did not answer within {:?}", errand.deadline);
                 Err(CallError::Unknown(reason))
             }),
-            () = wait_for_closed_port(&self.pool, class, dialled, until.is_poll) => {
+            () = wait_for_closed_port(&self.pool, class, dialled, errand.is_poll) => {
                 dialled.connection.close(GONE, b"your port is closed");
                 Err(CallError::Unknown(format!("{to} has gone: its port is closed")))
             }
         }
     }
 
-    async fn open_stream(
-        &self,
-        to: Target,
-        class: Class,
-        until: Until,
-    ) -> Result<Stream, CallError> {
-        let open = async |dialled: &Dialled| dialled.connection.open_bi().await;
-        let (dialled, (send, recv)) = self.begin(to, class, until, open).await?;
-        Ok(Stream {
-            dialled,
-            send,
-            recv,
-        })
-    }
-
-    /// Opens a stream and runs `exchange` on it, all before the deadline.
+    /// Opens a stream and runs `exchange` on it, all before the deadline. The stream may have more to read.
     async fn request<T>(
         &self,
-        to: Target,
-        class: Class,
-        deadline: Duration,
+        errand: Errand,
         exchange: impl AsyncFnOnce(&mut Stream) -> Result<T, CallError>,
-    ) -> Result<T, CallError> {
-        let until = Until::now(deadline);
-        let mut stream = self.open_stream(to, class, until).await?;
-        let dialled = Arc::clone(&stream.dialled);
-        let exchange = pin!(exchange(&mut stream));
-        self.await_response(to, class, until, &dialled, exchange)
-            .await
+    ) -> Result<(Stream, T), CallError> {
+        let open = async |dialled: &Dialled| dialled.connection.open_bi().await;
+        let (dialled, (send, recv)) = self.begin(errand, open).await?;
+        let mut stream = Stream {
+            dialled: Arc::clone(&dialled),
+            send,
+            recv,
+        };
+        let answer = self
+            .await_response(errand, &dialled, pin!(exchange(&mut stream)))
+            .await?;
+        Ok((stream, answer))
     }
 
     /// Makes a call on the connection's multiplexed stream.
@@ -322,10 +303,10 @@ impl QuicLink {
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        let (class, mut until) = (lane.into(), Until::now(deadline));
-        until.is_poll = lane == Lane::Poll;
+        let mut errand = Errand::new(to, lane.into(), deadline);
+        errand.is_poll = lane == Lane::Poll;
         let open = async |dialled: &Dialled| dialled.calls().await;
-        let (dialled, calls) = self.begin(to, class, until, open).await?;
+        let (dialled, calls) = self.begin(errand, open).await?;
         may_answer(to, lane, &dialled)?;
         let exchange = pin!(async {
             let asked = calls.ask(lane, request).await;
@@ -334,8 +315,7 @@ impl QuicLink {
             dialled.traffic.count(|n| n.calls_made += 1);
             call_result(to, asked.answer().await)
         });
-        self.await_response(to, class, until, &dialled, exchange)
-            .await
+        self.await_response(errand, &dialled, exchange).await
     }
 
     async fn greet(
@@ -344,11 +324,11 @@ impl QuicLink {
         class: Class,
         deadline: Duration,
     ) -> Result<NodeId, CallError> {
-        let greet = async move |stream: &mut Stream| {
-            stream.ask(at, Kind::Hello, Bytes::new()).await?;
-            Ok(stream.dialled.node())
-        };
-        retry_if_lost(deadline, |left| self.request(at, class, left, greet)).await
+        let greet =
+            async move |stream: &mut Stream| stream.ask(at, Kind::Hello, Bytes::new()).await;
+        let request = |left| self.request(Errand::new(at, class, left), greet);
+        let (stream, _) = retry_if_lost(deadline, request).await?;
+        Ok(stream.dialled.node())
     }
 
     /// Returns true if the port at the node's verified address was recently reported closed, or is within the timeout.
@@ -404,7 +384,7 @@ impl QuicLink {
                 .await
                 .unwrap_or_else(|_| Err("the peer takes no more datagrams".to_owned()))
         };
-        sent.map_err(|reason| CallError::Unreachable { target: to, reason })?;
+        sent.map_err(|reason| CallError::unreachable(to, reason))?;
         dialled.traffic.count(|n| n.datagrams_sent += 1);
         Ok(())
     }
@@ -420,21 +400,24 @@ async fn send_as_stream(connection: &quinn::Connection, payload: &[u8]) -> Resul
     stream.finish().map_err(|e| e.to_string())
 }
 
-/// A call's timeout and the instant at which it expires.
+/// The target of a call, its class of connection, its timeout and the instant at which that expires.
 #[derive(Debug, Clone, Copy)]
-struct Until {
+struct Errand {
+    to: Target,
+    class: Class,
     deadline: Duration,
     end: Instant,
     /// True if the peer may stay silent for most of that time.
     is_poll: bool,
 }
 
-impl Until {
-    fn now(deadline: Duration) -> Self {
-        let end = Instant::now() + deadline;
+impl Errand {
+    fn new(to: Target, class: Class, deadline: Duration) -> Self {
         Self {
+            to,
+            class,
             deadline,
-            end,
+            end: Instant::now() + deadline,
             is_poll: false,
         }
     }
@@ -499,12 +482,12 @@ impl Link for QuicLink {
         }
         Box::pin(async move {
             check_size("request", &request, MESSAGE_BYTES_MAX)?;
-            self.request(to, lane.into(), deadline, async |stream| {
+            let answer = self.request(Errand::new(to, lane.into(), deadline), async |stream| {
                 may_answer(to, lane, &stream.dialled)?;
                 stream.dialled.traffic.count(|n| n.calls_made += 1);
                 stream.ask(to, Kind::Call(lane), request).await
-            })
-            .await
+            });
+            Ok(answer.await?.1)
         })
     }
 

@@ -21,7 +21,7 @@ use super::frame::{self, FrameError, Kind, Outcome};
 use super::pace::Pace;
 use super::pool::Class;
 use super::send_budget::TransferBudget;
-use super::{QuicLink, Until};
+use super::{Errand, QuicLink};
 use crate::blob::{BlobFetch, BlobSink};
 use crate::link::{CallError, Target, retry_if_lost};
 
@@ -108,39 +108,25 @@ impl QuicLink {
                 start: sink.length(),
                 length_max: pace.map_or(u64::MAX, |pace| pace.share(4)),
             };
-            let (mut stream, length) =
-                retry_if_lost(fetch.silence, |left| self.ask_for(from, range, left)).await?;
+            let ask = async move |stream: &mut Stream| {
+                stream.dialled.traffic.count(|n| n.calls_made += 1);
+                stream.ask(from, Kind::Blob, range.to_bytes()).await
+            };
+            let request = |left| self.request(Errand::new(from, Class::Bulk, left), ask);
+            let (mut stream, length) = retry_if_lost(fetch.silence, request).await?;
+            let malformed =
+                |_| CallError::Unknown(format!("{from} announced a blob in a malformed way"));
+            let length = u64::from_be_bytes(<[u8; 8]>::try_from(&length[..]).map_err(malformed)?);
             fetch.check_size(length)?;
             let dialled = stream.dialled.clone();
             let receiving = self.receive(from, &mut stream, range.length_in(length), fetch, sink);
-            let until = Until::now(RANGE_MAX);
-            self.await_response(from, Class::Bulk, until, &dialled, pin!(receiving))
+            let errand = Errand::new(from, Class::Bulk, RANGE_MAX);
+            self.await_response(errand, &dialled, pin!(receiving))
                 .await?;
             if sink.length() >= length {
                 return Ok(());
             }
         }
-    }
-
-    /// Returns the stream on which the range follows, and the length of the whole blob.
-    async fn ask_for(
-        &self,
-        from: Target,
-        range: BlobRange,
-        deadline: Duration,
-    ) -> Result<(Stream, u64), CallError> {
-        let until = Until::now(deadline);
-        let mut stream = self.open_stream(from, Class::Bulk, until).await?;
-        let dialled = stream.dialled.clone();
-        dialled.traffic.count(|n| n.calls_made += 1);
-        let asking = stream.ask(from, Kind::Blob, range.to_bytes());
-        let length = self
-            .await_response(from, Class::Bulk, until, &dialled, pin!(asking))
-            .await?;
-        let length = <[u8; 8]>::try_from(&length[..]).map(u64::from_be_bytes);
-        let malformed =
-            |_| CallError::Unknown(format!("{from} announced a blob in a malformed way"));
-        Ok((stream, length.map_err(malformed)?))
     }
 
     /// Appends the next `left` bytes of the stream, which must end there.

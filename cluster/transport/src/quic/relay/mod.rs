@@ -31,7 +31,7 @@ const PACKET_BYTES_GUARANTEED: usize = 1_200;
 const HEAD_BYTES: usize = 8;
 pub(super) const FRAME_BYTES_MAX: usize = HEAD_BYTES + PACKET_BYTES_MAX;
 /// The capacity of the queue of received packets. Further packets are dropped.
-const ARRIVALS_MAX: usize = 1_024;
+pub(super) const ARRIVALS_MAX: usize = 1_024;
 /// The timeout for operations on a tunnel's streams.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(1);
 

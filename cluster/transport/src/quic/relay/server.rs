@@ -29,7 +29,7 @@ pub(in crate::quic) struct RelayServer {
     attached_max: usize,
     bytes_per_second: u32,
     pub(in crate::quic) tunnels: Mutex<HashMap<NodeId, Tunnel>>,
-    arrivals: mpsc::Sender<Arrival>,
+    pub(super) arrivals: mpsc::Sender<Arrival>,
     /// Queues this node's own packets for a separate task. Sending them directly could deadlock, because the sender
     /// holds a connection's lock and the tunnel may be that same connection.
     own: mpsc::Sender<(NodeId, Bytes)>,

@@ -17,8 +17,8 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use riftmesh_base::mutex::Mutex;
 use tokio::sync::mpsc;
 
+use super::Arrival;
 use super::tunnel::Tunnels;
-use super::{ARRIVALS_MAX, Arrival};
 use crate::quic::udp::Udp;
 use crate::relayed;
 
@@ -27,14 +27,11 @@ pub(in crate::quic) struct RelaySocket {
     takes_ipv6: bool,
     tunnels: Arc<Tunnels>,
     arrivals: Mutex<mpsc::Receiver<Arrival>>,
-    sent: Arc<AtomicU64>,
+    /// The bytes sent over UDP.
+    pub(in crate::quic) sent: Arc<AtomicU64>,
 }
 
 impl RelaySocket {
-    pub(in crate::quic) fn queue() -> (mpsc::Sender<Arrival>, mpsc::Receiver<Arrival>) {
-        mpsc::channel(ARRIVALS_MAX)
-    }
-
     pub(in crate::quic) fn new(
         udp: Arc<Udp>,
         tunnels: Arc<Tunnels>,
@@ -47,11 +44,6 @@ impl RelaySocket {
             arrivals: Mutex::new(arrivals),
             sent: Arc::default(),
         }
-    }
-
-    /// Returns the counter of bytes sent over UDP.
-    pub(in crate::quic) fn sent(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.sent)
     }
 
     /// Fills `bufs` with packets received through tunnels and returns their number. Registers the waker if the queue

@@ -38,9 +38,8 @@ const SILENCE_MAX: Duration = Duration::from_millis(2_500);
 /// This node's tunnels, by relay address.
 pub(in crate::quic) struct Tunnels {
     /// Set once the endpoint exists. Weak to avoid a cycle, because the endpoint's socket owns this struct.
-    pool: OnceLock<Weak<Pool>>,
+    pub(in crate::quic) pool: OnceLock<Weak<Pool>>,
     relay_server: Arc<super::RelayServer>,
-    arrivals: mpsc::Sender<Arrival>,
     tunnels: Mutex<HashMap<SocketAddr, Tunnel>>,
     runtime: Handle,
 }
@@ -65,21 +64,13 @@ enum TunnelState {
 }
 
 impl Tunnels {
-    pub(in crate::quic) fn new(
-        relay_server: Arc<super::RelayServer>,
-        arrivals: mpsc::Sender<Arrival>,
-    ) -> Self {
+    pub(in crate::quic) fn new(relay_server: Arc<super::RelayServer>) -> Self {
         Self {
             pool: OnceLock::new(),
             relay_server,
-            arrivals,
             tunnels: Mutex::default(),
             runtime: Handle::current(),
         }
-    }
-
-    pub(in crate::quic) fn dial_with(&self, pool: &Arc<Pool>) {
-        self.pool.get_or_init(|| Arc::downgrade(pool));
     }
 
     /// Sends a packet through a relay, best effort.
@@ -143,13 +134,9 @@ impl Tunnels {
     /// because a relay accepts only one tunnel per node.
     fn tunnel(self: &Arc<Self>, relay: SocketAddr) -> Option<Tunnel> {
         let mut tunnels = self.tunnels.lock();
-        if let Some(tunnel) = tunnels.get(&relay) {
-            return Some(tunnel.clone());
-        }
-        let address_book = &self.relay_server.address_book;
-        let mut others = tunnels.iter();
-        if let Some((_, tunnel)) = others.find(|(other, _)| address_book.same_node(**other, relay))
-        {
+        let is_alias = |other: &SocketAddr| self.relay_server.address_book.same_node(*other, relay);
+        let alias = || Some(tunnels.iter().find(|(other, _)| is_alias(other))?.1);
+        if let Some(tunnel) = tunnels.get(&relay).or_else(alias) {
             return Some(tunnel.clone());
         }
         if tunnels.len() >= TUNNELS_MAX {
@@ -164,7 +151,7 @@ impl Tunnels {
             held: Arc::new(()),
         };
         let inlet = Inlet {
-            arrivals: self.arrivals.clone(),
+            arrivals: self.relay_server.arrivals.clone(),
             relay,
             relay_addresses: Arc::clone(&tunnel.relay_addresses),
         };
