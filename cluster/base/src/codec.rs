@@ -3,6 +3,8 @@
 //! The format is postcard: compact, stable across platforms and not self-describing. Records on disk are wrapped by
 //! [`seal`], so that a truncated, corrupt or unrelated file is detected before it is decoded.
 
+use std::ops::RangeInclusive;
+
 use postcard::DeserializerError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -130,6 +132,20 @@ pub fn open(magic: [u8; 4], version: u16, bytes: &[u8]) -> Result<(&[u8], &[u8])
         Ok((payload, rest))
     } else {
         Err(DecodeError::Checksum)
+    }
+}
+
+/// Opens a sealed record of any of `versions`. Returns its version, its payload and the bytes that follow it.
+pub fn open_any(
+    magic: [u8; 4],
+    versions: RangeInclusive<u16>,
+    bytes: &[u8],
+) -> Result<(u16, &[u8], &[u8]), DecodeError> {
+    let open =
+        |version| open(magic, version, bytes).map(|(payload, rest)| (version, payload, rest));
+    match open(*versions.end()) {
+        Err(DecodeError::Version { found, .. }) if versions.contains(&found) => open(found),
+        opened => opened,
     }
 }
 

@@ -2,8 +2,6 @@
 //!
 //! Indexes are not stored. Restoring rebuilds them and validates the whole state.
 
-use std::ops::RangeInclusive;
-
 use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 use riftmesh_base::{BlobHash, DecodeError, codec, decode, encode};
 use serde::{Deserialize, Serialize};
@@ -78,8 +76,8 @@ impl State {
     pub fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
         let found = snapshot.len();
         (found <= SNAPSHOT_BYTES_MAX).ok_or(RestoreError::Large { found })?;
-        let (version, header, mut rest) =
-            open_any(MAGIC, BASE_VERSION..=VERSION, snapshot).map_err(RestoreError::Header)?;
+        let (version, header, mut rest) = codec::open_any(MAGIC, BASE_VERSION..=VERSION, snapshot)
+            .map_err(RestoreError::Header)?;
         let headers: Vec<SectionHeader> = decode(header).map_err(RestoreError::Header)?;
 
         let (headers, later) = headers.split_at(headers.len().min(BASE_SECTIONS));
@@ -156,19 +154,4 @@ fn concatenate(mut first: Vec<u8>, mut second: Vec<u8>) -> Vec<u8> {
     }
     first.append(&mut second);
     first
-}
-
-/// Opens a sealed record of any of `versions`. Returns its version, its payload and the bytes that follow it.
-pub(crate) fn open_any(
-    magic: [u8; 4],
-    versions: RangeInclusive<u16>,
-    bytes: &[u8],
-) -> Result<(u16, &[u8], &[u8]), DecodeError> {
-    let open = |version| {
-        codec::open(magic, version, bytes).map(|(payload, rest)| (version, payload, rest))
-    };
-    match open(*versions.end()) {
-        Err(DecodeError::Version { found, .. }) if versions.contains(&found) => open(found),
-        opened => opened,
-    }
 }

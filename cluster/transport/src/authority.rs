@@ -43,7 +43,7 @@ impl fmt::Debug for ClusterAuthority {
 impl ClusterAuthority {
     /// `now` is wall-clock time.
     pub fn create(cluster: ClusterId, now: Millis) -> Result<Self, CredentialError> {
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(crypto)?;
+        let NodeKey(key) = NodeKey::generate()?;
         let mut params = authority_params(cluster);
         set_validity(&mut params, now, AUTHORITY_LIFETIME);
         let certificate = params.self_signed(&key).map_err(crypto)?.der().clone();
@@ -78,8 +78,7 @@ impl ClusterAuthority {
         now: Millis,
     ) -> Result<NodeCredential, CredentialError> {
         let key = NodeKey::generate()?;
-        let certificate =
-            self.sign_params(self.node_params(node, role)?, key.public(), lifetime, now)?;
+        let certificate = self.sign_params(self.node_params(node, role)?, &key.0, lifetime, now)?;
         key.certified(&certificate, &self.certificate, now)
     }
 
@@ -96,7 +95,7 @@ impl ClusterAuthority {
         let mut params = self.node_params(node, role)?;
         let subject = &mut params.distinguished_name;
         subject.push(DnType::OrganizationalUnitName, TOKEN_UNIT);
-        self.sign_params(params, request.public(), lifetime, now)
+        self.sign_params(params, &request.0, lifetime, now)
     }
 
     fn node_params(&self, node: NodeId, role: Role) -> Result<CertificateParams, CredentialError> {
@@ -157,7 +156,7 @@ impl ClusterAuthority {
         let subject = &mut params.distinguished_name;
         subject.push(DnType::CommonName, "riftmesh API");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        self.sign_params(params, request.public(), lifetime, now)
+        self.sign_params(params, &request.0, lifetime, now)
     }
 
     /// Signs that nodes may begin to run the binary with this hash until `expires`. The signature is in hex.

@@ -233,11 +233,8 @@ impl NodeCredential {
     /// Returns a copy that trusts exactly its issuer and the given DER `authorities`. Fails if they are too many, or if
     /// one is not an authority of this cluster.
     pub fn trusting(&self, authorities: &[Vec<u8>]) -> Result<Self, CredentialError> {
-        let others = authorities.iter();
-        let others: Vec<_> = others
-            .filter(|certificate| ***certificate != *self.authority)
-            .map(|certificate| CertificateDer::from(certificate.clone()))
-            .collect();
+        let all = authorities.iter().cloned().map(CertificateDer::from);
+        let others = Vec::from_iter(all.filter(|certificate| *certificate != self.authority));
         if others.len() >= AUTHORITIES_MAX {
             let reason = format!("{} authorities at a time", others.len() + 1);
             return Err(CredentialError::Malformed(reason));
@@ -317,13 +314,14 @@ impl NodeCredential {
         let facts = CertificateFacts::read(certificate)?;
         let mut authorities = self.roots();
         let issuer = authorities.find(|authority| key_of_authority(authority).ok() == facts.issuer);
+        let issuer = issuer.unwrap_or(&self.authority).clone();
         let renewed = Self::new(
-            CertificateDer::from(certificate.to_vec()),
-            issuer.unwrap_or(&self.authority).clone(),
+            certificate.to_vec().into(),
+            issuer,
             self.key.clone_key(),
             now,
-        )?
-        .trusting(&self.authorities())?;
+        )?;
+        let renewed = renewed.trusting(&self.authorities())?;
         if (renewed.facts.name, renewed.facts.role) != (self.facts.name, self.facts.role) {
             let reason = format!("{} became {}", self.facts.name, renewed.facts.name);
             return Err(CredentialError::NotANode(reason));

@@ -9,9 +9,7 @@ use rcgen::{
 };
 use riftmesh_base::limits::JOIN_BYTES_MAX;
 use riftmesh_base::{BlobHash, Millis};
-use rustls::pki_types::{
-    CertificateDer, CertificateSigningRequestDer, PrivateKeyDer, PrivatePkcs8KeyDer,
-};
+use rustls::pki_types::{CertificateSigningRequestDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::identity::{CredentialError, NodeCredential, crypto, read_key};
 use crate::secret::{self, pem};
@@ -19,7 +17,7 @@ use crate::secret::{self, pem};
 /// The size of an uncompressed P-256 point. Only P-256 keys are certified.
 const PUBLIC_KEY_BYTES: usize = 65;
 
-pub struct NodeKey(KeyPair);
+pub struct NodeKey(pub(crate) KeyPair);
 
 impl fmt::Debug for NodeKey {
     /// Omits the private key.
@@ -43,10 +41,6 @@ impl NodeKey {
         PrivateKeyDer::Pkcs8(self.0.serialize_der().into())
     }
 
-    pub(crate) fn public(&self) -> &impl PublicKeyData {
-        &self.0
-    }
-
     /// Returns the hash of the public key, which identifies the key in the cluster.
     pub fn fingerprint(&self) -> BlobHash {
         BlobHash::of(&self.0.subject_public_key_info())
@@ -66,12 +60,9 @@ impl NodeKey {
         authority: &[u8],
         now: Millis,
     ) -> Result<NodeCredential, CredentialError> {
-        NodeCredential::new(
-            CertificateDer::from(certificate.to_vec()),
-            CertificateDer::from(authority.to_vec()),
-            PrivatePkcs8KeyDer::from(self.0.serialize_der()),
-            now,
-        )
+        let (certificate, authority) = (certificate.to_vec(), authority.to_vec());
+        let key = self.0.serialize_der().into();
+        NodeCredential::new(certificate.into(), authority.into(), key, now)
     }
 
     /// Writes the key to `path`, readable by its owner only.
@@ -87,7 +78,7 @@ impl NodeKey {
 
 /// A certificate signing request with a verified signature, which proves that its sender holds the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyRequest(PublicKey);
+pub struct KeyRequest(pub(crate) PublicKey);
 
 impl KeyRequest {
     /// Parses and verifies the output of [`NodeKey::request`]. The key must be P-256. Requested names and key usages
@@ -109,10 +100,6 @@ impl KeyRequest {
             return Err(malformed("its key is not on the curve P-256".to_owned()));
         }
         Ok(Self(key))
-    }
-
-    pub(crate) fn public(&self) -> &impl PublicKeyData {
-        &self.0
     }
 
     /// Returns the hash of the public key; see [`NodeKey::fingerprint`].

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use data_encoding::BASE64URL_NOPAD;
 use rand::RngExt;
-use riftmesh_base::codec::{open, seal};
+use riftmesh_base::codec::{open_any, seal};
 use riftmesh_base::{
     BlobHash, ClusterId, DecodeError, HostAddress, JoinTokenId, Millis, Role, decode, encode,
 };
@@ -125,13 +125,8 @@ impl FromStr for JoinToken {
         }
         let sealed = BASE64URL_NOPAD.decode(body.as_bytes());
         let sealed = Zeroizing::new(sealed.map_err(|error| damaged(error.kind))?);
-        let mut opened = open(MAGIC, VERSION, &sealed);
-        let is_plain =
-            matches!(opened, Err(DecodeError::Version { found, .. }) if found == PLAIN_VERSION);
-        if is_plain {
-            opened = open(MAGIC, PLAIN_VERSION, &sealed);
-        }
-        let (payload, rest) = opened.map_err(|error| match error {
+        let opened = open_any(MAGIC, PLAIN_VERSION..=VERSION, &sealed);
+        let (version, payload, rest) = opened.map_err(|error| match error {
             DecodeError::Version { found, .. } => TokenError::Version { found },
             DecodeError::Magic { .. } => TokenError::NotAToken,
             other => damaged(other),
@@ -139,7 +134,7 @@ impl FromStr for JoinToken {
         if !rest.is_empty() {
             return Err(damaged("trailing data"));
         }
-        if is_plain {
+        if version == PLAIN_VERSION {
             return decode(payload).map_err(damaged);
         }
         let (token, seeds): (Self, Vec<String>) = decode(payload).map_err(damaged)?;

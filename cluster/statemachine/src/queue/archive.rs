@@ -24,7 +24,6 @@ use crate::queue::job::StoredJob;
 use crate::queue::job::table::weight;
 use crate::reply::Reply;
 use crate::shared::Shared;
-use crate::snapshot::open_any;
 use crate::state::State;
 
 const MAGIC: [u8; 4] = *b"RMja";
@@ -107,7 +106,7 @@ impl ArchiveBatch {
         }
         let unreadable = |cause| error(format!("cannot be read: {cause}"));
         let (version, payload, rest) =
-            open_any(MAGIC, TEXT_VERSION..=VERSION, bytes).map_err(unreadable)?;
+            codec::open_any(MAGIC, TEXT_VERSION..=VERSION, bytes).map_err(unreadable)?;
         if !rest.is_empty() {
             return Err(unreadable(DecodeError::Trailing(rest.len())));
         }

@@ -10,12 +10,9 @@ const TLS_ALERT_BASE: u64 = 0x100;
 
 pub(super) fn classify(error: &ConnectionError) -> DialFailure {
     let rejection = match error {
-        ConnectionError::TransportError(ours) => alert(ours.code.into()).map(|alert| {
-            format!(
-                "the peer's certificate was refused here: {}",
-                meaning(alert)
-            )
-        }),
+        ConnectionError::TransportError(ours) => alert(ours.code.into())
+            .map(meaning)
+            .map(|text| format!("the peer's certificate was refused here: {text}")),
         ConnectionError::ConnectionClosed(theirs) => alert(theirs.error_code.into())
             .map(|alert| format!("the peer refused our certificate: {}", meaning(alert))),
         ConnectionError::ApplicationClosed(close) if close.error_code == REJECTED => {

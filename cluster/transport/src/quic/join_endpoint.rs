@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
-    ClientConfig, Connection, Endpoint, EndpointConfig, IdleTimeout, Incoming, ServerConfig,
-    TokioRuntime, TransportConfig, VarInt,
+    ClientConfig, Connection, Endpoint, IdleTimeout, Incoming, ServerConfig, TokioRuntime,
+    TransportConfig, VarInt,
 };
 use riftmesh_base::limits::JOIN_BYTES_MAX;
 use riftmesh_base::mutex::Mutex;
@@ -37,8 +37,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct JoinEndpoint {
     config: Mutex<Arc<ServerConfig>>,
-    /// Credentials for joining nodes that trust a different authority than the issuer of this node's certificate.
-    others: Mutex<Vec<NodeCredential>>,
+    /// Credentials for joining nodes that trust a different authority than the issuer of this node's certificate. A
+    /// change takes effect at the next [`JoinEndpoint::renew`].
+    pub(super) others: Mutex<Vec<NodeCredential>>,
     permits: Semaphore,
 }
 
@@ -56,11 +57,6 @@ impl JoinEndpoint {
         let all: Vec<_> = std::iter::once(credential).chain(others.iter()).collect();
         *self.config.lock() = server(&all)?;
         Ok(())
-    }
-
-    /// Replaces the additional credentials. Takes effect at the next [`JoinEndpoint::renew`].
-    pub(super) fn replace_others(&self, others: Vec<NodeCredential>) {
-        *self.others.lock() = others;
     }
 
     /// Serves one join connection. Failed handshakes are counted in `checks`.
@@ -130,14 +126,8 @@ pub async fn request_join(
     deadline: Duration,
 ) -> Result<Bytes, CallError> {
     let to = Target::any_node_at(address);
-    let endpoint = UdpSocket::bind(settings::any_local_address(address)).and_then(|socket| {
-        Endpoint::new(
-            EndpointConfig::default(),
-            None,
-            socket,
-            Arc::new(TokioRuntime),
-        )
-    });
+    let open = |socket| Endpoint::new(Default::default(), None, socket, Arc::new(TokioRuntime));
+    let endpoint = UdpSocket::bind(settings::any_local_address(address)).and_then(open);
     let endpoint = endpoint.map_err(|error| CallError::unreachable(to, error))?;
     let config = client(authority, cluster).map_err(|error| CallError::unreachable(to, error))?;
     let asked = async {

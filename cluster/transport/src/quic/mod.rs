@@ -180,7 +180,7 @@ impl QuicLink {
         self.join_endpoint.renew(credential)?;
         self.endpoint.set_server_config(Some(server.usual));
         self.gossip.send_replace(server.gossip);
-        self.pool.replace_configs(client);
+        *self.pool.configs.lock() = client;
         if self.checks.trust(trusted) {
             self.pool.close_untrusted();
         }
@@ -194,7 +194,7 @@ impl QuicLink {
         credential: &NodeCredential,
         others: Vec<NodeCredential>,
     ) -> Result<(), CredentialError> {
-        self.join_endpoint.replace_others(others);
+        *self.join_endpoint.others.lock() = others;
         self.renew(credential)
     }
 

@@ -76,16 +76,11 @@ pub(super) struct Dialled {
     pub(super) traffic: Arc<ConnectionStats>,
     /// The end of the handshake.
     since: Instant,
-    progress: Mutex<Progress>,
+    /// The count of received packets, and the time at which it was last seen to change.
+    progress: Mutex<(u64, Instant)>,
     /// The multiplexed stream for small calls, opened on first use.
     calls: Mutex<Option<Arc<Calls>>>,
     runtime: Handle,
-}
-
-/// The count of received packets, and the time at which it was last seen to change.
-struct Progress {
-    packets: u64,
-    at: Instant,
 }
 
 impl Dialled {
@@ -111,25 +106,25 @@ impl Dialled {
 
     /// Returns true if no packet has arrived for `SILENCE_MAX`.
     fn is_silent(&self) -> bool {
-        self.note_progress();
-        self.progress.lock().at.elapsed() >= SILENCE_MAX
+        self.note_progress().elapsed() >= SILENCE_MAX
     }
 
     /// Returns true if an earlier check saw new packets within `within`. Called before each use, to detect the first
     /// use after a long idle period.
     pub(super) fn is_fresh(&self, within: Duration) -> bool {
-        let noted = self.progress.lock().at;
+        let (_, noted) = *self.progress.lock();
         self.note_progress();
         noted.elapsed() < within
     }
 
-    fn note_progress(&self) {
+    /// Returns the time at which new packets were last seen.
+    fn note_progress(&self) -> Instant {
         let packets = self.packets();
-        let mut progress = self.progress.lock();
-        if packets != progress.packets {
-            let at = Instant::now();
-            *progress = Progress { packets, at };
+        let (known, at) = &mut *self.progress.lock();
+        if packets != *known {
+            (*known, *at) = (packets, Instant::now());
         }
+        *at
     }
 }
 
@@ -150,6 +145,9 @@ impl DialFailure {
 
     /// Combines the failures of several addresses. The result is retryable if any address was merely unreachable.
     fn of_all(failures: Vec<(SocketAddr, Self)>) -> Self {
+        if let [(_, only)] = &failures[..] {
+            return only.clone();
+        }
         let is_final = failures
             .iter()
             .all(|(_, failure)| matches!(failure, Self::Untrusted(_)));
@@ -196,7 +194,7 @@ pub(super) struct Pool {
     checks: Arc<CertificateChecks>,
     address_book: Arc<AddressBook>,
     pub(super) ports: Arc<ClosedPorts>,
-    configs: Mutex<DialConfigs>,
+    pub(super) configs: Mutex<DialConfigs>,
     dial_timeout: Duration,
     connections_max: usize,
     gossip_dials: Arc<DialLimiter>,
@@ -226,10 +224,6 @@ impl Pool {
             runtime: Handle::current(),
             entries: Mutex::new(HashMap::new()),
         }
-    }
-
-    pub(super) fn replace_configs(&self, configs: DialConfigs) {
-        *self.configs.lock() = configs;
     }
 
     /// Returns the lowest round-trip time among each peer's connections.
@@ -274,8 +268,17 @@ impl Pool {
         let is_target = |known: &Arc<Dialled>| target.node.is_none_or(|node| node == known.node());
         let dialled = match known.filter(is_target) {
             Some(known) => known,
-            // Boxed, because every call would otherwise allocate and copy the room for a dial.
-            None => Box::pin(self.at_any(addresses, target, class)).await?,
+            None => {
+                let tries = addresses.into_iter().map(|address| async move {
+                    let dialled = self.at(address, target.node, class).await;
+                    dialled.map_err(|failure| (address, failure))
+                });
+                // Boxed, because every call would otherwise allocate and copy the room for a dial.
+                let dialling = Box::pin(first(tries));
+                dialling
+                    .await
+                    .map_err(|all| DialFailure::of_all(all).classify(target))?
+            }
         };
         self.address_book.answered(dialled.node(), dialled.address);
         Ok(dialled)
@@ -288,26 +291,6 @@ impl Pool {
         let entry = entry.filter(|entry| entry.is_usable())?;
         entry.used = Instant::now();
         entry.dialled().cloned()
-    }
-
-    /// Returns a connection to the first of the target's `addresses` that answers.
-    async fn at_any(
-        &self,
-        addresses: Vec<SocketAddr>,
-        target: Target,
-        class: Class,
-    ) -> Result<Arc<Dialled>, CallError> {
-        let tries = addresses.into_iter().map(|address| async move {
-            let dialled = self.at(address, target.node, class).await;
-            dialled.map_err(|failure| (address, failure))
-        });
-        first(tries).await.map_err(|mut failures| {
-            let failure = match failures.len() {
-                1 => failures.remove(0).1,
-                _ => DialFailure::of_all(failures),
-            };
-            failure.classify(target)
-        })
     }
 
     /// Returns a connection to `address`, checking that the peer is the `expected` node.
@@ -438,10 +421,7 @@ async fn establish(
     match frame::ask(&connection, Kind::Hello, Bytes::new()).await {
         Ok((Outcome::Done, _)) => Ok(Arc::new(Dialled {
             since: Instant::now(),
-            progress: Mutex::new(Progress {
-                packets: connection.stats().udp_rx.datagrams,
-                at: Instant::now(),
-            }),
+            progress: Mutex::new((connection.stats().udp_rx.datagrams, Instant::now())),
             calls: Mutex::default(),
             runtime: Handle::current(),
             traffic: checks.peer_stats.of(peer.name.node).open(&connection),

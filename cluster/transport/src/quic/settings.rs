@@ -134,13 +134,6 @@ fn gossip_transport(keep_alive: Option<Duration>, idle: Duration) -> TransportCo
     config
 }
 
-/// Gives all downloads from one node the window of a single one. A disk that is slower than the link keeps it full.
-fn bulk_transport(keep_alive: Option<Duration>, idle: Duration) -> TransportConfig {
-    let mut config = transport(keep_alive, idle);
-    config.receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES));
-    config
-}
-
 pub(super) struct AcceptConfigs {
     pub(super) usual: ServerConfig,
     pub(super) gossip: Arc<ServerConfig>,
@@ -181,7 +174,10 @@ pub(super) fn client(
     let (mut gossip, mut bulk) = (usual.clone(), usual.clone());
     let (keep_alive, idle) = (Some(settings.keep_alive), settings.idle);
     usual.transport_config(Arc::new(transport(keep_alive, idle)));
-    bulk.transport_config(Arc::new(bulk_transport(keep_alive, idle)));
+    // All downloads from one node get the window of a single one. A disk that is slower than the link keeps it full.
+    let mut narrow = transport(keep_alive, idle);
+    narrow.receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES));
+    bulk.transport_config(Arc::new(narrow));
     let (keep_alive, idle) = (Some(settings.gossip_keep_alive), settings.gossip_idle);
     gossip.transport_config(Arc::new(gossip_transport(keep_alive, idle)));
     gossip.initial_dst_cid_provider(Arc::new(|| GOSSIP.id()));
