@@ -24,15 +24,11 @@ pub(crate) struct Bodies {
     nodes: BTreeMap<NodeId, KnownBody>,
     /// Bodies that were announced but not yet fetched.
     missing: BTreeMap<NodeId, BlobHash>,
-    /// Nodes whose body changed since the last `take_learned`.
-    learned: BTreeSet<NodeId>,
+    /// Nodes whose body changed since the view was last updated.
+    pub(crate) learned: BTreeSet<NodeId>,
 }
 
 impl Bodies {
-    pub(crate) fn take_learned(&mut self) -> BTreeSet<NodeId> {
-        std::mem::take(&mut self.learned)
-    }
-
     pub(crate) fn of(&self, node: NodeId) -> Option<&KnownBody> {
         self.nodes.get(&node)
     }

@@ -70,13 +70,6 @@ struct MeshClock {
 }
 
 impl MeshClock {
-    fn start() -> Self {
-        Self {
-            started: Instant::now(),
-            sleep: Arc::new(SleepCounter::start()),
-        }
-    }
-
     fn now(&self) -> Millis {
         Millis::from(self.started.elapsed()) + self.sleep.slept()
     }
@@ -119,7 +112,10 @@ impl Membership {
         let seed = Seed(node.0).derive("membership", identity.generation);
         let agent = Agent::new(settings, identity, metadata, seeds, seed)?;
         let twins = Arc::new(Twins::new(identity));
-        let clock = MeshClock::start();
+        let clock = MeshClock {
+            started: Instant::now(),
+            sleep: Arc::new(SleepCounter::start()),
+        };
         let (inputs, commands) = mpsc::channel(INPUTS_MAX);
         let (results_in, results) = mpsc::channel(IN_FLIGHT_MAX);
         let (publish, view) = watch::channel(Arc::new(agent.view(Millis(0))));
@@ -280,9 +276,7 @@ impl Driver {
                 Some(_) = self.in_flight.join_next() => {}
                 command = commands.recv() => match command {
                     Some(Command::Leave(done)) => {
-                        self.step(Input::Leave);
-                        self.publish_view();
-                        self.flush_goodbyes().await;
+                        self.leave().await;
                         // The caller may have stopped waiting.
                         done.send(()).ok();
                         return;
@@ -350,7 +344,7 @@ impl Driver {
 
     fn step(&mut self, input: Input) {
         let effects = self.agent.step(self.clock.now(), input);
-        if let Some(address) = self.agent.take_twin_address() {
+        if let Some(address) = self.agent.twin_address.take() {
             self.ask_twin(address);
         }
         self.perform(effects);
@@ -512,7 +506,9 @@ impl Driver {
         self.spawn(async move { twins.ask(&link, address).await });
     }
 
-    async fn flush_goodbyes(&mut self) {
+    async fn leave(&mut self) {
+        self.step(Input::Leave);
+        self.publish_view();
         let sent = async { while self.in_flight.join_next().await.is_some() {} };
         if timeout(GOODBYE_WITHIN, sent).await.is_err() {
             tracing::warn!("timed out sending goodbye messages");

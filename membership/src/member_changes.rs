@@ -5,7 +5,7 @@
 //! timer.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 
 use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Member, PostcardCodec};
@@ -14,30 +14,20 @@ use riftmesh_base::mutex::Mutex;
 
 use crate::identity::NodeIdentity;
 
-/// The members that foca encoded since the last `take`: all that changed, and possibly others.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MemberChanges(Arc<Mutex<Recorded>>);
 
 #[derive(Debug, Default)]
-struct Recorded {
-    members: BTreeMap<NodeId, Member<NodeIdentity>>,
-    written: u64,
+pub(crate) struct Recorded {
+    /// The members that foca encoded since the view was last updated: all that changed, and possibly others.
+    pub(crate) members: BTreeMap<NodeId, Member<NodeIdentity>>,
+    /// A counter that increases whenever a member may have changed.
+    pub(crate) written: u64,
 }
 
 impl MemberChanges {
-    /// Returns the last identity recorded for `node` since the last `take`.
-    pub(crate) fn identity_of(&self, node: NodeId) -> Option<NodeIdentity> {
-        self.0.lock().members.get(&node).map(|member| *member.id())
-    }
-
-    /// Returns the members recorded since the last call.
-    pub(crate) fn take(&self) -> BTreeMap<NodeId, Member<NodeIdentity>> {
-        std::mem::take(&mut self.0.lock().members)
-    }
-
-    /// Returns a counter that increases whenever a member may have changed.
-    pub(crate) fn written(&self) -> u64 {
-        self.0.lock().written
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Recorded> {
+        self.0.lock()
     }
 }
 

@@ -128,38 +128,21 @@ pub(crate) struct AnnouncementStore {
     pub(crate) nodes: BTreeMap<NodeId, Arc<Announcement>>,
     /// The number of announcements stored so far, used to detect changes.
     pub(crate) changes: u64,
-    /// The nodes whose announcement changed since the last `take_changes`, with their previous announcement.
-    news: BTreeMap<NodeId, Option<Arc<Announcement>>>,
+    /// The nodes whose announcement changed since the view was last updated, with their previous announcement.
+    pub(crate) news: BTreeMap<NodeId, Option<Arc<Announcement>>>,
     /// The nodes that had an announcement but were not members at the last `prune_non_members`.
     non_members: BTreeSet<NodeId>,
     /// This node's own announcement. No other announcement with this node's id is stored.
-    own: Option<Announcement>,
-    /// The generation and version of the newest conflicting announcement with this node's id.
-    foreign: Option<(u64, u32)>,
+    pub(crate) own: Option<Announcement>,
+    /// The generation and version of the newest conflicting announcement that could supersede this node's own.
+    pub(crate) foreign: Option<(u64, u32)>,
     /// The last relay named in a conflicting announcement.
-    foreign_relay: Option<SocketAddr>,
+    pub(crate) foreign_relay: Option<SocketAddr>,
 }
 
 impl AnnouncementStore {
     pub(crate) fn announcement_of(&self, node: NodeId) -> Option<&Announcement> {
         self.nodes.get(&node).map(Arc::as_ref)
-    }
-
-    pub(crate) fn take_changes(&mut self) -> BTreeMap<NodeId, Option<Arc<Announcement>>> {
-        std::mem::take(&mut self.news)
-    }
-
-    pub(crate) fn set_own(&mut self, own: Announcement) {
-        self.own = Some(own);
-    }
-
-    /// Takes the generation and version of the newest conflicting announcement that could supersede this node's own.
-    pub(crate) fn take_foreign(&mut self) -> Option<(u64, u32)> {
-        self.foreign.take()
-    }
-
-    pub(crate) fn foreign_relay(&self) -> Option<SocketAddr> {
-        self.foreign_relay
     }
 
     /// Returns true if `announcement` has this node's id but differs from its own. Records the conflict unless it is
@@ -186,13 +169,6 @@ impl AnnouncementStore {
         let is_refused = self.is_foreign(announcement) || self.is_implausible(announcement);
         let known = self.nodes.get(&announcement.node);
         !is_refused && known.is_none_or(|known| announcement.age() > known.age())
-    }
-
-    fn keep(&mut self, announcement: Arc<Announcement>) {
-        let node = announcement.node;
-        let before = self.nodes.insert(node, announcement);
-        self.news.entry(node).or_insert(before);
-        self.changes += 1;
     }
 
     /// Drops the announcements of nodes that were not members at this call and the previous one. The delay is needed
@@ -223,7 +199,10 @@ impl Announcements {
             store.nodes.len() < NODES_MAX || store.nodes.contains_key(&announcement.node);
         let is_news = store.is_news(&announcement) && has_room;
         if is_news {
-            store.keep(Arc::new(announcement));
+            let node = announcement.node;
+            let before = store.nodes.insert(node, Arc::new(announcement));
+            store.news.entry(node).or_insert(before);
+            store.changes += 1;
         }
         Ok(is_news)
     }

@@ -52,14 +52,6 @@ struct MemberSummary {
 }
 
 impl Record {
-    fn new((identity, state): (NodeIdentity, NodeState), since: Millis) -> Self {
-        Self {
-            identity,
-            state,
-            since,
-        }
-    }
-
     fn summary(&self, announced: Option<&Announcement>) -> MemberSummary {
         let identity = &self.identity;
         let has_left = announced
@@ -193,17 +185,46 @@ impl Tracker {
     ) -> Vec<MeshEvent> {
         let mut events = Vec::new();
         for node in news.nodes() {
+            let known = self.nodes.get(&node).copied();
+            let reported = news.members.get(&node).copied();
             // A node with an announcement but no member record is skipped until foca reports it.
-            if let Some(&known) = self.nodes.get(&node) {
-                self.update(now, known, news, store, &mut events);
-            } else if let Some(&member) = news.members.get(&node) {
-                let record = Record::new(member, now);
-                let announced = store.announcement_of(node);
-                events.push(changed(node, record.summary(announced)));
-                self.nodes.insert(node, record);
-                events.extend(announced.map(|_| MeshEvent::MetadataChanged { node }));
-                events.extend(bodies.of(node).map(|_| MeshEvent::BodyChanged { node }));
+            let Some((identity, state)) = reported.or(known.map(|it| (it.identity, it.state)))
+            else {
+                continue;
+            };
+            let announced = store.announcement_of(node);
+            let replaced = news.announced.get(&node);
+            let previous = known.and(replaced.map_or(announced, Option::as_deref));
+            let since = known.map_or(now, |known| known.since);
+            let mut record = Record {
+                identity,
+                state,
+                since,
+            };
+            let (before, summary) = (
+                known.map(|it| it.summary(previous)),
+                record.summary(announced),
+            );
+            let (generation, state) = (summary.generation, summary.state);
+            if before.map(|it| (it.generation, it.state)) != Some((generation, state)) {
+                record.since = now;
             }
+            self.nodes.insert(node, record);
+            if before != Some(summary) {
+                events.push(MeshEvent::Changed {
+                    node,
+                    generation,
+                    state,
+                });
+            }
+            if announced.map(|it| &it.metadata) != previous.map(|it| &it.metadata) {
+                events.push(MeshEvent::MetadataChanged { node });
+            }
+            let is_body_new = match known {
+                Some(_) => news.learned.contains(&node),
+                None => bodies.of(node).is_some(),
+            };
+            events.extend(is_body_new.then_some(MeshEvent::BodyChanged { node }));
         }
         for node in &news.forgotten {
             if self.nodes.remove(node).is_some() {
@@ -211,43 +232,5 @@ impl Tracker {
             }
         }
         events
-    }
-
-    fn update(
-        &mut self,
-        now: Millis,
-        known: Record,
-        news: &ViewChanges,
-        store: &AnnouncementStore,
-        events: &mut Vec<MeshEvent>,
-    ) {
-        let node = known.identity.node;
-        let announced = store.announcement_of(node);
-        let replaced = news.announced.get(&node);
-        let previous = replaced.map_or(announced, Option::as_deref);
-        let member = news.members.get(&node);
-        let mut record = member.map_or(known, |member| Record::new(*member, known.since));
-        let (before, summary) = (known.summary(previous), record.summary(announced));
-        if (before.generation, before.state) != (summary.generation, summary.state) {
-            record.since = now;
-        }
-        self.nodes.insert(node, record);
-        if before != summary {
-            events.push(changed(node, summary));
-        }
-        if announced.map(|it| &it.metadata) != previous.map(|it| &it.metadata) {
-            events.push(MeshEvent::MetadataChanged { node });
-        }
-        if news.learned.contains(&node) {
-            events.push(MeshEvent::BodyChanged { node });
-        }
-    }
-}
-
-fn changed(node: NodeId, summary: MemberSummary) -> MeshEvent {
-    MeshEvent::Changed {
-        node,
-        generation: summary.generation,
-        state: summary.state,
     }
 }

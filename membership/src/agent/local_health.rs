@@ -77,27 +77,17 @@ impl Agent {
 
     /// Updates local health, which scales this node's timeouts, and schedules its recovery.
     pub(super) fn update_health(&mut self, now: Millis, sign: impl FnOnce(&mut LocalHealth)) {
-        self.change_health(sign);
+        let before = self.health;
+        sign(&mut self.health);
+        if self.health != before
+            && let config = self.settings.protocol(self.suspicion_timeout())
+            && let Err(error) = self.core.set_config(config)
+        {
+            tracing::error!(%error, "foca refused its settings");
+        }
         if !self.recovering && self.health != LocalHealth::default() {
             self.recovering = true;
             self.schedule(now, RECOVER_EVERY, Alarm::Recover);
-        }
-    }
-
-    pub(super) fn recover(&mut self, now: Millis) {
-        self.recovering = false;
-        self.update_health(now, LocalHealth::recover);
-    }
-
-    fn change_health(&mut self, change: impl FnOnce(&mut LocalHealth)) {
-        let before = self.health;
-        change(&mut self.health);
-        if self.health == before {
-            return;
-        }
-        let config = self.settings.protocol(self.suspicion_timeout());
-        if let Err(error) = self.core.set_config(config) {
-            tracing::error!(%error, "foca refused its settings");
         }
     }
 
@@ -121,15 +111,11 @@ impl Agent {
 /// Lifeguard's local health score, from 0 (healthy) to 8. A node that stalls or is often suspected probes less often,
 /// and waits longer for acks and refutations.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct LocalHealth(u8);
+pub(crate) struct LocalHealth(pub(super) u8);
 
 const WORST: u8 = 8;
 
 impl LocalHealth {
-    pub(crate) fn score(self) -> u8 {
-        self.0
-    }
-
     pub(crate) fn stalled(&mut self) {
         self.0 = (self.0 + 2).min(WORST);
     }

@@ -26,13 +26,13 @@ use std::sync::Arc;
 use foca::{AccumulatingRuntime, Foca, Member, OwnedNotification, State, Timer};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use riftmesh_base::{Millis, NodeId, Seed, decode, encode};
+use riftmesh_base::{BlobHash, Millis, NodeId, Seed, decode, encode};
 use riftmesh_transport::Target;
 
 use self::closed_ports::PortReports;
 use self::local_health::LocalHealth;
 use self::neighbour::WATCH_EVERY;
-use self::view_update::LastDigest;
+use self::view_update::DigestKey;
 use crate::bodies::Bodies;
 use crate::config::MembershipSettings;
 use crate::effect::{Input, MeshEffect, MeshEvent, TimerId};
@@ -94,7 +94,7 @@ pub struct Agent {
     has_forgotten: bool,
     /// This node's identity and state as last written to the view.
     shown: Option<(NodeIdentity, NodeState)>,
-    last_digest: LastDigest,
+    last_digest: Option<(DigestKey, BlobHash)>,
     alarms: BTreeMap<TimerId, (Millis, Alarm)>,
     timers_made: u64,
     rng: StdRng,
@@ -126,8 +126,9 @@ pub struct Agent {
     /// The number of body requests since the last successful one.
     failed_fetches: u64,
     left: bool,
-    /// The reported address of a process with this node's id and a higher generation.
-    twin_address: Option<SocketAddr>,
+    /// The address at which another generation of this node was last reported. The report may be stale, forged, or from
+    /// a process started from a copy of this node's data directory.
+    pub(crate) twin_address: Option<SocketAddr>,
 }
 
 impl Agent {
@@ -171,7 +172,7 @@ impl Agent {
             forgotten: Vec::new(),
             has_forgotten: false,
             shown: None,
-            last_digest: LastDigest::default(),
+            last_digest: None,
             alarms: BTreeMap::new(),
             timers_made: 0,
             rng: StdRng::seed_from_u64(seed.derive("agent", 0).0),
@@ -226,7 +227,7 @@ impl Agent {
                 Ok(MeshReply::Different(identity)) => self.exchange(self.target(&identity)),
                 Ok(MeshReply::Same) => {}
                 Ok(MeshReply::Bodies(bodies)) => self.learn_bodies(now, bodies),
-                Ok(MeshReply::Here(identity)) => self.neighbour_acked(identity),
+                Ok(MeshReply::Here(identity)) => self.asked.retain(|asked| *asked.id() != identity),
                 Ok(MeshReply::Tolerance(node, theirs)) => self.compare_tolerance(node, theirs),
                 Err(error) => tracing::warn!(%error, "ignored a malformed mesh response"),
             },
@@ -256,7 +257,7 @@ impl Agent {
 
     /// Returns the local health score, from 0 (healthy) to 8 (often stalled or suspected).
     pub fn health(&self) -> u8 {
-        self.health.score()
+        self.health.0
     }
 
     /// Runs `act` on foca and converts foca's output into effects.
@@ -344,9 +345,8 @@ impl Agent {
                 ref member_id,
                 incarnation,
                 ..
-            }) if self
-                .is_suspect(*member_id)
-                .is_none_or(|member| member.incarnation() != incarnation) => {}
+            }) if self.member(member_id.node)
+                != Some(Member::new(*member_id, incarnation, State::Suspect)) => {}
             Alarm::Core(Timer::SendIndirectProbe { probed_id, token }) => {
                 self.probe_late(now, probed_id, token);
             }
@@ -359,9 +359,15 @@ impl Agent {
             Alarm::Repair => self.repair(now),
             Alarm::SeekRelay => self.seek_relay(),
             Alarm::Fetch => self.fetch_bodies(now),
-            Alarm::Recover => self.recover(now),
+            Alarm::Recover => {
+                self.recovering = false;
+                self.update_health(now, LocalHealth::recover);
+            }
             Alarm::Watch => self.watch_neighbour(now),
-            Alarm::NeighbourLate(asked) => self.neighbour_late(&asked),
+            Alarm::NeighbourLate(asked) if self.asked.contains(&asked) => {
+                self.check_port(*asked.id())
+            }
+            Alarm::NeighbourLate(_) => {}
             Alarm::Investigate => self.recheck_suspects(now),
             Alarm::ClosedPortTimeout(suspect) | Alarm::SuspicionTimeout(suspect) => {
                 self.declare_down(now, &suspect)
@@ -371,7 +377,7 @@ impl Agent {
 
     /// Broadcasts this node's announcement.
     fn publish(&mut self, now: Millis) {
-        self.announcements.store().set_own(self.own.clone());
+        self.announcements.store().own = Some(self.own.clone());
         let bytes = encode(&self.own);
         self.run(now, |core, _| core.add_broadcast(&bytes).map(drop));
     }

@@ -5,11 +5,9 @@
 //! When many fail at once, their ids form runs. So a member that finds its neighbour silent next pings as many members
 //! as it knows suspects, up to [`NEIGHBOURS_MAX`].
 
-use foca::Member;
 use riftmesh_base::Millis;
 
 use super::{Agent, Alarm};
-use crate::identity::NodeIdentity;
 use crate::message::MeshRequest;
 
 /// The ping interval, which is also the ping timeout.
@@ -45,16 +43,5 @@ impl Agent {
             self.schedule(now, CHECK_PORT_AFTER, Alarm::NeighbourLate(asked));
         }
         self.schedule(now, WATCH_EVERY, Alarm::Watch);
-    }
-
-    /// Checks the neighbour's port if the ping is still unanswered.
-    pub(super) fn neighbour_late(&mut self, asked: &Member<NodeIdentity>) {
-        if self.asked.contains(asked) {
-            self.check_port(*asked.id());
-        }
-    }
-
-    pub(super) fn neighbour_acked(&mut self, identity: NodeIdentity) {
-        self.asked.retain(|asked| *asked.id() != identity);
     }
 }

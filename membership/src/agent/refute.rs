@@ -26,10 +26,12 @@ impl Agent {
     /// Publishes a newer announcement, or starts a new generation, if a conflicting one could supersede this node's
     /// own.
     pub(super) fn refute(&mut self, now: Millis) {
-        let foreign = self.announcements.store().take_foreign();
+        let foreign = self.announcements.store().foreign.take();
         let own = self.identity();
-        let lived = self.member_changes.identity_of(own.node);
-        let lived = lived.filter(|identity| identity.generation > own.generation);
+        let noted = self.member_changes.lock().members.get(&own.node).cloned();
+        let lived = noted
+            .map(|member| *member.id())
+            .filter(|identity| identity.generation > own.generation);
         if let Some(identity) = lived {
             self.twin_address = self.address_of_twin(&identity).or(self.twin_address);
         }
@@ -71,13 +73,7 @@ impl Agent {
         if !identity.is_dial_out() {
             return Some(identity.address);
         }
-        let relay = self.announcements.store().foreign_relay()?;
+        let relay = self.announcements.store().foreign_relay?;
         relayed::through(relay, identity.node)
-    }
-
-    /// Takes the address at which another generation of this node was last reported. The report may be stale, forged,
-    /// or from a process started from a copy of this node's data directory.
-    pub(crate) fn take_twin_address(&mut self) -> Option<SocketAddr> {
-        self.twin_address.take()
     }
 }

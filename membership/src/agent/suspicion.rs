@@ -39,15 +39,13 @@ impl Agent {
         members.find(|member| member.id().node == node).cloned()
     }
 
-    pub(super) fn is_suspect(&self, identity: NodeIdentity) -> Option<Member<NodeIdentity>> {
-        self.member(identity.node)
-            .filter(|member| *member.id() == identity && member.state() == State::Suspect)
-    }
-
-    /// Checks a new suspect, and schedules periodic checks for as long as there are suspects.
-    pub(super) fn investigate(&mut self, now: Millis, suspect: &Member<NodeIdentity>) {
-        self.check_suspect(suspect);
+    /// Checks a new suspect, schedules periodic checks for as long as there are suspects, and starts a suspicion timer.
+    /// foca starts one only on the node that probed the suspect, whose timeout may be stretched by poor local health.
+    pub(super) fn investigate(&mut self, now: Millis, suspect: Member<NodeIdentity>) {
+        self.check_suspect(&suspect);
         self.schedule_recheck(now);
+        let after = self.suspicion_timeout() + GOSSIP_GRACE;
+        self.schedule(now, after, Alarm::SuspicionTimeout(suspect));
     }
 
     /// On a random subset of members, calls the suspect and checks whether its port is closed. The call lets the
@@ -84,13 +82,6 @@ impl Agent {
             self.check_suspect(suspect);
         }
         self.schedule_recheck(now);
-    }
-
-    /// Starts a suspicion timer on this node. foca starts one only on the node that probed the suspect, whose timeout
-    /// may be stretched by poor local health.
-    pub(super) fn start_suspicion_timer(&mut self, now: Millis, suspect: Member<NodeIdentity>) {
-        let after = self.suspicion_timeout() + GOSSIP_GRACE;
-        self.schedule(now, after, Alarm::SuspicionTimeout(suspect));
     }
 
     /// Suspects a member in the generation and incarnation of `known`, and returns the suspect record.

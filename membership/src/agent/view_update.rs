@@ -15,11 +15,7 @@ use crate::track::ViewChanges;
 use crate::view::{MembershipView, NodeState};
 
 /// The cache key of a digest: the counts of member and announcement changes, this node's identity, and its `left` flag.
-type DigestKey = (u64, u64, NodeIdentity, bool);
-
-/// The cached digest of the agent's view.
-#[derive(Debug, Default)]
-pub(super) struct LastDigest(Option<(DigestKey, BlobHash)>);
+pub(super) type DigestKey = (u64, u64, NodeIdentity, bool);
 
 impl Agent {
     /// Returns this node's current view of the mesh.
@@ -69,8 +65,7 @@ impl Agent {
             } = event
                 && let Some(member) = self.member(node)
             {
-                self.investigate(now, &member);
-                self.start_suspicion_timer(now, member);
+                self.investigate(now, member);
             }
             self.effects.push(MeshEffect::Notify(event));
         }
@@ -80,7 +75,7 @@ impl Agent {
 
     fn take_changes(&mut self) -> ViewChanges {
         let own = self.identity();
-        let noted = self.member_changes.take().into_values();
+        let noted = std::mem::take(&mut self.member_changes.lock().members).into_values();
         // foca also records this node's earlier generations, and marks it down when it leaves.
         let others = noted.filter(|member| member.id().node != own.node);
         let mut members: BTreeMap<_, _> = others
@@ -93,8 +88,8 @@ impl Agent {
         }
         ViewChanges {
             members,
-            announced: self.announcements.store().take_changes(),
-            learned: self.bodies.take_learned(),
+            announced: std::mem::take(&mut self.announcements.store().news),
+            learned: std::mem::take(&mut self.bodies.learned),
             forgotten: std::mem::take(&mut self.forgotten),
         }
     }
@@ -114,13 +109,9 @@ impl Agent {
     /// Returns the digest used to compare views.
     pub(crate) fn digest(&mut self) -> BlobHash {
         let store = self.announcements.store();
-        let age = (
-            self.member_changes.written(),
-            store.changes,
-            self.identity(),
-            self.left,
-        );
-        if let Some((of, known)) = self.last_digest.0
+        let written = self.member_changes.lock().written;
+        let age = (written, store.changes, self.identity(), self.left);
+        if let Some((of, known)) = self.last_digest
             && of == age
         {
             return known;
@@ -129,7 +120,7 @@ impl Agent {
         let living = self.all_nodes();
         let living = living.filter(|(_, state)| *state != NodeState::Down);
         let digest = digest(living, &store.nodes);
-        self.last_digest = LastDigest(Some((age, digest)));
+        self.last_digest = Some((age, digest));
         digest
     }
 }
