@@ -1,16 +1,16 @@
 //! Applies log entries. Each handler lives beside the part of the state that it changes. This file dispatches, and
 //! hands on to `learning` what concerns it, because none of `cluster`, `files` and `queue` may use it.
 
-use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, NodeId};
+use riftmesh_base::{BlobHash, LogIndex, NodeId};
 
 use crate::cause::Cause;
-use crate::cluster::clients::{Seen, StoredReply};
-use crate::command::{Batch, Body, Command};
+use crate::cluster::clients::StoredReply;
+use crate::command::{Batch, Body, Command, Origin};
 use crate::effect::Effect;
 use crate::legacy::level8;
 use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
-use crate::queue::job::{Output, StoredJob};
+use crate::queue::job::StoredJob;
 use crate::reply::{Refusal, Reply};
 use crate::state::State;
 
@@ -59,21 +59,21 @@ impl State {
         if let Some(since) = self.clients.forgotten(origin, self.head.bounds.clients_max) {
             return Reply::Refused(Refusal::Forgotten { since });
         }
-        match self.clients.seen(origin) {
-            Seen::New => {
+        let Origin { client, seq } = origin;
+        let outcome = match self.clients.last(client) {
+            Some((last, _)) if seq < last => {
+                return Reply::Refused(Refusal::StaleSequence { seq, last });
+            }
+            Some((last, stored)) if seq == last => stored.outcome(&self.queue),
+            _ => {
                 let outcome = self.run(command);
                 let stored = StoredReply::of(&outcome, self.level());
-                let at = (self.head.applied, ordinal);
-                self.clients
-                    .store(origin, stored, at, self.head.bounds.clients_max);
-                outcome.into_reply(self.level())
+                let (at, max) = ((self.head.applied, ordinal), self.head.bounds.clients_max);
+                self.clients.store(origin, stored, at, max);
+                outcome
             }
-            Seen::Repeat(stored) => stored.outcome(&self.queue).into_reply(self.level()),
-            Seen::Stale { last } => Reply::Refused(Refusal::StaleSequence {
-                seq: origin.seq,
-                last,
-            }),
-        }
+        };
+        outcome.into_reply(self.level())
     }
 
     fn run(&mut self, command: &Command) -> Outcome {
@@ -106,25 +106,25 @@ impl State {
                 token,
                 outputs,
                 processor,
-            } => self.complete_and_publish(*job, *token, outputs, *processor),
+            } => {
+                let (reply, configuration) = self.complete(*job, *token, outputs, *processor)?;
+                if let Some(configuration) = configuration {
+                    self.publish(&configuration, *job, outputs);
+                }
+                Ok(reply)
+            }
             Body::Fail {
                 job,
                 token,
                 error,
                 retry,
-            } => {
-                let end = AttemptEnd::Failed(error.clone());
-                self.fail(*job, *token, end, *retry)
-            }
+            } => self.fail(*job, *token, AttemptEnd::Failed(error.clone()), *retry),
             Body::TimedOut { job, token } => self.fail(*job, *token, AttemptEnd::TimedOut, true),
             Body::ReplayDiffered {
                 job,
                 token,
                 difference,
-            } => {
-                let end = AttemptEnd::ReplayDiffered(*difference);
-                self.fail(*job, *token, end, true)
-            }
+            } => self.fail(*job, *token, AttemptEnd::ReplayDiffered(*difference), true),
             Body::Release { job, token, reason } => self.release(*job, *token, *reason),
             Body::Cancel { job, ordered_at } => self.cancel(*job, *ordered_at),
             Body::Requeue { job, ordered_at } => self.requeue(*job, *ordered_at),
@@ -213,20 +213,6 @@ impl State {
             }
         }
         Ok(self.enter_submission(jobs, ordered_at))
-    }
-
-    fn complete_and_publish(
-        &mut self,
-        job: JobId,
-        token: FencingToken,
-        outputs: &[Output],
-        processor: Option<Millis>,
-    ) -> Result<Reply, Cause> {
-        let (reply, configuration) = self.complete(job, token, outputs, processor)?;
-        if let Some(configuration) = configuration {
-            self.publish(&configuration, job, outputs);
-        }
-        Ok(reply)
     }
 
     fn forget_everywhere(&mut self, node: NodeId) -> Result<Reply, Cause> {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
 use crate::form::added;
-use crate::learning::models::promotion;
+use crate::learning::models::{Verdict, promotion};
 use crate::legacy::level7;
 use crate::level::BASE_LEVEL;
 use crate::queue::job::{GrantedJob, Openings};
@@ -49,10 +49,12 @@ impl Outcome {
                 } else {
                     reason.to_string()
                 };
-                Reply::Judged {
-                    verdict: promotion::verdict(wins, losses, &openings, reason),
-                    champion,
-                }
+                let verdict = match promotion::decide(wins, losses, &openings) {
+                    Some(true) => Verdict::Promoted { reason },
+                    Some(false) => Verdict::Rejected { reason },
+                    None => Verdict::Undecided { reason },
+                };
+                Reply::Judged { verdict, champion }
             }
             Self::Refused(cause) if is_frozen => Reply::Refused(level7::refusal(cause)),
             Self::Refused(cause) => Reply::Refused(cause.into()),

@@ -8,10 +8,11 @@ use riftmesh_base::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::CANCEL_GRACE;
 use crate::cluster::lock::LockRecord;
 use crate::cluster::roster::{NodeEntry, SessionRecord};
 use crate::cluster::setting::{SettingChange, SettingRecord};
-use crate::learning::models::{ModelState, StoredModel};
+use crate::learning::models::{ModelState, StoredModel, promotion};
 use crate::queue::archive::ArchiveLink;
 use crate::queue::job::{JobKind, JobPhase, Openings, Player, StoredJob};
 use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
@@ -180,11 +181,12 @@ impl State {
     /// Returns the next cluster time at which a delay, lock, cancellation, preemption, drain, cooldown, node
     /// preference, result or upload expires. An idle leader proposes a `Tick` then.
     pub fn next_deadline(&self) -> Option<Millis> {
+        let (delayed, cancelling) = (&self.queue.index.delayed, &self.queue.index.cancelling);
         let deadlines = [
-            self.queue.next_deadline(),
+            delayed.get_min().map(|(until, _)| *until),
             self.locks().map(|lock| lock.until).min(),
             self.drains.values().min().copied(),
-            self.queue.next_cancellation(),
+            cancelling.get_min().map(|(since, _)| *since + CANCEL_GRACE),
             self.preemption_deadline(),
             self.task_deadline(),
             self.attempts.next_deadline(self.now()),
@@ -362,8 +364,13 @@ impl State {
 
     /// Returns true if a `Promote` command would promote the candidate now.
     pub fn passes_promotion_test(&self, name: &ConfigurationName, model: BlobHash) -> bool {
-        let known = self.configurations.get(name);
-        known.is_some_and(|known| known.registry.passes_promotion_test(model))
+        self.configurations.get(name).is_some_and(|known| {
+            let entry = known.registry.get(model);
+            let candidate = entry.filter(|entry| entry.state == ModelState::Candidate);
+            let evidence = candidate.map(|entry| known.registry.evidence(entry));
+            evidence.and_then(|it| promotion::decide(it.wins, it.losses, &it.openings))
+                == Some(true)
+        })
     }
 
     pub fn model(&self, name: &ConfigurationName, model: BlobHash) -> Option<&StoredModel> {

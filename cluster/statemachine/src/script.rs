@@ -245,7 +245,8 @@ impl Script {
                 None => row,
             })
         });
-        let resting = self.state.node_cooldowns().into_iter();
+        let nodes = self.state.attempts.nodes.keys();
+        let resting = nodes.filter_map(|node| self.state.node_cooldown(*node));
         let resting =
             resting.map(|rest| format!("{} is in cooldown for {} more", rest.node, rest.left));
         records.chain(resting).collect()

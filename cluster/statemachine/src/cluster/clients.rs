@@ -110,23 +110,10 @@ impl StoredReply {
     }
 }
 
-pub(crate) enum Seen<'a> {
-    New,
-    Repeat(&'a StoredReply),
-    /// The client has sent a later command already.
-    Stale {
-        last: u64,
-    },
-}
-
 impl Clients {
-    pub fn seen(&self, origin: Origin) -> Seen<'_> {
-        match self.entries.get(&origin.client) {
-            None => Seen::New,
-            Some(entry) if origin.seq > entry.seq => Seen::New,
-            Some(entry) if origin.seq == entry.seq => Seen::Repeat(&entry.reply),
-            Some(entry) => Seen::Stale { last: entry.seq },
-        }
+    /// Returns the sequence number and the reply of the client's last command.
+    pub fn last(&self, client: u64) -> Option<(u64, &StoredReply)> {
+        self.entries.get(&client).map(|it| (it.seq, &it.reply))
     }
 
     /// Returns the index up to which replies may be missing, if `origin` may be a retry of such a command.

@@ -4,7 +4,7 @@ use riftmesh_base::Millis;
 
 use super::Command;
 use crate::form::{self, sequence_head};
-use crate::legacy::commands::PositionalCommand;
+use crate::legacy::commands::convert;
 
 /// The version of the entries that this build writes, whose commands are tagged. Those of versions 1 and 2 are
 /// positional, and version 1 has no date.
@@ -46,15 +46,14 @@ impl Batch {
     /// stop before this entry.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, BatchError> {
         let (version, rest) = riftmesh_base::codec::decode_first::<u16>(bytes)?;
-        let converted = |old: Vec<PositionalCommand>| old.into_iter().map(Command::from).collect();
         let (now, date, commands) = match version {
             1 => {
                 let (now, commands) = riftmesh_base::decode(rest)?;
-                (now, None, converted(commands))
+                (now, None, convert(commands))
             }
             2 => {
                 let (now, date, commands) = riftmesh_base::decode(rest)?;
-                (now, Some(date), converted(commands))
+                (now, Some(date), convert(commands))
             }
             3 => {
                 let ((now, date), commands) = riftmesh_base::codec::decode_first(rest)?;

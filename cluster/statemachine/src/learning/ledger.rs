@@ -114,20 +114,8 @@ impl Ledger {
         }
     }
 
-    /// Returns false if the segment is listed already. Its entry lists `holder`.
-    fn accept(
-        &mut self,
-        record: &SegmentRecord,
-        job: JobId,
-        now: Millis,
-        holder: Option<NodeId>,
-    ) -> bool {
-        if let Some(holders) = self.holders_mut(record.hash) {
-            if let Some(holder) = holder {
-                add_holder(holders, holder);
-            }
-            return false;
-        }
+    /// Lists a new segment.
+    fn accept(&mut self, record: &SegmentRecord, job: JobId, now: Millis) {
         self.totals.segments += 1;
         self.totals.games += u64::from(record.games);
         self.totals.rows += u64::from(record.rows);
@@ -137,12 +125,11 @@ impl Ledger {
             serial,
             record: record.clone(),
             job,
-            holders: holder.into_iter().collect(),
+            holders: Vec::new(),
             accepted: now,
         };
         self.by_hash.insert(record.hash, serial);
         self.segments.insert(serial, Arc::new(entry));
-        true
     }
 
     /// Replaces the parts by one entry. It takes the oldest part's place, so that old games never pass for new ones,
@@ -253,16 +240,20 @@ impl State {
 
     /// Adds a completed job's segment to the ledger, unless its hash is already listed.
     pub(crate) fn accept(&mut self, name: &ConfigurationName, job: JobId, record: &SegmentRecord) {
-        let (kept, listed) = (self.segments_kept(), self.holder_to_list(record.holder));
+        let (kept, has_table) = (self.segments_kept(), self.has_level_9());
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
         let ledger = &mut configuration.ledger;
-        if ledger.accept(record, job, self.head.now, listed) {
+        if ledger.get(record.hash).is_none() {
+            ledger.accept(record, job, self.head.now);
             self.effects.push(Effect::SegmentAccepted {
                 configuration: name.clone(),
                 segment: record.hash,
             });
+        }
+        if !has_table && let Some(holders) = ledger.holders_mut(record.hash) {
+            add_holder(holders, record.holder);
         }
         let excess = ledger.segments().take(ledger.listed().saturating_sub(kept));
         let excess: Vec<_> = excess.map(|entry| entry.record.hash).collect();
@@ -286,11 +277,6 @@ impl State {
                 segment,
             });
         }
-    }
-
-    /// Returns the holder for the list in a segment's or model's entry, which is used only below level 9.
-    pub(crate) fn holder_to_list(&self, holder: NodeId) -> Option<NodeId> {
-        (!self.has_level_9()).then_some(holder)
     }
 
     /// Oldest first.

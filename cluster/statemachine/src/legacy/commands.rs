@@ -21,24 +21,18 @@ use crate::queue::preemption::JobCheckpoint;
 use crate::queue::submission::Submission;
 use crate::queue::terms::{JobRequest, Offer, TenantShare};
 
-#[derive(Deserialize)]
-pub(crate) struct PositionalCommand {
-    origin: Option<Origin>,
-    body: OldBody,
-}
-
-impl From<PositionalCommand> for Command {
-    fn from(command: PositionalCommand) -> Self {
-        Self {
-            origin: command.origin,
-            body: command.body.into(),
-        }
-    }
+/// Converts the commands of an entry, each of which is its origin followed by its body.
+pub(crate) fn convert(old: Vec<(Option<Origin>, OldBody)>) -> Vec<Command> {
+    let command = |(origin, body): (_, OldBody)| Command {
+        origin,
+        body: body.into(),
+    };
+    old.into_iter().map(command).collect()
 }
 
 /// A variant's position is its tag on disk. Its fields have no names there, so the conversion below names them.
 #[derive(Deserialize)]
-enum OldBody {
+pub(crate) enum OldBody {
     FoundCluster(ClusterId),
     AdmitNode(NodeRecord),
     ForgetNode(NodeId),
@@ -80,13 +74,13 @@ enum OldBody {
 }
 
 #[derive(Deserialize)]
-enum PreemptionVerb {
+pub(crate) enum PreemptionVerb {
     Checkpoint(JobId, FencingToken, JobCheckpoint),
     SubmitPreemptible(Vec<JobRequest>),
 }
 
 #[derive(Deserialize)]
-enum OrderVerb {
+pub(crate) enum OrderVerb {
     Submit(Vec<JobRequest>, bool),
     Cancel(JobId),
     Requeue(JobId),
@@ -176,7 +170,15 @@ impl From<OldBody> for Body {
                 node,
                 grace: Some(grace),
             },
-            OldBody::Order(node, verb) => Self::from(verb).ordered_at(node),
+            OldBody::Order(node, verb) => {
+                let order = match verb {
+                    OrderVerb::Submit(jobs, preemptible) => Self::submit_with(jobs, preemptible),
+                    OrderVerb::Cancel(job) => Self::cancel(job),
+                    OrderVerb::Requeue(job) => Self::requeue(job),
+                    OrderVerb::TakeBack(job) => Self::take_back(job),
+                };
+                order.ordered_at(node)
+            }
             OldBody::PutBack(configuration, model, expected, reason) => Self::Rollback {
                 configuration,
                 model,
@@ -191,17 +193,6 @@ impl From<OldBody> for Body {
             },
             OldBody::SetQuotas(quotas) => Self::SetQuotas { quotas },
             OldBody::ReportTime(session, attempts) => Self::ReportTime { session, attempts },
-        }
-    }
-}
-
-impl From<OrderVerb> for Body {
-    fn from(verb: OrderVerb) -> Self {
-        match verb {
-            OrderVerb::Submit(jobs, preemptible) => Self::submit_with(jobs, preemptible),
-            OrderVerb::Cancel(job) => Self::cancel(job),
-            OrderVerb::Requeue(job) => Self::requeue(job),
-            OrderVerb::TakeBack(job) => Self::take_back(job),
         }
     }
 }

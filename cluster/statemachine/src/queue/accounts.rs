@@ -211,7 +211,7 @@ impl State {
     /// Limits the credit of the accounts that are passed over for a ready job. An account that cannot use its share,
     /// for its limit or for want of a suitable worker, would otherwise later keep the others waiting for hours.
     pub(crate) fn limit_credit(&mut self, job: JobId) {
-        let has_rivals = self.queue.has_several_accounts();
+        let has_rivals = self.queue.index.accounts.len() > 1;
         let Some(record) = has_rivals.then(|| self.queue.get(job)).flatten() else {
             return;
         };

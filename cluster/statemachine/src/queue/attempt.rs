@@ -184,12 +184,10 @@ impl Attempts {
     fn push(&mut self, job: JobId, mut attempt: JobAttempt) {
         if let AttemptEnd::Failed(error) = &mut attempt.end {
             let left = ATTEMPT_ERRORS_BYTES_MAX.saturating_sub(self.index.error_bytes);
-            let room = if left < ATTEMPT_ERROR_BYTES_MAX as u64 {
-                0
-            } else {
-                ATTEMPT_ERROR_BYTES_MAX
-            };
-            error.truncate(error.floor_char_boundary(room));
+            error.truncate(error.floor_char_boundary(ATTEMPT_ERROR_BYTES_MAX));
+            if left < ATTEMPT_ERROR_BYTES_MAX as u64 {
+                error.clear();
+            }
         }
         self.index.error_bytes += error_bytes(&attempt);
         let known = self.of(job);
@@ -224,12 +222,6 @@ impl Attempts {
     fn returns(&self, job: JobId) -> usize {
         let last = self.of(job).iter().rev();
         last.take_while(|known| known.end.is_return()).count()
-    }
-
-    fn set_preference(&mut self, job: JobId, until: Millis) {
-        self.drop_preference(job);
-        self.preferences.insert(job, until);
-        self.index.preferences.insert((until, job));
     }
 
     pub fn drop_preference(&mut self, job: JobId) {
@@ -415,7 +407,10 @@ impl State {
     /// Makes a job avoid the nodes of its faults until `PREFER_OTHERS_MAX` after `ready`.
     pub(crate) fn prefer_others(&mut self, job: JobId, ready: Millis) {
         if !self.attempts.faulted_on(job).is_empty() {
-            self.attempts.set_preference(job, ready + PREFER_OTHERS_MAX);
+            let until = ready + PREFER_OTHERS_MAX;
+            self.attempts.drop_preference(job);
+            self.attempts.preferences.insert(job, until);
+            self.attempts.index.preferences.insert((until, job));
         }
     }
 
@@ -482,11 +477,6 @@ impl State {
         let reason = record.describe_failures()?;
         let is_in_cooldown = self.claim_limit(session) < usize::MAX;
         is_in_cooldown.then_some(NodeCooldown { node, left, reason })
-    }
-
-    pub fn node_cooldowns(&self) -> Vec<NodeCooldown> {
-        let nodes = self.attempts.nodes.keys();
-        nodes.filter_map(|node| self.node_cooldown(*node)).collect()
     }
 }
 

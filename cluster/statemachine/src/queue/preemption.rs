@@ -261,11 +261,8 @@ impl State {
         });
         self.effects.push(Effect::JobGaveWay { job, token });
         let note = self.job_note(JobEvent::Preempted { by: request.urgent });
-        self.change_job(job, |record| {
-            record.note = note;
-            record.state = JobState::Ready;
-        });
-        self.effects.push(Effect::JobReady { job });
+        self.change_job(job, |record| record.note = note);
+        self.make_ready(job);
         true
     }
 

@@ -132,35 +132,6 @@ impl Trust {
         }
     }
 
-    /// Records a certificate that is issued at `at`.
-    fn certify(
-        &mut self,
-        node: NodeId,
-        key: BlobHash,
-        token: JoinTokenId,
-        at: Millis,
-        max: usize,
-    ) -> Result<(), Cause> {
-        if !self.certificates.contains_key(&node) {
-            if let Some(evicted) = make_room(&mut self.certificates, max, at, |known| known.expires)
-            {
-                self.rights.remove(&evicted);
-            }
-            check_full(Capacity::Certificates, self.certificates.len() + 1, max)?;
-        }
-        self.forgotten.remove(&node);
-        let record = CertificateRecord {
-            node,
-            role: Role::Worker,
-            key,
-            token,
-            issued: at,
-            expires: at + CERTIFICATE_LIFETIME,
-        };
-        self.certificates.insert(node, record);
-        Ok(())
-    }
-
     pub fn check_not_revoked(&self, node: NodeId) -> Result<(), JoinFault> {
         (!self.revoked.contains_key(&node)).ok_or(JoinFault::NodeRevoked)
     }
@@ -200,8 +171,15 @@ impl State {
         }
     }
 
+    fn announce(&mut self, event: TrustEvent) {
+        self.effects.push(Effect::Trust(event));
+    }
+
     fn create_token(&mut self, new: &NewToken) -> Result<Reply, Cause> {
-        check_token(new, self.level())?;
+        (new.role == Role::Worker || self.has_level_9()).ok_or(Cause::JoinTokenForVoter)?;
+        new.rights.check()?;
+        Quantity::JoinTokenUses.check(new.uses)?;
+        Quantity::JoinTokenLifetime.check(new.expires.since(new.at).0)?;
         if let Some(known) = self.trust.tokens.get(&new.id) {
             if known.new == *new {
                 return Ok(Reply::Done);
@@ -218,8 +196,7 @@ impl State {
             forgotten: Vec::new(),
         };
         tokens.insert(new.id, record);
-        self.effects
-            .push(Effect::Trust(TrustEvent::TokenCreated { id: new.id }));
+        self.announce(TrustEvent::TokenCreated { id: new.id });
         Ok(Reply::Done)
     }
 
@@ -228,8 +205,7 @@ impl State {
         let token = token.ok_or(Cause::UnknownJoinToken { id })?;
         if !token.revoked {
             token.revoked = true;
-            self.effects
-                .push(Effect::Trust(TrustEvent::TokenRevoked { id }));
+            self.announce(TrustEvent::TokenRevoked { id });
         }
         Ok(Reply::Done)
     }
@@ -265,6 +241,35 @@ impl State {
         Ok(())
     }
 
+    /// Records a certificate that is issued at `at`.
+    fn certify(
+        &mut self,
+        node: NodeId,
+        key: BlobHash,
+        token: JoinTokenId,
+        at: Millis,
+    ) -> Result<(), Cause> {
+        let (trust, max) = (&mut *self.trust, self.head.bounds.certificates_max());
+        let table = &mut trust.certificates;
+        if !table.contains_key(&node) {
+            if let Some(evicted) = make_room(table, max, at, |known| known.expires) {
+                trust.rights.remove(&evicted);
+            }
+            check_full(Capacity::Certificates, table.len() + 1, max)?;
+        }
+        trust.forgotten.remove(&node);
+        let record = CertificateRecord {
+            node,
+            role: Role::Worker,
+            key,
+            token,
+            issued: at,
+            expires: at + CERTIFICATE_LIFETIME,
+        };
+        table.insert(node, record);
+        Ok(())
+    }
+
     /// True if there is such a token, and it is one for voters.
     pub fn admits_voters(&self, token: JoinTokenId) -> bool {
         let token = self.trust.tokens.get(&token);
@@ -276,9 +281,7 @@ impl State {
         let node = spend.node;
         // A voter certifies itself, with the credential that it is handed.
         if !self.admits_voters(spend.token) {
-            let max = self.head.bounds.certificates_max();
-            self.trust
-                .certify(node, spend.key, spend.token, spend.at, max)?;
+            self.certify(node, spend.key, spend.token, spend.at)?;
         }
         // A retry must not bring back rights that an operator has taken since.
         if let Some(token) = self.trust.tokens.get_mut(&spend.token)
@@ -290,10 +293,8 @@ impl State {
             self.withhold_tasks(node);
         }
         self.forget_reports();
-        self.effects.push(Effect::Trust(TrustEvent::NodeJoined {
-            node,
-            token: spend.token,
-        }));
+        let token = spend.token;
+        self.announce(TrustEvent::NodeJoined { node, token });
         Ok(Reply::Done)
     }
 
@@ -312,12 +313,10 @@ impl State {
     ) -> Result<Reply, Cause> {
         self.check_renewal(node, key)?;
         if let Some(token) = self.trust.token_of(node) {
-            self.trust
-                .certify(node, key, token, at, self.head.bounds.certificates_max())?;
+            self.certify(node, key, token, at)?;
             self.forget_reports();
         }
-        self.effects
-            .push(Effect::Trust(TrustEvent::CertificateRenewed { node }));
+        self.announce(TrustEvent::CertificateRenewed { node });
         Ok(Reply::Done)
     }
 
@@ -345,8 +344,7 @@ impl State {
             reason: reason.to_owned(),
         };
         revoked.insert(node, revocation);
-        self.effects
-            .push(Effect::Trust(TrustEvent::NodeRevoked { node }));
+        self.announce(TrustEvent::NodeRevoked { node });
         if let Some(session) = session {
             self.end_session(session, Loss::TakenBack);
         }
@@ -384,13 +382,4 @@ impl State {
 /// Compares in constant time, which `blake3::Hash` guarantees.
 pub(super) fn same_secret(one: BlobHash, other: BlobHash) -> bool {
     blake3::Hash::from_bytes(one.0) == blake3::Hash::from_bytes(other.0)
-}
-
-fn check_token(new: &NewToken, level: u32) -> Result<(), Cause> {
-    if new.role != Role::Worker && level < 9 {
-        return Err(Cause::JoinTokenForVoter);
-    }
-    new.rights.check()?;
-    Quantity::JoinTokenUses.check(new.uses)?;
-    Quantity::JoinTokenLifetime.check(new.expires.since(new.at).0)
 }

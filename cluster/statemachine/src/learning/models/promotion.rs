@@ -5,7 +5,7 @@
 //! of the margins is measured in its standard error, the root of the sum of their squares. With two players this is the
 //! sign test of the openings that one side won twice.
 
-use crate::learning::models::{Verdict, sprt};
+use crate::learning::models::sprt;
 use crate::note::ModelReason;
 use crate::queue::job::Openings;
 
@@ -41,14 +41,6 @@ pub(crate) fn tested(wins: u32, losses: u32, openings: Openings) -> ModelReason 
         wins,
         losses,
         openings,
-    }
-}
-
-pub(crate) fn verdict(wins: u32, losses: u32, openings: &Openings, reason: String) -> Verdict {
-    match decide(wins, losses, openings) {
-        Some(true) => Verdict::Promoted { reason },
-        Some(false) => Verdict::Rejected { reason },
-        None => Verdict::Undecided { reason },
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId};
+use riftmesh_base::{BlobHash, ConfigurationName, Engine, EngineMix, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
@@ -75,14 +75,8 @@ impl Registry {
         self.models.values().next_back().map(|m| m.record.hash)
     }
 
-    /// Registers a candidate and returns its number, or `None` if it is already registered. Its entry lists `holder`.
-    fn enter(&mut self, record: &ModelRecord, now: Millis, holder: Option<NodeId>) -> Option<u32> {
-        if let Some(known) = self.get_mut(record.hash) {
-            holder
-                .into_iter()
-                .for_each(|holder| add_holder(&mut known.holders, holder));
-            return None;
-        }
+    /// Registers a new candidate and returns its number.
+    fn enter(&mut self, record: &ModelRecord, now: Millis) -> u32 {
         self.registered += 1;
         let number = self.registered;
         let entry = StoredModel {
@@ -91,13 +85,13 @@ impl Registry {
             state: ModelState::Candidate,
             evidence: Evidence::default(),
             verdict: Note::default(),
-            holders: holder.into_iter().collect(),
+            holders: Vec::new(),
             registered: now,
             changed: now,
         };
         self.by_hash.insert(record.hash, number);
         self.models.insert(number, entry);
-        Some(number)
+        number
     }
 
     pub fn bytes(&self) -> u64 {
@@ -126,13 +120,6 @@ impl Registry {
         })
     }
 
-    fn retire(&mut self, model: BlobHash) {
-        if let Some(number) = self.by_hash.remove(&model) {
-            self.models.remove(&number);
-        }
-        self.champions.retain(|champion| *champion != model);
-    }
-
     /// Adds a match to a candidate's evidence if it was played against the champion (or the untrained network if there
     /// is none) with equal budgets. The first such match fixes the budget.
     pub fn count_evidence(&mut self, result: &MatchRecord) {
@@ -140,15 +127,7 @@ impl Registry {
             return;
         };
         let champion = self.champion();
-        let expected = match champion {
-            Some(champion) => Player::Model {
-                model: champion,
-                simulations: *simulations,
-            },
-            None => Player::Untrained {
-                simulations: *simulations,
-            },
-        };
+        let expected = Player::new(champion, EngineMix::only(Engine::Gumbel), *simulations);
         let Some(entry) = self.get_mut(*model) else {
             return;
         };
@@ -185,16 +164,6 @@ impl Registry {
         }
     }
 
-    /// Returns true if a candidate's games against the current champion pass the promotion test.
-    pub fn passes_promotion_test(&self, model: BlobHash) -> bool {
-        let candidate = self.get(model);
-        let candidate = candidate.filter(|entry| entry.state == ModelState::Candidate);
-        candidate.is_some_and(|entry| {
-            let evidence = self.evidence(entry);
-            promotion::decide(evidence.wins, evidence.losses, &evidence.openings) == Some(true)
-        })
-    }
-
     fn set_state(&mut self, model: BlobHash, state: ModelState<Note<ModelReason>>, now: Millis) {
         if let Some(entry) = self.get_mut(model) {
             entry.state = state;
@@ -205,19 +174,6 @@ impl Registry {
     fn set_verdict(&mut self, model: BlobHash, verdict: Note<ModelReason>) {
         if let Some(entry) = self.get_mut(model) {
             entry.verdict = verdict;
-        }
-    }
-
-    /// Makes a candidate the champion and supersedes the previous champion.
-    fn make_champion(&mut self, model: BlobHash, now: Millis) {
-        if let Some(before) = self.champion() {
-            self.set_state(before, ModelState::Superseded, now);
-        }
-        self.set_state(model, ModelState::Promoted, now);
-        self.champions.retain(|champion| *champion != model);
-        self.champions.push(model);
-        if self.champions.len() > CHAMPIONS_KEPT {
-            self.champions.remove(0);
         }
     }
 
@@ -261,16 +217,19 @@ impl State {
 
     /// Does nothing if the model is registered already.
     pub(crate) fn enter_model(&mut self, name: &ConfigurationName, record: &ModelRecord) {
-        let listed = self.holder_to_list(record.holder);
+        let has_table = self.has_level_9();
         let Ok(Configuration { registry, .. }) = existing(&mut self.configurations, name) else {
             return;
         };
-        if let Some(number) = registry.enter(record, self.head.now, listed) {
+        if registry.get(record.hash).is_none() {
             self.effects.push(Effect::ModelRegistered {
                 configuration: name.clone(),
                 model: record.hash,
-                number,
+                number: registry.enter(record, self.head.now),
             });
+        }
+        if !has_table && let Some(holders) = registry.holders_mut(record.hash) {
+            add_holder(holders, record.holder);
         }
         // A model that was registered before keeps its first manifest.
         let files = registry.get(record.hash).map(|it| model_files(name, it));
@@ -293,7 +252,10 @@ impl State {
             for file in files.into_iter().flatten() {
                 self.files.disown(file.hash, &file.owner);
             }
-            known.registry.retire(model);
+            if let Some(number) = known.registry.by_hash.remove(&model) {
+                known.registry.models.remove(&number);
+            }
+            known.registry.champions.retain(|other| *other != model);
             known.pairs.drop_model(model);
         }
         let configuration = name.clone();
@@ -369,7 +331,15 @@ impl State {
         let (now, registry) = (self.now(), self.registry_mut(name)?);
         let previous = registry.champion();
         let overtaken = registry.overtaken(model);
-        registry.make_champion(model, now);
+        if let Some(previous) = previous {
+            registry.set_state(previous, ModelState::Superseded, now);
+        }
+        registry.set_state(model, ModelState::Promoted, now);
+        registry.champions.retain(|champion| *champion != model);
+        registry.champions.push(model);
+        if registry.champions.len() > CHAMPIONS_KEPT {
+            registry.champions.remove(0);
+        }
         self.effects.push(Effect::ModelPromoted {
             configuration: name.clone(),
             model,
@@ -405,28 +375,22 @@ impl State {
             }
         };
         let (reason, now) = (self.proposed_note(reason), self.now());
-        self.registry_mut(name)?
-            .restore_champion(model, reason, now);
+        let registry = self.registry_mut(name)?;
+        registry.champions.pop();
+        registry.set_state(from, ModelState::RolledBack { reason }, now);
+        // The successors of a former champion leave the history.
+        let champions = &mut registry.champions;
+        match champions.iter().position(|former| *former == model) {
+            Some(position) => champions.truncate(position + 1),
+            None => champions.push(model),
+        }
+        registry.set_state(model, ModelState::Promoted, now);
         self.effects.push(Effect::ModelRolledBack {
             configuration: name.clone(),
             from,
             to: model,
         });
         Ok(Reply::Done)
-    }
-}
-
-impl Registry {
-    /// Restores a former champion and drops its successors from the history.
-    fn restore_champion(&mut self, model: BlobHash, reason: Note<ModelReason>, now: Millis) {
-        if let Some(from) = self.champions.pop() {
-            self.set_state(from, ModelState::RolledBack { reason }, now);
-        }
-        match self.champions.iter().position(|former| *former == model) {
-            Some(position) => self.champions.truncate(position + 1),
-            None => self.champions.push(model),
-        }
-        self.set_state(model, ModelState::Promoted, now);
     }
 }
 

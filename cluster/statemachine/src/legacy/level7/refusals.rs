@@ -201,19 +201,6 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
             "{} has {value} bytes, at most {max} are allowed",
             name(kind)
         ),
-        Quantity::Quotas
-        | Quantity::ReportedAttempts
-        | Quantity::Tasks
-        | Quantity::Files
-        | Quantity::Keep
-        | Quantity::Inputs
-        | Quantity::Members
-        | Quantity::ResultBytes
-        | Quantity::UploadBytes
-        | Quantity::FolderParts
-        | Quantity::ZoneBytes => {
-            format!("{value} entries, at most {max} are allowed")
-        }
         Quantity::Outputs => format!("{value} outputs, at most {max} are allowed"),
         Quantity::CheckpointBytes => {
             format!("a checkpoint of {value} bytes: {min} to {max} are allowed")
@@ -238,6 +225,8 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
         Quantity::AuthorityBytes => {
             format!("an authority's certificate of {value} bytes: {min} to {max} are allowed")
         }
+        // Later quantities cannot arise at level 7.
+        _ => format!("{value} entries, at most {max} are allowed"),
     }
 }
 

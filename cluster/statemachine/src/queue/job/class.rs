@@ -13,7 +13,7 @@ use crate::queue::terms::Terms;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Class {
     /// The kind of a built-in task.
-    pub(super) kind: Option<JobKind>,
+    pub kind: Option<JobKind>,
     /// The name of any other task.
     pub(super) task: Option<SmolStr>,
     pub(super) device: DeviceNeed,
@@ -47,10 +47,6 @@ impl Class {
     pub(super) fn without_configuration(&self) -> impl Ord + use<'_> {
         let needs = (self.device, self.slots, self.gpu_memory_mib);
         (self.kind, &self.task, needs, &self.labels, &self.tenant)
-    }
-
-    pub fn kind(&self) -> Option<JobKind> {
-        self.kind
     }
 
     pub fn task(&self) -> Option<&str> {

@@ -98,12 +98,7 @@ impl State {
             // Each run starts without a saved state.
             (name, setup.state) = (spec.unique_key.take(), None);
         }
-        let successor = StoredJob {
-            options: record.options.clone(),
-            is_preemptible: record.is_preemptible,
-            ..StoredJob::new(record.owner, spec, record.terms.clone(), self.head.now)
-        };
-        let next = self.enter(successor);
+        let next = self.enter(record.derive(spec, self.head.now));
         self.change_job(job, |record| record.terms.every = None);
         // A task holds its name even after its end, so it hands it on. The series then outlives its first job.
         if name.is_some() {

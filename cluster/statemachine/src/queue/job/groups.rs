@@ -138,7 +138,7 @@ impl State {
     pub fn ready_counts(&self) -> BTreeMap<(String, Option<JobKind>), usize> {
         let mut counts = BTreeMap::new();
         for (class, jobs) in self.queue.ready_classes() {
-            let key = (class.tenant().to_owned(), class.kind());
+            let key = (class.tenant().to_owned(), class.kind);
             *counts.entry(key).or_default() += jobs.len();
         }
         counts

@@ -18,11 +18,11 @@ pub(crate) struct QueueIndex {
     /// True from level 9 on, where the ready jobs of each learning configuration have classes of their own.
     pub(super) has_accounts: bool,
     /// The use of each account with ready or running jobs. Other jobs are not counted.
-    pub(super) accounts: OrdMap<Account, QueueUse>,
+    pub accounts: OrdMap<Account, QueueUse>,
     pub(super) ready: OrdMap<Class, OrdSet<(Rank, JobId)>>,
-    pub(super) delayed: OrdSet<(Millis, JobId)>,
+    pub delayed: OrdSet<(Millis, JobId)>,
     /// Cancelled and still held, by the time of the cancellation.
-    pub(super) cancelling: OrdSet<(Millis, JobId)>,
+    pub cancelling: OrdSet<(Millis, JobId)>,
     pub(super) keys: OrdMap<Key, JobId>,
     pub(super) purposeful: OrdSet<JobId>,
     /// The number of unfinished jobs per class that are not ready. A backlog thus does not slow its updates.

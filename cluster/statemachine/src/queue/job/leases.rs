@@ -354,10 +354,7 @@ impl State {
         };
         let token = match &record.state {
             JobState::Leased(lease) => lease.token,
-            JobState::Cancelling(_) => {
-                self.end_cancelled(job);
-                return;
-            }
+            JobState::Cancelling(_) => return self.stop(job, false),
             _ => return,
         };
         // A node that goes on purpose says nothing about the job.

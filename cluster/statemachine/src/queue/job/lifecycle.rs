@@ -76,15 +76,8 @@ impl State {
 
     pub(crate) fn waits(&self, spec: &TaskSpec, policy: AfterPolicy) -> bool {
         let live = spec.after.iter().any(|job| self.queue.is_live(*job));
-        match policy {
-            AfterPolicy::AllDone | AfterPolicy::AllOver => live,
-            AfterPolicy::AnyDone => live && !spec.after.iter().any(|job| self.is_done(*job)),
-        }
-    }
-
-    pub(crate) fn is_done(&self, job: JobId) -> bool {
-        let record = self.queue.get(job);
-        record.is_some_and(|record| record.state == JobState::Done)
+        let mut known = spec.after.iter().filter_map(|job| self.queue.get(*job));
+        live && !(policy == AfterPolicy::AnyDone && known.any(|job| job.state == JobState::Done))
     }
 
     /// Checks that the dependencies of a new job exist and can still satisfy its policy.

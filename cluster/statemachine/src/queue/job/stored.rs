@@ -92,6 +92,15 @@ impl StoredJob {
         }
     }
 
+    /// Creates a job that is derived from this one: a member of an array, or the successor of a recurring job.
+    pub(crate) fn derive(&self, spec: TaskSpec, now: Millis) -> Self {
+        Self {
+            options: self.options.clone(),
+            is_preemptible: self.is_preemptible,
+            ..Self::new(self.owner, spec, self.terms.clone(), now)
+        }
+    }
+
     pub(crate) fn is_live(&self) -> bool {
         !self.state.phase().is_final()
     }

@@ -109,10 +109,6 @@ impl Queue {
         accounts.map(|(account, used)| (account, used.slots))
     }
 
-    pub fn has_several_accounts(&self) -> bool {
-        self.index.accounts.len() > 1
-    }
-
     pub fn slots_of(&self, account: &Account) -> u64 {
         self.index.accounts.get(account).map_or(0, |it| it.slots)
     }
@@ -187,11 +183,6 @@ impl Queue {
         self.get(job).is_some_and(StoredJob::is_live)
     }
 
-    /// Returns the earliest time a delayed job waits for.
-    pub fn next_deadline(&self) -> Option<Millis> {
-        self.index.delayed.get_min().map(|(until, _)| *until)
-    }
-
     pub fn due(&self, now: Millis) -> Vec<JobId> {
         let due = self.index.delayed.iter().take_while(|(at, _)| *at <= now);
         due.map(|(_, job)| *job).collect()
@@ -202,12 +193,6 @@ impl Queue {
         let cancelling = self.index.cancelling.iter();
         let late = cancelling.take_while(|(since, _)| *since + CANCEL_GRACE <= now);
         late.map(|(_, job)| *job).collect()
-    }
-
-    /// Returns the earliest time at which the grace of a cancelled job has ended.
-    pub fn next_cancellation(&self) -> Option<Millis> {
-        let first = self.index.cancelling.get_min();
-        first.map(|(since, _)| *since + CANCEL_GRACE)
     }
 
     /// Returns the waiting jobs that depend on `job`, sorted by id.

@@ -177,12 +177,8 @@ impl State {
         if record.state != JobState::Ready || self.is_held_back(array) {
             return None;
         }
-        let mut member = StoredJob {
-            options: record.options.clone(),
-            is_preemptible: record.is_preemptible,
-            state: JobState::Ready,
-            ..StoredJob::new(record.owner, record.spec.clone(), record.terms.clone(), now)
-        };
+        let mut member = record.derive(record.spec.clone(), now);
+        member.state = JobState::Ready;
         let (index, has_more, is_turn_over) = self.change_array(array, |run| {
             let index = run.again.remove_min().unwrap_or_else(|| {
                 run.next += 1;
