@@ -3,6 +3,7 @@
 pub mod accounts;
 pub mod archive;
 pub mod attempt;
+mod change;
 pub mod expiry;
 pub mod job;
 pub mod order;

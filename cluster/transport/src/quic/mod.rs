@@ -237,10 +237,10 @@ impl QuicLink {
     /// because `begin` sends no request.
     async fn begin<T>(
         &self,
-        errand: Errand,
+        attempt: Attempt,
         begin: impl AsyncFn(&Dialled) -> Result<T, ConnectionError>,
     ) -> Result<(Arc<Dialled>, T), CallError> {
-        let Errand { to, class, .. } = errand;
+        let Attempt { to, class, .. } = attempt;
         let twice = async {
             let dialled = self.pool.get(to, class).await?;
             if let Ok(begun) = begin(&dialled).await {
@@ -251,25 +251,25 @@ impl QuicLink {
             let begun = begin(&dialled).await.map_err(lost)?;
             Ok((dialled, begun))
         };
-        let begun = timeout_at(errand.end, twice).await;
-        begun.map_err(|_| no_connection(to, errand.deadline))?
+        let begun = timeout_at(attempt.end, twice).await;
+        begun.map_err(|_| no_connection(to, attempt.deadline))?
     }
 
     /// Awaits `exchange`, failing if the deadline passes or the peer's port is found closed.
     async fn await_response<T>(
         &self,
-        errand: Errand,
+        attempt: Attempt,
         dialled: &Dialled,
         exchange: Pin<&mut impl Future<Output = Result<T, CallError>>>,
     ) -> Result<T, CallError> {
-        let Errand { to, class, .. } = errand;
+        let Attempt { to, class, .. } = attempt;
         tokio::select! {
-            result = timeout_at(errand.end, exchange) => result.unwrap_or_else(|_| {
+            result = timeout_at(attempt.end, exchange) => result.unwrap_or_else(|_| {
                 self.pool.suspect(class, dialled);
-                let reason = format!("{to} did not answer within {:?}", errand.deadline);
+                let reason = format!("{to} did not answer within {:?}", attempt.deadline);
                 Err(CallError::Unknown(reason))
             }),
-            () = wait_for_closed_port(&self.pool, class, dialled, errand.is_poll) => {
+            () = wait_for_closed_port(&self.pool, class, dialled, attempt.is_poll) => {
                 dialled.connection.close(GONE, b"your port is closed");
                 Err(CallError::Unknown(format!("{to} has gone: its port is closed")))
             }
@@ -279,18 +279,18 @@ impl QuicLink {
     /// Opens a stream and runs `exchange` on it, all before the deadline. The stream may have more to read.
     async fn request<T>(
         &self,
-        errand: Errand,
+        attempt: Attempt,
         exchange: impl AsyncFnOnce(&mut Stream) -> Result<T, CallError>,
     ) -> Result<(Stream, T), CallError> {
         let open = async |dialled: &Dialled| dialled.connection.open_bi().await;
-        let (dialled, (send, recv)) = self.begin(errand, open).await?;
+        let (dialled, (send, recv)) = self.begin(attempt, open).await?;
         let mut stream = Stream {
             dialled: Arc::clone(&dialled),
             send,
             recv,
         };
         let answer = self
-            .await_response(errand, &dialled, pin!(exchange(&mut stream)))
+            .await_response(attempt, &dialled, pin!(exchange(&mut stream)))
             .await?;
         Ok((stream, answer))
     }
@@ -303,10 +303,10 @@ impl QuicLink {
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        let mut errand = Errand::new(to, lane.into(), deadline);
-        errand.is_poll = lane == Lane::Poll;
+        let mut attempt = Attempt::new(to, lane.into(), deadline);
+        attempt.is_poll = lane == Lane::Poll;
         let open = async |dialled: &Dialled| dialled.calls().await;
-        let (dialled, calls) = self.begin(errand, open).await?;
+        let (dialled, calls) = self.begin(attempt, open).await?;
         may_answer(to, lane, &dialled)?;
         let exchange = pin!(async {
             let asked = calls.ask(lane, request).await;
@@ -315,7 +315,7 @@ impl QuicLink {
             dialled.traffic.count(|n| n.calls_made += 1);
             call_result(to, asked.answer().await)
         });
-        self.await_response(errand, &dialled, exchange).await
+        self.await_response(attempt, &dialled, exchange).await
     }
 
     async fn greet(
@@ -326,7 +326,7 @@ impl QuicLink {
     ) -> Result<NodeId, CallError> {
         let greet =
             async move |stream: &mut Stream| stream.ask(at, Kind::Hello, Bytes::new()).await;
-        let request = |left| self.request(Errand::new(at, class, left), greet);
+        let request = |left| self.request(Attempt::new(at, class, left), greet);
         let (stream, _) = retry_if_lost(deadline, request).await?;
         Ok(stream.dialled.node())
     }
@@ -402,7 +402,7 @@ async fn send_as_stream(connection: &quinn::Connection, payload: &[u8]) -> Resul
 
 /// The target of a call, its class of connection, its timeout and the instant at which that expires.
 #[derive(Debug, Clone, Copy)]
-struct Errand {
+struct Attempt {
     to: Target,
     class: Class,
     deadline: Duration,
@@ -411,7 +411,7 @@ struct Errand {
     is_poll: bool,
 }
 
-impl Errand {
+impl Attempt {
     fn new(to: Target, class: Class, deadline: Duration) -> Self {
         Self {
             to,
@@ -482,7 +482,7 @@ impl Link for QuicLink {
         }
         Box::pin(async move {
             check_size("request", &request, MESSAGE_BYTES_MAX)?;
-            let answer = self.request(Errand::new(to, lane.into(), deadline), async |stream| {
+            let answer = self.request(Attempt::new(to, lane.into(), deadline), async |stream| {
                 may_answer(to, lane, &stream.dialled)?;
                 stream.dialled.traffic.count(|n| n.calls_made += 1);
                 stream.ask(to, Kind::Call(lane), request).await

@@ -21,7 +21,7 @@ use super::frame::{self, FrameError, Kind, Outcome};
 use super::pace::Pace;
 use super::pool::Class;
 use super::send_budget::TransferBudget;
-use super::{Errand, QuicLink};
+use super::{Attempt, QuicLink};
 use crate::blob::{BlobFetch, BlobSink};
 use crate::link::{CallError, Target, retry_if_lost};
 
@@ -112,7 +112,7 @@ impl QuicLink {
                 stream.dialled.traffic.count(|n| n.calls_made += 1);
                 stream.ask(from, Kind::Blob, range.to_bytes()).await
             };
-            let request = |left| self.request(Errand::new(from, Class::Bulk, left), ask);
+            let request = |left| self.request(Attempt::new(from, Class::Bulk, left), ask);
             let (mut stream, length) = retry_if_lost(fetch.silence, request).await?;
             let malformed =
                 |_| CallError::Unknown(format!("{from} announced a blob in a malformed way"));
@@ -120,8 +120,8 @@ impl QuicLink {
             fetch.check_size(length)?;
             let dialled = stream.dialled.clone();
             let receiving = self.receive(from, &mut stream, range.length_in(length), fetch, sink);
-            let errand = Errand::new(from, Class::Bulk, RANGE_MAX);
-            self.await_response(errand, &dialled, pin!(receiving))
+            let attempt = Attempt::new(from, Class::Bulk, RANGE_MAX);
+            self.await_response(attempt, &dialled, pin!(receiving))
                 .await?;
             if sink.length() >= length {
                 return Ok(());

@@ -11,7 +11,7 @@ use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::query::{JobCount, JobFilter};
-use crate::queue::job::index::drop_member;
+use crate::queue::change::Change;
 use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, StoredJob};
 use crate::queue::terms::KeyScope;
 use crate::state::State;
@@ -27,35 +27,18 @@ pub(crate) struct JobGroups {
 }
 
 impl JobGroups {
-    pub fn add(&mut self, record: &StoredJob) {
-        let phase = record.state.phase();
+    pub fn update(&mut self, change: Change, record: &StoredJob) {
+        let (job, phase) = (record.id, record.state.phase());
         if phase == JobPhase::Ready {
-            self.ready_since.insert((record.changed, record.id));
+            change.member(&mut self.ready_since, (record.changed, job));
         }
         let Some((kind, name)) = record.spec.task.built_in() else {
             return;
         };
-        let group = self.groups.entry((name.clone(), kind, phase));
-        group.or_default().insert(record.id);
+        change.member_at(&mut self.groups, &(name.clone(), kind, phase), job);
         if phase == JobPhase::Done {
-            self.done
-                .insert((name.clone(), kind, record.spec.needs.device, record.id));
-        }
-    }
-
-    /// Undoes [`JobGroups::add`]. Empty groups are removed, so that equal queues have equal indexes.
-    pub fn remove(&mut self, record: &StoredJob) {
-        let phase = record.state.phase();
-        if phase == JobPhase::Ready {
-            self.ready_since.remove(&(record.changed, record.id));
-        }
-        let Some((kind, name)) = record.spec.task.built_in() else {
-            return;
-        };
-        drop_member(&mut self.groups, (name.clone(), kind, phase), &record.id);
-        if phase == JobPhase::Done {
-            self.done
-                .remove(&(name.clone(), kind, record.spec.needs.device, record.id));
+            let device = record.spec.needs.device;
+            change.member(&mut self.done, (name.clone(), kind, device, job));
         }
     }
 

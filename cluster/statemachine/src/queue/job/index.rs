@@ -4,6 +4,7 @@ use imbl::{OrdMap, OrdSet};
 use riftmesh_base::{JobId, Millis};
 
 use crate::queue::accounts::Account;
+use crate::queue::change::{Change, edit};
 use crate::queue::job::class::Class;
 use crate::queue::job::groups::JobGroups;
 use crate::queue::job::table::{Key, QueueUse, Rank, class, key_of, rank, weight};
@@ -71,121 +72,60 @@ impl QueueIndex {
         }
     }
 
-    pub(super) fn add(&mut self, record: &StoredJob) {
-        let phase = record.state.phase();
-        self.counts[phase as usize] += 1;
-        self.groups.add(record);
-        self.traced += u64::from(record.trace().is_some());
+    pub(super) fn update(&mut self, change: Change, record: &StoredJob) {
+        let (job, phase) = (record.id, record.state.phase());
+        change.sum(&mut self.counts[phase as usize], 1);
+        self.groups.update(change, record);
+        change.sum(&mut self.traced, record.trace().is_some().into());
         if record.is_kept() {
-            self.tasks.insert(record.id);
-            self.room.add(record);
+            change.member(&mut self.tasks, job);
+            self.room.update(change, record);
         }
         if let Some(key) = held_key(record) {
-            self.keys.insert(key, record.id);
+            change.entry(&mut self.keys, key, job);
         }
         if phase.is_final() {
             let Some(until) = kept_until(record) else {
-                self.finished_bytes += weight(record);
-                return;
+                return change.sum(&mut self.finished_bytes, weight(record));
             };
-            self.kept.insert((until, record.id));
-            self.kept_bytes += weight(record);
-            let own = self.kept_of.entry(record.terms.tenant.clone()).or_default();
-            own.jobs.insert((record.changed, record.id));
-            own.bytes += weight(record);
-            return;
+            change.member(&mut self.kept, (until, job));
+            change.sum(&mut self.kept_bytes, weight(record));
+            return edit(&mut self.kept_of, &record.terms.tenant, |own| {
+                change.member(&mut own.jobs, (record.changed, job));
+                change.sum(&mut own.bytes, weight(record));
+                !own.jobs.is_empty()
+            });
         }
-        self.live_bytes += weight(record);
+        change.sum(&mut self.live_bytes, weight(record));
         if record.purpose.is_some() {
-            self.purposeful.insert(record.id);
+            change.member(&mut self.purposeful, job);
         }
         let class = class(record);
         if phase != JobPhase::Ready {
-            upsert(&mut self.unready, &class, |count| *count += 1);
+            change.sum_at(&mut self.unready, &class, 1);
         }
-        add_use(&mut self.tenants, &class.tenant, record);
+        let is_held = record.state.lease().is_some();
+        let slots = if is_held { record.spec.needs.slots } else { 0 };
+        let count = |used: &mut QueueUse| {
+            change.sum(&mut used.jobs, 1);
+            change.sum(&mut used.slots, slots.into());
+            used.jobs > 0
+        };
+        edit(&mut self.tenants, &class.tenant, count);
         let class = self.listed_class(class, record);
-        for account in class.accounts().filter(|_| is_active(record)) {
-            add_use(&mut self.accounts, &account, record);
+        let is_active = is_held || phase == JobPhase::Ready;
+        for account in class.accounts().filter(|_| is_active) {
+            edit(&mut self.accounts, &account, count);
         }
         match &record.state {
-            JobState::Ready => {
-                upsert(&mut self.ready, &class, |jobs| {
-                    jobs.insert((rank(record), record.id))
-                });
-            }
-            JobState::Delayed { until } => {
-                self.delayed.insert((*until, record.id));
-            }
+            JobState::Ready => change.member_at(&mut self.ready, &class, (rank(record), job)),
+            JobState::Delayed { until } => change.member(&mut self.delayed, (*until, job)),
             JobState::Waiting => {
-                for job in &record.spec.after {
-                    self.dependants.entry(*job).or_default().insert(record.id);
+                for dependency in &record.spec.after {
+                    change.member_at(&mut self.dependants, dependency, job);
                 }
             }
-            JobState::Cancelling(_) => {
-                self.cancelling.insert((record.changed, record.id));
-            }
-            JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
-        }
-    }
-
-    /// Undoes [`QueueIndex::add`]. Empty entries are removed, so that equal queues have equal indexes.
-    pub(super) fn remove(&mut self, record: &StoredJob) {
-        let phase = record.state.phase();
-        self.counts[phase as usize] -= 1;
-        self.groups.remove(record);
-        self.traced -= u64::from(record.trace().is_some());
-        if record.is_kept() {
-            self.tasks.remove(&record.id);
-            self.room.remove(record);
-        }
-        if let Some(key) = held_key(record) {
-            self.keys.remove(&key);
-        }
-        if phase.is_final() {
-            let Some(until) = kept_until(record) else {
-                self.finished_bytes -= weight(record);
-                return;
-            };
-            self.kept.remove(&(until, record.id));
-            self.kept_bytes -= weight(record);
-            if let Some(own) = self.kept_of.get_mut(&record.terms.tenant) {
-                own.jobs.remove(&(record.changed, record.id));
-                own.bytes -= weight(record);
-                if own.jobs.is_empty() {
-                    self.kept_of.remove(&record.terms.tenant);
-                }
-            }
-            return;
-        }
-        self.live_bytes -= weight(record);
-        if record.purpose.is_some() {
-            self.purposeful.remove(&record.id);
-        }
-        let class = class(record);
-        if phase != JobPhase::Ready {
-            drop_one(&mut self.unready, &class);
-        }
-        drop_use(&mut self.tenants, &class.tenant, record);
-        let class = self.listed_class(class, record);
-        for account in class.accounts().filter(|_| is_active(record)) {
-            drop_use(&mut self.accounts, &account, record);
-        }
-        match &record.state {
-            JobState::Ready => {
-                drop_member(&mut self.ready, class, &(rank(record), record.id));
-            }
-            JobState::Delayed { until } => {
-                self.delayed.remove(&(*until, record.id));
-            }
-            JobState::Waiting => {
-                for job in &record.spec.after {
-                    drop_member(&mut self.dependants, *job, &record.id);
-                }
-            }
-            JobState::Cancelling(_) => {
-                self.cancelling.remove(&(record.changed, record.id));
-            }
+            JobState::Cancelling(_) => change.member(&mut self.cancelling, (record.changed, job)),
             JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
         }
     }
@@ -198,64 +138,4 @@ fn held_key(record: &StoredJob) -> Option<Key> {
 
 fn kept_until(record: &StoredJob) -> Option<Millis> {
     Some(record.changed + record.spec.setup.as_ref()?.keep)
-}
-
-fn held_slots(record: &StoredJob) -> u64 {
-    let held = record.state.lease().is_some();
-    u64::from(held) * u64::from(record.spec.needs.slots)
-}
-
-fn is_active(record: &StoredJob) -> bool {
-    record.state == JobState::Ready || record.state.lease().is_some()
-}
-
-/// Changes the value of `key`, which starts as the default. `OrdMap::entry` would search twice for a known key.
-fn upsert<K: Ord + Clone, V: Clone + Default, T>(
-    map: &mut OrdMap<K, V>,
-    key: &K,
-    change: impl FnOnce(&mut V) -> T,
-) -> T {
-    match map.get_mut(key) {
-        Some(value) => change(value),
-        None => change(map.entry(key.clone()).or_default()),
-    }
-}
-
-fn add_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: &K, record: &StoredJob) {
-    upsert(uses, key, |used| {
-        used.jobs += 1;
-        used.slots += held_slots(record);
-    });
-}
-
-fn drop_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: &K, record: &StoredJob) {
-    if let Some(used) = uses.get_mut(key) {
-        used.jobs -= 1;
-        used.slots -= held_slots(record);
-        if used.jobs == 0 {
-            uses.remove(key);
-        }
-    }
-}
-
-fn drop_one<K: Ord + Clone>(counts: &mut OrdMap<K, u64>, key: &K) {
-    if let Some(count) = counts.get_mut(key) {
-        *count -= 1;
-        if *count == 0 {
-            counts.remove(key);
-        }
-    }
-}
-
-pub(super) fn drop_member<K: Ord + Clone, V: Ord + Clone>(
-    sets: &mut OrdMap<K, OrdSet<V>>,
-    key: K,
-    member: &V,
-) {
-    if let Some(set) = sets.get_mut(&key) {
-        set.remove(member);
-        if set.is_empty() {
-            sets.remove(&key);
-        }
-    }
 }

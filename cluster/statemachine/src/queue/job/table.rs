@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
 use crate::cluster::roster::Session;
 use crate::queue::accounts::Account;
+use crate::queue::change::Change;
 use crate::queue::job::class::Class;
 use crate::queue::job::index::QueueIndex;
 use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, StoredJob, TaskSpec};
@@ -217,7 +218,7 @@ impl Queue {
     /// Adds an unfinished job whose id has been set aside.
     pub fn insert(&mut self, record: StoredJob) -> JobId {
         let id = record.id;
-        self.index.add(&record);
+        self.index.update(Change::Add, &record);
         self.jobs.insert(id, Arc::new(record));
         id
     }
@@ -225,7 +226,7 @@ impl Queue {
     /// Removes a job that is not in the list of finished jobs.
     pub fn remove(&mut self, job: JobId) -> Option<Arc<StoredJob>> {
         let record = self.jobs.remove(&job)?;
-        self.index.remove(&record);
+        self.index.update(Change::Remove, &record);
         Some(record)
     }
 
@@ -234,10 +235,10 @@ impl Queue {
         #[expect(clippy::expect_used, reason = "callers have just looked the job up")]
         let record = self.jobs.get_mut(&job).expect("a job that was looked up");
         let record = Arc::make_mut(record);
-        self.index.remove(record);
+        self.index.update(Change::Remove, record);
         let was_final = record.state.phase().is_final();
         change(record);
-        self.index.add(record);
+        self.index.update(Change::Add, record);
         match (was_final, record.state.phase().is_final()) {
             _ if record.is_kept() => {}
             (false, true) => self.finished.push_back(job),
@@ -375,7 +376,9 @@ impl Queue {
             has_accounts,
             ..QueueIndex::default()
         };
-        self.jobs.values().for_each(|record| index.add(record));
+        for record in self.records() {
+            index.update(Change::Add, record);
+        }
         index
     }
 

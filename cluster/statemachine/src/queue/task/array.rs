@@ -7,7 +7,6 @@ use imbl::{OrdMap, OrdSet, Vector};
 use riftmesh_base::{BlobHash, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
-use super::uploads::shift;
 use super::{ArrayMember, MemberEnding, TaskEnding, TaskResult};
 use crate::bounds::{
     ARRAY_FAILS_MAX, ARRAY_TURN_MAX, ARRAY_TURN_MIN, KEPT_BYTES_MAX, UNPAGED_BYTES_MAX,
@@ -16,6 +15,7 @@ use crate::bounds::{
 use crate::cause::Cause;
 use crate::effect::Effect;
 use crate::note::{JobEvent, Note};
+use crate::queue::change::Change;
 use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::reply::Reply;
 use crate::state::State;
@@ -148,9 +148,9 @@ impl State {
         let tables = &mut *self.tasks;
         let run = tables.arrays.get_mut(&array)?;
         let tenant = &self.queue.get(array)?.terms.tenant;
-        tables.array_bytes.remove(tenant, run);
+        tables.array_bytes.update(Change::Remove, tenant, run);
         let result = change(run);
-        tables.array_bytes.add(tenant, run);
+        tables.array_bytes.update(Change::Add, tenant, run);
         Some(result)
     }
 
@@ -350,19 +350,11 @@ impl ArrayBytes {
         self.tenants.get(tenant).copied().unwrap_or(0)
     }
 
-    pub fn add(&mut self, tenant: &str, run: &ArrayRun) {
-        self.change(tenant, run, u64::saturating_add);
-    }
-
-    pub fn remove(&mut self, tenant: &str, run: &ArrayRun) {
-        self.change(tenant, run, u64::saturating_sub);
-    }
-
-    fn change(&mut self, tenant: &str, run: &ArrayRun, by: fn(u64, u64) -> u64) {
-        self.total = by(self.total, run.bytes());
+    pub fn update(&mut self, change: Change, tenant: &str, run: &ArrayRun) {
+        change.sum(&mut self.total, run.bytes());
         let pageable = run.unpaged_bytes.saturating_sub(UNPAGED_BYTES_MIN);
-        self.pageable = by(self.pageable, pageable);
-        shift(&mut self.tenants, &tenant.to_owned(), by, run.bytes());
+        change.sum(&mut self.pageable, pageable);
+        change.sum_at(&mut self.tenants, &tenant.to_owned(), run.bytes());
     }
 }
 
@@ -374,12 +366,12 @@ mod tests {
     fn small_results_count_for_their_tenant_but_hold_no_array_back() {
         let (mut bytes, mut run) = (ArrayBytes::default(), ArrayRun::default());
         run.unpaged_bytes = UNPAGED_BYTES_MIN;
-        bytes.add("a", &run);
+        bytes.update(Change::Add, "a", &run);
         let before = bytes.clone();
         run.unpaged_bytes += 5;
-        bytes.add("b", &run);
+        bytes.update(Change::Add, "b", &run);
         assert_eq!((bytes.of("a"), bytes.pageable), (UNPAGED_BYTES_MIN, 5));
-        bytes.remove("b", &run);
+        bytes.update(Change::Remove, "b", &run);
         assert_eq!(bytes, before);
     }
 }

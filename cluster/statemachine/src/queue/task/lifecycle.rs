@@ -9,6 +9,7 @@ use crate::bounds::{ATTEMPT_ERROR_BYTES_MAX, KEPT_BYTES_MAX};
 use crate::cause::{Capacity, Cause, Quantity};
 use crate::command::Loss;
 use crate::queue::attempt::AttemptEnd;
+use crate::queue::change::Change;
 use crate::queue::job::leases::Held;
 use crate::queue::job::lifecycle::check_sum;
 use crate::queue::job::{JobPhase, JobState, StoredJob};
@@ -221,7 +222,7 @@ impl State {
         let (tables, tenant) = (&mut *self.tasks, &record.terms.tenant);
         tables.uploads.release(tenant, record.files());
         if let Some(run) = tables.arrays.remove(&job) {
-            tables.array_bytes.remove(tenant, &run);
+            tables.array_bytes.update(Change::Remove, tenant, &run);
             tables.uploads.release(tenant, run.files);
         }
     }
@@ -264,13 +265,11 @@ impl State {
         let is_counted = |(job, run): (&StoredJob, &ArrayRun)| {
             run.is_sound() && self.live_members(job).count() == run.live as usize
         };
+        let mut bytes = ArrayBytes::default();
+        runs().for_each(|(job, run)| bytes.update(Change::Add, &job.terms.tenant, run));
         arrays().map(|job| &job.id).eq(self.tasks.arrays.keys())
             && runs().all(is_counted)
-            && self.tasks.array_bytes
-                == runs().fold(ArrayBytes::default(), |mut bytes, (job, run)| {
-                    bytes.add(&job.terms.tenant, run);
-                    bytes
-                })
+            && self.tasks.array_bytes == bytes
             && self.tasks.uploads.is_sound(of_jobs.chain(of_arrays))
     }
 }

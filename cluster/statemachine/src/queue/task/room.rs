@@ -10,6 +10,7 @@ use crate::bounds::{KEPT_BYTES_MAX, TASK_ROOM_BYTES};
 use crate::cause::Cause;
 use crate::cluster::roster::abilities::RECIPES_LABEL;
 use crate::command::Body;
+use crate::queue::change::{Change, edit};
 use crate::queue::job::table::weight;
 use crate::queue::job::{JobPhase, StoredJob};
 use crate::state::State;
@@ -30,30 +31,19 @@ pub(crate) struct RoomIndex {
 }
 
 impl RoomIndex {
-    pub fn add(&mut self, record: &StoredJob) {
-        self.change(record, u64::saturating_add);
-    }
-
-    pub fn remove(&mut self, record: &StoredJob) {
-        self.change(record, u64::saturating_sub);
-    }
-
     fn of(&self, tenant: &str) -> Bytes {
         self.tenants.get(tenant).copied().unwrap_or_default()
     }
 
-    fn change(&mut self, record: &StoredJob, by: fn(u64, u64) -> u64) {
-        let is_running = record.state.lease().is_some();
-        let changed = |bytes: Bytes| Bytes {
-            taken: by(bytes.taken, weight(record)),
-            promised: by(bytes.promised, u64::from(is_running) * ENDING_BYTES_MAX),
+    pub fn update(&mut self, change: Change, record: &StoredJob) {
+        let promised = u64::from(record.state.lease().is_some()) * ENDING_BYTES_MAX;
+        let count = |bytes: &mut Bytes| {
+            change.sum(&mut bytes.taken, weight(record));
+            change.sum(&mut bytes.promised, promised);
+            bytes.taken > 0
         };
-        let tenant = &record.terms.tenant;
-        self.total = changed(self.total);
-        match changed(self.of(tenant)) {
-            Bytes { taken: 0, .. } => self.tenants.remove(tenant),
-            own => self.tenants.insert(tenant.clone(), own),
-        };
+        count(&mut self.total);
+        edit(&mut self.tenants, &record.terms.tenant, count);
     }
 }
 

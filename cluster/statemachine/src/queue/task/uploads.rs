@@ -17,6 +17,7 @@ use crate::bounds::{COPIES, UPLOAD_LEASE, UPLOADS_MAX};
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::files::{FileOwner, FileRecord, OwnedFile};
 use crate::form::added;
+use crate::queue::change::Change;
 use crate::queue::job::StoredJob;
 use crate::queue::job::lifecycle::{check_full, check_sum};
 use crate::queue::tenants::check_label;
@@ -106,41 +107,20 @@ struct UploadIndex {
     leftover_bytes: OrdMap<String, u64>,
 }
 
-type Shift = fn(u64, u64) -> u64;
-
-/// Changes a sum, which has no entry while it is zero.
-pub(super) fn shift<K: Ord + Clone>(sums: &mut OrdMap<K, u64>, key: &K, by: Shift, amount: u64) {
-    match by(sums.get(key).copied().unwrap_or(0), amount) {
-        0 => sums.remove(key),
-        sum => sums.insert(key.clone(), sum),
-    };
-}
-
 impl UploadIndex {
-    fn add(&mut self, key: &Key, upload: &Upload) {
+    fn update(&mut self, change: Change, key: &Key, upload: &Upload) {
+        let (tenant, file) = key;
         if upload.users == 0 {
-            self.unused.insert((upload.until, key.clone()));
+            change.member(&mut self.unused, (upload.until, key.clone()));
         }
         if let Some(sha256) = upload.sha256 {
-            self.by_sha256.insert((key.0.clone(), sha256), key.1);
+            change.entry(&mut self.by_sha256, (tenant.clone(), sha256), *file);
         }
-        self.count(key, upload, u64::saturating_add);
-    }
-
-    fn remove(&mut self, key: &Key, upload: &Upload) {
-        self.unused.remove(&(upload.until, key.clone()));
-        if let Some(sha256) = upload.sha256 {
-            self.by_sha256.remove(&(key.0.clone(), sha256));
-        }
-        self.count(key, upload, u64::saturating_sub);
-    }
-
-    fn count(&mut self, (tenant, _): &Key, upload: &Upload, by: Shift) {
-        shift(&mut self.bytes, tenant, by, upload.bytes);
-        shift(&mut self.counts, tenant, by, 1);
+        change.sum_at(&mut self.bytes, tenant, upload.bytes);
+        change.sum_at(&mut self.counts, tenant, 1);
         if upload.is_leftover() {
             for part in &upload.parts {
-                shift(&mut self.leftover_users, &(tenant.clone(), *part), by, 1);
+                change.sum_at(&mut self.leftover_users, &(tenant.clone(), *part), 1);
             }
         }
     }
@@ -149,13 +129,13 @@ impl UploadIndex {
     fn judge(&mut self, key: &Key, upload: Option<&Upload>) {
         let sums = &mut self.leftover_bytes;
         if let Some(bytes) = self.leftovers.remove(key) {
-            shift(sums, &key.0, u64::saturating_sub, bytes);
+            Change::Remove.sum_at(sums, &key.0, bytes);
         }
         if let Some(upload) = upload
             && (upload.is_leftover() || self.leftover_users.get(key) == Some(&upload.users))
         {
             self.leftovers.insert(key.clone(), upload.bytes);
-            shift(sums, &key.0, u64::saturating_add, upload.bytes);
+            Change::Add.sum_at(sums, &key.0, upload.bytes);
         }
     }
 }
@@ -166,9 +146,9 @@ impl Uploads {
             return;
         };
         let was_leftover = upload.is_leftover();
-        self.index.remove(key, upload);
+        self.index.update(Change::Remove, key, upload);
         change(upload);
-        self.index.add(key, upload);
+        self.index.update(Change::Add, key, upload);
         self.index.judge(key, Some(upload));
         if was_leftover || upload.is_leftover() {
             for part in upload.parts.clone() {
@@ -238,7 +218,7 @@ impl Uploads {
     pub fn rebuild(&mut self) {
         self.index = UploadIndex::default();
         for (key, upload) in &self.files {
-            self.index.add(key, upload);
+            self.index.update(Change::Add, key, upload);
         }
         for (key, upload) in &self.files {
             self.index.judge(key, Some(upload));
@@ -299,7 +279,7 @@ impl State {
                     bytes: file.bytes,
                     ..Upload::default()
                 };
-                uploads.index.add(&key, &upload);
+                uploads.index.update(Change::Add, &key, &upload);
                 upload
             });
             // The same bytes may have come first as a user's file, and only now as a manifest.
@@ -497,9 +477,10 @@ impl State {
             && until <= self.now()
             && let Some(upload) = self.tasks.uploads.files.remove(&key)
         {
-            self.tasks.uploads.index.remove(&key, &upload);
-            self.tasks.uploads.index.judge(&key, None);
-            self.tasks.uploads.release(&key.0, upload.parts);
+            let uploads = &mut self.tasks.uploads;
+            uploads.index.update(Change::Remove, &key, &upload);
+            uploads.index.judge(&key, None);
+            uploads.release(&key.0, upload.parts);
             self.files.disown(key.1, &FileOwner::Tenant(key.0));
         }
     }
