@@ -1,7 +1,5 @@
 //! The files of the state and their holders, at any level. They belong to both `learning` and `queue`.
 
-use std::collections::BTreeSet;
-
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 
 use crate::files::{FileTable, OwnedFile};
@@ -38,13 +36,6 @@ impl State {
             holders: self.holders(model.record.hash),
             ..model.clone()
         })
-    }
-
-    /// Returns the `blobs` that are files of the table. Archive batches are not.
-    pub fn named(&self, blobs: &[BlobHash]) -> BTreeSet<BlobHash> {
-        let table = self.file_table();
-        let named = blobs.iter().filter(|blob| table.get(**blob).is_some());
-        named.copied().collect()
     }
 
     /// Returns every file once for each of its owners, as the owner describes it.

@@ -175,7 +175,7 @@ impl Script {
             }
             "named" => {
                 let blob = words.hash()?;
-                let is = if self.state.named(&[blob]).is_empty() {
+                let is = if self.state.file_table().get(blob).is_none() {
                     "unreferenced:"
                 } else {
                     "referenced:"

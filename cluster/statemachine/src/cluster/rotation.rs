@@ -42,10 +42,7 @@ pub enum RotationPhase {
 
 impl Display for RotationPhase {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Trusting => "trusting",
-            Self::Renewing => "renewing",
-        })
+        self.serialize(f)
     }
 }
 

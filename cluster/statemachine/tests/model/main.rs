@@ -251,7 +251,9 @@ fn compare_models(state: &State, reference: &Reference, name: &ConfigurationName
     for model in &reference.models {
         let entry = state.model(name, model.hash).unwrap();
         let blobs = [model.hash, entry.record.manifest];
-        assert_eq!(state.named(&blobs), BTreeSet::from(blobs), "{}", model.hash);
+        let table = state.file_table();
+        let are_listed = blobs.map(|blob| table.get(blob).is_some());
+        assert!(!are_listed.contains(&false), "{}", model.hash);
         let word = match entry.state {
             ModelState::Candidate => "candidate",
             ModelState::Promoted => "promoted",

@@ -208,10 +208,8 @@ fn the_lists_of_level_8_become_the_table() {
     );
     let shown = cluster.0.models_with_holders(&name()).next().unwrap();
     assert_eq!(shown.holders, [NodeId(RENTAL), NodeId(2)]);
-    assert_eq!(
-        cluster.0.named(&hashes(&[1, 2, 10, 11])),
-        hashes(&[1, 10, 11]).into_iter().collect()
-    );
+    let are_listed = [1, 2, 10, 11].map(|file| cluster.class(file).is_some());
+    assert_eq!(are_listed, [true, false, true, true]);
     assert_eq!(State::restore(&cluster.0.snapshot()).unwrap(), cluster.0);
 }
 

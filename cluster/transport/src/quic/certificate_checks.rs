@@ -85,18 +85,17 @@ impl CertificateChecks {
     }
 
     fn validate(&self, facts: CertificateFacts) -> Result<CertificateFacts, Reason> {
-        let because = |label, what| Reason::about(&facts, label, what);
-        if facts.name.cluster != self.cluster {
-            return Err(because("wrong-cluster", "belongs to another cluster"));
-        }
-        if self.is_revoked(facts.name.node) {
-            return Err(because("revoked", "was revoked"));
-        }
-        // TLS compares whole seconds, so it accepts a certificate for up to a second after it expires.
-        if wall_clock() >= facts.expires {
-            return Err(because("expired", "has expired"));
-        }
-        Ok(facts)
+        let (label, what) = if facts.name.cluster != self.cluster {
+            ("wrong-cluster", "belongs to another cluster")
+        } else if self.is_revoked(facts.name.node) {
+            ("revoked", "was revoked")
+        } else if wall_clock() >= facts.expires {
+            // TLS compares whole seconds, so it accepts a certificate for up to a second after it expires.
+            ("expired", "has expired")
+        } else {
+            return Ok(facts);
+        };
+        Err(Reason::about(&facts, label, what))
     }
 
     /// Counts and logs a failed handshake if this node rejected the peer's certificate.

@@ -57,19 +57,19 @@ struct Caller {
 impl Caller {
     /// Passes a datagram to the relay if this connection is a tunnel, and otherwise to the handler.
     fn dispatch(&self, handler: &dyn Handler, payload: Bytes) {
-        if payload.is_empty() {
-            // An empty datagram is a ping, or a tunnel's heartbeat.
-            if let Some(tunnel) = self.tunnel.get() {
-                tunnel.heartbeat();
+        // An empty datagram is a tunnel's heartbeat, or a ping.
+        match self.tunnel.get() {
+            Some(tunnel) if payload.is_empty() => tunnel.heartbeat(),
+            Some(tunnel) => tunnel.take(payload),
+            None if payload.is_empty() => {}
+            None if payload.len() <= DATAGRAM_BYTES_MAX => {
+                self.traffic.count(|n| n.datagrams_received += 1);
+                handler.datagram(self.from, payload);
             }
-        } else if let Some(tunnel) = self.tunnel.get() {
-            tunnel.take(payload);
-        } else if payload.len() <= DATAGRAM_BYTES_MAX {
-            self.traffic.count(|n| n.datagrams_received += 1);
-            handler.datagram(self.from, payload);
-        } else {
-            self.checks.peer_stats.oversize.lock().dropped += 1;
-            tracing::debug!(peer = %self.from.node, bytes = payload.len(), "datagram too long");
+            None => {
+                self.checks.peer_stats.oversize.lock().dropped += 1;
+                tracing::debug!(peer = %self.from.node, bytes = payload.len(), "datagram too long");
+            }
         }
     }
 }
@@ -138,10 +138,8 @@ impl Server {
             let Some(handler) = self.handler.join_handler() else {
                 return incoming.refuse();
             };
-            return self
-                .join_endpoint
-                .open(incoming, handler, &self.checks)
-                .await;
+            let joining = self.join_endpoint.open(incoming, handler, &self.checks);
+            return joining.await;
         }
         let address = canonical(incoming.remote_address());
         let handshake = async {
@@ -414,10 +412,9 @@ struct Answer {
 impl Answer {
     fn send(&mut self, outcome: Outcome, body: Bytes, own: Option<OwnedSemaphorePermit>) {
         if let Some(permit) = self.permit.take() {
-            let (tag, number) = (outcome as u8, self.number);
             permit.send(Message {
-                tag,
-                number,
+                tag: outcome as u8,
+                number: self.number,
                 body,
                 _permit: own,
             });

@@ -145,20 +145,17 @@ impl QuicLink {
                 let reason = format!("{from} sent no byte for {:?}", fetch.silence);
                 return Err(CallError::Unknown(reason));
             };
-            let read = match read.map_err(|error| CallError::Unknown(format!("{from}: {error}")))? {
-                Some(read) => read,
-                None if left == 0 => return Ok(()),
-                None => {
-                    let reason = format!("{from} left out {left} bytes of a blob");
-                    return Err(CallError::Unknown(reason));
-                }
+            let read = read.map_err(|error| CallError::Unknown(format!("{from}: {error}")))?;
+            let Some(read) = read else {
+                let short =
+                    || CallError::Unknown(format!("{from} left out {left} bytes of a blob"));
+                return (left == 0).ok_or_else(short);
             };
-            left = left
-                .checked_sub(read as u64)
-                .ok_or_else(|| CallError::Corrupt {
-                    target: from,
-                    reason: "received more bytes than announced".to_owned(),
-                })?;
+            let excess = || CallError::Corrupt {
+                target: from,
+                reason: "received more bytes than announced".to_owned(),
+            };
+            left = left.checked_sub(read as u64).ok_or_else(excess)?;
             sink.write(&buffer[..read]).await?;
             if let Some(pace) = &self.download_pace {
                 pace.charge(read);
