@@ -11,7 +11,7 @@ use crate::legacy::level8;
 use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::StoredJob;
-use crate::reply::{Refusal, Reply};
+use crate::reply::{Refusal, Replied, Reply};
 use crate::state::State;
 
 impl State {
@@ -201,7 +201,7 @@ impl State {
     }
 
     /// Submits all jobs or none, and creates their configurations.
-    fn submit(&mut self, jobs: Vec<StoredJob>, ordered_at: Option<NodeId>) -> Result<Reply, Cause> {
+    fn submit(&mut self, jobs: Vec<StoredJob>, ordered_at: Option<NodeId>) -> Replied {
         self.check_new_jobs(&jobs, |fresh| self.check_configurations(fresh))?;
         for job in &jobs {
             // Only jobs that enter were checked for room. Up to level 8 the others create their configurations too, and
@@ -215,7 +215,7 @@ impl State {
         Ok(self.enter_submission(jobs, ordered_at))
     }
 
-    fn forget_everywhere(&mut self, node: NodeId) -> Result<Reply, Cause> {
+    fn forget_everywhere(&mut self, node: NodeId) -> Replied {
         let reply = self.forget(node)?;
         if self.has_level_9() {
             self.files.forget_node(node)
@@ -226,7 +226,7 @@ impl State {
         Ok(reply)
     }
 
-    fn add_holder(&mut self, blob: BlobHash, node: NodeId) -> Result<Reply, Cause> {
+    fn add_holder(&mut self, blob: BlobHash, node: NodeId) -> Replied {
         self.check_in_roster(node)?;
         let is_batch = self.add_archive_holder(blob, node);
         if !self.list_holder(blob, node) && !is_batch {

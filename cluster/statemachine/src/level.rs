@@ -23,7 +23,7 @@ use crate::effect::Effect;
 use crate::legacy::level8::stride::Stride;
 use crate::legacy::{level7, level8};
 use crate::queue::job::Output;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The highest level that this build knows.
@@ -116,7 +116,7 @@ impl State {
     }
 
     /// Panics if this build does not support the level. [`State::check`] detects that beforehand.
-    pub(crate) fn upgrade(&mut self, level: u32, advertised: &[NodeId]) -> Result<Reply, Cause> {
+    pub(crate) fn upgrade(&mut self, level: u32, advertised: &[NodeId]) -> Replied {
         self.check_upgrade(level, advertised)?;
         if level <= self.level.0 {
             return Ok(Reply::Done);

@@ -6,6 +6,7 @@ use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, SessionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cause::Cause;
 use crate::cluster::trust::JoinFault;
 use crate::display::{list, short, under};
 use crate::learning::models::Verdict;
@@ -13,6 +14,9 @@ use crate::legacy::level8::slicing::TimeAccounts;
 use crate::queue::job::Grant;
 use crate::queue::preemption::JobCheckpoint;
 use crate::queue::submission::JobOption;
+
+/// The result of handling a command: its reply, or the cause for which it is refused.
+pub(crate) type Replied = Result<Reply, Cause>;
 
 /// The answer to a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -16,7 +16,7 @@ use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::display::under;
 use crate::effect::Effect;
 use crate::queue::job::lifecycle::{check_full, check_name};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// An operation on a lock.
@@ -107,7 +107,7 @@ pub(crate) struct Locks {
 }
 
 impl State {
-    pub(crate) fn lock(&mut self, verb: &LockVerb) -> Result<Reply, Cause> {
+    pub(crate) fn lock(&mut self, verb: &LockVerb) -> Replied {
         match verb {
             LockVerb::Acquire { name, owner, ttl } => self.acquire(name, owner, *ttl),
             LockVerb::Renew { name, token, ttl } => self.renew(name, *token, *ttl),
@@ -115,7 +115,7 @@ impl State {
         }
     }
 
-    fn acquire(&mut self, name: &str, owner: &str, ttl: Millis) -> Result<Reply, Cause> {
+    fn acquire(&mut self, name: &str, owner: &str, ttl: Millis) -> Replied {
         check_name(NameKind::Lock, name)?;
         check_name(NameKind::LockOwner, owner)?;
         Quantity::LockTtl.check(ttl.0)?;
@@ -145,7 +145,7 @@ impl State {
         Ok(Reply::Locked { token, until })
     }
 
-    fn renew(&mut self, name: &str, token: FencingToken, ttl: Millis) -> Result<Reply, Cause> {
+    fn renew(&mut self, name: &str, token: FencingToken, ttl: Millis) -> Replied {
         Quantity::LockTtl.check(ttl.0)?;
         self.check_held(name, token)?;
         let mut until = self.head.now + ttl;
@@ -156,7 +156,7 @@ impl State {
         Ok(Reply::Locked { token, until })
     }
 
-    fn unlock(&mut self, name: &str, token: FencingToken) -> Result<Reply, Cause> {
+    fn unlock(&mut self, name: &str, token: FencingToken) -> Replied {
         self.check_held(name, token)?;
         self.locks.held.remove(name);
         let name = name.to_owned();

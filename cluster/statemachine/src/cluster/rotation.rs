@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::cause::{Cause, Quantity};
 use crate::cluster::trust::TrustEvent;
 use crate::effect::Effect;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,7 +207,7 @@ impl From<RotationEvent> for Effect {
 }
 
 impl State {
-    pub(crate) fn rotate(&mut self, verb: &RotationVerb) -> Result<Reply, Cause> {
+    pub(crate) fn rotate(&mut self, verb: &RotationVerb) -> Replied {
         match verb {
             RotationVerb::Begin(change) => self.begin_rotation(change),
             RotationVerb::Adopt {
@@ -222,7 +222,7 @@ impl State {
         }
     }
 
-    fn begin_rotation(&mut self, change: &AuthorityChange) -> Result<Reply, Cause> {
+    fn begin_rotation(&mut self, change: &AuthorityChange) -> Replied {
         Quantity::AuthorityBytes.check(change.present.len())?;
         Quantity::AuthorityBytes.check(change.next.len())?;
         (change.present != change.next).ok_or(Cause::SameAuthority)?;
@@ -258,12 +258,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn adopt(
-        &mut self,
-        node: NodeId,
-        authority: BlobHash,
-        step: RotationPhase,
-    ) -> Result<Reply, Cause> {
+    fn adopt(&mut self, node: NodeId, authority: BlobHash, step: RotationPhase) -> Replied {
         if !self.nodes.roster.contains_key(&node) && !self.trust.is_certified(node) {
             return Err(Cause::UnknownNode { node });
         }
@@ -284,12 +279,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn advance_rotation(
-        &mut self,
-        phase: RotationPhase,
-        force: bool,
-        at: Millis,
-    ) -> Result<Reply, Cause> {
+    fn advance_rotation(&mut self, phase: RotationPhase, force: bool, at: Millis) -> Replied {
         let awaited = self.awaited(at);
         let under_way = self.authorities.rotation.as_mut();
         let Some(rotation) = under_way.filter(|rotation| rotation.phase <= phase) else {
@@ -336,7 +326,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn abort_rotation(&mut self) -> Result<Reply, Cause> {
+    fn abort_rotation(&mut self) -> Replied {
         if let Some(rotation) = &self.authorities.rotation {
             let next = rotation.next.fingerprint;
             if rotation.phase > RotationPhase::Trusting {

@@ -12,7 +12,7 @@ use crate::cause::{Capacity, Cause, NameKind};
 use crate::cluster::lock::LockGuard;
 use crate::effect::Effect;
 use crate::queue::job::lifecycle::{check_full, check_name};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The starts of the keys that hold backups, drains, silences and sent messages. They are part of level 9.
@@ -169,7 +169,7 @@ impl State {
         (to.history, from.history) = history.partition(|change| is_leader_record(&change.key));
     }
 
-    pub(crate) fn write_setting(&mut self, write: &SettingWrite) -> Result<Reply, Cause> {
+    pub(crate) fn write_setting(&mut self, write: &SettingWrite) -> Replied {
         check_name(NameKind::SettingKey, &write.key)?;
         check_name(NameKind::SettingAuthor, &write.author)?;
         let key = write.key.clone();

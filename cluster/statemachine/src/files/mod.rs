@@ -10,8 +10,8 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{COPIES, HOLDERS_MAX};
-use crate::cause::{Cause, Quantity};
-use crate::reply::Reply;
+use crate::cause::Quantity;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 pub use self::loss::{FileLoss, Loser, LossPart};
@@ -309,7 +309,7 @@ impl State {
         voters.map(|entry| entry.record.id)
     }
 
-    pub(crate) fn change_files(&mut self, node: NodeId, verb: &FileVerb) -> Result<Reply, Cause> {
+    pub(crate) fn change_files(&mut self, node: NodeId, verb: &FileVerb) -> Replied {
         self.check_in_roster(node)?;
         match verb {
             FileVerb::Offer(offer) => {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::cause::{Cause, Quantity};
 use crate::learning::curves::CurveSample;
 use crate::queue::job::SegmentRecord;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The job of ledger entries that were imported or merged. Real jobs count from 1.
@@ -66,11 +66,7 @@ impl fmt::Display for DataVerb {
 }
 
 impl State {
-    pub(crate) fn change_data(
-        &mut self,
-        name: &ConfigurationName,
-        verb: &DataVerb,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn change_data(&mut self, name: &ConfigurationName, verb: &DataVerb) -> Replied {
         if let Some(node) = verb.holder() {
             self.check_in_roster(node)?;
         }

@@ -3,12 +3,11 @@
 use riftmesh_base::ConfigurationName;
 use serde::{Deserialize, Serialize};
 
-use crate::cause::Cause;
 use crate::files::FileOwner;
 use crate::learning::configuration::existing;
 use crate::learning::ledger::{Ledger, SegmentEntry};
 use crate::learning::models::registry::Registry;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// A retention policy bounds a configuration. The limits are applied once, and only the window is stored.
@@ -45,11 +44,7 @@ impl State {
         })
     }
 
-    pub(crate) fn retain(
-        &mut self,
-        name: &ConfigurationName,
-        retention: Retention,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn retain(&mut self, name: &ConfigurationName, retention: Retention) -> Replied {
         let ledger = &mut existing(&mut self.configurations, name)?.ledger;
         let before = std::mem::replace(&mut ledger.window_start, retention.window_start);
         let moved = before.min(retention.window_start)..before.max(retention.window_start);

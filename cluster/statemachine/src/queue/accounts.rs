@@ -11,12 +11,12 @@ use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{ACCOUNTS_MAX, CREDIT_MAX, PREPAID_TIME};
-use crate::cause::{Capacity, Cause};
+use crate::cause::Capacity;
 use crate::queue::job::DeviceNeed;
 use crate::queue::job::class::Class;
 use crate::queue::job::lifecycle::check_full;
 use crate::queue::tenants::TenantKey;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 pub type ConfigurationWeights = BTreeMap<ConfigurationName, NonZeroU16>;
@@ -84,7 +84,7 @@ impl State {
         self.accounts.used.get(name).copied().unwrap_or_default()
     }
 
-    pub(crate) fn set_weights(&mut self, weights: &ConfigurationWeights) -> Result<Reply, Cause> {
+    pub(crate) fn set_weights(&mut self, weights: &ConfigurationWeights) -> Replied {
         let max = self.head.bounds.configurations_max;
         check_full(Capacity::Configurations, weights.len(), max)?;
         let accounts = &mut *self.accounts;

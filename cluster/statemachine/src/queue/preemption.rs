@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{DRAIN_NOTICE, PREEMPTION_CLASSES_MAX, PREEMPTION_GRACE};
-use crate::cause::{Cause, Quantity};
+use crate::cause::Quantity;
 use crate::cluster::roster::Session;
 use crate::effect::Effect;
 use crate::files::{FileOwner, OwnedFile};
@@ -23,7 +23,7 @@ use crate::queue::job::class::Class;
 use crate::queue::job::leases::Held;
 use crate::queue::job::table::{BlockedByShare, Rank, class, rank};
 use crate::queue::job::{JobKind, JobState, StoredJob};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// A blob from which the next attempt at a job can start, instead of from the beginning.
@@ -153,7 +153,7 @@ impl State {
         job: JobId,
         token: FencingToken,
         checkpoint: &JobCheckpoint,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         let held = self.fence(job, token)?;
         Quantity::CheckpointBytes.check(checkpoint.bytes)?;
         let blob = checkpoint.blob;

@@ -15,7 +15,7 @@ use crate::queue::job::class::Class;
 use crate::queue::job::lifecycle::{check_full, check_name, check_sum};
 use crate::queue::job::{DeviceNeed, TaskSpec};
 use crate::queue::terms::{TenantShare, Terms};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,11 +32,7 @@ impl Tenants {
 }
 
 impl State {
-    pub(crate) fn set_tenant(
-        &mut self,
-        tenant: &str,
-        share: Option<TenantShare>,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn set_tenant(&mut self, tenant: &str, share: Option<TenantShare>) -> Replied {
         check_label(NameKind::Tenant, tenant)?;
         let (shares, tenant) = (&mut self.tenants.shares, tenant.to_owned());
         if let Some(share) = share {

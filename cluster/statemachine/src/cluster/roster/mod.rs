@@ -19,7 +19,7 @@ use crate::queue::job::lifecycle::check_full;
 use crate::queue::job::{DeviceNeed, Needs};
 use crate::queue::tenants::{check_label, check_labels};
 use crate::queue::terms::{Offer, Terms};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::shared::change_values;
 use crate::state::State;
 
@@ -213,7 +213,7 @@ impl State {
         });
     }
 
-    pub(crate) fn found(&mut self, cluster: ClusterId) -> Result<Reply, Cause> {
+    pub(crate) fn found(&mut self, cluster: ClusterId) -> Replied {
         match self.head.cluster {
             Some(known) if known == cluster => Ok(Reply::Done),
             Some(known) => Err(Cause::AlreadyFounded { cluster: known }),
@@ -225,7 +225,7 @@ impl State {
         }
     }
 
-    pub(crate) fn admit(&mut self, record: &NodeRecord) -> Result<Reply, Cause> {
+    pub(crate) fn admit(&mut self, record: &NodeRecord) -> Replied {
         Quantity::NodeNameBytes.check(record.name.len())?;
         Quantity::AddressBytes.check(record.address.len())?;
         self.trust.check_not_revoked(record.id)?;
@@ -263,7 +263,7 @@ impl State {
         entry.ok_or(Cause::NotInRoster { node })
     }
 
-    pub(crate) fn set_draining(&mut self, node: NodeId, drain: bool) -> Result<Reply, Cause> {
+    pub(crate) fn set_draining(&mut self, node: NodeId, drain: bool) -> Replied {
         let entry = self.node_mut(node)?;
         if entry.draining != drain {
             entry.draining = drain;
@@ -274,7 +274,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    pub(crate) fn forget(&mut self, node: NodeId) -> Result<Reply, Cause> {
+    pub(crate) fn forget(&mut self, node: NodeId) -> Replied {
         if let Some(session) = self.node_mut(node)?.session {
             return Err(Cause::SessionOpen { node, session });
         }
@@ -294,12 +294,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    pub(crate) fn open_session(
-        &mut self,
-        node: NodeId,
-        generation: u64,
-        offer: &Offer,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn open_session(&mut self, node: NodeId, generation: u64, offer: &Offer) -> Replied {
         let slots = offer.slots;
         Quantity::OfferedSlots.check(slots)?;
         check_labels(&offer.labels)?;
@@ -356,7 +351,7 @@ impl State {
         session: SessionId,
         reason: Loss,
         client: Option<u64>,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         let node = self.session_node(session);
         let node = node.ok_or(Cause::SessionOver(session))?;
         self.end_session(session, reason);
@@ -395,7 +390,7 @@ impl State {
 pub(crate) type Drains = BTreeMap<NodeId, Millis>;
 
 impl State {
-    pub(crate) fn drain(&mut self, node: NodeId, grace: Option<Millis>) -> Result<Reply, Cause> {
+    pub(crate) fn drain(&mut self, node: NodeId, grace: Option<Millis>) -> Replied {
         Quantity::DrainGrace.check(grace.unwrap_or_default().0)?;
         let reply = self.set_draining(node, true)?;
         if let Some(grace) = grace {

@@ -14,7 +14,7 @@ use super::table::same_secret;
 use crate::cause::{Cause, NameKind};
 use crate::check_label;
 use crate::effect::Effect;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The maximum number of keys. Expired and revoked keys make room for new ones.
@@ -291,7 +291,7 @@ impl State {
         BTreeSet::from_iter(all).into_iter().cloned().collect()
     }
 
-    pub(super) fn change_keys(&mut self, verb: &KeyVerb) -> Result<Reply, Cause> {
+    pub(super) fn change_keys(&mut self, verb: &KeyVerb) -> Replied {
         let event = self.keys.apply(verb).map_err(Cause::Key)?;
         self.effects.extend(event.map(Effect::Trust));
         Ok(Reply::Done)

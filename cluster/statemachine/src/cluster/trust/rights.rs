@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, NameKind, Quantity};
 use crate::check_label;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The rights that a token gives its nodes. With the default, a node sees nothing of any tenant's tasks.
@@ -99,7 +99,7 @@ impl State {
         offered.beyond(self.node_rights(node)?)
     }
 
-    pub(super) fn allow(&mut self, node: NodeId, rights: &NodeRights) -> Result<Reply, Cause> {
+    pub(super) fn allow(&mut self, node: NodeId, rights: &NodeRights) -> Replied {
         rights.check()?;
         if !self.joined_with_token(node) {
             return Err(Cause::NotWelcome(super::JoinFault::NotCertified));

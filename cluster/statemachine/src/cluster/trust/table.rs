@@ -16,7 +16,7 @@ use crate::command::Loss;
 use crate::effect::Effect;
 use crate::form::added;
 use crate::queue::job::lifecycle::check_full;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The tables of trust. An expired entry is evicted only when its table is full, because a voter's clock may be wrong.
@@ -154,7 +154,7 @@ fn make_room<K: Ord + Copy, V>(
 }
 
 impl State {
-    pub(crate) fn change_trust(&mut self, verb: &TrustVerb) -> Result<Reply, Cause> {
+    pub(crate) fn change_trust(&mut self, verb: &TrustVerb) -> Replied {
         match verb {
             TrustVerb::CreateToken(new) => self.create_token(new),
             TrustVerb::RevokeToken { id } => self.revoke_token(*id),
@@ -175,7 +175,7 @@ impl State {
         self.effects.push(Effect::Trust(event));
     }
 
-    fn create_token(&mut self, new: &NewToken) -> Result<Reply, Cause> {
+    fn create_token(&mut self, new: &NewToken) -> Replied {
         (new.role == Role::Worker || self.has_level_9()).ok_or(Cause::JoinTokenForVoter)?;
         new.rights.check()?;
         Quantity::JoinTokenUses.check(new.uses)?;
@@ -200,7 +200,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn revoke_token(&mut self, id: JoinTokenId) -> Result<Reply, Cause> {
+    fn revoke_token(&mut self, id: JoinTokenId) -> Replied {
         let token = self.trust.tokens.get_mut(&id);
         let token = token.ok_or(Cause::UnknownJoinToken { id })?;
         if !token.revoked {
@@ -276,7 +276,7 @@ impl State {
         token.is_some_and(|token| token.new.role == Role::Voter)
     }
 
-    fn spend_token(&mut self, spend: &Spend) -> Result<Reply, Cause> {
+    fn spend_token(&mut self, spend: &Spend) -> Replied {
         self.check_join(spend)?;
         let node = spend.node;
         // A voter certifies itself, with the credential that it is handed.
@@ -305,12 +305,7 @@ impl State {
         has_key.ok_or(JoinFault::NodeTaken)
     }
 
-    fn renew_certificate(
-        &mut self,
-        node: NodeId,
-        key: BlobHash,
-        at: Millis,
-    ) -> Result<Reply, Cause> {
+    fn renew_certificate(&mut self, node: NodeId, key: BlobHash, at: Millis) -> Replied {
         self.check_renewal(node, key)?;
         if let Some(token) = self.trust.token_of(node) {
             self.certify(node, key, token, at)?;
@@ -320,7 +315,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn revoke_node(&mut self, node: NodeId, reason: &str, at: Millis) -> Result<Reply, Cause> {
+    fn revoke_node(&mut self, node: NodeId, reason: &str, at: Millis) -> Replied {
         Quantity::ReasonBytes.check(reason.len())?;
         let (expires, entry) = (self.certificate_expiry(node), self.nodes.roster.get(&node));
         if expires.is_none() && entry.is_none() {

@@ -6,12 +6,11 @@ use imbl::{OrdSet, Vector};
 use riftmesh_base::{BlobHash, ConfigurationName};
 use serde::{Deserialize, Serialize};
 
-use crate::cause::Cause;
 use crate::effect::Effect;
 use crate::form::added;
 use crate::queue::job::output::check_match;
 use crate::queue::job::{MatchRecord, Openings, Player};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The scores of a configuration. When the table is full, the pair that played least recently is evicted.
@@ -103,7 +102,7 @@ impl State {
         id: BlobHash,
         name: &ConfigurationName,
         result: &MatchRecord,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         check_match(result)?;
         self.configuration_mut(name)?;
         if self.matches.insert(id, self.head.bounds.matches_kept) {

@@ -17,7 +17,7 @@ use crate::learning::models::{Evidence, ModelState, StoredModel, promotion};
 use crate::note::{ModelReason, Note};
 use crate::outcome::Outcome;
 use crate::queue::job::{MatchRecord, ModelRecord, Player};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The number of champions that are remembered for rollback.
@@ -208,7 +208,7 @@ impl State {
         &mut self,
         name: &ConfigurationName,
         record: &ModelRecord,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         Quantity::ShapeBytes.check(record.shape.len())?;
         self.configuration_mut(name)?;
         self.enter_model(name, record);
@@ -317,7 +317,7 @@ impl State {
         name: &ConfigurationName,
         model: BlobHash,
         reason: &Note<ModelReason>,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         let registry = self.registry_mut(name)?;
         let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         check_candidate(entry)?;
@@ -358,7 +358,7 @@ impl State {
         model: BlobHash,
         expected: Option<BlobHash>,
         reason: &Note<ModelReason>,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         let registry = self.registry_mut(name)?;
         let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         if expected.is_some() {

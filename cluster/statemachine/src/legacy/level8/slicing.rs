@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// Each configuration's part of the CPU slots, in thousandths of a slot.
@@ -68,7 +68,7 @@ impl State {
         (self.queue.get(job)?.last_token == Some(time.token)).then_some(*time)
     }
 
-    pub(crate) fn set_quotas(&mut self, quotas: &TimeQuotas) -> Result<Reply, Cause> {
+    pub(crate) fn set_quotas(&mut self, quotas: &TimeQuotas) -> Replied {
         Quantity::Quotas.check(quotas.len())?;
         if self.has_level_9() {
             return Ok(Reply::Done);
@@ -80,11 +80,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    pub(crate) fn report_time(
-        &mut self,
-        session: SessionId,
-        attempts: &[AttemptTime],
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn report_time(&mut self, session: SessionId, attempts: &[AttemptTime]) -> Replied {
         Quantity::ReportedAttempts.check(attempts.len())?;
         if !self.nodes.sessions.contains_key(&session) {
             return Err(Cause::SessionOver(session));

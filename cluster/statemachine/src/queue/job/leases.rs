@@ -22,7 +22,7 @@ use crate::queue::job::{
     Grant, GrantedJob, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob,
 };
 use crate::queue::order::Ordered;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 impl State {
@@ -224,7 +224,7 @@ impl State {
         token: FencingToken,
         done: u64,
         total: u64,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         let held = self.fence(job, token)?;
         if done > total {
             return Err(Cause::ProgressBeyondTotal { done, total });
@@ -278,7 +278,7 @@ impl State {
         token: FencingToken,
         end: AttemptEnd,
         retry: bool,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         if self.fence(job, token)? == Held::Cancelling {
             return Ok(self.end_cancelled(job));
         }
@@ -308,12 +308,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    pub(crate) fn release(
-        &mut self,
-        job: JobId,
-        token: FencingToken,
-        reason: Loss,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn release(&mut self, job: JobId, token: FencingToken, reason: Loss) -> Replied {
         let held = self.fence(job, token)?;
         if self.preempt(job, token) {
             return Ok(Reply::Done);
@@ -332,11 +327,7 @@ impl State {
     }
 
     /// Ends a lease on an operator's order, which needs no fencing token.
-    pub(crate) fn take_back(
-        &mut self,
-        job: JobId,
-        ordered_at: Option<NodeId>,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn take_back(&mut self, job: JobId, ordered_at: Option<NodeId>) -> Replied {
         let record = self.job(job)?;
         if record.state.lease().is_none() {
             let phase = record.state.phase();

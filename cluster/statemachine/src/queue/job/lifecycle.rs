@@ -14,7 +14,7 @@ use crate::queue::submission::check_options;
 use crate::queue::task::ArrayRun;
 use crate::queue::tenants::{check_label, check_terms};
 use crate::queue::terms::{AfterPolicy, Terms};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The jobs of a submission that no unfinished job already stands for by its unique key.
@@ -154,11 +154,7 @@ impl State {
         self.effects.push(Effect::JobReady { job });
     }
 
-    pub(crate) fn cancel(
-        &mut self,
-        job: JobId,
-        ordered_at: Option<NodeId>,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn cancel(&mut self, job: JobId, ordered_at: Option<NodeId>) -> Replied {
         let record = self.job(job)?;
         match &record.state {
             JobState::Waiting | JobState::Delayed { .. } | JobState::Ready => {
@@ -184,11 +180,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    pub(crate) fn requeue(
-        &mut self,
-        job: JobId,
-        ordered_at: Option<NodeId>,
-    ) -> Result<Reply, Cause> {
+    pub(crate) fn requeue(&mut self, job: JobId, ordered_at: Option<NodeId>) -> Replied {
         let record = self.job(job)?;
         self.check_requeue(record)?;
         let mut spec = record.spec.clone();

@@ -12,12 +12,11 @@ use crate::bounds::{
     ARRAY_FAILS_MAX, ARRAY_TURN_MAX, ARRAY_TURN_MIN, KEPT_BYTES_MAX, UNPAGED_BYTES_MAX,
     UNPAGED_BYTES_MIN,
 };
-use crate::cause::Cause;
 use crate::effect::Effect;
 use crate::note::{JobEvent, Note};
 use crate::queue::change::Change;
 use crate::queue::job::{JobPhase, JobState, StoredJob};
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -298,7 +297,7 @@ impl State {
         first: u64,
         count: u32,
         file: BlobHash,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         let (tenant, count) = (self.job(array)?.terms.tenant.clone(), count as usize);
         self.check_uploaded(&tenant, [file].into_iter())?;
         let fits =

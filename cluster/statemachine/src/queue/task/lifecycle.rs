@@ -14,7 +14,7 @@ use crate::queue::job::leases::Held;
 use crate::queue::job::lifecycle::check_sum;
 use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::queue::terms::AfterPolicy;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 impl StoredJob {
@@ -147,7 +147,7 @@ impl State {
         job: JobId,
         token: FencingToken,
         ending: &TaskEnding,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         let held = self.fence(job, token)?;
         let record = self.job(job)?;
         if record.spec.setup.is_none() {
@@ -191,7 +191,7 @@ impl State {
         reply
     }
 
-    pub(super) fn delete_task(&mut self, job: JobId) -> Result<Reply, Cause> {
+    pub(super) fn delete_task(&mut self, job: JobId) -> Replied {
         let record = self.queue.get(job).filter(|record| record.is_kept());
         let phase = record.ok_or(Cause::UnknownJob { job })?.state.phase();
         if !phase.is_final() {

@@ -18,10 +18,9 @@ use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::KEEP_DEFAULT;
-use crate::cause::Cause;
 use crate::display::under;
 use crate::form::added;
-use crate::reply::Reply;
+use crate::reply::Replied;
 use crate::state::State;
 
 pub(crate) use self::array::ArrayBytes;
@@ -109,7 +108,7 @@ impl Display for TaskVerb {
 }
 
 impl State {
-    pub(crate) fn change_tasks(&mut self, verb: &TaskVerb) -> Result<Reply, Cause> {
+    pub(crate) fn change_tasks(&mut self, verb: &TaskVerb) -> Replied {
         match verb {
             TaskVerb::Upload {
                 by,

@@ -21,7 +21,7 @@ use crate::queue::change::Change;
 use crate::queue::job::StoredJob;
 use crate::queue::job::lifecycle::{check_full, check_sum};
 use crate::queue::tenants::check_label;
-use crate::reply::Reply;
+use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The setting that bounds each tenant's files, and its default.
@@ -260,7 +260,7 @@ impl State {
         files: &[NewUpload],
         holder: NodeId,
         quota: u64,
-    ) -> Result<Reply, Cause> {
+    ) -> Replied {
         let (tenant, attempt) = match by {
             Uploader::Tenant(tenant) => (tenant.clone(), None),
             Uploader::Attempt { job, token } => {
@@ -318,7 +318,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    pub(super) fn renew_upload(&mut self, tenant: &str, file: BlobHash) -> Result<Reply, Cause> {
+    pub(super) fn renew_upload(&mut self, tenant: &str, file: BlobHash) -> Replied {
         self.check_uploaded(tenant, [file].into_iter())?;
         self.lease_upload(&(tenant.to_owned(), file));
         Ok(Reply::Done)
