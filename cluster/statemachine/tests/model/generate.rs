@@ -11,8 +11,8 @@ use riftmesh_base::{
 };
 use riftmesh_statemachine::command::{Body, Loss, Origin, Sequence};
 use riftmesh_statemachine::job::{
-    DeviceNeed, JobKind, JobPhase, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player,
-    RetryPolicy, SegmentRecord,
+    DeviceNeed, JobKind, JobPhase, JobSpec, MatchRecord, ModelRecord, Output, Player, RetryPolicy,
+    SegmentRecord,
 };
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::note::{ModelReason, Note};
@@ -60,35 +60,9 @@ enum SequenceChoice {
 /// A command template. Its plain numbers are resolved to ids against the reference model when it is applied.
 #[derive(Debug, Clone)]
 pub enum Action {
-    Admit {
-        node: u64,
-    },
-    Forget {
-        node: u64,
-    },
-    Drain {
-        node: u64,
-        drain: bool,
-    },
-    DrainWithin {
-        node: u64,
-        grace: u64,
-    },
-    Open {
-        node: u64,
-        generation: u64,
-        slots: u16,
-        cuda: bool,
-        /// The GPU memory to offer. If set, the session also offers labels.
-        more: Option<u32>,
-    },
-    Share {
-        tenant: u8,
-        share: Option<TenantShare>,
-    },
-    Expire {
-        session: u64,
-    },
+    /// A command that needs nothing from the reference model.
+    Plain(Box<Body>),
+    Expire(u64),
     Submit {
         spec: Box<JobSpec>,
         terms: Box<Terms>,
@@ -108,21 +82,9 @@ pub enum Action {
         invalid: bool,
         verb: Verb,
     },
-    Cancel {
-        job: u64,
-    },
-    Requeue {
-        job: u64,
-    },
-    TakeBack {
-        job: u64,
-    },
-    Register {
-        model: u8,
-    },
-    Reject {
-        model: u8,
-    },
+    Cancel(u64),
+    Requeue(u64),
+    TakeBack(u64),
     Match {
         name: u8,
         model: u8,
@@ -139,14 +101,12 @@ pub enum Action {
         model: u8,
         seen: Option<bool>,
     },
-    Tick,
     Upgrade {
         ahead: u32,
         known: bool,
     },
     Service(ServiceAction),
     Slicing(SlicingAction),
-    Trust(TrustVerb),
     Data(DataAction),
 }
 
@@ -185,27 +145,19 @@ fn spec() -> impl Strategy<Value = JobSpec> {
     let retry = (1u32..4, prop_oneof![Just(0u64), Just(500), Just(30_000)]);
     let key = prop::option::weighted(0.2, 0u8..3);
     (kind(), 0u8..4, key, needs, retry).prop_map(
-        |(kind, priority, key, (slots, cuda), (attempts_max, backoff))| JobSpec {
-            kind,
-            configuration: configuration(),
-            payload: "{}".to_owned(),
-            priority: 100 + priority,
-            unique_key: key.map(|key| format!("key-{key}")),
-            after: Vec::new(),
-            not_before: Millis(0),
-            needs: Needs {
-                slots,
-                device: if cuda {
-                    DeviceNeed::Cuda
-                } else {
-                    DeviceNeed::Any
-                },
-            },
-            retry: RetryPolicy {
+        |(kind, priority, key, (slots, cuda), (attempts_max, backoff))| {
+            let mut spec = JobSpec::plain(kind, configuration(), "{}");
+            (spec.priority, spec.needs.slots) = (100 + priority, slots);
+            spec.unique_key = key.map(|key| format!("key-{key}"));
+            if cuda {
+                spec.needs.device = DeviceNeed::Cuda;
+            }
+            spec.retry = RetryPolicy {
                 attempts_max,
                 backoff: Millis(backoff),
                 backoff_max: Millis(40_000),
-            },
+            };
+            spec
         },
     )
 }
@@ -270,6 +222,53 @@ fn released() -> impl Strategy<Value = Loss> {
     ]
 }
 
+fn plain(body: Body) -> Action {
+    Action::Plain(Box::new(body))
+}
+
+fn admit(node: u64) -> Action {
+    plain(Body::AdmitNode(NodeRecord {
+        id: NodeId(node),
+        name: format!("n{node}"),
+        role: if node == 1 { Role::Voter } else { Role::Worker },
+        address: String::new(),
+    }))
+}
+
+fn drain(node: u64, drains: bool, grace: Option<Millis>) -> Action {
+    let node = NodeId(node);
+    plain(if drains {
+        Body::DrainNode { node, grace }
+    } else {
+        Body::UndrainNode { node }
+    })
+}
+
+/// A session that offers GPU `memory` also offers labels.
+fn open(node: u64, generation: u64, slots: u16, cuda: bool, memory: Option<u32>) -> Action {
+    let mut offer = Offer::plain(slots, cuda);
+    if let Some(memory) = memory {
+        offer.gpu_memory_mib = memory;
+        offer.labels = vec!["big".to_owned(), "quiet".to_owned()];
+    }
+    plain(Body::OpenSession {
+        node: NodeId(node),
+        generation,
+        offer,
+    })
+}
+
+fn reject(model: u8) -> Action {
+    plain(Body::RejectModel {
+        configuration: configuration(),
+        model: BlobHash([model; 32]),
+        reason: match model % 2 {
+            0 => Note::Value(ModelReason::PassedOver),
+            _ => Note::Text("diverged".to_owned()),
+        },
+    })
+}
+
 fn action() -> impl Strategy<Value = Action> {
     let nodes = 1u64..4;
     let submit = (
@@ -286,31 +285,32 @@ fn action() -> impl Strategy<Value = Action> {
         prop_oneof![3 => Just(JobKind::ALL.to_vec()), 1 => kind().prop_map(|kind| vec![kind])];
     let reported = (0u8..60, 0u8..6, 0u8..10, 0u32..80, 0u32..50);
     prop_oneof![
-        2 => nodes.clone().prop_map(|node| Action::Admit { node }),
-        1 => nodes.clone().prop_map(|node| Action::Forget { node }),
-        1 => (nodes.clone(), prop::bool::weighted(0.4)).prop_map(|(node, drain)| Action::Drain { node, drain }),
-        1 => (nodes.clone(), 0u64..40_000).prop_map(|(node, grace)| Action::DrainWithin { node, grace }),
+        2 => nodes.clone().prop_map(admit),
+        1 => nodes.clone().prop_map(|node| plain(Body::ForgetNode { node: NodeId(node) })),
+        1 => (nodes.clone(), prop::bool::weighted(0.4)).prop_map(|(node, drains)| drain(node, drains, None)),
+        1 => (nodes.clone(), 0u64..40_000).prop_map(|(node, grace)| drain(node, true, Some(Millis(grace)))),
         3 => (nodes, 0u64..3, 0u16..6, any::<bool>(), prop::option::of(0u32..40))
-            .prop_map(|(node, generation, slots, cuda, more)| Action::Open { node, generation, slots, cuda, more }),
-        2 => (1u8..3, prop::option::weighted(0.6, share())).prop_map(|(tenant, share)| Action::Share { tenant, share }),
-        1 => (0u64..64).prop_map(|session| Action::Expire { session }),
+            .prop_map(|(node, generation, slots, cuda, memory)| open(node, generation, slots, cuda, memory)),
+        2 => (1u8..3, prop::option::weighted(0.6, share()))
+            .prop_map(|(tenant, share)| plain(Body::SetTenant { tenant: TENANTS[usize::from(tenant)].to_owned(), share })),
+        1 => (0u64..64).prop_map(Action::Expire),
         8 => submit.prop_map(|((spec, terms), after, delay, (copies, yields, limit))| Action::Submit { spec: Box::new(spec), terms: Box::new(terms), after, delay, copies, yields, limit }),
         8 => (0u64..64, kinds, 1u16..5).prop_map(|(session, kinds, jobs_max)| Action::Claim { session, kinds, jobs_max }),
         16 => (0u64..64, prop::bool::weighted(0.1), verb()).prop_map(|(job, invalid, verb)| Action::Held { job, invalid, verb }),
-        2 => (0u64..64).prop_map(|job| Action::Cancel { job }),
-        2 => (0u64..64).prop_map(|job| Action::Requeue { job }),
-        1 => (0u64..64).prop_map(|job| Action::TakeBack { job }),
-        5 => (0u8..6).prop_map(|model| Action::Register { model }),
-        1 => (0u8..18).prop_map(|model| Action::Reject { model }),
+        2 => (0u64..64).prop_map(Action::Cancel),
+        2 => (0u64..64).prop_map(Action::Requeue),
+        1 => (0u64..64).prop_map(Action::TakeBack),
+        5 => (0u8..6).prop_map(|number| plain(Body::RegisterModel { configuration: configuration(), model: model(number) })),
+        1 => (0u8..18).prop_map(reject),
         24 => reported.prop_map(|(name, model, opponent, wins, losses)| Action::Match { name, model, opponent, wins, losses }),
         20 => (0u8..6, prop::bool::weighted(0.1)).prop_map(|(model, invalid)| Action::Promote { model, invalid }),
         16 => (0u8..6, prop::option::of(prop::bool::weighted(0.1))).prop_map(|(model, seen)| Action::Rollback { model, seen }),
-        1 => Just(Action::Tick),
+        1 => Just(plain(Body::Tick)),
         2 => (0u32..3, prop::bool::weighted(0.8)).prop_map(|(ahead, known)| Action::Upgrade { ahead, known }),
         12 => service_action().prop_map(Action::Service),
         6 => slicing_action().prop_map(Action::Slicing),
-        4 => trust_verb().prop_map(Action::Trust),
-        6 => key_verb().prop_map(|verb| Action::Trust(TrustVerb::Key(verb))),
+        4 => trust_verb().prop_map(|verb| plain(Body::Trust(verb))),
+        6 => key_verb().prop_map(|verb| plain(Body::Trust(TrustVerb::Key(verb)))),
         8 => data_action().prop_map(Action::Data),
     ]
 }
@@ -391,10 +391,8 @@ fn job(pick: u64, reference: &Reference) -> JobId {
 
 /// Picks a leased or completed job if there is one, so that random runs make progress.
 fn held_job(pick: u64, reference: &Reference) -> JobId {
-    let held = reference
-        .jobs
-        .iter()
-        .filter(|job| job.holder.is_some() || job.phase == JobPhase::Done);
+    let jobs = reference.jobs.iter();
+    let held = jobs.filter(|job| job.holder.is_some() || job.phase == JobPhase::Done);
     let held: Vec<JobId> = held.map(|job| job.id).collect();
     match usize::try_from(pick).unwrap().checked_rem(held.len()) {
         Some(at) => held[at],
@@ -403,10 +401,7 @@ fn held_job(pick: u64, reference: &Reference) -> JobId {
 }
 
 pub fn session(pick: u64, reference: &Reference) -> SessionId {
-    match usize::try_from(pick)
-        .unwrap()
-        .checked_rem(reference.sessions.len())
-    {
+    match (pick as usize).checked_rem(reference.sessions.len()) {
         Some(at) if pick > 3 => reference.sessions[at].id,
         _ => SessionId(pick),
     }
@@ -428,12 +423,7 @@ fn held(pick: u64, invalid: bool, verb: &Verb, reference: &Reference) -> Body {
     let is_foreign = known.is_some_and(|job| job.spec.configuration != configuration());
     match verb {
         Verb::Complete { .. } if is_foreign => Body::cancel(job),
-        Verb::Progress => Body::Progress {
-            job,
-            token,
-            done: 1,
-            total: 2,
-        },
+        Verb::Progress => Body::progress(job, token, (1, 2)),
         Verb::Complete { hash, odd } => {
             let kind = known.map_or(JobKind::Selfplay, |job| job.spec.kind);
             let outputs = match known.map(|job| &job.outputs) {
@@ -485,55 +475,8 @@ pub fn body(step: &Step, reference: &Reference) -> Body {
 fn plain_body(action: &Action, reference: &Reference) -> Body {
     let configuration = configuration();
     match action.clone() {
-        Action::Admit { node } => Body::AdmitNode(NodeRecord {
-            id: NodeId(node),
-            name: format!("n{node}"),
-            role: if node == 1 { Role::Voter } else { Role::Worker },
-            address: String::new(),
-        }),
-        Action::Forget { node } => Body::ForgetNode { node: NodeId(node) },
-        Action::Drain { node, drain: true } => Body::DrainNode {
-            node: NodeId(node),
-            grace: None,
-        },
-        Action::Drain { node, drain: false } => Body::UndrainNode { node: NodeId(node) },
-        Action::DrainWithin { node, grace } => Body::DrainNode {
-            node: NodeId(node),
-            grace: Some(Millis(grace)),
-        },
-        Action::Open {
-            node,
-            generation,
-            slots,
-            cuda,
-            more: None,
-        } => Body::OpenSession {
-            node: NodeId(node),
-            generation,
-            offer: Offer::plain(slots, cuda),
-        },
-        Action::Open {
-            node,
-            generation,
-            slots,
-            cuda,
-            more: Some(memory),
-        } => Body::OpenSession {
-            node: NodeId(node),
-            generation,
-            offer: Offer {
-                slots,
-                cuda,
-                gpu_memory_mib: memory,
-                labels: vec!["big".to_owned(), "quiet".to_owned()],
-                ..Offer::default()
-            },
-        },
-        Action::Share { tenant, share } => Body::SetTenant {
-            tenant: TENANTS[usize::from(tenant)].to_owned(),
-            share,
-        },
-        Action::Expire { session: pick } => Body::ExpireSession {
+        Action::Plain(body) => *body,
+        Action::Expire(pick) => Body::ExpireSession {
             session: session(pick, reference),
             reason: [Loss::Silent, Loss::Left][pick as usize % 2],
         },
@@ -589,27 +532,10 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             ahead: Default::default(),
         },
         Action::Held { job, invalid, verb } => held(job, invalid, &verb, reference),
-        Action::Cancel { job: pick } => Body::cancel(if pick % 2 == 0 {
-            held_job(pick, reference)
-        } else {
-            job(pick, reference)
-        }),
-        Action::Requeue { job: pick } => Body::requeue(job(pick, reference)),
-        Action::TakeBack { job: pick } => Body::take_back(held_job(pick, reference)),
-        Action::Reject { model } if model % 2 == 0 => Body::RejectModel {
-            configuration,
-            model: BlobHash([model; 32]),
-            reason: Note::Value(ModelReason::PassedOver),
-        },
-        Action::Reject { model } => Body::RejectModel {
-            configuration,
-            model: BlobHash([model; 32]),
-            reason: Note::Text("diverged".to_owned()),
-        },
-        Action::Register { model: number } => Body::RegisterModel {
-            configuration,
-            model: model(number),
-        },
+        Action::Cancel(pick) if pick % 2 == 0 => Body::cancel(held_job(pick, reference)),
+        Action::Cancel(pick) => Body::cancel(job(pick, reference)),
+        Action::Requeue(pick) => Body::requeue(job(pick, reference)),
+        Action::TakeBack(pick) => Body::take_back(held_job(pick, reference)),
         Action::Match {
             name,
             model,
@@ -627,7 +553,6 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             expected: reference.champion().filter(|_| !invalid),
         },
         Action::Rollback { model, seen } => reference.rollback(configuration, model, seen),
-        Action::Tick => Body::Tick,
         // A level beyond this build's would stop it.
         Action::Upgrade { ahead, known } => Body::UpgradeTo {
             level: (reference.level + ahead).min(LEVEL),
@@ -635,7 +560,6 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
         },
         Action::Service(action) => service_body(&action, &reference.services),
         Action::Slicing(action) => slicing_body(&action, reference),
-        Action::Trust(verb) => Body::Trust(verb),
         Action::Data(action) => data_body(&action, reference),
     }
 }
