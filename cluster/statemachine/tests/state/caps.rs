@@ -33,6 +33,12 @@ fn fill(max: usize, entry: impl Fn(usize) -> Body) -> State {
     state
 }
 
+#[track_caller]
+fn assert_has_room(state: &mut State, body: Body) {
+    let reply = apply_quickly(state, body);
+    assert!(!is_full(&reply), "{reply}");
+}
+
 fn lock(number: usize) -> Body {
     Body::Lock(LockVerb::Acquire {
         name: format!("lock-{number}"),
@@ -77,10 +83,7 @@ fn settings_and_their_history_have_caps() {
         setting(&format!("key-{number}"), Some("value"))
     });
     for _ in 0..3 {
-        assert!(!is_full(&apply_quickly(
-            &mut state,
-            setting("key-0", Some("other"))
-        )));
+        assert_has_room(&mut state, setting("key-0", Some("other")));
     }
     assert!(!is_full(&apply_quickly(&mut state, setting("key-1", None))));
     assert_eq!(state.setting_changes(None).count(), SETTING_CHANGES_KEPT);
@@ -103,12 +106,8 @@ fn from_level_9_on_the_leaders_records_take_no_room_from_settings() {
 
     let state = script.state();
     assert!(state.settings().map(|it| &it.key).eq(["a", "b", "c"]));
-    assert!(
-        state
-            .setting_changes(None)
-            .map(|it| it.revision)
-            .eq([4, 3, 1])
-    );
+    let revisions = state.setting_changes(None).map(|it| it.revision);
+    assert!(revisions.eq([4, 3, 1]));
     assert_eq!(state.setting("health.told.0").unwrap().revision, 2);
     assert_eq!(state.setting("health.silence.1").unwrap().revision, 4);
     assert_eq!(state.settings_and_records().count(), 3 + SETTINGS_MAX);
@@ -203,14 +202,9 @@ fn jobs_that_are_found_by_their_keys_create_no_configuration() {
             ..JobSpec::plain(JobKind::Train, name.parse().unwrap(), "{}")
         };
         apply_quickly(&mut state, Body::submit(vec![job("hex8_2p")]));
-        let reply = apply_quickly(
-            &mut state,
-            Body::submit(vec![job("hex8_3p"), job("hex8_4p")]),
-        );
-        (
-            matches!(reply, Reply::Refused(_)),
-            state.configurations().count(),
-        )
+        let others = Body::submit(vec![job("hex8_3p"), job("hex8_4p")]);
+        let is_refused = matches!(apply_quickly(&mut state, others), Reply::Refused(_));
+        (is_refused, state.configurations().count())
     };
     assert_eq!(outcome(8), (true, 2), "old logs must replay as they did");
     assert_eq!(outcome(9), (false, 1));

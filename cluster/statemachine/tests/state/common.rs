@@ -1,10 +1,13 @@
 //! Builds states and commands, and applies entries.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{assert_matches, fs};
 
-use riftmesh_base::{ConfigurationName, FencingToken, LogIndex, Millis, NodeId, Role};
-use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner, MatchRecord, Player};
+use riftmesh_base::{BlobHash, ConfigurationName, FencingToken, LogIndex, Millis, NodeId, Role};
+use riftmesh_statemachine::data::DataVerb;
+use riftmesh_statemachine::job::{
+    GrantedJob, JobKind, JobOwner, MatchRecord, Player, SegmentRecord,
+};
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
@@ -113,6 +116,29 @@ pub fn claim(state: &mut State, node: u64, jobs_max: u16) -> Vec<GrantedJob> {
     };
     apply_quickly(state, claim).granted().unwrap();
     state.grants_after(session, seen).unwrap()
+}
+
+pub fn change_data(verb: DataVerb) -> Body {
+    Body::Data {
+        configuration: name(),
+        verb,
+    }
+}
+
+pub fn import(hash: BlobHash, holder: NodeId) -> Body {
+    change_data(DataVerb::Import(SegmentRecord {
+        hash,
+        bytes: 100,
+        games: 2,
+        rows: 30,
+        model: None,
+        holder,
+    }))
+}
+
+#[track_caller]
+pub fn assert_refused(state: &mut State, body: Body) {
+    assert_matches!(apply(state, body), Reply::Refused(_));
 }
 
 pub fn setting(key: &str, value: Option<&str>) -> Body {

@@ -1,43 +1,27 @@
 //! Imported and merged segments, curves, and the abilities of workers.
 
-use std::assert_matches;
-
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_statemachine::curves::{CURVE_POINTS_MAX, CurveSample, GameTally};
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
-use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec, SegmentRecord};
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec};
 use riftmesh_statemachine::roster::abilities::{Abilities, CPU_LABEL, LISTS_LABEL, node_label};
 use riftmesh_statemachine::terms::{JobRequest, Offer, Terms};
 use riftmesh_statemachine::{Body, Reply, State};
 
 use crate::common::{
-    self, apply, assert_survives_a_snapshot, claim, entry, name, positional, raise, state_at,
+    self, apply, assert_refused, assert_survives_a_snapshot, change_data, claim, entry, name,
+    positional, raise, state_at,
 };
 
 const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
 
-fn change(verb: DataVerb) -> Body {
-    Body::Data {
-        configuration: name(),
-        verb,
-    }
-}
-
 fn import(file: u8, holder: NodeId) -> Body {
-    let hash = BlobHash([file; 32]);
-    change(DataVerb::Import(SegmentRecord {
-        hash,
-        bytes: 100,
-        games: 2,
-        rows: 30,
-        model: None,
-        holder,
-    }))
+    common::import(BlobHash([file; 32]), holder)
 }
 
 fn merge(parts: &[u8]) -> Body {
     let parts = parts.iter().map(|file| BlobHash([*file; 32])).collect();
-    change(DataVerb::Merge(SegmentMerge {
+    change_data(DataVerb::Merge(SegmentMerge {
         parts,
         hash: BlobHash([9; 32]),
         bytes: 120,
@@ -55,9 +39,9 @@ fn files(state: &State) -> Vec<(u8, u32)> {
 #[test]
 fn an_import_needs_level_8_and_a_known_holder_and_counts_once() {
     let mut state = state_at(7, &["admit n2 voter"]);
-    assert_matches!(apply(&mut state, import(1, NODES[0])), Reply::Refused(_));
+    assert_refused(&mut state, import(1, NODES[0]));
     raise(&mut state, 8);
-    assert_matches!(apply(&mut state, import(1, NodeId(7))), Reply::Refused(_));
+    assert_refused(&mut state, import(1, NodeId(7)));
     for holder in NODES {
         assert_eq!(apply(&mut state, import(1, holder)), Reply::Done);
     }
@@ -72,12 +56,8 @@ fn a_node_merges_only_its_own_files_and_no_row_is_lost() {
         apply(&mut state, import(file, NODES[holder]));
     }
     for wrong in [&[][..], &[1, 2], &[1, 1], &[3, 1], &[1, 4]] {
-        assert_matches!(
-            apply(&mut state, merge(wrong)),
-            Reply::Refused(_),
-            "{wrong:?}"
-        );
-        assert_eq!(files(&state), [(3, 30), (2, 30), (1, 30)]);
+        assert_refused(&mut state, merge(wrong));
+        assert_eq!(files(&state), [(3, 30), (2, 30), (1, 30)], "{wrong:?}");
     }
     for _ in 0..2 {
         assert_eq!(apply(&mut state, merge(&[1, 3])), Reply::Done);
@@ -96,21 +76,13 @@ fn a_thinned_curve_spans_the_run_and_keeps_every_champion() {
             champion: Some(model.min(100)),
             ..CurveSample::default()
         };
-        entry(
-            &mut state,
-            Millis(1_000),
-            vec![change(DataVerb::Record(Box::new(sample)))],
-        );
+        let record = change_data(DataVerb::Record(Box::new(sample)));
+        entry(&mut state, Millis(1_000), vec![record]);
     }
-    let models: Vec<_> = state
-        .curve(&name())
-        .iter()
-        .filter_map(|point| point.sample.model)
-        .collect();
-    assert_eq!(
-        (models.len(), models.last()),
-        (CURVE_POINTS_MAX, Some(&2_999))
-    );
+    let points = state.curve(&name()).iter();
+    let models = Vec::from_iter(points.filter_map(|point| point.sample.model));
+    assert_eq!(models.len(), CURVE_POINTS_MAX);
+    assert_eq!(models.last(), Some(&2_999));
     assert_eq!(models[..100], Vec::from_iter(0..100));
     assert!(
         models.windows(2).all(|pair| pair[1] - pair[0] <= 16),
@@ -141,7 +113,7 @@ fn golden_bytes() {
         1, 7, 8, 1, 9, 0, 0, 1, 10, 1, 5, 1, 3, 4, 11, 12, 13, 14, 3, 90, 2, 1, 0, 0, 1, 2, 0, 0,
         0, 0, 0, 0,
     ];
-    let record = change(DataVerb::Record(Box::new(sample)));
+    let record = change_data(DataVerb::Record(Box::new(sample)));
     let head: &[u8] = b"\x23\x07hex8_2p";
     let read = |tail: &[&[u8]]| positional(&[head, &tail.concat()].concat());
     assert_eq!(
@@ -166,14 +138,19 @@ fn opening(abilities: Abilities, cuda: bool, labels: &str) -> Body {
     common::opening(1, offer)
 }
 
+fn labelled_with(label: &str) -> Terms {
+    Terms {
+        labels: vec![label.to_owned()],
+        ..Terms::default()
+    }
+}
+
 /// Submits self-play jobs and returns the number that the first session is then granted.
 fn granted(state: &mut State, jobs: usize, device: DeviceNeed, terms: Terms) -> usize {
     let mut spec = JobSpec::plain(JobKind::Selfplay, name(), "{}");
     spec.needs.device = device;
-    apply(
-        state,
-        Body::submit_with(vec![JobRequest { spec, terms }; jobs], false),
-    );
+    let requests = vec![JobRequest { spec, terms }; jobs];
+    apply(state, Body::submit_with(requests, false));
     let grants = claim(state, 1, 8).len();
     assert_survives_a_snapshot(state);
     grants
@@ -187,14 +164,10 @@ fn each_gpu_gets_a_job_from_level_8_on() {
             ..Terms::default()
         };
         let mut state = state_at(7, &["admit n2 voter"]);
-        apply(
-            &mut state,
-            opening(Abilities::default(), true, "riftmesh.gpus=3"),
-        );
-        assert_eq!(
-            granted(&mut state, 6, DeviceNeed::Cuda, terms.clone()),
-            before
-        );
+        let three_gpus = opening(Abilities::default(), true, "riftmesh.gpus=3");
+        apply(&mut state, three_gpus);
+        let at_level_7 = granted(&mut state, 6, DeviceNeed::Cuda, terms.clone());
+        assert_eq!(at_level_7, before);
         raise(&mut state, 8);
         assert_eq!(granted(&mut state, 1, DeviceNeed::Cuda, terms), after);
     }
@@ -219,15 +192,8 @@ fn sessions_imply_labels_for_their_node_and_device() {
     ] {
         let mut state = state_at(9, &["admit n2 voter"]);
         open(&mut state, &JobKind::ALL, gpus);
-        let terms = Terms {
-            labels: vec![label.to_owned()],
-            ..Terms::default()
-        };
-        assert_eq!(
-            granted(&mut state, 1, DeviceNeed::Any, terms),
-            grants,
-            "{label}"
-        );
+        let found = granted(&mut state, 1, DeviceNeed::Any, labelled_with(label));
+        assert_eq!(found, grants, "{label}");
     }
 }
 
@@ -246,10 +212,7 @@ fn abilities_are_fields_from_level_9_on() {
         let session = state.sessions().next().unwrap();
         assert_eq!(session.abilities, Abilities::new(&kinds, 3));
         assert_eq!(session.labels, ["big"]);
-        let terms = Terms {
-            labels: vec![LISTS_LABEL.to_owned()],
-            ..Terms::default()
-        };
+        let terms = labelled_with(LISTS_LABEL);
         assert_eq!(granted(&mut state, 6, DeviceNeed::Cuda, terms), 3);
     }
 }
@@ -257,15 +220,9 @@ fn abilities_are_fields_from_level_9_on() {
 #[test]
 fn all_labels_are_the_operators_from_level_9_on() {
     let labels: Vec<_> = ('a'..='p').map(String::from).collect();
-    let body = opening(
-        Abilities::new(&[JobKind::Train], 2),
-        true,
-        &labels.join(" "),
-    );
-    assert_matches!(
-        apply(&mut state_at(8, &["admit n2 voter"]), body.clone()),
-        Reply::Refused(_)
-    );
+    let abilities = Abilities::new(&[JobKind::Train], 2);
+    let body = opening(abilities, true, &labels.join(" "));
+    assert_refused(&mut state_at(8, &["admit n2 voter"]), body.clone());
     let mut state = state_at(9, &["admit n2 voter"]);
     apply(&mut state, body);
     let session = state.sessions().next().unwrap();

@@ -8,13 +8,15 @@ use riftmesh_statemachine::bounds::{FILES_NAMED_MAX, GAME_FILES_MAX, HOLDERS_MAX
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
-use riftmesh_statemachine::job::{ModelRecord, SegmentRecord};
+use riftmesh_statemachine::job::ModelRecord;
 use riftmesh_statemachine::note::Note;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::{Body, Reply, State};
 
-use crate::common::{apply_quickly, claim, entry, name, raise, record, state_at};
+use crate::common::{
+    apply_quickly, change_data, claim, entry, import, name, raise, record, state_at,
+};
 
 const VOTERS: [u64; 3] = [1, 2, 3];
 /// Two workers that store, and one that does not.
@@ -29,23 +31,9 @@ fn hashes(files: &[u8]) -> Vec<BlobHash> {
     files.iter().copied().map(hash).collect()
 }
 
-fn change_data(verb: DataVerb) -> Body {
-    let configuration = name();
-    Body::Data {
-        configuration,
-        verb,
-    }
-}
-
-fn import(hash: BlobHash) -> Body {
-    change_data(DataVerb::Import(SegmentRecord {
-        hash,
-        bytes: 100,
-        games: 2,
-        rows: 30,
-        model: None,
-        holder: NodeId(RENTAL),
-    }))
+fn files(node: u64, verb: FileVerb) -> Body {
+    let node = NodeId(node);
+    Body::Files { node, verb }
 }
 
 struct Cluster(State);
@@ -82,14 +70,11 @@ impl Cluster {
     }
 
     fn change(&mut self, node: u64, verb: FileVerb) {
-        self.apply(Body::Files {
-            node: NodeId(node),
-            verb,
-        });
+        self.apply(files(node, verb));
     }
 
     fn play(&mut self, file: u8) {
-        self.apply(import(hash(file)));
+        self.apply(import(hash(file), NodeId(RENTAL)));
     }
 
     /// The manifest is the next file.
@@ -160,26 +145,15 @@ impl Cluster {
     }
 
     fn holders(&self, file: u8) -> Vec<u64> {
-        self.0
-            .holders(hash(file))
-            .into_iter()
-            .map(|node| node.0)
-            .collect()
+        Vec::from_iter(self.0.holders(hash(file)).iter().map(|node| node.0))
     }
 
     fn class(&self, file: u8) -> Option<FileClass> {
-        self.0
-            .file_table()
-            .get(hash(file))
-            .map(|record| record.class())
+        Some(self.0.file_table().get(hash(file))?.class())
     }
 
     fn segments(&self) -> Vec<u8> {
-        let mut files: Vec<_> = self
-            .0
-            .segments(&name())
-            .map(|entry| entry.record.hash.0[0])
-            .collect();
+        let mut files = Vec::from_iter(self.0.segments(&name()).map(|it| it.record.hash.0[0]));
         files.reverse();
         files
     }
@@ -194,18 +168,13 @@ fn the_lists_of_level_8_become_the_table() {
         blob: hash(10),
         node: NodeId(2),
     });
-    let offer = Body::Files {
-        node: NodeId(1),
-        verb: FileVerb::Offer(None),
-    };
+    let offer = files(1, FileVerb::Offer(None));
     assert_matches!(cluster.reply(offer), Reply::Refused(_));
     let before = cluster.0.file_table();
     cluster.upgrade(9);
     assert!(cluster.0.file_table().iter().eq(before.iter()));
-    assert_eq!(
-        (cluster.holders(1), cluster.holders(10)),
-        (vec![RENTAL], vec![RENTAL, 2])
-    );
+    assert_eq!(cluster.holders(1), [RENTAL]);
+    assert_eq!(cluster.holders(10), [RENTAL, 2]);
     let shown = cluster.0.models_with_holders(&name()).next().unwrap();
     assert_eq!(shown.holders, [NodeId(RENTAL), NodeId(2)]);
     let are_listed = [1, 2, 10, 11].map(|file| cluster.class(file).is_some());
@@ -247,14 +216,8 @@ fn many_caches_do_not_push_out_a_store() {
         cluster.copy(1, &[node]);
     }
     assert_eq!(cluster.holders(1)[..3], [1, 2, 102]);
-    let found = vec![hash(1); FILES_NAMED_MAX + 1];
-    let long = Body::Files {
-        node: NodeId(1),
-        verb: FileVerb::Report {
-            found,
-            lost: Vec::new(),
-        },
-    };
+    let (found, lost) = (vec![hash(1); FILES_NAMED_MAX + 1], Vec::new());
+    let long = files(1, FileVerb::Report { found, lost });
     assert_matches!(cluster.reply(long), Reply::Refused(_));
 }
 
@@ -265,19 +228,13 @@ fn a_merged_file_replaces_its_parts_once_it_has_its_copies() {
     assert_eq!(cluster.merge(&[1, 2], 20), Reply::Done);
     assert_eq!(cluster.merge(&[3, 4], 21), Reply::Done);
     cluster.copy(20, &[1]);
-    assert_eq!(
-        (cluster.segments(), cluster.class(20)),
-        (vec![1, 2, 3, 4, 5], Some(FileClass::Merge))
-    );
+    assert_eq!(cluster.segments(), [1, 2, 3, 4, 5]);
+    assert_eq!(cluster.class(20), Some(FileClass::Merge));
     cluster.copy(20, &[4]);
-    assert_eq!(
-        (cluster.segments(), cluster.class(20)),
-        (vec![20, 3, 4, 5], Some(FileClass::Games))
-    );
-    assert_eq!(
-        (cluster.class(1), cluster.holders(20)),
-        (None, vec![RENTAL, 1, 4])
-    );
+    assert_eq!(cluster.segments(), [20, 3, 4, 5]);
+    assert_eq!(cluster.class(20), Some(FileClass::Games));
+    assert_eq!(cluster.class(1), None);
+    assert_eq!(cluster.holders(20), [RENTAL, 1, 4]);
 
     // The other merge loses a part while it waits.
     cluster.retain(4, 200, u64::MAX);
@@ -322,7 +279,8 @@ fn a_full_ledger_keeps_its_games_from_level_10_on() {
         let mut cluster = Cluster::with_stores();
         cluster.upgrade(level);
         for file in 0..files.min(listed as u64 + 1) {
-            apply_quickly(&mut cluster.0, import(BlobHash::of(&file.to_le_bytes())));
+            let hash = BlobHash::of(&file.to_le_bytes());
+            apply_quickly(&mut cluster.0, import(hash, NodeId(RENTAL)));
         }
         assert_eq!(cluster.0.segments(&name()).count(), listed);
         assert_eq!(cluster.0.is_ledger_full(&name()), level == 10);
@@ -445,20 +403,14 @@ fn limits_spare_the_window_and_the_networks_in_use() {
     (1..=6).for_each(|file| cluster.play(file));
     cluster.retain(5, 500, u64::MAX);
     assert_eq!(cluster.segments(), [2, 3, 4, 5, 6]);
-    assert_eq!(
-        (cluster.class(4), cluster.class(5)),
-        (Some(FileClass::OldGames), Some(FileClass::Games))
-    );
+    assert_eq!(cluster.class(4), Some(FileClass::OldGames));
+    assert_eq!(cluster.class(5), Some(FileClass::Games));
     cluster.give_up(RENTAL, &[2], &[3]);
-    assert_eq!(
-        (cluster.holders(2), cluster.holders(3)),
-        (vec![RENTAL], vec![])
-    );
+    assert_eq!(cluster.holders(2), [RENTAL]);
+    assert!(cluster.holders(3).is_empty());
     cluster.retain(4, 0, u64::MAX);
-    assert_eq!(
-        (cluster.segments(), cluster.class(4)),
-        (vec![4, 5, 6], Some(FileClass::Games))
-    );
+    assert_eq!(cluster.segments(), [4, 5, 6]);
+    assert_eq!(cluster.class(4), Some(FileClass::Games));
 
     for model in [10, 12, 14, 16] {
         cluster.train(model);

@@ -95,16 +95,11 @@ fn indexes_agree_with_reading_every_job() {
 #[test]
 fn unfinished_jobs_are_found_by_key_prefix() {
     let mut script = Script::new();
-    SCRIPT
-        .iter()
-        .for_each(|line| drop(script.line(line).unwrap()));
+    for line in SCRIPT {
+        script.line(line).unwrap();
+    }
     let state = script.state();
-    let keyed = |prefix| {
-        state
-            .jobs_keyed(prefix)
-            .map(|job| job.id.0)
-            .collect::<Vec<_>>()
-    };
+    let keyed = |prefix| Vec::from_iter(state.jobs_keyed(prefix).map(|job| job.id.0));
     assert_eq!(keyed("train/"), [12]);
     assert_eq!(keyed("train/1"), Vec::<u64>::new(), "it is done");
     assert_eq!(keyed("tra"), [12]);

@@ -40,22 +40,12 @@ fn a_revoked_key_never_returns() {
     table.apply(&rotate(2, None)).unwrap();
     assert_eq!(table.apply(&rotate(2, None)), Ok(None));
     assert_eq!(table.apply(&KeyVerb::Revoke(FIRST)), Ok(None));
-    assert_eq!(
-        table.apply(&rotate(3, Some(5))),
-        Err(KeyFault::Revoked(FIRST))
-    );
-    assert_eq!(
-        table.apply(&KeyVerb::Create(key(1))),
-        Err(KeyFault::IdTaken(FIRST))
-    );
-    assert_eq!(
-        table.verify(FIRST, HASH, Millis(0)),
-        Err(KeyFault::Revoked(FIRST))
-    );
-    assert_eq!(
-        table.verify(FIRST, BlobHash([0; 32]), Millis(0)),
-        Err(KeyFault::Unknown(FIRST))
-    );
+    let again = [rotate(3, Some(5)), KeyVerb::Create(key(1))];
+    let faults = again.map(|verb| table.apply(&verb).unwrap_err());
+    assert_eq!(faults, [KeyFault::Revoked(FIRST), KeyFault::IdTaken(FIRST)]);
+    let fault = |hash| table.verify(FIRST, hash, Millis(0)).unwrap_err();
+    assert_eq!(fault(HASH), KeyFault::Revoked(FIRST));
+    assert_eq!(fault(BlobHash([0; 32])), KeyFault::Unknown(FIRST));
 }
 
 #[test]
@@ -63,11 +53,9 @@ fn a_grace_period_never_extends_a_key() {
     for (grace, end) in [(5, 15), (u64::MAX, 100)] {
         let mut table = KeyTable::from(vec![key(1)]);
         table.apply(&rotate(2, Some(grace))).unwrap();
-        assert!(table.verify(FIRST, HASH, Millis(end - 1)).is_ok());
-        assert_eq!(
-            table.verify(FIRST, HASH, Millis(end)),
-            Err(KeyFault::Expired(FIRST))
-        );
+        let fault = |now| table.verify(FIRST, HASH, Millis(now)).err();
+        assert_eq!(fault(end - 1), None);
+        assert_eq!(fault(end), Some(KeyFault::Expired(FIRST)));
     }
 }
 
@@ -75,39 +63,18 @@ fn a_grace_period_never_extends_a_key() {
 fn a_refused_rotation_changes_nothing_and_ended_keys_make_room() {
     let full = KeyTable::from((1..).map(key).take(KEYS_MAX).collect::<Vec<_>>());
     let mut table = full.clone();
-    for (new, fault) in [
-        (key(0), KeyFault::Full),
-        (
-            KeyRecord {
-                name: "a\nb".to_owned(),
-                ..key(0)
-            },
-            KeyFault::InvalidName,
-        ),
-        (
-            KeyRecord {
-                tenant: Some(String::new()),
-                ..key(0)
-            },
-            KeyFault::InvalidTenant,
-        ),
-        (
-            KeyRecord {
-                scope: Scope::Admin,
-                ..key(0)
-            },
-            KeyFault::AdminWithTenant,
-        ),
-    ] {
-        assert_eq!(
-            table.apply(&KeyVerb::Rotate {
-                old: FIRST,
-                new,
-                grace: None
-            }),
-            Err(fault)
-        );
-    }
+    let mut fault = |spoil: fn(&mut KeyRecord)| {
+        let (old, mut new, grace) = (FIRST, key(0), None);
+        spoil(&mut new);
+        let rotated = table.apply(&KeyVerb::Rotate { old, new, grace });
+        rotated.unwrap_err()
+    };
+    assert_eq!(fault(|_| {}), KeyFault::Full);
+    assert_eq!(fault(|key| key.name = "a\nb".into()), KeyFault::InvalidName);
+    let empty_tenant = fault(|key| key.tenant = Some(String::new()));
+    assert_eq!(empty_tenant, KeyFault::InvalidTenant);
+    let admin = fault(|key| key.scope = Scope::Admin);
+    assert_eq!(admin, KeyFault::AdminWithTenant);
     assert_eq!(table, full);
     table.apply(&KeyVerb::Revoke(FIRST)).unwrap();
     table.apply(&KeyVerb::Create(key(0))).unwrap();

@@ -12,7 +12,7 @@ use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::trust::{JoinFault, NewToken, Spend, TrustVerb};
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
-use crate::common::state_at;
+use crate::common::{opening, state_at};
 
 /// A date with as many digits as a real one.
 const TODAY: Millis = Millis(1_800_000_000_000);
@@ -63,43 +63,36 @@ impl Cluster {
         assert_eq!(self.reply(None, body), Reply::Done);
     }
 
-    fn create_token(&mut self, token: u64, uses: u32) {
-        self.apply(Body::Trust(TrustVerb::CreateToken(NewToken {
+    fn trust(&mut self, verb: TrustVerb) {
+        self.apply(Body::Trust(verb));
+    }
+
+    fn create_token(&mut self, token: u64, role: Role, uses: u32) {
+        self.trust(TrustVerb::CreateToken(NewToken {
             id: JoinTokenId(random("token", token)),
             secret: SECRET,
-            role: Role::Worker,
+            role,
             uses,
             expires: TODAY + CERTIFICATE_LIFETIME + CERTIFICATE_LIFETIME,
             at: TODAY,
             rights: Default::default(),
-        })));
+        }));
     }
 
     /// Lets a worker join, leave and be forgotten. Returns the command with which it opened its session.
     fn visit(&mut self, token: u64, number: u64) -> (Origin, Body) {
         let node = rental(number);
-        self.apply(Body::Trust(TrustVerb::SpendToken(spend(
-            token, node, 1, TODAY,
-        ))));
+        self.trust(TrustVerb::SpendToken(spend(token, node, 1, TODAY)));
         let mut client = Sequence::new(random("client", number), self.0.applied());
         self.reply(Some(client.advance()), admission(node, Role::Worker));
-        let open = Body::OpenSession {
-            node,
-            generation: 1,
-            offer: Offer {
-                slots: 1,
-                ..Offer::default()
-            },
-        };
+        let open = opening(node.0, Offer::plain(1, false));
         let origin = client.advance();
         let Reply::Session { session, .. } = self.reply(Some(origin), open.clone()) else {
             panic!("worker {number} has no session");
         };
         let reason = Loss::Left;
-        self.reply(
-            Some(client.advance()),
-            Body::ExpireSession { session, reason },
-        );
+        let leave = Body::ExpireSession { session, reason };
+        self.reply(Some(client.advance()), leave);
         self.apply(Body::ForgetNode { node });
         (origin, open)
     }
@@ -107,7 +100,7 @@ impl Cluster {
     /// Returns a cluster that has forgotten rental 0, and was then restored from a snapshot.
     fn after_one_visit(uses: u32) -> Self {
         let mut cluster = Self::new();
-        cluster.create_token(0, uses);
+        cluster.create_token(0, Role::Worker, uses);
         cluster.visit(0, 0);
         Self(State::restore(&cluster.0.snapshot()).unwrap())
     }
@@ -120,7 +113,7 @@ fn a_forgotten_worker_takes_under_44_bytes_and_no_place_for_a_certificate() {
     let uses = u64::from(TOKEN_USES_MAX);
     for number in 0..workers {
         if number % uses == 0 {
-            cluster.create_token(number / uses, TOKEN_USES_MAX);
+            cluster.create_token(number / uses, Role::Worker, TOKEN_USES_MAX);
         }
         cluster.visit(number / uses, number);
     }
@@ -135,7 +128,7 @@ fn a_forgotten_worker_keeps_the_rights_of_its_token_and_renews_its_certificate()
     assert!(cluster.0.joined_with_token(node));
     assert_eq!(cluster.0.certificates().len(), 0);
     let (key, at) = (BlobHash([1; 32]), TODAY + Millis(1));
-    cluster.apply(Body::Trust(TrustVerb::RenewCertificate { node, key, at }));
+    cluster.trust(TrustVerb::RenewCertificate { node, key, at });
     let renewed = cluster.0.certificates().next().unwrap();
     assert_eq!(
         (renewed.token, renewed.key),
@@ -148,11 +141,7 @@ fn a_forgotten_worker_can_be_revoked_until_its_certificate_expires() {
     let (mut cluster, node) = (Cluster::after_one_visit(1), rental(0));
     assert_eq!(cluster.0.join_tokens()[0].nodes, [node]);
     let (reason, at) = (String::new(), TODAY + Millis(1));
-    cluster.apply(Body::Trust(TrustVerb::RevokeCertificate {
-        node,
-        reason,
-        at,
-    }));
+    cluster.trust(TrustVerb::RevokeCertificate { node, reason, at });
     let until = cluster.0.revocations().next().unwrap().until;
     assert_eq!(until, TODAY + CERTIFICATE_LIFETIME);
 }
@@ -169,11 +158,8 @@ fn forgetting_gives_a_token_no_use_back() {
 #[test]
 fn only_its_own_key_has_the_id_of_a_forgotten_worker() {
     let (cluster, node) = (Cluster::after_one_visit(2), rental(0));
-    let join = |key| {
-        cluster
-            .0
-            .check_join(&spend(0, node, key, TODAY + CERTIFICATE_LIFETIME))
-    };
+    let later = TODAY + CERTIFICATE_LIFETIME;
+    let join = |key| cluster.0.check_join(&spend(0, node, key, later));
     assert_eq!([join(1), join(2)], [Ok(()), Err(JoinFault::NodeTaken)]);
     assert_eq!(
         cluster.0.check_renewal(node, BlobHash([2; 32])),
@@ -184,7 +170,7 @@ fn only_its_own_key_has_the_id_of_a_forgotten_worker() {
 #[test]
 fn a_late_command_of_a_forgotten_worker_is_not_applied_again() {
     let mut cluster = Cluster::new();
-    cluster.create_token(0, 1);
+    cluster.create_token(0, Role::Worker, 1);
     let (origin, open) = cluster.visit(0, 0);
     cluster.apply(admission(rental(0), Role::Worker));
     let reply = cluster.reply(Some(origin), open);
@@ -194,22 +180,10 @@ fn a_late_command_of_a_forgotten_worker_is_not_applied_again() {
 #[test]
 fn a_voters_token_admits_each_id_with_one_key_and_records_no_certificate() {
     let mut cluster = Cluster::after_one_visit(1);
-    let (id, expires) = (JoinTokenId(random("token", 1)), TODAY + Millis(60_000));
-    let token = NewToken {
-        id,
-        secret: SECRET,
-        role: Role::Voter,
-        uses: 2,
-        expires,
-        at: TODAY,
-        rights: Default::default(),
-    };
-    cluster.apply(Body::Trust(TrustVerb::CreateToken(token)));
+    cluster.create_token(1, Role::Voter, 2);
     let mut admits = |node, key| {
-        cluster.reply(
-            None,
-            Body::Trust(TrustVerb::SpendToken(spend(1, rental(node), key, TODAY))),
-        ) == Reply::Done
+        let verb = TrustVerb::SpendToken(spend(1, rental(node), key, TODAY));
+        cluster.reply(None, Body::Trust(verb)) == Reply::Done
     };
     assert!(!admits(0, 1), "a worker");
     assert!(admits(1, 1) && admits(1, 1));

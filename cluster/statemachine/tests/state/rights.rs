@@ -1,7 +1,5 @@
 //! Tokens and keys have only the rights that their makers named.
 
-use std::assert_matches;
-
 use riftmesh_base::{ApiKeyId, BlobHash, JobId, JoinTokenId, Millis, NodeId, Role, Scope};
 use riftmesh_statemachine::files::{FileVerb, StoreOffer};
 use riftmesh_statemachine::form;
@@ -14,8 +12,8 @@ use riftmesh_statemachine::trust::{NewToken, Spend, TrustVerb};
 use riftmesh_statemachine::{Body, Reply, State};
 
 use crate::common::{
-    apply, assert_survives_a_snapshot, claim, offer_of, opening, raise, record, state_at,
-    submission, won,
+    apply, assert_refused, assert_survives_a_snapshot, claim, offer_of, opening, raise, record,
+    state_at, submission, won,
 };
 
 const VOTER: NodeId = NodeId(1);
@@ -75,6 +73,10 @@ impl Cluster {
     fn done(&mut self, body: Body) {
         let reply = apply(&mut self.0, body);
         assert!(!matches!(reply, Reply::Refused(_)), "{reply}");
+    }
+
+    fn drain(&mut self, node: NodeId) {
+        self.done(Body::DrainNode { node, grace: None });
     }
 
     fn trust(&mut self, verb: TrustVerb) {
@@ -165,10 +167,7 @@ fn showing_the_token_again_brings_back_no_right() {
 fn an_earlier_worker_runs_tasks_until_the_upgrade_and_again_once_it_is_allowed() {
     let mut cluster = Cluster::new(9, NodeRights::default());
     assert_eq!(cluster.granted_tasks(), "ab");
-    assert_matches!(
-        apply(&mut cluster.0, Body::Trust(allow(rights(&["a"], false)))),
-        Reply::Refused(_)
-    );
+    assert_refused(&mut cluster.0, Body::Trust(allow(rights(&["a"], false))));
     raise(&mut cluster.0, 10);
     assert_eq!(cluster.granted_tasks(), "");
     cluster.trust(allow(rights(&["a"], false)));
@@ -181,13 +180,7 @@ fn an_upload_waits_for_no_store_that_may_not_have_it() {
         let mut cluster = Cluster::new(10, rights(&[], store));
         cluster.upload_folder_from(VOTER);
         assert_eq!(cluster.0.has_second_copy(PIECE, VOTER), !store);
-        apply(
-            &mut cluster.0,
-            Body::DrainNode {
-                node: WORKER,
-                grace: None,
-            },
-        );
+        cluster.drain(WORKER);
         assert!(
             cluster.0.has_second_copy(PIECE, VOTER),
             "nor for one that is drained"
@@ -199,10 +192,7 @@ fn an_upload_waits_for_no_store_that_may_not_have_it() {
 fn a_workers_own_copy_is_not_enough_while_the_only_voter_drains() {
     let mut cluster = Cluster::new(10, NodeRights::default());
     cluster.upload_folder_from(WORKER);
-    cluster.done(Body::DrainNode {
-        node: VOTER,
-        grace: None,
-    });
+    cluster.drain(VOTER);
     assert!(!cluster.0.has_second_copy(PIECE, WORKER));
 }
 

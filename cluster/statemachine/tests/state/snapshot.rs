@@ -180,48 +180,17 @@ fn unknown_versions_are_refused() {
 fn jobs_are_filtered_and_paged() {
     // The rest of the script would add unrelated jobs.
     let state = state_before("lock exporter");
-    let list = |filter: JobFilter| {
-        state
-            .jobs(&filter)
-            .into_iter()
-            .map(|job| job.id.to_string())
-            .collect::<Vec<_>>()
+    let list = |limit, narrow: fn(&mut JobFilter)| {
+        let mut filter = JobFilter {
+            limit,
+            ..JobFilter::default()
+        };
+        narrow(&mut filter);
+        Vec::from_iter(state.jobs(&filter).iter().map(|job| job.id.0))
     };
-    let all = JobFilter {
-        limit: usize::MAX,
-        ..JobFilter::default()
-    };
-    assert_eq!(
-        list(JobFilter {
-            phase: Some("delayed".parse().unwrap()),
-            ..all.clone()
-        }),
-        ["j6"]
-    );
-    assert_eq!(
-        list(JobFilter {
-            kind: Some("train".parse().unwrap()),
-            ..all.clone()
-        }),
-        ["j5"]
-    );
-    assert_eq!(
-        list(JobFilter {
-            configuration: "square8_2p".parse().ok(),
-            ..all.clone()
-        }),
-        [""; 0]
-    );
-    let first = JobFilter {
-        limit: 2,
-        ..all.clone()
-    };
-    assert_eq!(list(first.clone()), ["j6", "j5"]);
-    assert_eq!(
-        list(JobFilter {
-            before: "j5".parse().ok(),
-            ..first
-        }),
-        ["j4", "j3"]
-    );
+    assert_eq!(list(100, |it| it.phase = "delayed".parse().ok()), [6]);
+    assert_eq!(list(100, |it| it.kind = "train".parse().ok()), [5]);
+    assert!(list(100, |it| it.configuration = "square8_2p".parse().ok()).is_empty());
+    assert_eq!(list(2, |_| {}), [6, 5]);
+    assert_eq!(list(2, |it| it.before = "j5".parse().ok()), [4, 3]);
 }

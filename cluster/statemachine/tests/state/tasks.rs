@@ -108,27 +108,17 @@ fn a_clone_does_not_see_later_entries() {
 fn the_shape_of_large_tables_changes_nothing() {
     let entry = |state: &mut State, bodies: Vec<Body>| {
         let (replies, _) = entry(state, Millis(0), bodies);
-        assert!(
-            !replies
-                .iter()
-                .any(|reply| matches!(reply, Reply::Refused(_)))
-        );
+        assert!(!replies.iter().any(|it| matches!(it, Reply::Refused(_))));
     };
     let mut grown = state_at(9, &[]);
     entry(&mut grown, vec![submit("resize"); 5_000]);
-    entry(
-        &mut grown,
-        (1..=5_000).map(JobId).map(Body::cancel).collect(),
-    );
+    let cancellations = (1..=5_000).map(JobId).map(Body::cancel);
+    entry(&mut grown, cancellations.collect());
     let (view, before) = (grown.clone(), grown.snapshot());
     let mut restored = State::restore(&before).unwrap();
     for state in [&mut grown, &mut restored] {
-        entry(
-            state,
-            (1..=200)
-                .map(|step| Body::requeue(JobId(step * 23)))
-                .collect(),
-        );
+        let retries = (1..=200).map(|step| Body::requeue(JobId(step * 23)));
+        entry(state, retries.collect());
     }
     assert!(grown == restored && grown != view);
     assert!(grown.snapshot() == restored.snapshot() && view.snapshot() == before);

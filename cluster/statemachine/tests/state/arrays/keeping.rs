@@ -118,10 +118,8 @@ fn tasks_wait_while_their_tenants_results_lack_room() {
     let run_one = |cluster: &mut Cluster| {
         let grant = claim(&mut cluster.state, 1, 1).pop()?.grant;
         let (job, token, ending) = (grant.job, grant.token, largest.clone());
-        apply_quickly(
-            &mut cluster.state,
-            Body::Task(TaskVerb::End { job, token, ending }),
-        );
+        let end = Body::Task(TaskVerb::End { job, token, ending });
+        apply_quickly(&mut cluster.state, end);
         Some(job)
     };
     let mut cluster = Cluster::new();
@@ -290,16 +288,13 @@ fn a_tenant_with_many_files_leaves_entries_for_the_others() {
     let mut cluster = Cluster::new();
     let mut upload = |tenant: &str, batch: usize| {
         let files = (0..500).map(|number| new_upload(&format!("{batch} {number}"), &[]));
-        let reply = apply_quickly(
-            &mut cluster.state,
-            Body::Task(TaskVerb::Upload {
-                by: Uploader::Tenant(tenant.to_owned()),
-                files: files.collect(),
-                holder: NodeId(2),
-                quota: 1 << 30,
-            }),
-        );
-        reply == Reply::Done
+        let upload = TaskVerb::Upload {
+            by: Uploader::Tenant(tenant.to_owned()),
+            files: files.collect(),
+            holder: NodeId(2),
+            quota: 1 << 30,
+        };
+        apply_quickly(&mut cluster.state, Body::Task(upload)) == Reply::Done
     };
     let taken = (0..500).take_while(|batch| upload("busy", *batch)).count();
     assert_eq!(taken * 500, 187_500);

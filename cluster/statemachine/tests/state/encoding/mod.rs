@@ -78,6 +78,32 @@ fn spec() -> JobSpec {
     }
 }
 
+fn request(terms: Terms) -> JobRequest {
+    JobRequest {
+        spec: spec(),
+        terms,
+    }
+}
+
+fn upgrade(level: u32) -> Body {
+    let advertised = vec![NODE];
+    Body::UpgradeTo { level, advertised }
+}
+
+fn release(reason: Loss) -> Body {
+    let (job, token) = (JOB, token());
+    Body::Release { job, token, reason }
+}
+
+fn rollback(expected: Option<BlobHash>) -> Body {
+    Body::Rollback {
+        configuration: common::name(),
+        model: BlobHash([0xa3; 32]),
+        expected,
+        reason: Note::Text("regression".to_owned()),
+    }
+}
+
 fn outputs() -> Vec<Output> {
     let segment = SegmentRecord {
         hash: BlobHash([0xb1; 32]),
@@ -165,12 +191,7 @@ fn bodies() -> Vec<Body> {
             jobs_max: 4,
             ahead: Default::default(),
         },
-        Body::Progress {
-            job,
-            token,
-            done: 3,
-            total: 8,
-        },
+        Body::progress(job, token, (3, 8)),
         Body::complete(job, token, outputs()),
         Body::Fail {
             job,
@@ -189,12 +210,7 @@ fn bodies() -> Vec<Body> {
             model: BlobHash([0xa1; 32]),
             expected: None,
         },
-        Body::Rollback {
-            configuration: configuration.clone(),
-            model: BlobHash([0xa3; 32]),
-            expected: None,
-            reason: Note::Text("regression".to_owned()),
-        },
+        rollback(None),
         Body::AddHolder {
             blob: BlobHash([0xb1; 32]),
             node: NODE,
@@ -234,12 +250,7 @@ fn bodies() -> Vec<Body> {
     bodies.extend(rotation());
     bodies.extend(engines());
     bodies.extend(orders());
-    bodies.push(Body::Rollback {
-        configuration,
-        model: BlobHash([0xa3; 32]),
-        expected: Some(BlobHash([0xa1; 32])),
-        reason: Note::Text("regression".to_owned()),
-    });
+    bodies.push(rollback(Some(BlobHash([0xa1; 32]))));
     bodies
 }
 
@@ -283,11 +294,7 @@ fn services() -> Vec<Body> {
             model: BlobHash([0xa1; 32]),
             reason: Note::Text("diverged".to_owned()),
         },
-        Body::Release {
-            job: JOB,
-            token: token(),
-            reason: Loss::TakenBack,
-        },
+        release(Loss::TakenBack),
     ]
 }
 
@@ -310,10 +317,7 @@ fn work() -> Vec<Body> {
         jobs_live_max: Some(1_000),
         slots_max: None,
     };
-    let jobs = [terms, others, Terms::default()].map(|terms| JobRequest {
-        spec: spec(),
-        terms,
-    });
+    let jobs = [terms, others, Terms::default()].map(request);
     vec![
         Body::submit_with(jobs.into_iter().collect(), false),
         Body::OpenSession {
@@ -335,10 +339,7 @@ fn work() -> Vec<Body> {
             tenant: "blue".to_owned(),
             share: None,
         },
-        Body::UpgradeTo {
-            level: 2,
-            advertised: vec![NODE],
-        },
+        upgrade(2),
     ]
 }
 
@@ -404,11 +405,7 @@ fn rotation() -> Vec<Body> {
         node: NODE,
         grace: Some(Millis(60_000)),
     };
-    let release = Body::Release {
-        job: JOB,
-        token: token(),
-        reason: Loss::Drained,
-    };
+    let release = release(Loss::Drained);
     let verbs = verbs.map(|verb| Body::Trust(TrustVerb::Rotate(verb)));
     [drain, release].into_iter().chain(verbs).collect()
 }
@@ -421,31 +418,19 @@ fn engines() -> Vec<Body> {
         configuration: common::name(),
         result: result(Player::new(None, engines.parse().unwrap(), 64)),
     });
-    let upgrade = Body::UpgradeTo {
-        level: 4,
-        advertised: vec![NODE],
-    };
-    std::iter::once(upgrade).chain(reports).collect()
+    std::iter::once(upgrade(4)).chain(reports).collect()
 }
 
 /// Orders about jobs, with the node where they were given.
 fn orders() -> Vec<Body> {
-    let jobs = vec![JobRequest {
-        spec: spec(),
-        terms: Terms::default(),
-    }];
     let orders = [
-        Body::submit_with(jobs, true),
+        Body::submit_with(vec![request(Terms::default())], true),
         Body::cancel(JOB),
         Body::requeue(JOB),
         Body::take_back(JOB),
     ];
-    let upgrade = Body::UpgradeTo {
-        level: 5,
-        advertised: vec![NODE],
-    };
     let orders = orders.map(|order| order.ordered_at(NODE));
-    std::iter::once(upgrade).chain(orders).collect()
+    std::iter::once(upgrade(5)).chain(orders).collect()
 }
 
 /// Returns the commands that the pinned state hash does not cover, most of which need level 8.
@@ -458,15 +443,11 @@ fn attempts() -> Vec<Body> {
         Loss::MissingInput,
         Loss::Stalled,
     ];
-    let returns = returns.map(|reason| Body::Release { job, token, reason });
-    let request = JobRequest {
-        spec: spec(),
-        terms: Terms::default(),
-    };
+    let returns = returns.map(release);
     let submissions = [None, Some(NODE)].map(|ordered_at| {
         Body::Submit(Submission {
             jobs: vec![NewJob {
-                request: request.clone(),
+                request: request(Terms::default()),
                 options: vec![JobOption::TimeLimit(Millis(2_700_000))],
                 purpose: ordered_at.is_none().then_some(JobPurpose::Training),
             }],
@@ -508,10 +489,7 @@ fn attempts() -> Vec<Body> {
 
 fn preemption() -> Vec<Body> {
     vec![
-        Body::UpgradeTo {
-            level: 3,
-            advertised: vec![NODE],
-        },
+        upgrade(3),
         Body::Checkpoint {
             job: JOB,
             token: token(),
@@ -522,23 +500,14 @@ fn preemption() -> Vec<Body> {
                 holder: NODE,
             },
         },
-        Body::submit_with(
-            vec![JobRequest {
-                spec: spec(),
-                terms: Terms::default(),
-            }],
-            true,
-        ),
+        Body::submit_with(vec![request(Terms::default())], true),
     ]
 }
 
 /// A build stops at an upgrade to the level after its own, but not at an upgrade that every build refuses.
 #[test]
 fn unknown_levels_stop_this_build() {
-    let upgrade = |level| {
-        let advertised = vec![NODE];
-        batch(Millis(5), vec![Body::UpgradeTo { level, advertised }])
-    };
+    let upgrade = |level| batch(Millis(5), vec![upgrade(level)]);
     let mut state = State::new();
     assert_eq!(state.check(&upgrade(LEVEL + 1)), Ok(()));
     apply(&mut state, Body::AdmitNode(record(NODE.0, Role::Voter)));
