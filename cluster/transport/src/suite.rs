@@ -47,28 +47,20 @@ trait Rig {
     fn silent(&self) -> SocketAddr;
 }
 
-struct MemoryRig(MemoryNetwork);
-
-impl MemoryRig {
-    fn new() -> Self {
-        Self(MemoryNetwork::new(Seed(1)))
-    }
-}
-
-impl Rig for MemoryRig {
+impl Rig for MemoryNetwork {
     fn start(&self, node: NodeId, address: Option<SocketAddr>, handler: Script) -> SharedLink {
         let address = address.unwrap_or_else(|| ([10, 0, 0, node.0 as u8], 7000).into());
-        let link = self.0.link(node, address);
+        let link = self.link(node, address);
         link.serve(Arc::new(handler));
         link
     }
 
     async fn kill(&self, node: NodeId) {
-        self.0.stop(node);
+        self.stop(node);
     }
 
     fn hide(&self, node: NodeId) {
-        self.0.hide(node);
+        MemoryNetwork::hide(self, node);
     }
 
     fn closed_port(&self) -> SocketAddr {
@@ -78,8 +70,8 @@ impl Rig for MemoryRig {
     fn silent(&self) -> SocketAddr {
         let node = NodeId(98);
         let address = ([10, 0, 0, 98], 7000).into();
-        self.0.link(node, address);
-        self.0.hide(node);
+        self.link(node, address);
+        self.hide(node);
         address
     }
 }
@@ -195,11 +187,18 @@ impl Handler for Script {
     }
 }
 
+fn target(node: NodeId, address: SocketAddr) -> Target {
+    let node = Some(node);
+    Target { node, address }
+}
+
 fn at(node: NodeId, link: &SharedLink) -> Target {
-    Target {
-        node: Some(node),
-        address: link.local_address(),
-    }
+    target(node, link.local_address())
+}
+
+#[track_caller]
+fn assert_within(started: Instant, limit: Duration) {
+    assert!(started.elapsed() < limit, "{:?}", started.elapsed());
 }
 
 fn start<const N: usize>(rig: &impl Rig, nodes: [NodeId; N]) -> [SharedLink; N] {
@@ -242,21 +241,16 @@ async fn size_limits_are_enforced(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let huge = Bytes::from(vec![0; MESSAGE_BYTES_MAX + 1]);
     let exceeded = |error| match error {
-        CallError::TooLarge { what, max, .. } => (what, max as usize),
-        other => panic!("{other}"),
+        Some(CallError::TooLarge { what, max, .. }) => (what, max as usize),
+        other => panic!("{other:?}"),
     };
-    let error = alice
-        .call(bob, Lane::Mesh, huge.clone(), DEADLINE)
-        .await
-        .unwrap_err();
-    assert_eq!(exceeded(error), ("request", MESSAGE_BYTES_MAX));
-    let error = ask(&alice, bob, Lane::Mesh, "huge").await.unwrap_err();
-    assert_eq!(exceeded(error), ("reply", MESSAGE_BYTES_MAX));
-    let error = alice
-        .datagram(bob, huge.slice(..DATAGRAM_BYTES_MAX + 1))
-        .await
-        .unwrap_err();
-    assert_eq!(exceeded(error), ("datagram", DATAGRAM_BYTES_MAX));
+    let error = alice.call(bob, Lane::Mesh, huge.clone(), DEADLINE).await;
+    assert_eq!(exceeded(error.err()), ("request", MESSAGE_BYTES_MAX));
+    let error = ask(&alice, bob, Lane::Mesh, "huge").await;
+    assert_eq!(exceeded(error.err()), ("reply", MESSAGE_BYTES_MAX));
+    let long = huge.slice(..DATAGRAM_BYTES_MAX + 1);
+    let error = alice.datagram(bob, long).await;
+    assert_eq!(exceeded(error.err()), ("datagram", DATAGRAM_BYTES_MAX));
 }
 
 async fn refusals_and_panics_give_different_errors(rig: &impl Rig) {
@@ -270,11 +264,7 @@ async fn refusals_and_panics_give_different_errors(rig: &impl Rig) {
 /// A call to a closed port fails before its deadline. The port is no evidence about a node that was never seen there.
 async fn closed_ports_fail_fast(rig: &impl Rig) {
     let (alice, _) = pair(rig, Script::default());
-    let address = rig.closed_port();
-    let nobody = Target {
-        node: Some(BOB),
-        address,
-    };
+    let nobody = target(BOB, rig.closed_port());
     let started = Instant::now();
     let error = ask(&alice, nobody, Lane::Raft, "hello").await;
     assert_matches!(error, Err(CallError::Unreachable { .. }));
@@ -285,11 +275,7 @@ async fn closed_ports_fail_fast(rig: &impl Rig) {
 /// A call for one node is not delivered to another node at that address.
 async fn the_wrong_node_is_noticed(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
-    let carol = Target {
-        node: Some(NodeId(0xc)),
-        ..bob
-    };
-    let error = hello(&alice, carol).await;
+    let error = hello(&alice, target(CAROL, bob.address)).await;
     assert_matches!(error, Err(CallError::Untrusted { .. }));
 }
 
@@ -329,8 +315,7 @@ async fn many_calls_run_at_once(rig: &impl Rig) {
 }
 
 async fn closing_is_final(rig: &impl Rig) {
-    let alice = rig.start(ALICE, None, Script::default());
-    let bob = rig.start(BOB, None, Script::default());
+    let [alice, bob] = start(rig, [ALICE, BOB]);
     let to_bob = at(BOB, &bob);
     hello(&alice, to_bob).await.unwrap();
     bob.close().await;
@@ -348,13 +333,10 @@ async fn closing_is_final(rig: &impl Rig) {
 /// Pending and new calls to a killed peer fail within a second, well before their deadline.
 async fn a_killed_peer_is_noticed(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
-    let waiting = tokio::spawn({
-        let alice = alice.clone();
-        async move {
-            alice
-                .call(bob, Lane::Client, "sleep".into(), 4 * DEADLINE)
-                .await
-        }
+    let caller = alice.clone();
+    let waiting = tokio::spawn(async move {
+        let call = caller.call(bob, Lane::Client, "sleep".into(), 4 * DEADLINE);
+        call.await
     });
     hello(&alice, bob).await.unwrap();
     rig.kill(BOB).await;
@@ -363,11 +345,7 @@ async fn a_killed_peer_is_noticed(rig: &impl Rig) {
     let is_unknown = matches!(error, Err(CallError::Unknown(_) | CallError::Lost(_)));
     assert!(is_unknown, "{error:?}");
     hello(&alice, bob).await.unwrap_err();
-    assert!(
-        started.elapsed() < Duration::from_secs(1),
-        "{:?}",
-        started.elapsed()
-    );
+    assert_within(started, Duration::from_secs(1));
 }
 
 /// A peer that restarts at the same address is reachable within a second, despite stale connections.
@@ -384,11 +362,7 @@ async fn a_restarted_peer_is_reached_again(rig: &impl Rig) {
             assert!(started.elapsed() < Duration::from_secs(1), "{error}");
         }
     }
-    assert!(
-        started.elapsed() < Duration::from_secs(1),
-        "{:?}",
-        started.elapsed()
-    );
+    assert_within(started, Duration::from_secs(1));
 }
 
 /// The first `call_repeatable` after a peer's restart succeeds despite a stale connection. This matters because a lost
@@ -408,11 +382,7 @@ async fn repeatable_calls_survive_a_peer_restart(rig: &impl Rig) {
 }
 
 fn behind(relay: &SharedLink, node: NodeId) -> Target {
-    let address = relayed::through(relay.local_address(), node).unwrap();
-    Target {
-        node: Some(node),
-        address,
-    }
+    target(node, relayed::through(relay.local_address(), node).unwrap())
 }
 
 /// Creates a blob in `folder`. Returns its bytes and hash, a handler that serves it, and the receiver of that handler's
@@ -481,26 +451,16 @@ async fn dial_out_nodes_reach_each_other(rig: &impl Rig) {
 async fn a_relay_cannot_substitute_another_node(rig: &impl Rig) {
     let [alice, carol, dave] = start(rig, [ALICE, CAROL, DAVE]);
     let _attachment = dave.attach(carol.local_address(), DEADLINE).await.unwrap();
-    let wrong = Target {
-        node: Some(BOB),
-        ..behind(&carol, DAVE)
-    };
-    let error = hello(&alice, wrong);
-    let error = error.await.unwrap_err();
-    assert_matches!(error, CallError::Untrusted { .. });
+    let wrong = target(BOB, behind(&carol, DAVE).address);
+    assert_matches!(hello(&alice, wrong).await, Err(CallError::Untrusted { .. }));
     let short = Duration::from_secs(2);
     for nobody in [behind(&carol, BOB), behind(&alice, BOB)] {
         let error = alice.call(nobody, Lane::Client, "hello".into(), short);
         let error = error.await.unwrap_err();
         assert!(!matches!(error, CallError::Untrusted { .. }), "{error}");
     }
-    let nowhere = Target {
-        node: Some(BOB),
-        address: relayed::nowhere(BOB),
-    };
-    let error = hello(&alice, nowhere);
-    let error = error.await.unwrap_err();
-    assert_matches!(error, CallError::Unreachable { .. });
+    let error = hello(&alice, target(BOB, relayed::nowhere(BOB))).await;
+    assert_matches!(error, Err(CallError::Unreachable { .. }));
 }
 
 async fn a_lost_relay_is_replaced(rig: &impl Rig) {
@@ -527,7 +487,7 @@ macro_rules! conformance {
         mod memory {
             $(#[tokio::test]
             async fn $case() {
-                super::$case(&super::MemoryRig::new()).await;
+                super::$case(&super::MemoryNetwork::new(super::Seed(1))).await;
             })*
         }
         mod quic {

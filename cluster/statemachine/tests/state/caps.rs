@@ -74,7 +74,7 @@ fn locks_have_a_cap() {
     let name = state.locks().next().unwrap().name.clone();
     let release = Body::Lock(LockVerb::Release { name, token });
     assert_eq!(apply_quickly(&mut state, release), Reply::Done);
-    assert!(!is_full(&apply_quickly(&mut state, lock(LOCKS_MAX))));
+    assert_has_room(&mut state, lock(LOCKS_MAX));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn settings_and_their_history_have_caps() {
     for _ in 0..3 {
         assert_has_room(&mut state, setting("key-0", Some("other")));
     }
-    assert!(!is_full(&apply_quickly(&mut state, setting("key-1", None))));
+    assert_has_room(&mut state, setting("key-1", None));
     assert_eq!(state.setting_changes(None).count(), SETTING_CHANGES_KEPT);
     // The setting outlives its entry in the history.
     assert_eq!(state.setting_changes(Some("key-2")).count(), 0);
@@ -118,8 +118,8 @@ fn from_level_9_on_the_leaders_records_take_no_room_from_settings() {
 fn tenants_have_a_cap() {
     let mut state = fill(TENANTS_MAX, |number| job(of(number)));
     // Existing tenants and the default tenant can still submit.
-    assert!(!is_full(&apply_quickly(&mut state, job(of(0)))));
-    assert!(!is_full(&apply_quickly(&mut state, job(labelled(0)))));
+    assert_has_room(&mut state, job(of(0)));
+    assert_has_room(&mut state, job(labelled(0)));
     fill(TENANTS_MAX, |number| Body::SetTenant {
         tenant: format!("tenant-{number}"),
         share: Some(TenantShare {
@@ -133,9 +133,9 @@ fn tenants_have_a_cap() {
 #[test]
 fn job_classes_have_a_cap() {
     let mut state = fill(CLASSES_MAX, |number| job(labelled(number)));
-    assert!(!is_full(&apply_quickly(&mut state, job(labelled(0)))));
+    assert_has_room(&mut state, job(labelled(0)));
     // Jobs with default terms are exempt from the limit.
-    assert!(!is_full(&apply_quickly(&mut state, job(Terms::default()))));
+    assert_has_room(&mut state, job(Terms::default()));
 }
 
 /// One command can list five million kinds. Searching them for every class and grant would block all voters for

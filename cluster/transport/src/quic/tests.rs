@@ -123,7 +123,13 @@ struct Pair {
 }
 
 impl Pair {
-    fn new(settings: &QuicSettings) -> Self {
+    fn new() -> Self {
+        Self::with(|_| {})
+    }
+
+    fn with(adjust: impl FnOnce(&mut QuicSettings)) -> Self {
+        let mut settings = QuicSettings::default();
+        adjust(&mut settings);
         let authority = authority();
         let [alice, bob] = [1, 2].map(|node| {
             let credential = issue(&authority, node, Role::Voter);
@@ -156,18 +162,25 @@ impl Pair {
     }
 
     async fn dialled(&self) -> Arc<Dialled> {
-        let dialled = self.alice.pool.get(self.target(), Class::General).await;
-        dialled.unwrap()
+        self.connection(Class::General).await
+    }
+
+    async fn connection(&self, class: Class) -> Arc<Dialled> {
+        self.alice.pool.get(self.target(), class).await.unwrap()
+    }
+
+    async fn call(&self, request: Bytes, deadline: Duration) -> Result<Bytes, CallError> {
+        let to = self.target();
+        self.alice.call(to, Lane::Client, request, deadline).await
     }
 }
 
 /// A full lane refuses calls after the timeout, with an error that names it. Other lanes are unaffected.
 #[tokio::test]
 async fn full_lanes_refuse() {
-    let pair = Pair::new(&QuicSettings {
-        calls_per_lane_max: 2,
-        permit_timeout: Duration::from_millis(100),
-        ..QuicSettings::default()
+    let pair = Pair::with(|settings| {
+        settings.calls_per_lane_max = 2;
+        settings.permit_timeout = Duration::from_millis(100);
     });
     let call = |lane| ask(&pair.alice, pair.target(), lane, "hello");
     let (first, second) = (call(Lane::Client), call(Lane::Client));
@@ -191,7 +204,7 @@ async fn full_lanes_refuse() {
 /// Invalid frames never get a successful response, and the connection stays usable.
 #[tokio::test]
 async fn junk_frames_are_dropped() {
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     let dialled = pair.dialled().await;
     for junk in [
         &b""[..],
@@ -221,21 +234,12 @@ async fn junk_frames_are_dropped() {
 /// replaced.
 #[tokio::test]
 async fn calls_share_a_stream() {
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     let body = |number: usize| Bytes::from(vec![number as u8; number * 97]);
-    let call = |number| {
-        let target = pair.target();
-        pair.alice
-            .call(target, Lane::Client, body(number), DEADLINE)
-    };
+    let call = |number| pair.call(body(number), DEADLINE);
     // Connect first, so that the next call need not dial within its short deadline.
     let first = pair.dialled().await.calls().await.unwrap();
-    let given_up = pair.alice.call(
-        pair.target(),
-        Lane::Client,
-        "x".into(),
-        Duration::from_millis(50),
-    );
+    let given_up = pair.call("x".into(), Duration::from_millis(50));
     assert_matches!(given_up.await, Err(CallError::Unknown(_)));
     assert_eq!(first.waiting(), 0);
     pair.handler.permits.add_permits(100);
@@ -245,11 +249,8 @@ async fn calls_share_a_stream() {
         assert_eq!(reply.unwrap(), body(number));
     }
     let doubled = |number| {
-        let mut request = b"five times ".to_vec();
-        request.extend(body(number));
-        let target = pair.target();
-        pair.alice
-            .call(target, Lane::Client, request.into(), DEADLINE)
+        let request = [&b"five times "[..], &body(number)[..]].concat();
+        pair.call(request.into(), DEADLINE)
     };
     let replies = futures::future::join_all((0..150).map(doubled)).await;
     for (number, reply) in replies.into_iter().enumerate() {
@@ -266,7 +267,7 @@ async fn calls_share_a_stream() {
 /// A datagram sent as a stream is delivered, an empty one is ignored, and an oversized one is counted and dropped.
 #[tokio::test]
 async fn large_datagrams_take_a_stream() {
-    let mut pair = Pair::new(&QuicSettings::default());
+    let mut pair = Pair::new();
     let dialled = pair.dialled().await;
     dialled.connection.send_datagram(Bytes::new()).unwrap();
     send_as_stream(&dialled.connection, b"as a stream")
@@ -314,7 +315,7 @@ async fn translate(
 /// A connection survives NAT rebinding without a redial, and is still attributed to the same node.
 #[tokio::test]
 async fn connections_survive_another_address() {
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     pair.handler.permits.add_permits(2);
     let (inside, first, second) = (socket().await, socket().await, socket().await);
     let through = at(&pair.bob, inside.local_addr().unwrap());
@@ -338,10 +339,7 @@ async fn connections_survive_another_address() {
 /// Concurrent first calls share a connection, Raft gets its own, and a full pool evicts the least recently used one.
 #[tokio::test]
 async fn connections_are_shared_and_bounded() {
-    let pair = Pair::new(&QuicSettings {
-        connections_dialled_max: 2,
-        ..QuicSettings::default()
-    });
+    let pair = Pair::with(|settings| settings.connections_dialled_max = 2);
     pair.handler.permits.add_permits(100);
     let call = |lane| ask(&pair.alice, pair.target(), lane, "hello");
     let calls = (0..50).map(|_| call(Lane::Client));
@@ -351,12 +349,7 @@ async fn connections_are_shared_and_bounded() {
     assert_eq!(pair.alice.endpoint.open_connections(), 1);
     call(Lane::Raft).await.unwrap();
     assert_eq!(pair.alice.endpoint.open_connections(), 2);
-    let bulk = pair
-        .alice
-        .pool
-        .get(pair.target(), Class::Bulk)
-        .await
-        .unwrap();
+    let bulk = pair.connection(Class::Bulk).await;
     let again = pair.dialled().await;
     assert_ne!(again.connection.stable_id(), general.connection.stable_id());
     drop((bulk, general, again));
@@ -366,12 +359,8 @@ async fn connections_are_shared_and_bounded() {
 
 #[tokio::test]
 async fn gossip_connections_send_fewer_keep_alives() {
-    let pair = Pair::new(&QuicSettings {
-        keep_alive: Duration::from_millis(20),
-        ..QuicSettings::default()
-    });
-    let (target, pool) = (pair.target(), &pair.alice.pool);
-    let gossip = pool.get(target, Class::Gossip).await.unwrap();
+    let pair = Pair::with(|settings| settings.keep_alive = Duration::from_millis(20));
+    let gossip = pair.connection(Class::Gossip).await;
     let calls = pair.dialled().await;
     let sent = |dialled: &Dialled| dialled.connection.stats().frame_tx.ping;
     let (gossip_before, calls_before) = (sent(&gossip), sent(&calls));
@@ -383,7 +372,7 @@ async fn gossip_connections_send_fewer_keep_alives() {
 /// A client without a certificate cannot make a call with any combination of ALPN protocol and connection id prefix.
 #[tokio::test]
 async fn clients_without_a_certificate_cannot_call() {
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     let mut roots = rustls::RootCertStore::empty();
     roots
         .add(pair.authority.certificate().to_vec().into())
@@ -464,7 +453,7 @@ async fn record(tap: &UdpSocket, server: SocketAddr, stop: oneshot::Receiver<()>
 
 #[tokio::test]
 async fn replayed_packets_are_ignored() {
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     pair.handler.permits.add_permits(10);
     let server = pair.bob.local_address();
     let tap = socket().await;
@@ -493,15 +482,8 @@ async fn replayed_packets_are_ignored() {
 /// A relay drops packets over a sender's rate limit and counts malformed ones, without affecting other nodes.
 #[tokio::test]
 async fn relays_enforce_their_rate_limit() {
-    let settings = QuicSettings {
-        relay_bytes_per_second: 64 << 10,
-        ..QuicSettings::default()
-    };
-    let pair = Pair::new(&settings);
-    let bind = |node| {
-        let credential = issue(&pair.authority, node, Role::Worker);
-        QuicLink::bind(ANY_PORT, &credential, settings.clone()).unwrap()
-    };
+    let pair = Pair::with(|settings| settings.relay_bytes_per_second = 64 << 10);
+    let bind = |node| bind(&issue(&pair.authority, node, Role::Worker));
     let (hidden, greedy) = (bind(3), bind(4));
     hidden.serve(pair.handler.clone());
     pair.handler.permits.add_permits(10);
@@ -528,20 +510,13 @@ async fn relays_enforce_their_rate_limit() {
         .await
         .expect("the flood is limited, and the junk counted");
     assert_eq!(server.tunnels.lock().len(), 2);
-    assert_eq!(
-        ask(&pair.alice, to_hidden, Lane::Mesh, "hello")
-            .await
-            .unwrap(),
-        "hello"
-    );
+    let answer = ask(&pair.alice, to_hidden, Lane::Mesh, "hello").await;
+    assert_eq!(answer.unwrap(), "hello");
 }
 
 #[tokio::test]
 async fn attaching_to_a_full_or_invalid_relay_fails() {
-    let pair = Pair::new(&QuicSettings {
-        relay_attached_max: 0,
-        ..QuicSettings::default()
-    });
+    let pair = Pair::with(|settings| settings.relay_attached_max = 0);
     let error = pair.alice.attach(pair.bob.local_address(), DEADLINE).await;
     let error = error.unwrap_err().to_string();
     assert!(error.contains("choose another"), "{error}");

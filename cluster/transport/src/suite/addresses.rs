@@ -18,10 +18,7 @@ pub(super) async fn closed_ports_count_only_at_verified_addresses(rig: &impl Rig
     assert!(!alice.port_refused(bob, short).await);
     assert!(!alice.closed_port_reported(bob, short).await);
     assert!(!alice.port_refused(to_carol, short).await);
-    let elsewhere = Target {
-        address: rig.closed_port(),
-        ..bob
-    };
+    let elsewhere = target(BOB, rig.closed_port());
     assert!(!alice.port_refused(elsewhere, short).await);
     drop(carol);
     rig.kill(BOB).await;
@@ -41,10 +38,7 @@ pub(super) async fn the_address_that_answers_is_found(rig: &impl Rig) {
     let (alice, bob) = pair(rig, script);
     let carol = rig.start(CAROL, None, Script::default());
     let closed_port = rig.closed_port();
-    let announced = Target {
-        address: closed_port,
-        ..bob
-    };
+    let announced = target(BOB, closed_port);
     let addresses = vec![
         closed_port,
         carol.local_address(),

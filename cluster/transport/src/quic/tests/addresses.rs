@@ -4,11 +4,8 @@ use super::*;
 
 #[tokio::test]
 async fn gossip_fails_over_to_another_address() {
-    let mut pair = Pair::new(&QuicSettings {
-        // Treat every connection as having been idle for a long time.
-        idle: Duration::from_millis(1),
-        ..QuicSettings::default()
-    });
+    // Treat every connection as having been idle for a long time.
+    let mut pair = Pair::with(|settings| settings.idle = Duration::from_millis(1));
     let (inside, outside) = (socket().await, socket().await);
     let (client, server) = (pair.alice.local_address(), pair.bob.local_address());
     let announced = at(&pair.bob, inside.local_addr().unwrap());
@@ -39,7 +36,7 @@ async fn gossip_fails_over_to_another_address() {
 /// Nodes attached to different addresses of one relay are reachable through a single tunnel, and from the relay itself.
 #[tokio::test]
 async fn one_tunnel_serves_all_addresses_of_a_relay() {
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     pair.handler.permits.add_permits(100);
     let anywhere = (Ipv4Addr::UNSPECIFIED, 0).into();
     let relay = pair.link_at(anywhere, 3, pair.handler.clone());

@@ -1,7 +1,8 @@
 //! Tests that bulk transfers on a saturated path do not block small messages.
 
-use std::path::Path;
 use std::sync::atomic::AtomicUsize;
+
+use tempfile::TempDir;
 
 use super::*;
 use crate::BlobFetch;
@@ -47,18 +48,17 @@ async fn one_way(from: SocketAddr, inlet: &UdpSocket, outlet: &UdpSocket, to: So
 /// Serves one blob, answers calls, and counts datagrams.
 struct BlobServer {
     hash: BlobHash,
-    file: PathBuf,
+    folder: TempDir,
     datagrams: AtomicUsize,
 }
 
 impl BlobServer {
-    fn new(folder: &Path) -> Arc<Self> {
-        let bytes = vec![42; BLOB_BYTES];
-        let file = folder.join("source");
-        std::fs::write(&file, &bytes).unwrap();
+    fn new() -> Arc<Self> {
+        let (bytes, folder) = (vec![42; BLOB_BYTES], tempfile::tempdir().unwrap());
+        std::fs::write(folder.path().join("source"), &bytes).unwrap();
         Arc::new(Self {
             hash: BlobHash::of(&bytes),
-            file,
+            folder,
             datagrams: AtomicUsize::new(0),
         })
     }
@@ -76,18 +76,13 @@ impl Handler for BlobServer {
         self.datagrams.fetch_add(1, Ordering::SeqCst);
     }
     fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        Some(self.file.clone())
+        Some(self.folder.path().join("source"))
     }
 }
 
 /// Asserts that calls on all lanes and gossip get through while `reader` fetches the blob.
-async fn assert_small_messages_pass(
-    reader: &QuicLink,
-    to: Target,
-    blob_server: &BlobServer,
-    folder: &Path,
-) {
-    let into = folder.join("blob");
+async fn assert_small_messages_pass(reader: &QuicLink, to: Target, blob_server: &BlobServer) {
+    let into = blob_server.folder.path().join("blob");
     let fetching = reader.fetch(to, BlobFetch::new(blob_server.hash, &into, 12 * DEADLINE));
     let answered = AtomicUsize::new(0);
     let calling = async {
@@ -102,10 +97,8 @@ async fn assert_small_messages_pass(
         fetched = fetching => assert_eq!(fetched, Ok(BLOB_BYTES as u64)),
         () = calling => {}
     }
-    let (answered, heard) = (
-        answered.into_inner(),
-        blob_server.datagrams.load(Ordering::SeqCst),
-    );
+    let answered = answered.into_inner();
+    let heard = blob_server.datagrams.load(Ordering::SeqCst);
     eprintln!("{answered} calls were answered, {heard} datagrams arrived");
     assert!(answered >= CALLS, "{answered} calls were answered");
     assert!(heard >= CALLS, "{heard} datagrams arrived");
@@ -126,25 +119,23 @@ async fn slow_path(
 
 #[tokio::test]
 async fn a_blob_leaves_room_for_calls_and_gossip() {
-    let folder = tempfile::tempdir().unwrap();
-    let blob_server = BlobServer::new(folder.path());
-    let pair = Pair::new(&QuicSettings::default());
+    let blob_server = BlobServer::new();
+    let pair = Pair::new();
     let (inside, outside) = (socket().await, socket().await);
     let server = pair.link(3, blob_server.clone());
     let to = at(&server, inside.local_addr().unwrap());
     let reader = &pair.alice;
     tokio::select! {
         () = slow_path(reader.local_address(), &inside, &outside, server.local_address()) => {}
-        () = assert_small_messages_pass(reader, to, &blob_server, folder.path()) => {}
+        () = assert_small_messages_pass(reader, to, &blob_server) => {}
     }
 }
 
 /// The blob comes from a dial-out node, all of whose traffic shares one slow tunnel.
 #[tokio::test]
 async fn a_blob_does_not_block_a_relay_tunnel() {
-    let folder = tempfile::tempdir().unwrap();
-    let blob_server = BlobServer::new(folder.path());
-    let pair = Pair::new(&QuicSettings::default());
+    let blob_server = BlobServer::new();
+    let pair = Pair::new();
     let (inside, outside) = (socket().await, socket().await);
     let hidden = pair.link(3, blob_server.clone());
     let relay = pair.bob.local_address();
@@ -152,7 +143,7 @@ async fn a_blob_does_not_block_a_relay_tunnel() {
     let fetching = async {
         let attached = hidden.attach(inside.local_addr().unwrap(), DEADLINE).await;
         let _attachment = attached.unwrap();
-        assert_small_messages_pass(&pair.alice, to, &blob_server, folder.path()).await;
+        assert_small_messages_pass(&pair.alice, to, &blob_server).await;
     };
     tokio::select! {
         () = slow_path(hidden.local_address(), &inside, &outside, relay) => {}
@@ -162,19 +153,15 @@ async fn a_blob_does_not_block_a_relay_tunnel() {
 
 #[tokio::test]
 async fn a_large_view_does_not_block_pings() {
-    let folder = tempfile::tempdir().unwrap();
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     let (inside, outside) = (socket().await, socket().await);
-    let server = pair.link(3, BlobServer::new(folder.path()));
+    let server = pair.link(3, BlobServer::new());
     let to = at(&server, inside.local_addr().unwrap());
     let reader = &pair.alice;
     let ask = |what: &'static str| reader.call(to, Lane::Mesh, what.into(), 12 * DEADLINE);
     let short = async {
-        let is_asked = || {
-            server
-                .traffic(reader.node())
-                .is_some_and(|t| t.calls_answered > 0)
-        };
+        let traffic = || server.traffic(reader.node());
+        let is_asked = || traffic().is_some_and(|it| it.calls_answered > 0);
         until("the view is asked for", is_asked).await;
         ask("x").await.unwrap()
     };

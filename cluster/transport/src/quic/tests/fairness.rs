@@ -10,7 +10,7 @@ async fn request_tunnel(dialled: &Dialled) -> Outcome {
 
 #[tokio::test]
 async fn tunnel_request_is_idempotent() {
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     let relay = pair.bob.local_address();
     let _attachment = pair.alice.attach(relay, DEADLINE).await.unwrap();
     let target = Target::any_node_at(relay);
@@ -26,7 +26,7 @@ fn relay_refuses_a_tunnel_through_itself() {
     let runtime = own_runtime();
     let ours = tokio::runtime::Runtime::new().unwrap();
     ours.block_on(async {
-        let pair = Pair::new(&QuicSettings::default());
+        let pair = Pair::new();
         pair.handler.permits.add_permits(10);
         let relay = {
             let _inside = runtime.enter();
@@ -46,11 +46,10 @@ fn relay_refuses_a_tunnel_through_itself() {
 /// Calls whose body never arrives occupy only their sender's share of a lane.
 #[tokio::test]
 async fn one_peer_does_not_take_a_lane() {
-    let pair = Pair::new(&QuicSettings {
-        calls_per_lane_max: 2,
-        calls_per_peer_max: 1,
-        permit_timeout: Duration::from_millis(200),
-        ..QuicSettings::default()
+    let pair = Pair::with(|settings| {
+        settings.calls_per_lane_max = 2;
+        settings.calls_per_peer_max = 1;
+        settings.permit_timeout = Duration::from_millis(200);
     });
     pair.handler.permits.add_permits(10);
     let dialled = pair.dialled().await;
@@ -70,10 +69,7 @@ async fn one_peer_does_not_take_a_lane() {
 /// Under load, only clients with a validated source address get a connection slot.
 #[tokio::test]
 async fn unvalidated_addresses_cannot_fill_connection_slots() {
-    let pair = Pair::new(&QuicSettings {
-        connections_accepted_max: 2,
-        ..QuicSettings::default()
-    });
+    let pair = Pair::with(|settings| settings.connections_accepted_max = 2);
     pair.handler.permits.add_permits(10);
     let server = pair.bob.local_address();
     let mut calls = Vec::new();
@@ -107,10 +103,9 @@ async fn unvalidated_addresses_cannot_fill_connection_slots() {
 /// side, even if the send side stays open.
 #[tokio::test]
 async fn unread_responses_hold_their_permits() {
-    let pair = Pair::new(&QuicSettings {
-        calls_per_peer_max: 8,
-        permit_timeout: Duration::from_millis(200),
-        ..QuicSettings::default()
+    let pair = Pair::with(|settings| {
+        settings.calls_per_peer_max = 8;
+        settings.permit_timeout = Duration::from_millis(200);
     });
     pair.handler.permits.add_permits(100);
     let connection = pair.dialled().await.connection.clone();
@@ -148,10 +143,7 @@ async fn unread_responses_hold_their_permits() {
 /// A node that opens too many connections loses its oldest ones, which leaves slots for other nodes.
 #[tokio::test]
 async fn one_peer_does_not_take_all_connections() {
-    let pair = Pair::new(&QuicSettings {
-        connections_accepted_max: 40,
-        ..QuicSettings::default()
-    });
+    let pair = Pair::with(|settings| settings.connections_accepted_max = 40);
     pair.handler.permits.add_permits(10);
     let credential = issue(&pair.authority, 3, Role::Worker);
     let config = settings::client(&credential, &QuicSettings::default()).unwrap();
@@ -170,7 +162,7 @@ async fn one_peer_does_not_take_all_connections() {
 
 #[tokio::test]
 async fn unvalidated_addresses_cannot_fill_join_slots() {
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     let server = pair.bob.local_address();
     let knock_at = |address| {
         let authority = pair.authority.fingerprint();
@@ -196,10 +188,7 @@ async fn unvalidated_addresses_cannot_fill_join_slots() {
 
 #[tokio::test]
 async fn caller_tunnels_use_no_attachment_slots() {
-    let pair = Pair::new(&QuicSettings {
-        relay_attached_max: 2,
-        ..QuicSettings::default()
-    });
+    let pair = Pair::with(|settings| settings.relay_attached_max = 2);
     pair.handler.permits.add_permits(10);
     let relay = pair.bob.local_address();
     let [first, second, caller, other] =

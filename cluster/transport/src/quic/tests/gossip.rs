@@ -18,7 +18,7 @@ async fn greeted(pair: &Pair, class: Class, times: usize) -> (u64, u64) {
 
 #[tokio::test]
 async fn gossip_connections_skip_mtu_discovery() {
-    let pair = Pair::new(&QuicSettings::default());
+    let pair = Pair::new();
     let searched = async { while greeted(&pair, Class::Consensus, 1).await.0 < BYTES {} };
     timeout(DEADLINE, searched).await.unwrap();
     let (received, searching) = greeted(&pair, Class::Gossip, 20).await;

@@ -160,11 +160,8 @@ async fn malformed_requests_are_refused() {
     }
     let voter = Node::start(&issue(&authority, 1, Role::Voter), Some(&authority));
     let pin = authority.fingerprint();
-    let error = voter
-        .request_join(pin, "nonsense".into())
-        .await
-        .unwrap_err();
-    assert_matches!(error, CallError::Refused(_));
+    let error = voter.request_join(pin, "nonsense".into()).await;
+    assert_matches!(error, Err(CallError::Refused(_)));
     let error = voter
         .request_join(pin, vec![0; JOIN_BYTES_MAX + 1].into())
         .await;

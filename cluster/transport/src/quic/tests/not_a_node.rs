@@ -3,8 +3,7 @@
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, ConnectionError, ServerConfig};
-use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair};
-use rustls::pki_types::pem::PemObject;
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::version::TLS13;
 
@@ -15,6 +14,10 @@ const BOTH: [ExtendedKeyUsagePurpose; 2] = [
     ExtendedKeyUsagePurpose::ServerAuth,
     ExtendedKeyUsagePurpose::ClientAuth,
 ];
+
+fn name(label: impl std::fmt::Display) -> String {
+    format!("{label}.{CLUSTER}.riftmesh")
+}
 
 fn protocol() -> Vec<u8> {
     format!("riftmesh/{}", crate::PROTOCOL_VERSION).into_bytes()
@@ -28,21 +31,13 @@ struct CustomCertificate {
 
 impl CustomCertificate {
     fn new(authority: &ClusterAuthority, names: &[&str], uses: &[ExtendedKeyUsagePurpose]) -> Self {
-        let signing = PrivatePkcs8KeyDer::from_pem_slice(authority.to_pem().as_bytes());
-        let signing = KeyPair::try_from(&signing.unwrap()).unwrap();
-        let mut issuer = CertificateParams::default();
-        issuer.distinguished_name.push(
-            DnType::CommonName,
-            format!("riftmesh authority {}", authority.cluster()),
-        );
         let names: Vec<_> = names.iter().map(|&name| name.to_owned()).collect();
         let mut params = CertificateParams::new(names).unwrap();
         params.extended_key_usages = uses.to_vec();
         let key = KeyPair::generate().unwrap();
-        let issuer = Issuer::from_params(&issuer, &signing);
-        let certificate = params.signed_by(&key, &issuer).unwrap();
+        let certificate = authority.sign_params(params, &key, HOUR, wall_clock());
         Self {
-            certificate: certificate.der().clone(),
+            certificate: certificate.unwrap().into(),
             key: PrivatePkcs8KeyDer::from(key.serialize_der()),
         }
     }
@@ -110,13 +105,8 @@ async fn non_node_client_certificates_are_rejected() {
     let authority = authority();
     let mut echo = Echo::start(&issue(&authority, 1, Role::Voter));
     let link = &echo.link;
-    let (whose, any) = (
-        format!("{}.{CLUSTER}.riftmesh", NodeId(5)),
-        format!("node.{CLUSTER}.riftmesh"),
-    );
-    let voter = format!("voter.{CLUSTER}.riftmesh");
-    let worker = format!("worker.{CLUSTER}.riftmesh");
-    let other = format!("{}.{CLUSTER}.riftmesh", NodeId(6));
+    let (whose, any) = (name(NodeId(5)), name("node"));
+    let (voter, worker, other) = (name("voter"), name("worker"), name(NodeId(6)));
     let named = "does not carry exactly one name of the form <node>.<cluster>.riftmesh";
     let odd: [(&[&str], &[_], _); 5] = [
         (&["metrics.example"], &BOTH, named),
@@ -146,10 +136,7 @@ async fn non_node_client_certificates_are_rejected() {
 async fn non_node_server_certificates_are_rejected() {
     let authority = authority();
     let link = &bind(&issue(&authority, 1, Role::Voter));
-    let (whose, any) = (
-        format!("{}.{CLUSTER}.riftmesh", NodeId(5)),
-        format!("node.{CLUSTER}.riftmesh"),
-    );
+    let (whose, any) = (name(NodeId(5)), name("node"));
     let odd: [(&[&str], _, _); 2] = [
         // TLS itself rejects the missing server name.
         (

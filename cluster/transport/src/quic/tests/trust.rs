@@ -32,13 +32,8 @@ fn key_files_must_be_private() {
         std::fs::set_permissions(path, PermissionsExt::from_mode(0o640)).unwrap();
     }
     let error = NodeCredential::read(&node, wall_clock()).unwrap_err();
-    assert_eq!(
-        error,
-        CredentialError::Permissions {
-            path: node,
-            mode: 0o640
-        }
-    );
+    let (path, mode) = (node, 0o640);
+    assert_eq!(error, CredentialError::Permissions { path, mode });
     assert!(ClusterAuthority::read(&ca).is_err());
 }
 
@@ -54,28 +49,13 @@ fn credentials_may_have_a_bom_and_crlf() {
 fn invalid_credentials_give_specific_errors() {
     let (ours, theirs) = (authority(), other_cluster());
     let pem = voter(&ours, NODE).to_pem();
-    let later = wall_clock() + HOUR + HOUR;
-    assert_eq!(
-        NodeCredential::from_pem(&pem, later).unwrap_err(),
-        CredentialError::Expired
-    );
-    let earlier = wall_clock() - HOUR - HOUR;
-    assert_eq!(
-        NodeCredential::from_pem(&pem, earlier).unwrap_err(),
-        CredentialError::NotYetValid
-    );
-
-    let certificates = |pem: &str| {
-        pem.split_inclusive("-----END CERTIFICATE-----\n")
-            .map(str::to_owned)
-            .collect::<Vec<_>>()
-    };
-    let foreign_authority = certificates(&theirs.to_pem())[0]
-        .split_once("-----END PRIVATE KEY-----\n")
-        .unwrap()
-        .1
-        .to_owned();
-    let mixed = certificates(&pem)[0].clone() + &foreign_authority;
+    let error_at = |now| NodeCredential::from_pem(&pem, now).unwrap_err();
+    let (later, earlier) = (wall_clock() + HOUR + HOUR, wall_clock() - HOUR - HOUR);
+    assert_eq!(error_at(later), CredentialError::Expired);
+    assert_eq!(error_at(earlier), CredentialError::NotYetValid);
+    let foreign_authority = crate::secret::pem("CERTIFICATE", theirs.certificate());
+    let mut parts = pem.split_inclusive("-----END CERTIFICATE-----\n");
+    let mixed = parts.next().unwrap().to_owned() + &foreign_authority;
     let error = NodeCredential::from_pem(&mixed, wall_clock()).unwrap_err();
     assert_matches!(error, CredentialError::WrongCluster(_));
 
