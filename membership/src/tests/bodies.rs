@@ -69,12 +69,8 @@ impl IsolatedAgent {
 
     fn run(&mut self, length: Millis) {
         let end = self.now + length;
-        while let Some(next) = self
-            .timers
-            .iter()
-            .copied()
-            .min()
-            .filter(|(due, _)| *due <= end)
+        while let Some(&next) = self.timers.iter().min()
+            && next.0 <= end
         {
             self.timers.retain(|timer| *timer != next);
             self.now = next.0;

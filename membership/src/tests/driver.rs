@@ -1,7 +1,7 @@
 //! Tests of the driver over the in-memory network and over QUIC on loopback. Each node has its own runtime.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,16 +36,14 @@ fn settings() -> MembershipSettings {
     }
 }
 
-#[derive(Default)]
-struct MeshHandler(OnceLock<Membership>);
+struct MeshHandler(Membership);
 
 impl Handler for MeshHandler {
     fn call(&self, from: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
-        let membership = self.0.get().unwrap();
-        Box::pin(membership.handle_call(from, request))
+        Box::pin(self.0.handle_call(from, request))
     }
     fn datagram(&self, from: Peer, payload: Bytes) {
-        self.0.get().unwrap().handle_datagram(from, payload);
+        self.0.handle_datagram(from, payload);
     }
 }
 
@@ -160,16 +158,18 @@ impl Process {
         )
         .unwrap();
         tokio::spawn(peers.follow(membership.clone()));
-        let handler = MeshHandler::default();
-        handler.0.set(membership.clone()).ok();
         let address = link.local_address();
-        link.serve(Arc::new(handler));
+        link.serve(Arc::new(MeshHandler(membership.clone())));
         Self {
             runtime: Some(runtime),
             membership,
             link,
             address,
         }
+    }
+
+    fn generation_of(&self, node: u64) -> u64 {
+        self.membership.view().get(NodeId(node)).unwrap().generation
     }
 
     async fn sees_as(&self, node: u64, state: NodeState) {
@@ -201,6 +201,13 @@ fn is(view: &MembershipView, node: u64, state: NodeState) -> bool {
     view.get(NodeId(node)).is_some_and(|n| n.state == state)
 }
 
+async fn know_each_other(processes: [&Process; 3]) {
+    let described = |view: &MembershipView| view.active().flat_map(|it| &it.metadata).count();
+    for process in processes {
+        process.sees("all three", |view| described(view) == 3).await;
+    }
+}
+
 /// Three nodes join through one seed. They then observe a published body, a crash, a restart at another address and a
 /// graceful leave.
 async fn member_lifecycle(network: Network) {
@@ -209,11 +216,7 @@ async fn member_lifecycle(network: Network) {
     let seeds = [one.address];
     let two = Process::start(&network, &folder, 2, &seeds);
     let three = Process::start(&network, &folder, 3, &seeds);
-    let is_complete =
-        |view: &MembershipView| view.active().filter(|node| node.metadata.is_some()).count() == 3;
-    for process in [&one, &two, &three] {
-        process.sees("all three", is_complete).await;
-    }
+    know_each_other([&one, &two, &three]).await;
 
     let body = Bytes::from_static(b"what takes more words");
     two.membership.publish(body.clone()).await.unwrap();
@@ -229,7 +232,7 @@ async fn member_lifecycle(network: Network) {
     let refused = two.membership.publish(long).await.unwrap_err().to_string();
     assert_eq!(refused, "body has 4097 bytes, over the bound of 4096");
 
-    let first_generation = one.membership.view().get(NodeId(3)).unwrap().generation;
+    let first_generation = one.generation_of(3);
     drop(three);
     network.stop(NodeId(3));
     one.sees_as(3, NodeState::Down).await;
@@ -272,8 +275,7 @@ async fn duplicate_processes_detect_each_other() {
     let seeds = [one.address];
     drop(Process::start(&network, &folder, 2, &seeds));
     let first = Process::start(&network, &folder, 2, &seeds);
-    let is_there = |view: &MembershipView| is(view, 2, NodeState::Alive);
-    one.sees("two", is_there).await;
+    one.sees_as(2, NodeState::Alive).await;
     assert_eq!(*first.membership.twin().borrow(), None);
     for file in ["2", "peers-2"] {
         // The peer file may not exist yet.
@@ -301,11 +303,7 @@ async fn reach_second_address(network: Network, nowhere: SocketAddr) {
     let mut options = Options::of(settings());
     options.first_address = Some(nowhere);
     let three = Process::with(options, &network, &folder, 3, &seeds);
-    let is_complete =
-        |view: &MembershipView| view.active().filter(|node| node.metadata.is_some()).count() == 3;
-    for process in [&one, &two, &three] {
-        process.sees("all three", is_complete).await;
-    }
+    know_each_other([&one, &two, &three]).await;
     for process in [&one, &two] {
         let view = process.membership.view();
         let known = view.get(NodeId(3)).unwrap();
@@ -348,7 +346,7 @@ async fn relayed_lifecycle(network: Network) {
         };
         process.sees("the hidden one and its relay", is_seen).await;
     }
-    let generation = four.membership.view().get(NodeId(4)).unwrap().generation;
+    let generation = four.generation_of(4);
     let relay = relay_in(&one.membership.view()).unwrap();
     let (dead, living): (Vec<_>, Vec<_>) = [one, two, three]
         .into_iter()
@@ -365,12 +363,7 @@ async fn relayed_lifecycle(network: Network) {
         };
         process.sees("another relay", is_back).await;
     }
-    let still = living[0]
-        .membership
-        .view()
-        .get(NodeId(4))
-        .unwrap()
-        .generation;
+    let still = living[0].generation_of(4);
     assert_eq!(still, generation, "the node was never declared down");
     drop(four);
     network.stop(NodeId(4));

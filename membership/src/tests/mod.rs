@@ -37,14 +37,8 @@ fn identity_of(node: u64) -> NodeIdentity {
 
 fn agent(node: u64) -> Agent {
     let settings = MembershipSettings::default();
-    let mut agent = Agent::new(
-        settings,
-        identity_of(node),
-        metadata(node),
-        Vec::new(),
-        Seed(node),
-    )
-    .unwrap();
+    let (identity, seed) = (identity_of(node), Seed(node));
+    let mut agent = Agent::new(settings, identity, metadata(node), Vec::new(), seed).unwrap();
     agent.start(Millis(0));
     agent
 }

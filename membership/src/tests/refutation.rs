@@ -72,9 +72,7 @@ fn forged_announcements_are_superseded() {
             let forgery = forgery(generation, version);
             listener.receive_item(&encode(&forgery), None).unwrap();
             match rng.random_range(0..4) {
-                0 => {
-                    step(&mut node, exchanged(view_with(forgery)));
-                }
+                0 => step(&mut node, exchanged(view_with(forgery))),
                 1 => {
                     let request = MeshRequest::Exchange(view_with(forgery));
                     step(&mut node, requested(2, &request));

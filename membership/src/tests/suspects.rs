@@ -21,14 +21,9 @@ fn notified_suspect_refutes_in_its_response() {
     one.step(Millis(0), view_reporting(3..200, 0, State::Alive));
     // Only a random subset of members notifies a suspect, so repeat until this agent does.
     let notified = (0..500).find_map(|incarnation| {
-        one.step(
-            Millis(1),
-            view_reporting([2].into_iter(), incarnation, State::Alive),
-        );
-        let effects = one.step(
-            Millis(1),
-            view_reporting([2].into_iter(), incarnation, State::Suspect),
-        );
+        let mut report = |state| one.step(Millis(1), view_reporting(2..3, incarnation, state));
+        report(State::Alive);
+        let effects = report(State::Suspect);
         let is_notified = requests(&effects).any(|r| matches!(r, MeshRequest::Suspected { .. }));
         is_notified.then_some(effects)
     });

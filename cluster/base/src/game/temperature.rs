@@ -190,67 +190,21 @@ mod tests {
 
     #[test]
     fn schedules_have_expected_temperatures() {
-        use TemperatureSchedule as T;
-        let values = |schedule: T| [at(schedule, 0), at(schedule, 5), at(schedule, 10)];
-        let close = |got: [f64; 3], expected: [f64; 3]| {
-            got.iter()
-                .zip(expected)
-                .for_each(|(got, expected)| assert!((got - expected).abs() < 1e-12, "{got}"));
-        };
-        close(values(T::Constant { value: 0.7 }), [0.7; 3]);
-        close(
-            values(T::Linear {
-                start: 1.0,
-                until: 10,
-            }),
-            [1.0, 0.5, 0.0],
-        );
-        close(
-            values(T::Exponential {
-                start: 1.0,
-                half_life: 5,
-            }),
-            [1.0, 0.5, 0.25],
-        );
-        assert_eq!(
-            at(
-                T::Exponential {
-                    start: 1.0,
-                    half_life: 5
-                },
-                30
-            ),
-            0.0
-        );
-        close(
-            values(T::Step {
-                value: 0.8,
-                until: 6,
-            }),
-            [0.8, 0.8, 0.0],
-        );
-        close(
-            values(T::Cosine {
-                start: 1.0,
-                until: 10,
-            }),
-            [1.0, 0.5, 0.0],
-        );
-        close(
-            values(T::Adaptive {
-                max: 1.0,
-                until: 10,
-            }),
-            [0.5, 0.5, 0.0],
-        );
-        close(
-            values(T::Curriculum {
-                start: 1.0,
-                end: 0.2,
-                until: 10,
-            }),
-            [0.8, 0.8, 0.0],
-        );
+        for (text, expected) in [
+            ("constant:0.7", [0.7; 3]),
+            ("linear:1:10", [1.0, 0.5, 0.0]),
+            ("exponential:1:5", [1.0, 0.5, 0.25]),
+            ("step:0.8:6", [0.8, 0.8, 0.0]),
+            ("cosine:1:10", [1.0, 0.5, 0.0]),
+            ("adaptive:1:10", [0.5, 0.5, 0.0]),
+            ("curriculum:1:0.2:10", [0.8, 0.8, 0.0]),
+        ] {
+            for (decision, expected) in [0, 5, 10].into_iter().zip(expected) {
+                let found = at(text.parse().unwrap(), decision);
+                assert!((found - expected).abs() < 1e-12, "{text}: {found}");
+            }
+        }
+        assert_eq!(at("exponential:1:5".parse().unwrap(), 30), 0.0);
     }
 
     #[test]
