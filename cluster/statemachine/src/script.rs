@@ -87,31 +87,19 @@ impl Script {
 
     fn run(&mut self, line: &str) -> Result<Vec<String>, String> {
         let mut words = Words::new(line);
-        match words.peek() {
-            None => Ok(Vec::new()),
-            Some(word) if word.starts_with('#') => Ok(Vec::new()),
-            Some("at") => {
-                words.skip();
-                self.now = parse_time(words.next("a time")?)?;
-                Ok(Vec::new())
-            }
+        match words.take() {
+            None => {}
+            Some(word) if word.starts_with('#') => {}
+            Some("at") => self.now = parse_time(words.next("a time")?)?,
             Some("calendar") => {
-                words.skip();
                 let date = parse_time(words.next("a date")?)?;
                 self.calendar = Some(date.since(self.now));
-                Ok(Vec::new())
             }
-            Some("bounds") => {
-                words.skip();
-                self.set_bounds(&mut words)?;
-                Ok(Vec::new())
-            }
-            Some("show") => {
-                words.skip();
-                self.show(&mut words)
-            }
-            Some(_) => self.apply(line),
+            Some("bounds") => self.set_bounds(&mut words)?,
+            Some("show") => return self.show(&mut words),
+            Some(_) => return self.apply(line),
         }
+        Ok(Vec::new())
     }
 
     fn set_bounds(&mut self, words: &mut Words<'_>) -> Result<(), String> {
@@ -120,9 +108,7 @@ impl Script {
         }
         let mut bounds = Bounds::default();
         while let Some((name, value)) = words.setting() {
-            let value: usize = value
-                .parse()
-                .map_err(|_| format!("`{value}` is not a number"))?;
+            let value: usize = parse::parse(value, "a number")?;
             match name {
                 "nodes_max" => bounds.nodes_max = value,
                 "clients_max" => bounds.clients_max = value,
@@ -147,7 +133,8 @@ impl Script {
             ..Batch::new(self.now, commands?)
         };
         let (replies, effects) = self.state.apply(index, &batch);
-        let mut lines = vec![format!("[{index}] {}", replies_text(&replies))];
+        let replies = Vec::from_iter(replies.iter().map(ToString::to_string));
+        let mut lines = vec![format!("[{index}] {}", replies.join(" ; "))];
         lines.extend(effects.iter().map(|effect| format!("* {effect}")));
         Ok(lines)
     }
@@ -379,9 +366,4 @@ fn parse_origin(text: &str) -> Result<Origin, String> {
         Some(Origin { client, seq })
     };
     read().ok_or_else(|| format!("`@{text}` is not an origin such as `@7.1` or `@7.5:0`"))
-}
-
-fn replies_text(replies: &[crate::reply::Reply]) -> String {
-    let texts: Vec<String> = replies.iter().map(ToString::to_string).collect();
-    texts.join(" ; ")
 }

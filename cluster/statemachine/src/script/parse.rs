@@ -39,7 +39,7 @@ impl<'a> Words<'a> {
         self.at += 1;
     }
 
-    fn take(&mut self) -> Option<&'a str> {
+    pub fn take(&mut self) -> Option<&'a str> {
         let word = self.peek()?;
         self.skip();
         Some(word)
@@ -293,12 +293,8 @@ fn parse_held(verb: &str, words: &mut Words<'_>) -> Result<Option<Body>, String>
         "progress" => {
             let word = words.next("progress")?;
             let (done, total) = word.split_once('/').ok_or("progress is `done/total`")?;
-            Body::Progress {
-                job,
-                token,
-                done: parse(done, "a number")?,
-                total: parse(total, "a number")?,
-            }
+            let progress = (parse(done, "a number")?, parse(total, "a number")?);
+            Body::progress(job, token, progress)
         }
         "complete" => Body::complete(job, token, parse_outputs(words)?),
         "fail" => Body::Fail {
@@ -384,17 +380,10 @@ fn parse_drain(drain: bool, words: &mut Words<'_>) -> Result<Body, String> {
 
 pub(super) fn parse_body(words: &mut Words<'_>) -> Result<Body, String> {
     let verb = words.next("a verb")?;
-    if let Some(body) = parse_held(verb, words)? {
-        return Ok(body);
-    }
-    if let Some(body) = parse_registry(verb, words)? {
-        return Ok(body);
-    }
-    if let Some(body) = parse_service(verb, words)? {
-        return Ok(body);
-    }
-    if let Some(body) = parse_trust(verb, words)? {
-        return Ok(body);
+    for subject in [parse_held, parse_registry, parse_service, parse_trust] {
+        if let Some(body) = subject(verb, words)? {
+            return Ok(body);
+        }
     }
     Ok(match verb {
         "found" => Body::FoundCluster {

@@ -92,10 +92,7 @@ fn labels(text: &str) -> Vec<String> {
 pub(super) fn parse_open(words: &mut Words<'_>) -> Result<Body, String> {
     let node = words.node()?;
     let mut generation = 1;
-    let mut offer = Offer {
-        slots: 1,
-        ..Offer::default()
-    };
+    let mut offer = Offer::plain(1, false);
     while let Some((name, value)) = words.setting() {
         match name {
             "gen" => generation = parse(value, "a generation")?,

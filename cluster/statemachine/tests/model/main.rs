@@ -21,7 +21,7 @@ mod services;
 mod slicing;
 mod trust;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use proptest::prelude::*;
