@@ -212,10 +212,6 @@ impl Archive {
         self.open_bytes = self.open.iter().map(|job| weight(job)).sum();
     }
 
-    fn is_due(&self, level: u32) -> bool {
-        self.open.len() >= batch_jobs(level) || self.open_bytes >= ARCHIVE_BATCH_BYTES
-    }
-
     fn close(&mut self, cluster: Option<ClusterId>, now: Millis, level: u32) -> ArchiveLink {
         let batch = ArchiveBatch {
             number: self.head.map_or(0, |head| head.number) + 1,
@@ -246,7 +242,8 @@ impl State {
     pub(crate) fn archive_finished(&mut self) {
         while self.queue.has_too_many_finished(&self.head.bounds)
             && self.archive.has_room()
-            && let Some(record) = self.queue.forget_oldest()
+            && let Some(oldest) = self.queue.finished.pop_front()
+            && let Some(record) = self.queue.remove(oldest)
         {
             self.attempts.forget_job(record.id);
             self.slicing.reports.remove(&record.id);
@@ -258,7 +255,8 @@ impl State {
             self.archive.open_bytes += weight(&record);
             self.archive.open.push(record);
             let (head, level) = (&self.head, self.level.0);
-            if self.archive.is_due(level) {
+            let is_full = self.archive.open.len() >= batch_jobs(level);
+            if is_full || self.archive.open_bytes >= ARCHIVE_BATCH_BYTES {
                 let link = self.archive.close(head.cluster, head.now, level);
                 self.effects.push(Effect::ArchiveClosed { link });
             }

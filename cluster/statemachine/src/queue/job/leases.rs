@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use riftmesh_base::limits::CLAIM_JOBS_MAX;
 use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId};
 
-use crate::bounds::EXCHANGE_BYTES;
+use crate::bounds::{CANCEL_GRACE, EXCHANGE_BYTES};
 use crate::cause::Cause;
 use crate::cluster::roster::Session;
 use crate::command::Loss;
@@ -390,7 +390,9 @@ impl State {
 
     /// Ends cancelled jobs whose workers have not answered within the grace period.
     pub(crate) fn end_cancellations(&mut self) {
-        for job in self.queue.cancelled_too_long(self.head.now) {
+        let cancelling = self.queue.index.cancelling.iter();
+        let late = cancelling.take_while(|(since, _)| *since + CANCEL_GRACE <= self.head.now);
+        for job in Vec::from_iter(late.map(|(_, job)| *job)) {
             self.stop(job, true);
         }
     }

@@ -136,7 +136,9 @@ impl State {
     }
 
     pub(crate) fn wake_delayed(&mut self) {
-        for job in self.queue.due(self.head.now) {
+        while let Some(&(until, job)) = self.queue.index.delayed.get_min()
+            && until <= self.head.now
+        {
             self.make_ready(job);
         }
     }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
-use riftmesh_base::{JobId, Millis};
+use riftmesh_base::JobId;
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
+use crate::bounds::{AGE_PER_PRIORITY, Bounds, SKIPPED_JOBS_MAX};
 use crate::cluster::roster::Session;
 use crate::queue::accounts::Account;
 use crate::queue::change::Change;
@@ -184,18 +184,6 @@ impl Queue {
         self.get(job).is_some_and(StoredJob::is_live)
     }
 
-    pub fn due(&self, now: Millis) -> Vec<JobId> {
-        let due = self.index.delayed.iter().take_while(|(at, _)| *at <= now);
-        due.map(|(_, job)| *job).collect()
-    }
-
-    /// Returns the cancelled jobs that are still leased after the grace period.
-    pub fn cancelled_too_long(&self, now: Millis) -> Vec<JobId> {
-        let cancelling = self.index.cancelling.iter();
-        let late = cancelling.take_while(|(since, _)| *since + CANCEL_GRACE <= now);
-        late.map(|(_, job)| *job).collect()
-    }
-
     /// Returns the waiting jobs that depend on `job`, sorted by id.
     pub fn dependants(&self, job: JobId) -> Vec<JobId> {
         let waiting = self.index.dependants.get(&job);
@@ -262,12 +250,6 @@ impl Queue {
         let (jobs, bytes) = (self.finished.len(), self.index.finished_bytes);
         let jobs = jobs.saturating_sub(bounds.jobs_finished_kept);
         (jobs, bytes.saturating_sub(bounds.jobs_finished_bytes_kept))
-    }
-
-    /// Removes and returns the job that finished first.
-    pub fn forget_oldest(&mut self) -> Option<Arc<StoredJob>> {
-        let job = self.finished.pop_front()?;
-        self.remove(job)
     }
 
     /// Returns each tenant's first ready job that a worker `could` run but that must wait for room in the tenant's
