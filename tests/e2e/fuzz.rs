@@ -1,6 +1,6 @@
 //! Runs the targets of `tests/fuzz` on their corpus, and on seeded mutations of it.
 
-#[path = "../../game/rules/tests/fuzz/mutate.rs"]
+#[path = "../../game/rules/tests/suite/mutate.rs"]
 mod mutate;
 #[path = "../fuzz/src/targets.rs"]
 mod targets;

@@ -3,11 +3,6 @@
 //!
 //! The cases are generated here in the reference project's JSON format, with this crate's results as the expectations.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "test code: a failed step is a failed test"
-)]
-
 use std::collections::BTreeSet;
 
 use riftmesh_rules::contract::ContractCases;

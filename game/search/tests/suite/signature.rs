@@ -1,15 +1,14 @@
 //! One number for everything the search does that the golden files do not cover: batched rounds, drawn noise, PUCT with
 //! Dirichlet noise. A functional change of the search changes it and says so in its commit.
 
-mod common;
-
-use common::{GraphEvaluator, GraphGame, State};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::SeedableRng;
 use riftmesh_base::Seed;
 use riftmesh_rules::text_hash;
 use riftmesh_search::{Search, SearchSettings, run};
 use serde::Deserialize;
+
+use crate::common::{GraphEvaluator, GraphGame, State};
 
 #[derive(Deserialize)]
 struct File {
@@ -24,7 +23,7 @@ struct Case {
 
 #[test]
 fn search_signature_is_pinned() {
-    let text = include_str!("data/search_maxn_reference.json");
+    let text = include_str!("../data/search_maxn_reference.json");
     let file: File = serde_json::from_str(text).unwrap();
     let mut transcript = String::new();
     for (number, case) in file.cases.into_iter().enumerate() {

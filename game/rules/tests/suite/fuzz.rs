@@ -2,22 +2,14 @@
 //!
 //! `game/rules/fuzz` runs the same function under libFuzzer. Its findings are added to the corpus as regression tests.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "test code: a failed step is a failed test"
-)]
-
-#[path = "../fuzz/src/target.rs"]
+#[path = "../../fuzz/src/target.rs"]
 mod target;
-
-#[path = "fuzz/mutate.rs"]
-mod mutate;
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use mutate::Mutator;
+use crate::mutate::Mutator;
 
 /// Mutations tried; about ten seconds in the development profile.
 const MUTATIONS: usize = 100_000;

@@ -1,11 +1,5 @@
 //! Invariants of every search of every game.
 
-mod common;
-#[path = "common/graphs.rs"]
-mod graphs;
-
-use common::{GraphEvaluator, GraphGame, State};
-use graphs::{graphs, rotated, search};
 use proptest::prelude::*;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::SeedableRng;
@@ -13,6 +7,9 @@ use riftmesh_search::{
     Algorithm, Evaluation, GumbelSettings, Leaf, PuctSettings, RootBatching, ScriptedEvaluator,
     Search, SearchSettings, SeatValues, Tactics, UniformEvaluator, run,
 };
+
+use crate::common::{GraphEvaluator, GraphGame, State};
+use crate::graphs::{graphs, rotated, search};
 
 fn algorithms() -> impl Strategy<Value = Algorithm> {
     prop_oneof![

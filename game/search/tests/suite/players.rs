@@ -1,7 +1,5 @@
 //! The players without a network, and the solver against a plain brute force.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 
 use rand_xoshiro::Xoshiro256PlusPlus;

@@ -1,10 +1,5 @@
 //! Written records verify, and invalid records are rejected with the location and both values.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "test code: a failed step is a failed test"
-)]
-
 use riftmesh_rules::record::{
     Mismatch, RecordedGame, ReplayError, parse_game, record_game, verify_game,
 };

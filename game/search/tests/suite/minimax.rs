@@ -1,13 +1,10 @@
 //! Compares the minimax searches with a plain recursion over the whole game graph.
 
-mod common;
-#[path = "common/graphs.rs"]
-mod graphs;
-
-use common::{GraphGame, State};
-use graphs::{graphs, rotated, search};
 use proptest::prelude::*;
 use riftmesh_search::{Algorithm, FixedDepthSettings, SearchSettings, SeatValues};
+
+use crate::common::{GraphGame, State};
+use crate::graphs::{graphs, rotated, search};
 
 /// Returns the full-width minimax value of a state to `depth`, and the number of positions below it.
 fn solve(states: &[State], at: usize, depth: u32) -> (SeatValues, usize) {

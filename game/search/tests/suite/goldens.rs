@@ -1,10 +1,5 @@
 //! Compares the search with mctx and an independent max^n reference. Every simulation must take the same path.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod common;
-
-use common::{GraphEvaluator, GraphGame, State};
 use riftmesh_search::halving::considered_visits;
 use riftmesh_search::transform::{TreeNodeView, argmax};
 use riftmesh_search::{
@@ -13,6 +8,8 @@ use riftmesh_search::{
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+
+use crate::common::{GraphEvaluator, GraphGame, State};
 
 const TOLERANCE: f64 = 1e-9;
 

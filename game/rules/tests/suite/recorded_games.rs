@@ -1,10 +1,5 @@
 //! Verifies games of the public reference engine: every legal list, position, hash and result.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "test code: a failed step is a failed test"
-)]
-
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
