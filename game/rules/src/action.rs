@@ -110,3 +110,13 @@ pub enum Action {
         from: Cell,
     },
 }
+
+impl Action {
+    /// True for the forced moves that only say that nothing can be done in a phase.
+    pub fn is_pass(self) -> bool {
+        matches!(
+            self,
+            Self::NoPlacement | Self::NoMovement | Self::NoLine | Self::NoTerritory
+        )
+    }
+}

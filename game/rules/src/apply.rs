@@ -1,11 +1,7 @@
 //! Applies moves to the board and advances the turn's phase (`docs/concepts/ringrift.md`, The turn).
 
-use crate::configuration::Seat;
-use crate::lines::Line;
 use crate::state::{NO_CELL, State};
-use crate::territory::Region;
-use crate::turn::{Flags, Phase};
-use crate::{Action, Cell, Position, notation};
+use crate::{Action, Cell, Flags, Line, Phase, Seat};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{action} is not legal in {position}; legal: {}", legal.join(" "))]
@@ -16,19 +12,6 @@ pub struct IllegalAction {
     pub position: String,
     /// The legal actions, in the notation of the records.
     pub legal: Vec<String>,
-}
-
-impl IllegalAction {
-    pub(crate) fn new(position: &Position, action: Action, legal: &[Action]) -> Self {
-        Self {
-            action: format!("{action:?}"),
-            position: position.canonical_text(),
-            legal: legal
-                .iter()
-                .map(|&action| notation::format(position, action))
-                .collect(),
-        }
-    }
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
@@ -42,11 +25,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             Phase::Lines => self.legal_lines(actions),
             Phase::Territory => self.legal_territory(actions),
             Phase::ForcedElimination => {
-                actions.extend(
-                    self.own_stacks()
-                        .iter()
-                        .map(|from| Action::Eliminate { from }),
-                );
+                let stacks = self.own_stacks().iter();
+                actions.extend(stacks.map(|from| Action::Eliminate { from }));
             }
             Phase::Over => {}
         }
@@ -59,17 +39,17 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
         match action {
             Action::Place { to, count } => self.place(to, count),
-            Action::SkipPlacement | Action::NoPlacement => self.enter(Phase::Movement, NO_CELL),
+            Action::SkipPlacement | Action::NoPlacement => self.enter(Phase::Movement),
             Action::Swap => {
                 self.swapped = true;
                 self.flags.acted = true;
             }
-            Action::Move { from, to } => self.move_stack(from, to),
+            Action::Move { from, to } => self.move_stack(from, None, to),
             Action::Capture { from, over, to } | Action::ContinueCapture { from, over, to } => {
-                self.capture(from, over, to);
+                self.move_stack(from, Some(over), to);
             }
             Action::SkipCapture | Action::SkipRecovery | Action::NoMovement => {
-                self.enter(Phase::Lines, NO_CELL);
+                self.enter(Phase::Lines)
             }
             Action::RecoverLineAll { from, to, pay } => self.recover_line(from, to, pay),
             Action::RecoverLineWindow {
@@ -77,25 +57,23 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
                 to,
                 axis,
                 window,
-            } => {
-                self.recover_window(from, to, axis, window);
-            }
+            } => self.recover_window(from, to, axis, window),
             Action::RecoverFallback { from, to, pay } => self.recover_fallback(from, to, pay),
             Action::RecoverStrike { from, to, pay } => self.recover_strike(from, to, pay),
             Action::LineAll { axis, low } => self.process_line(self.line_around(axis, low)),
             Action::LineWindow { axis, low } => self.process_window(axis, low),
             Action::NoLine => self.complete_lines(),
             Action::PayLine { from } => {
-                self.eliminate_top(from);
+                self.eliminate(from, 1);
                 self.flags.line_due = false;
             }
-            Action::Territory { wall, low } => self.process_region(Region { wall, low }),
+            Action::Territory { wall, low } => self.process_cells(self.region_cells(wall, low)),
             Action::PayTerritory { from } => {
                 self.eliminate_cap(from);
                 self.territory_paid();
             }
             Action::PayExtraction { from } => {
-                self.extract_for(self.mover, from);
+                self.extract(from);
                 self.territory_paid();
             }
             Action::SkipTerritory | Action::NoTerritory => self.leave_territory(),
@@ -107,9 +85,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     }
 
     #[inline]
-    fn enter(&mut self, phase: Phase, anchor: Cell) {
-        self.phase = phase;
-        self.anchor = anchor;
+    fn enter(&mut self, phase: Phase) {
+        (self.phase, self.anchor) = (phase, NO_CELL);
     }
 
     fn place(&mut self, to: Cell, count: u8) {
@@ -120,39 +97,46 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.pieces.set_down(to, stack);
         self.mover_score().hand -= u16::from(count);
         self.flags.acted = true;
-        self.enter(Phase::Movement, to);
+        (self.phase, self.anchor) = (Phase::Movement, to);
     }
 
-    fn move_stack(&mut self, from: Cell, to: Cell) {
+    /// Plays a plain move, or a capture of the stack on `over`.
+    #[inline]
+    fn move_stack(&mut self, from: Cell, over: Option<Cell>, to: Cell) {
         let mut stack = self.pieces.lift(from);
         self.pieces.put_marker(from, self.mover);
-        self.pass_markers(from, to, None);
-        self.land(&mut stack, to);
+        self.pass_markers(from, to);
+        let mut next_phase = Phase::Capture;
+        if let Some(over) = over {
+            let mut target = self.pieces.lift(over);
+            let captured = self.pieces.pop_top(&mut target);
+            self.pieces.set_down(over, target);
+            self.pieces.push_bottom(&mut stack, captured);
+            next_phase = Phase::ChainCapture;
+        }
+        // Landing on a marker costs the top ring.
+        if self.pieces.content(to).is_marker() {
+            self.pieces.take_marker(to);
+            self.pieces.pop_top(&mut stack);
+            self.mover_score().eliminated += 1;
+        }
+        self.pieces.set_down(to, stack);
         self.flags.acted = true;
-        self.follow_up(to, Phase::Capture);
-    }
-
-    fn capture(&mut self, from: Cell, over: Cell, to: Cell) {
-        let mut stack = self.pieces.lift(from);
-        self.pieces.put_marker(from, self.mover);
-        self.pass_markers(from, to, Some(over));
-        let mut target = self.pieces.lift(over);
-        let captured = self.pieces.pop_top(&mut target);
-        self.pieces.set_down(over, target);
-        self.pieces.push_bottom(&mut stack, captured);
-        self.land(&mut stack, to);
-        self.flags.acted = true;
-        self.follow_up(to, Phase::ChainCapture);
+        if self.own_stacks().contains(to) && self.can_capture(to) {
+            (self.phase, self.anchor) = (next_phase, to);
+        } else {
+            self.enter(Phase::Lines);
+        }
     }
 
     /// Flips other players' markers on the way and collapses the mover's own.
-    fn pass_markers(&mut self, from: Cell, to: Cell, over: Option<Cell>) {
+    fn pass_markers(&mut self, from: Cell, to: Cell) {
         let Some((direction, distance)) = self.geometry.direction_and_distance(from, to) else {
             return;
         };
         for &cell in &self.geometry.ray(from, direction)[..distance - 1] {
             let content = self.pieces.content(cell);
-            if Some(cell) == over || !content.is_marker() {
+            if !content.is_marker() {
                 continue;
             }
             self.pieces.take_marker(cell);
@@ -164,30 +148,10 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// Sets the stack down; a marker there costs its top ring.
-    fn land(&mut self, stack: &mut crate::pieces::Stack, to: Cell) {
-        if self.pieces.content(to).is_marker() {
-            self.pieces.take_marker(to);
-            self.pieces.pop_top(stack);
-            self.mover_score().eliminated += 1;
-        }
-        self.pieces.set_down(to, *stack);
-    }
-
-    /// Enters `phase` if the stack that landed on `cell` is still the mover's and can capture. Otherwise enters the
-    /// line phase.
-    fn follow_up(&mut self, cell: Cell, phase: Phase) {
-        if self.own_stacks().contains(cell) && self.can_capture(cell) {
-            self.enter(phase, cell);
-        } else {
-            self.enter(Phase::Lines, NO_CELL);
-        }
-    }
-
     pub(crate) fn recovered(&mut self) {
         self.flags.acted = true;
         self.flags.recovered = true;
-        self.enter(Phase::Lines, NO_CELL);
+        self.enter(Phase::Lines);
     }
 
     pub(crate) fn collapse_empty(&mut self, cell: Cell) {
@@ -223,7 +187,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 
     /// Called after a line without a price. If no line remains, ends the phase without a `NoLine` move.
     fn line_done(&mut self) {
-        if !self.has_line(self.mover) {
+        if self.own_lines().next().is_none() {
             self.complete_lines();
         }
     }
@@ -235,7 +199,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         } else {
             Phase::Territory
         };
-        self.enter(phase, NO_CELL);
+        self.enter(phase);
     }
 
     fn territory_paid(&mut self) {
@@ -247,28 +211,18 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 
     fn leave_territory(&mut self) {
         if !self.flags.acted && self.controls_any(self.mover) {
-            self.enter(Phase::ForcedElimination, NO_CELL);
+            self.enter(Phase::ForcedElimination);
         } else {
             self.end_turn();
         }
-    }
-
-    pub(crate) fn eliminate_top(&mut self, cell: Cell) {
-        self.eliminate(cell, 1);
     }
 
     fn eliminate_cap(&mut self, cell: Cell) {
         self.eliminate(cell, self.pieces.stack(cell).cap);
     }
 
-    /// Removes a whole stack, if there is one.
-    pub(crate) fn eliminate_stack(&mut self, cell: Cell) {
-        if self.pieces.content(cell).is_stack() {
-            self.eliminate(cell, self.pieces.stack(cell).height);
-        }
-    }
-
-    fn eliminate(&mut self, cell: Cell, rings: u16) {
+    /// Removes the top `rings` of the stack on `cell`, credited to the mover.
+    pub(crate) fn eliminate(&mut self, cell: Cell, rings: u16) {
         let mut stack = self.pieces.lift(cell);
         for _ in 0..rings {
             self.pieces.pop_top(&mut stack);
@@ -284,7 +238,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
         self.mover = self.next_mover();
         self.flags = Flags::default();
-        self.enter(Phase::Placement, NO_CELL);
+        self.enter(Phase::Placement);
         if let Some(outcome) = self.track_turn_start() {
             self.finish(outcome);
         }

@@ -15,11 +15,6 @@ pub type CellSet = BitSet<8>;
 impl<const WORDS: usize> BitSet<WORDS> {
     pub const EMPTY: Self = Self([0; WORDS]);
 
-    /// The cells `0..cells`.
-    pub fn first_cells(cells: usize) -> Self {
-        (0..cells as Cell).collect()
-    }
-
     #[inline]
     pub fn contains(&self, cell: Cell) -> bool {
         self.0[usize::from(cell) / 64] >> (cell % 64) & 1 != 0
@@ -184,6 +179,5 @@ mod tests {
         let set: CellSet = [60, 63, 64, 70, 200].into_iter().collect();
         assert_eq!(set.bits(60, 25), 0b100_0001_1001);
         assert_eq!(set.iter().collect::<Vec<_>>(), [60, 63, 64, 70, 200]);
-        assert_eq!(BitSet::<1>::first_cells(61).len(), 61);
     }
 }

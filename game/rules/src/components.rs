@@ -2,12 +2,9 @@
 
 use std::ops::Range;
 
-use crate::cells::BitSet;
-use crate::configuration::{PLAYERS_MAX, Seat};
-use crate::geometry::Row;
 use crate::rows::Rows;
 use crate::state::State;
-use crate::{Cell, Geometry};
+use crate::{BitSet, Cell, PLAYERS_MAX, Row, Seat};
 
 /// A horizontal run of open cells, and a union-find node. A root holds the totals of its component.
 #[derive(Debug, Clone, Copy, Default)]
@@ -31,15 +28,6 @@ pub(crate) struct Components<const CELLS: usize> {
     count: usize,
 }
 
-/// The bit masks of one row, indexed by board column.
-struct RowBits {
-    row: Row,
-    open: u32,
-    beside_wall: u32,
-    payers: u32,
-    stacks: [u32; PLAYERS_MAX],
-}
-
 impl<const CELLS: usize> Components<CELLS> {
     /// One summary per component, by lowest cell.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Run> {
@@ -48,24 +36,30 @@ impl<const CELLS: usize> Components<CELLS> {
             .map(|(_, run)| run)
     }
 
-    /// Adds the runs of a row and joins them to those of the row above, which are `above`.
-    fn add_row(&mut self, bits: &RowBits, above: Range<usize>, hex: bool) -> Range<usize> {
-        let (begin, mut open, mut first) = (self.count, bits.open, above.start);
+    /// Adds the runs of a row with these `open` columns, and joins them to those of the row `above`. `run_of` is given
+    /// the columns and the number of each run.
+    fn add_row(
+        &mut self,
+        mut open: u32,
+        above: Range<usize>,
+        hex: bool,
+        run_of: impl Fn(u32, u16) -> Run,
+    ) -> Range<usize> {
+        let (begin, mut first) = (self.count, above.start);
         while open != 0 {
             // Adding the lowest bit carries through the lowest run and clears it.
             let rest = open & (open + (open & open.wrapping_neg()));
             let columns = open ^ rest;
             open = rest;
             let added = self.count;
-            self.runs[added] = bits.run(columns, added as u16);
+            self.runs[added] = run_of(columns, added as u16);
             self.count += 1;
             let reach = if hex { columns | columns << 1 } else { columns };
             // Runs that end to the left of this run cannot touch later runs either.
             while first < above.end && self.runs[first].columns < reach & reach.wrapping_neg() {
                 first += 1;
             }
-            let overlapping = first..above.end;
-            for other in overlapping {
+            for other in first..above.end {
                 if self.runs[other].columns & reach == 0 {
                     break;
                 }
@@ -100,22 +94,6 @@ impl<const CELLS: usize> Components<CELLS> {
     }
 }
 
-impl RowBits {
-    #[inline]
-    fn run(&self, columns: u32, number: u16) -> Run {
-        let place = columns.trailing_zeros() as usize - self.row.column;
-        let control = |i: usize| u8::from(self.stacks[i] & columns != 0) << i;
-        Run {
-            columns,
-            parent: number,
-            low: (self.row.start + place) as Cell,
-            payers: (self.payers & columns).count_ones() as u16,
-            controllers: (0..PLAYERS_MAX).map(control).sum(),
-            walled: self.beside_wall & columns != 0,
-        }
-    }
-}
-
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
     /// Returns the components left after removing collapsed cells and the markers of `wall`, or `None` if the rest is
     /// connected.
@@ -140,28 +118,29 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             runs: [Run::default(); CELLS],
             count: 0,
         };
-        let (mut above, mut near) = (0..0, Near::new(self.geometry, &walls));
-        for (number, &row) in self.geometry.rows().iter().enumerate() {
-            let bits = RowBits {
-                row,
-                open: open.row(number),
-                beside_wall: near.next(hex),
-                payers: columns(payers, row),
-                stacks: self.stacks_in(row),
-            };
-            above = components.add_row(&bits, above, hex);
+        let rows = self.geometry.rows();
+        let wall_in = |number: usize| rows.get(number).map_or(0, |&row| columns(&walls, row));
+        let (mut above, mut wall_rows) = (0..0, [0, 0, wall_in(0)]);
+        for (number, &row) in rows.iter().enumerate() {
+            wall_rows = [wall_rows[1], wall_rows[2], wall_in(number + 1)];
+            let (beside_wall, payers) = (beside(wall_rows, hex), columns(payers, row));
+            let mut stacks = [0; PLAYERS_MAX];
+            for seat in self.seats() {
+                stacks[seat.index()] = columns(self.pieces.stacks_of(seat), row);
+            }
+            above = components.add_row(open.row(number), above, hex, |columns, parent| {
+                let control = |i: usize| u8::from(stacks[i] & columns != 0) << i;
+                Run {
+                    columns,
+                    parent,
+                    low: (row.start + columns.trailing_zeros() as usize - row.column) as Cell,
+                    payers: (payers & columns).count_ones() as u16,
+                    controllers: (0..PLAYERS_MAX).map(control).sum(),
+                    walled: beside_wall & columns != 0,
+                }
+            });
         }
         Some(components)
-    }
-
-    /// For each seat, the columns of `row` where it controls a stack.
-    #[inline]
-    fn stacks_in(&self, row: Row) -> [u32; PLAYERS_MAX] {
-        let mut stacks = [0; PLAYERS_MAX];
-        for seat in self.configuration.seats() {
-            stacks[seat.index()] = columns(self.pieces.stacks_of(seat), row);
-        }
-        stacks
     }
 }
 
@@ -171,42 +150,9 @@ fn columns<const WORDS: usize>(set: &BitSet<WORDS>, row: Row) -> u32 {
     set.bits(row.start, row.length) << row.column
 }
 
-/// Yields, row by row, the columns of the cells adjacent to a set.
-struct Near<'a, const WORDS: usize> {
-    set: &'a BitSet<WORDS>,
-    rows: std::slice::Iter<'a, Row>,
-    above: u32,
-    here: u32,
-    below: u32,
-}
-
-impl<'a, const WORDS: usize> Near<'a, WORDS> {
-    fn new(geometry: &'a Geometry, set: &'a BitSet<WORDS>) -> Self {
-        let mut near = Self {
-            set,
-            rows: geometry.rows().iter(),
-            above: 0,
-            here: 0,
-            below: 0,
-        };
-        near.advance();
-        near
-    }
-
-    fn advance(&mut self) {
-        (self.above, self.here) = (self.here, self.below);
-        self.below = self.rows.next().map_or(0, |&row| columns(self.set, row));
-    }
-
-    /// The next row from the top.
-    #[inline]
-    fn next(&mut self, hex: bool) -> u32 {
-        self.advance();
-        let straight = self.here << 1 | self.here >> 1 | self.above | self.below;
-        if hex {
-            straight | self.above >> 1 | self.below << 1
-        } else {
-            straight
-        }
-    }
+/// Returns the columns of the middle one of three rows that have a neighbour in these rows.
+#[inline]
+fn beside([above, here, below]: [u32; 3], hex: bool) -> u32 {
+    let diagonal = if hex { above >> 1 | below << 1 } else { 0 };
+    here << 1 | here >> 1 | above | below | diagonal
 }

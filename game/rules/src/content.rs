@@ -1,6 +1,6 @@
 //! The content of a cell: nothing, a marker, a stack or territory.
 
-use crate::configuration::Seat;
+use crate::Seat;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CellContent {

@@ -8,9 +8,8 @@ mod case;
 
 use serde::Deserialize;
 
-use crate::configuration::Seat;
-use crate::content::CellContent;
-use crate::{Action, Phase, Position};
+use crate::victory::sole;
+use crate::{Action, CellContent, Phase, Position, Seat};
 use case::{Case, Play};
 
 /// A file of single-move cases.
@@ -47,28 +46,8 @@ impl ContractCases {
     }
 }
 
-/// The end of a game, in the reference project's words.
-struct Ending {
-    reason: &'static str,
-    winner: Option<Seat>,
-}
-
-impl Ending {
-    fn of(position: &Position) -> Option<Self> {
-        position.outcome().map(|outcome| Self {
-            reason: outcome.rule.reason(),
-            winner: Some(outcome.winner),
-        })
-    }
-
-    /// The player to move resigns or times out. With two players the opponent wins; with more there is no winner.
-    fn left(position: &Position, reason: &'static str) -> Self {
-        let others = position.configuration().seats();
-        let mut others = others.filter(|&seat| Some(seat) != position.to_move());
-        let winner = others.next().filter(|_| others.next().is_none());
-        Self { reason, winner }
-    }
-}
+/// The reason for the end of a game in the reference project's words, and the winner.
+type Ending = (&'static str, Option<Seat>);
 
 impl Case {
     fn check(&self) -> Result<(), String> {
@@ -89,16 +68,23 @@ impl Case {
                 possible(&before, action)?;
                 after.apply_unchecked(action);
             }
-            Play::Process(cells) => after.process_cells(&cells),
-            Play::Nothing => {}
-            Play::Leave(reason) => left = Some(Ending::left(&before, reason)),
+            Play::Process(cells) if !cells.is_empty() => after.process_cells(&cells),
+            Play::Process(_) | Play::Nothing => {}
+            // With two players the opponent wins; with more there is no winner.
+            Play::Leave(reason) => {
+                let is_other = |seat: &Seat| Some(*seat) != before.to_move();
+                let others = before.configuration().seats().filter(is_other);
+                left = Some((reason, sole(others)));
+            }
         }
         if settled && left.is_none() {
             settle(&mut after);
         }
-        let ending = left.or_else(|| Ending::of(&after));
+        let ending = left.or(after
+            .outcome()
+            .map(|it| (it.rule.reason(), Some(it.winner))));
         for (name, expected) in &self.expected_output.assertions {
-            let computed = observe(name, &before, &after, ending.as_ref())?;
+            let computed = observe(name, &before, &after, ending)?;
             let as_text = match expected {
                 serde_json::Value::Null => String::new(),
                 serde_json::Value::String(text) => text.clone(),
@@ -156,22 +142,21 @@ fn settle(position: &mut Position) {
     }
 }
 
-/// The reference project's names of the phases.
-const PHASES: [(&str, Phase); 8] = [
-    ("ring_placement", Phase::Placement),
-    ("movement", Phase::Movement),
-    ("capture", Phase::Capture),
-    ("chain_capture", Phase::ChainCapture),
-    ("line_processing", Phase::Lines),
-    ("territory_processing", Phase::Territory),
-    ("forced_elimination", Phase::ForcedElimination),
-    ("game_over", Phase::Over),
+/// The reference project's names of the phases, in the order of [`Phase::ALL`].
+const PHASES: [&str; 8] = [
+    "ring_placement",
+    "movement",
+    "capture",
+    "chain_capture",
+    "line_processing",
+    "territory_processing",
+    "forced_elimination",
+    "game_over",
 ];
 
 /// Returns the phase that the reference project calls `name`, such as `ring_placement`.
 pub fn phase_named(name: &str) -> Option<Phase> {
-    let found = PHASES.iter().find(|(known, _)| *known == name);
-    found.map(|&(_, phase)| phase)
+    Some(Phase::ALL[PHASES.iter().position(|known| *known == name)?])
 }
 
 /// Returns the value of the assertion `name` as text.
@@ -179,28 +164,24 @@ fn observe(
     name: &str,
     before: &Position,
     after: &Position,
-    ending: Option<&Ending>,
+    ending: Option<Ending>,
 ) -> Result<String, String> {
     if let Some(text) = observe_seat(name, after) {
         return Ok(text);
     }
+    let winner = ending.and_then(|(_, winner)| winner);
     let value = match name {
         "currentPlayer" => after.to_move().map_or(0, Seat::number).to_string(),
         "currentPhase" if ending.is_some() => "game_over".to_owned(),
-        "currentPhase" => PHASES
-            .iter()
-            .find(|(_, phase)| *phase == after.phase())
-            .map_or(String::new(), |(name, _)| (*name).to_owned()),
+        "currentPhase" => PHASES[after.phase() as usize].to_owned(),
         "gameStatus" if ending.is_some() => "completed".to_owned(),
         "gameStatus" => "active".to_owned(),
         "stackCount" => count(after, Position::stacks_of).to_string(),
         "markerCount" => count(after, Position::markers_of).to_string(),
         "collapsedCount" => count(after, Position::territory_of).to_string(),
         "sInvariantDelta" => (progress(after) - progress(before)).to_string(),
-        "victoryReason" => ending.map_or(String::new(), |ending| ending.reason.to_owned()),
-        "victoryWinner" => ending
-            .and_then(|ending| ending.winner)
-            .map_or(String::new(), |winner| winner.to_string()),
+        "victoryReason" => ending.map_or(String::new(), |(reason, _)| reason.to_owned()),
+        "victoryWinner" => winner.map_or(String::new(), |winner| winner.to_string()),
         // The reference engine reports this on entering the phase, even if there is no line.
         "pendingDecisionType" if after.phase() == Phase::Lines => {
             "select_line_to_process".to_owned()
@@ -233,10 +214,8 @@ fn count(position: &Position, set: fn(&Position, Seat) -> crate::CellSet) -> usi
 
 /// Returns the total of markers, collapsed cells and eliminated rings. No move decreases it.
 fn progress(position: &Position) -> i64 {
-    let seats = position.configuration().seats();
-    let eliminated: usize = seats
-        .map(|seat| usize::from(position.score(seat).eliminated))
-        .sum();
+    let rings = |seat| usize::from(position.score(seat).eliminated);
+    let eliminated: usize = position.configuration().seats().map(rings).sum();
     let cells = count(position, Position::markers_of) + count(position, Position::territory_of);
     (eliminated + cells) as i64
 }

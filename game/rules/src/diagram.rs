@@ -3,10 +3,8 @@
 
 use std::fmt;
 
-use crate::configuration::{RuleOptions, Seat};
-use crate::content::CellContent;
 use crate::words::describe_phase;
-use crate::{Cell, Position, TextError};
+use crate::{Cell, CellContent, Position, RuleOptions, Seat, TextError};
 
 /// Columns per cell: a gap that holds the anchor's mark, and three characters. A stack of ten rings or more has four
 /// and fills the gap. Even, so that rows of hexagons can be shifted by half a cell.
@@ -209,9 +207,8 @@ pub fn differing_cells(one: &Position, other: &Position) -> Vec<Cell> {
     let differs = |&cell: &Cell| {
         one.content(cell) != other.content(cell) || !one.rings(cell).eq(other.rings(cell))
     };
-    (0..one.geometry().cells() as Cell)
-        .filter(differs)
-        .collect()
+    let cells = 0..one.geometry().cells() as Cell;
+    cells.filter(differs).collect()
 }
 
 fn painted(mode: ColourMode, colour: &str, text: &str) -> String {
@@ -223,10 +220,5 @@ fn painted(mode: ColourMode, colour: &str, text: &str) -> String {
 
 /// Returns blue, red, green or yellow, which are distinct on dark and light backgrounds. Colour is never the only cue.
 const fn colour_of(seat: Seat) -> &'static str {
-    match seat.0 {
-        0 => "34",
-        1 => "31",
-        2 => "32",
-        _ => "33",
-    }
+    ["34", "31", "32", "33"][seat.0 as usize]
 }

@@ -1,5 +1,6 @@
 //! Static tables of each board, built once: coordinates, rays, neighbours, axes (`docs/concepts/ringrift.md`, Boards).
 
+use std::iter::successors;
 use std::sync::LazyLock;
 
 use crate::{Board, Cell};
@@ -15,6 +16,8 @@ const SQUARE_STEPS: [(i32, i32); 8] = [
     (0, -1),
     (1, -1),
 ];
+/// The steps that hold a region together on the square boards.
+const STRAIGHT_STEPS: [(i32, i32); 4] = [(1, 0), (0, 1), (-1, 0), (0, -1)];
 /// Steps of the hexagonal boards in axial coordinates, in the order of the rules.
 const HEX_STEPS: [(i32, i32); 6] = [(1, 0), (0, 1), (-1, 1), (-1, 0), (0, -1), (1, -1)];
 /// For each line axis in the order of the rules, the direction in which cell numbers rise.
@@ -45,39 +48,34 @@ pub struct Geometry {
     /// The direction and the distance of each offset that lies on a ray, by its [`offset_index`].
     bearings: Vec<Option<(u8, u8)>>,
     axes: &'static [usize],
-    /// All rays one after another, by cell and then by direction.
-    ray_cells: Vec<Cell>,
-    /// The start of ray `cell * directions + direction` in `ray_cells`; one more entry closes the last ray.
-    ray_starts: Vec<u32>,
-    adjacent: Neighbours,
-    territory: Neighbours,
-    closure: Neighbours,
+    /// All rays, by cell and then by direction.
+    rays: CellLists,
+    adjacent: CellLists,
+    territory: CellLists,
+    closure: CellLists,
 }
 
-/// Neighbour lists of every cell, one after another.
-#[derive(Debug, Default)]
-struct Neighbours {
+/// Lists of cells, one after another.
+#[derive(Debug)]
+struct CellLists {
     cells: Vec<Cell>,
+    /// The start of each list in `cells`; one more entry closes the last list.
     starts: Vec<u32>,
 }
 
-impl Neighbours {
-    fn build(lists: impl Iterator<Item = Vec<Cell>>) -> Self {
-        let mut neighbours = Self {
-            cells: Vec::new(),
-            starts: vec![0],
-        };
+impl CellLists {
+    fn build(lists: impl Iterator<Item = impl Iterator<Item = Cell>>) -> Self {
+        let (mut cells, mut starts) = (Vec::new(), vec![0]);
         for list in lists {
-            neighbours.cells.extend(list);
-            neighbours.starts.push(neighbours.cells.len() as u32);
+            cells.extend(list);
+            starts.push(cells.len() as u32);
         }
-        neighbours
+        Self { cells, starts }
     }
 
     #[inline]
-    fn of(&self, cell: Cell) -> &[Cell] {
-        let i = usize::from(cell);
-        &self.cells[self.starts[i] as usize..self.starts[i + 1] as usize]
+    fn get(&self, index: usize) -> &[Cell] {
+        &self.cells[self.starts[index] as usize..self.starts[index + 1] as usize]
     }
 }
 
@@ -87,62 +85,44 @@ impl Geometry {
     }
 
     fn build(board: Board) -> Self {
-        let (steps, axes): (&[_], &[_]) = if board.is_hex() {
-            (&HEX_STEPS, &HEX_AXES)
+        let (steps, axes, territory_steps): (&[_], &[_], &[_]) = if board.is_hex() {
+            (&HEX_STEPS, &HEX_AXES, &HEX_STEPS)
         } else {
-            (&SQUARE_STEPS, &SQUARE_AXES)
+            (&SQUARE_STEPS, &SQUARE_AXES, &STRAIGHT_STEPS)
         };
-        let rows = rows(board);
-        let mut geometry = Self {
+        // The reference engine applies the square offsets to hex8's axial coordinates too, and nothing on hexagonal.
+        let closure_steps: &[_] = match board {
+            Board::Hexagonal => &[],
+            _ => &SQUARE_STEPS,
+        };
+        let (rows, offset) = (rows(board), radius(board).unwrap_or(0));
+        let mut coordinates = Vec::new();
+        for (y, row) in (-offset as i8..).zip(&rows) {
+            let first = row.column as i8 - offset as i8;
+            coordinates.extend((first..).take(row.length).map(|x| (x, y)));
+        }
+        let step = |cell: Cell, &(dx, dy): &(i32, i32)| {
+            let (x, y) = coordinates[usize::from(cell)];
+            cell_at(&rows, offset, i32::from(x) + dx, i32::from(y) + dy)
+        };
+        let cells = || 0..board.cells() as Cell;
+        let neighbours = |steps: &[(i32, i32)]| {
+            CellLists::build(cells().map(|cell| steps.iter().filter_map(move |by| step(cell, by))))
+        };
+        let ray = |cell, by| successors(step(cell, by), move |&cell| step(cell, by));
+        let rays = cells().flat_map(|cell| steps.iter().map(move |by| ray(cell, by)));
+        Self {
             board,
-            coordinates: coordinates(board),
-            rows,
             steps,
             bearings: bearings(steps),
             axes,
-            ray_cells: Vec::new(),
-            ray_starts: vec![0],
-            adjacent: Neighbours::default(),
-            territory: Neighbours::default(),
-            closure: Neighbours::default(),
-        };
-        geometry.cast_rays();
-        geometry.adjacent = geometry.neighbours_by(steps);
-        geometry.territory = geometry.neighbours_by(if board.is_hex() {
-            &HEX_STEPS
-        } else {
-            &[(1, 0), (0, 1), (-1, 0), (0, -1)]
-        });
-        // The reference engine applies the square offsets to hex8's axial coordinates too, and nothing on hexagonal.
-        geometry.closure = geometry.neighbours_by(if board == Board::Hexagonal {
-            &[]
-        } else {
-            &SQUARE_STEPS
-        });
-        geometry
-    }
-
-    fn cast_rays(&mut self) {
-        for cell in 0..self.board.cells() as Cell {
-            for &(dx, dy) in self.steps {
-                let (mut x, mut y) = self.coordinates(cell);
-                while let Some(next) = self.cell_at(x + dx, y + dy) {
-                    self.ray_cells.push(next);
-                    (x, y) = (x + dx, y + dy);
-                }
-                self.ray_starts.push(self.ray_cells.len() as u32);
-            }
+            rays: CellLists::build(rays),
+            adjacent: neighbours(steps),
+            territory: neighbours(territory_steps),
+            closure: neighbours(closure_steps),
+            coordinates,
+            rows,
         }
-    }
-
-    fn neighbours_by(&self, steps: &[(i32, i32)]) -> Neighbours {
-        Neighbours::build((0..self.board.cells() as Cell).map(|cell| {
-            let (x, y) = self.coordinates(cell);
-            steps
-                .iter()
-                .filter_map(|&(dx, dy)| self.cell_at(x + dx, y + dy))
-                .collect()
-        }))
     }
 
     pub fn board(&self) -> Board {
@@ -161,13 +141,7 @@ impl Geometry {
     }
 
     pub fn cell_at(&self, x: i32, y: i32) -> Option<Cell> {
-        let offset = self.offset();
-        let row = self
-            .rows
-            .get(usize::try_from(y.checked_add(offset)?).ok()?)?;
-        let column = usize::try_from(x.checked_add(offset)?).ok()?;
-        let place = column.checked_sub(row.column)?;
-        (place < row.length).then(|| (row.start + place) as Cell)
+        cell_at(&self.rows, self.offset(), x, y)
     }
 
     /// The number to add to a coordinate to count rows and columns from 0.
@@ -202,17 +176,17 @@ impl Geometry {
     /// The cells from `cell` (not included) to the edge in `direction`, nearest first.
     #[inline]
     pub fn ray(&self, cell: Cell, direction: usize) -> &[Cell] {
-        let i = usize::from(cell) * self.steps.len() + direction;
-        &self.ray_cells[self.ray_starts[i] as usize..self.ray_starts[i + 1] as usize]
+        self.rays
+            .get(usize::from(cell) * self.steps.len() + direction)
     }
 
     /// The rays of `cell` in all directions, in order.
     #[inline]
     pub fn rays(&self, cell: Cell) -> impl Iterator<Item = &[Cell]> {
         let first = usize::from(cell) * self.steps.len();
-        self.ray_starts[first..=first + self.steps.len()]
+        self.rays.starts[first..=first + self.steps.len()]
             .windows(2)
-            .map(|ends| &self.ray_cells[ends[0] as usize..ends[1] as usize])
+            .map(|ends| &self.rays.cells[ends[0] as usize..ends[1] as usize])
     }
 
     /// The direction and distance (in steps) from one cell to another on a common ray.
@@ -248,19 +222,19 @@ impl Geometry {
     /// Neighbours for recovery slides: one step in every direction.
     #[inline]
     pub fn adjacent(&self, cell: Cell) -> &[Cell] {
-        self.adjacent.of(cell)
+        self.adjacent.get(cell.into())
     }
 
     /// Neighbours for regions: four on squares, six on hexagons.
     #[inline]
     pub fn territory_adjacent(&self, cell: Cell) -> &[Cell] {
-        self.territory.of(cell)
+        self.territory.get(cell.into())
     }
 
     /// Neighbours through which a region's border spreads over markers: the eight square offsets, none on hexagonal.
     #[inline]
     pub fn closure_adjacent(&self, cell: Cell) -> &[Cell] {
-        self.closure.of(cell)
+        self.closure.get(cell.into())
     }
 }
 
@@ -284,6 +258,13 @@ fn bearings(steps: &[(i32, i32)]) -> Vec<Option<(u8, u8)>> {
     bearings
 }
 
+fn cell_at(rows: &[Row], offset: i32, x: i32, y: i32) -> Option<Cell> {
+    let index = |coordinate: i32| usize::try_from(coordinate.checked_add(offset)?).ok();
+    let row = rows.get(index(y)?)?;
+    let place = index(x)?.checked_sub(row.column)?;
+    (place < row.length).then(|| (row.start + place) as Cell)
+}
+
 fn radius(board: Board) -> Option<i32> {
     match board {
         Board::Square8 | Board::Square19 => None,
@@ -293,36 +274,21 @@ fn radius(board: Board) -> Option<i32> {
 }
 
 fn rows(board: Board) -> Vec<Row> {
-    let mut start = 0;
-    let mut row = |length: usize, column: usize| {
-        start += length;
-        Row {
-            start: start - length,
+    let size = radius(board).map_or(board.cells().isqrt(), |radius| 2 * radius as usize + 1);
+    let (mut rows, mut start) = (Vec::new(), 0);
+    for y in 0..size {
+        let (length, column) = match radius(board).map(|radius| radius as usize) {
+            Some(radius) => (size - radius.abs_diff(y), radius.saturating_sub(y)),
+            None => (size, 0),
+        };
+        rows.push(Row {
+            start,
             length,
             column,
-        }
-    };
-    match radius(board) {
-        None => {
-            let size = board.cells().isqrt();
-            (0..size).map(|_| row(size, 0)).collect()
-        }
-        Some(radius) => (-radius..=radius)
-            .map(|y| {
-                let column = (-y).max(0) as usize;
-                row((2 * radius + 1 - y.abs()) as usize, column)
-            })
-            .collect(),
+        });
+        start += length;
     }
-}
-
-fn coordinates(board: Board) -> Vec<(i8, i8)> {
-    let offset = radius(board).unwrap_or(0);
-    let place = |(y, row): (usize, Row)| {
-        (0..row.length).map(move |i| ((row.column + i) as i32 - offset, y as i32 - offset))
-    };
-    let all = rows(board).into_iter().enumerate().flat_map(place);
-    all.map(|(x, y)| (x as i8, y as i8)).collect()
+    rows
 }
 
 #[cfg(test)]
@@ -357,10 +323,8 @@ mod tests {
             for cell in 0..geometry.cells() as Cell {
                 for direction in 0..geometry.directions() {
                     for (i, &to) in geometry.ray(cell, direction).iter().enumerate() {
-                        assert_eq!(
-                            geometry.direction_and_distance(cell, to),
-                            Some((direction, i + 1))
-                        );
+                        let found = geometry.direction_and_distance(cell, to);
+                        assert_eq!(found, Some((direction, i + 1)));
                         assert_eq!(geometry.ray(to, geometry.opposite(direction))[i], cell);
                     }
                 }

@@ -1,13 +1,9 @@
 //! Generates placements, plain moves and captures (`docs/concepts/ringrift.md`, Placement, Movement, Capture).
 
-use std::convert::Infallible;
-use std::ops::ControlFlow::{self, Break, Continue};
-
-use crate::configuration::Seat;
 use crate::content::Content;
 use crate::rows::Rows;
 use crate::state::{NO_CELL, State};
-use crate::{Action, Cell};
+use crate::{Action, Cell, Seat};
 
 /// A place where a stack can land, and the stack it captures on the way.
 #[derive(Debug, Clone, Copy)]
@@ -17,23 +13,23 @@ pub(crate) struct Landing {
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
-    /// Calls `visit` for every landing of a stack of this height and cap on `from`, direction by direction and
-    /// outwards, until it breaks.
+    /// True if a stack of this height and cap on `from` has a landing that `is_wanted`. Tries them direction by
+    /// direction and outwards.
     #[inline]
-    pub(crate) fn landings<B>(
+    pub(crate) fn any_landing(
         &self,
         from: Cell,
         height: u16,
         cap: u16,
-        mut visit: impl FnMut(Landing) -> ControlFlow<B>,
-    ) -> ControlFlow<B> {
+        mut is_wanted: impl FnMut(Landing) -> bool,
+    ) -> bool {
         for ray in self.geometry.rays(from) {
             let mut over = None;
             for (to, distance) in ray.iter().copied().zip(1u16..) {
                 let content = self.pieces.content(to);
                 if content.is_passable() {
-                    if distance >= height {
-                        visit(Landing { over, to })?;
+                    if distance >= height && is_wanted(Landing { over, to }) {
+                        return true;
                     }
                 } else if over.is_none() && content.is_stack() && self.pieces.stack(to).cap <= cap {
                     over = Some(to);
@@ -42,7 +38,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
                 }
             }
         }
-        Continue(())
+        false
     }
 
     /// The number of cells a stack on `cell` can pass in its clearest direction, counted up to `enough`.
@@ -70,33 +66,19 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     /// exists.
     #[inline]
     fn could_act_within(&self, reach: u16, cell: Cell, height: u16, cap: u16) -> bool {
-        reach >= height || self.landings(cell, height, cap, |_| Break(())).is_break()
-    }
-
-    /// True if the stack on `cell` has a move or a capture.
-    pub(crate) fn can_act(&self, cell: Cell) -> bool {
-        let stack = self.pieces.stack(cell);
-        self.could_act(cell, stack.height, stack.cap)
+        reach >= height || self.any_landing(cell, height, cap, |_| true)
     }
 
     pub(crate) fn can_capture(&self, cell: Cell) -> bool {
         let stack = self.pieces.stack(cell);
-        let captures = |landing: Landing| {
-            if landing.over.is_some() {
-                Break(())
-            } else {
-                Continue(())
-            }
-        };
-        self.landings(cell, stack.height, stack.cap, captures)
-            .is_break()
+        self.any_landing(cell, stack.height, stack.cap, |it| it.over.is_some())
     }
 
     pub(crate) fn any_stack_can_act(&self, seat: Seat) -> bool {
-        self.pieces
-            .stacks_of(seat)
-            .iter()
-            .any(|cell| self.can_act(cell))
+        self.pieces.stacks_of(seat).iter().any(|cell| {
+            let stack = self.pieces.stack(cell);
+            self.could_act(cell, stack.height, stack.cap)
+        })
     }
 
     /// True if `seat` has a real action: a single-ring placement, a move or a capture.
@@ -113,15 +95,11 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         if content == Content::EMPTY {
             return self.could_act(cell, 1, 1);
         }
-        if !content.is_stack() {
+        let Some(stack) = self.pieces.stack_on(cell) else {
             return false;
-        }
-        let stack = self.pieces.stack(cell);
-        let cap = if content.owner() == seat {
-            stack.cap + 1
-        } else {
-            1
         };
+        let is_own = content.owner() == seat;
+        let cap = if is_own { stack.cap + 1 } else { 1 };
         self.could_act(cell, stack.height + 1, cap)
     }
 
@@ -182,10 +160,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
         for count in 1..=most {
             if count == 1 || self.could_act_within(reach, to, count, count) {
-                actions.push(Action::Place {
-                    to,
-                    count: count as u8,
-                });
+                let count = count as u8;
+                actions.push(Action::Place { to, count });
             }
         }
     }
@@ -226,15 +202,10 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     /// Appends the anchor stack's captures: an optional first segment, or a mandatory continuation if `chained`.
     pub(crate) fn legal_captures(&self, chained: bool, actions: &mut Vec<Action>) {
         let from = self.anchor;
-        self.each_landing(from, |Landing { over, to }| {
-            let capture = |over| {
-                if chained {
-                    Action::ContinueCapture { from, over, to }
-                } else {
-                    Action::Capture { from, over, to }
-                }
-            };
-            actions.extend(over.map(capture));
+        self.each_landing(from, |Landing { over, to }| match over {
+            Some(over) if chained => actions.push(Action::ContinueCapture { from, over, to }),
+            Some(over) => actions.push(Action::Capture { from, over, to }),
+            None => {}
         });
         if !chained {
             actions.push(Action::SkipCapture);
@@ -244,11 +215,10 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     #[inline]
     fn each_landing(&self, from: Cell, mut visit: impl FnMut(Landing)) {
         let stack = self.pieces.stack(from);
-        let visit_all = |landing| {
+        self.any_landing(from, stack.height, stack.cap, |landing| {
             visit(landing);
-            Continue::<Infallible>(())
-        };
-        let Continue(()) = self.landings(from, stack.height, stack.cap, visit_all);
+            false
+        });
     }
 }
 

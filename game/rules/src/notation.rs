@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::ranges::{self, number};
-use crate::{Action, Cell, Position};
+use crate::{Action, Cell, Position, ProcessableRegion};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotationError {
@@ -61,15 +61,7 @@ pub fn format(position: &Position, action: Action) -> String {
         Action::PayTerritory { from } => format!("ET{from}"),
         Action::PayExtraction { from } => format!("ER{from}"),
         Action::Eliminate { from } => format!("F{from}"),
-        Action::SkipPlacement
-        | Action::NoPlacement
-        | Action::Swap
-        | Action::SkipCapture
-        | Action::SkipRecovery
-        | Action::NoMovement
-        | Action::NoLine
-        | Action::SkipTerritory
-        | Action::NoTerritory => {
+        _ => {
             let found = WORDS.iter().find(|(_, word)| *word == action);
             found.map_or("", |(name, _)| name).to_owned()
         }
@@ -101,20 +93,12 @@ pub fn parse(position: &Position, text: &str) -> Result<Action, NotationError> {
     if let Some((_, action)) = WORDS.iter().find(|(word, _)| *word == text) {
         return Ok(*action);
     }
-    // Two-letter prefixes first: `ET` before anything that would start with `E`.
-    type Pay = fn(Cell) -> Action;
-    let pays: [(&str, Pay); 4] = [
-        ("EL", |from| Action::PayLine { from }),
-        ("ET", |from| Action::PayTerritory { from }),
-        ("ER", |from| Action::PayExtraction { from }),
-        ("F", |from| Action::Eliminate { from }),
-    ];
-    for (prefix, pay) in pays {
-        if let Some(rest) = text.strip_prefix(prefix) {
-            return reader.cell(rest).map(pay);
-        }
-    }
-    match text.split_at_checked(1) {
+    // Payments have a prefix of two letters.
+    match text.split_at_checked(if text.starts_with('E') { 2 } else { 1 }) {
+        Some(("EL", rest)) => reader.cell(rest).map(|from| Action::PayLine { from }),
+        Some(("ET", rest)) => reader.cell(rest).map(|from| Action::PayTerritory { from }),
+        Some(("ER", rest)) => reader.cell(rest).map(|from| Action::PayExtraction { from }),
+        Some(("F", rest)) => reader.cell(rest).map(|from| Action::Eliminate { from }),
         Some(("P", rest)) => reader.placement(rest),
         Some(("M", rest)) => {
             let (from, to) = reader.step(rest)?;
@@ -136,6 +120,8 @@ pub fn parse(position: &Position, text: &str) -> Result<Action, NotationError> {
     }
 }
 
+type Parsed<T> = Result<T, NotationError>;
+
 /// The parser's context. It keeps the whole input for error messages.
 struct Reader<'a> {
     position: &'a Position,
@@ -155,52 +141,40 @@ impl Reader<'_> {
         NotationError::NoSuchCells(self.shown())
     }
 
-    fn cell(&self, text: &str) -> Result<Cell, NotationError> {
+    fn cell(&self, text: &str) -> Parsed<Cell> {
         let cell = number(text).ok_or_else(|| self.malformed())?;
         let cells = self.position.geometry().cells();
-        if usize::from(cell) < cells {
-            Ok(cell)
-        } else {
-            Err(NotationError::OffBoard {
-                text: self.shown(),
-                cell,
-                cells,
-            })
+        if usize::from(cell) >= cells {
+            let text = self.shown();
+            return Err(NotationError::OffBoard { text, cell, cells });
         }
+        Ok(cell)
     }
 
-    fn split<'t>(
-        &self,
-        text: &'t str,
-        separator: char,
-    ) -> Result<(&'t str, &'t str), NotationError> {
+    fn split<'t>(&self, text: &'t str, separator: char) -> Parsed<(&'t str, &'t str)> {
         text.split_once(separator).ok_or_else(|| self.malformed())
     }
 
-    fn placement(&self, text: &str) -> Result<Action, NotationError> {
+    fn placement(&self, text: &str) -> Parsed<Action> {
         let (to, count) = self.split(text, 'x')?;
         let to = self.cell(to)?;
-        match number(count) {
-            Some(count @ 1..=3) => Ok(Action::Place {
-                to,
-                count: count as u8,
-            }),
-            _ => Err(self.malformed()),
-        }
+        let count = number(count).filter(|count| (1..=3).contains(count));
+        let count = count.ok_or_else(|| self.malformed())? as u8;
+        Ok(Action::Place { to, count })
     }
 
-    fn step(&self, text: &str) -> Result<(Cell, Cell), NotationError> {
+    fn step(&self, text: &str) -> Parsed<(Cell, Cell)> {
         let (from, to) = self.split(text, '-')?;
         Ok((self.cell(from)?, self.cell(to)?))
     }
 
-    fn jump(&self, text: &str) -> Result<(Cell, Cell, Cell), NotationError> {
+    fn jump(&self, text: &str) -> Parsed<(Cell, Cell, Cell)> {
         let (from, rest) = self.split(text, 'x')?;
         let (over, to) = self.step(rest)?;
         Ok((self.cell(from)?, over, to))
     }
 
-    fn recovery(&self, text: &str) -> Result<Action, NotationError> {
+    fn recovery(&self, text: &str) -> Parsed<Action> {
         let at = text.find(['L', 'F', 'S']).ok_or_else(|| self.malformed())?;
         let (step, how) = text.split_at(at);
         let (from, to) = self.step(step)?;
@@ -229,36 +203,26 @@ impl Reader<'_> {
 
     /// Parses consecutive cells along an axis, exactly `length` if given. Returns the axis, the lowest cell and the
     /// count.
-    fn straight(
-        &self,
-        text: &str,
-        length: Option<usize>,
-    ) -> Result<(u8, Cell, usize), NotationError> {
+    fn straight(&self, text: &str, length: Option<usize>) -> Parsed<(u8, Cell, usize)> {
         let geometry = self.position.geometry();
         // Limit the work: no line on any board is longer than 25 cells.
         let cells = text.split(',').take(32).map(|part| self.cell(part));
         let cells = cells.collect::<Result<Vec<_>, _>>()?;
-        let [first, second, ..] = cells[..] else {
+        let [first, _, ..] = cells[..] else {
             return Err(self.malformed());
         };
-        let direction = geometry
-            .direction_and_distance(first, second)
-            .map(|(direction, _)| direction);
-        let axis = (0..geometry.axes())
-            .find(|&axis| Some(geometry.axis_direction(axis)) == direction)
-            .ok_or_else(|| self.no_such_cells())? as u8;
-        let same = geometry
-            .cells_along(axis, first, cells.len())
-            .eq(cells.iter().copied());
-        if same && length.is_none_or(|length| length == cells.len()) {
-            Ok((axis, first, cells.len()))
-        } else {
-            Err(self.no_such_cells())
-        }
+        let along = |axis: &u8| geometry.cells_along(*axis, first, cells.len());
+        let axis = (0..geometry.axes() as u8).find(|axis| along(axis).eq(cells.iter().copied()));
+        let axis = axis.filter(|_| length.is_none_or(|length| length == cells.len()));
+        Ok((
+            axis.ok_or_else(|| self.no_such_cells())?,
+            first,
+            cells.len(),
+        ))
     }
 
     /// Parses a whole line of the player to move. It must be overlong if `longer`, and of exact length otherwise.
-    fn line(&self, text: &str, longer: bool) -> Result<Action, NotationError> {
+    fn line(&self, text: &str, longer: bool) -> Parsed<Action> {
         let (axis, low, length) = self.straight(text, None)?;
         let line = self.position.line_around(axis, low);
         if (line.low, line.length) == (low, length) && longer == (length > self.window()) {
@@ -268,7 +232,7 @@ impl Reader<'_> {
         }
     }
 
-    fn option(&self, text: &str) -> Result<Action, NotationError> {
+    fn option(&self, text: &str) -> Parsed<Action> {
         let (whole, choice) = self.split(text, '=')?;
         let all = self.line(whole, true)?;
         if choice == "all" {
@@ -285,14 +249,12 @@ impl Reader<'_> {
         }
     }
 
-    fn region(&self, text: &str) -> Result<Action, NotationError> {
+    fn region(&self, text: &str) -> Parsed<Action> {
         let bound = self.position.geometry().cells();
         let cells = ranges::parse(text, bound).map_err(|_| self.malformed())?;
-        let regions = self.position.processable_regions();
-        regions
-            .iter()
-            .find(|region| region.cells.iter().eq(cells.iter().copied()))
-            .map(|&crate::ProcessableRegion { wall, low, .. }| Action::Territory { wall, low })
-            .ok_or_else(|| self.no_such_cells())
+        let mut regions = self.position.processable_regions().into_iter();
+        let region = regions.find(|region| region.cells.iter().eq(cells.iter().copied()));
+        let ProcessableRegion { wall, low, .. } = region.ok_or_else(|| self.no_such_cells())?;
+        Ok(Action::Territory { wall, low })
     }
 }

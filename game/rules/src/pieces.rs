@@ -3,11 +3,9 @@
 //! Each cell's content is one byte, and each player's pieces are also kept in bit sets. The rings of all stacks share
 //! one pool of linked-list nodes, so a position has a fixed size regardless of stack heights.
 
-use crate::cells::BitSet;
-use crate::configuration::{PLAYERS_MAX, Seat};
 use crate::content::{CellContent, Content};
 use crate::hash::mix;
-use crate::{Cell, Geometry};
+use crate::{BitSet, Cell, PLAYERS_MAX, Seat};
 
 const NIL: u16 = u16::MAX;
 
@@ -195,7 +193,11 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
     /// The rings on `cell`, top first.
     #[inline]
     pub(crate) fn rings(&self, cell: Cell) -> Rings<'_> {
-        let node = self.stack_on(cell).map_or(NIL, |stack| stack.top);
+        self.rings_from(self.stack_on(cell).map_or(NIL, |stack| stack.top))
+    }
+
+    #[inline]
+    fn rings_from(&self, node: u16) -> Rings<'_> {
         Rings {
             colour: &self.pool.colour,
             below: &self.pool.below,
@@ -203,20 +205,13 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         }
     }
 
-    /// True if the stack on `cell` holds a ring of `seat` below its top.
-    pub(crate) fn has_buried(&self, cell: Cell, seat: Seat) -> bool {
-        self.rings(cell).skip(1).any(|colour| colour == seat)
-    }
-
     /// Cells whose stacks hold a buried ring of `seat`.
     pub(crate) fn buried_of(&self, seat: Seat) -> BitSet<WORDS> {
         if self.rings_of(seat) == 0 {
             return BitSet::EMPTY;
         }
-        self.all_stacks()
-            .iter()
-            .filter(|&cell| self.has_buried(cell, seat))
-            .collect()
+        let has_buried = |&cell: &Cell| self.rings(cell).skip(1).any(|colour| colour == seat);
+        self.all_stacks().iter().filter(has_buried).collect()
     }
 
     fn simple_key(cell: Cell, content: Content) -> u64 {
@@ -350,21 +345,15 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
     }
 
     fn cap_from(&self, top: u16) -> u16 {
-        let colour = self.pool.colour[usize::from(top)];
-        let (mut node, mut cap) = (top, 0);
-        while node != NIL && self.pool.colour[usize::from(node)] == colour {
-            cap += 1;
-            node = self.pool.below[usize::from(node)];
-        }
-        cap
+        let colour = Seat(self.pool.colour[usize::from(top)]);
+        self.rings_from(top).take_while(|it| *it == colour).count() as u16
     }
 
     /// Returns the board with the content of each cell moved to `map[cell]`.
-    pub(crate) fn mapped(&self, geometry: &Geometry, map: &[Cell]) -> Self {
+    pub(crate) fn mapped(&self, map: &[Cell]) -> Self {
         let mut mapped = Self::new();
-        for (cell, &to) in (0..geometry.cells() as Cell).zip(map) {
-            let content = self.content(cell);
-            match content.describe() {
+        for (cell, &to) in (0..).zip(map) {
+            match self.content(cell).describe() {
                 CellContent::Empty => {}
                 CellContent::Marker(owner) => mapped.put_marker(to, owner),
                 CellContent::Collapsed(owner) => mapped.collapse(to, owner),

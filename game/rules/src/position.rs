@@ -3,20 +3,13 @@
 use std::fmt;
 use std::num::NonZeroU8;
 
-use crate::apply::IllegalAction;
-use crate::cells::CellSet;
-use crate::configuration::{Board, Configuration, RuleOptions, Seat};
-use crate::content::CellContent;
-use crate::hash::text_hash;
-use crate::lines::Line;
-use crate::pieces::Rings;
 use crate::state::{NO_CELL, State};
-use crate::territory::Region;
 use crate::text::{Fields, TextError};
-use crate::turn::{Flags, Phase, Score, Tracker};
-use crate::validate::Inconsistency;
-use crate::victory::Outcome;
-use crate::{Action, Cell, Geometry, WinFinder};
+use crate::{
+    Action, Board, Cell, CellContent, CellSet, Configuration, Flags, Geometry, IllegalAction,
+    Inconsistency, Line, Outcome, Phase, ProcessableRegion, Rings, RuleOptions, Score, Seat,
+    Tracker, WinFinder, notation, text_hash,
+};
 
 /// Boards of up to 64 cells.
 type Small = State<1, 64, 72>;
@@ -69,15 +62,6 @@ macro_rules! on_state {
     };
 }
 
-/// A region the player to move may process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProcessableRegion {
-    /// The one-based seat whose markers enclose the region, or 0 if no marker borders it.
-    pub wall: u8,
-    pub low: Cell,
-    pub cells: CellSet,
-}
-
 impl Position {
     pub fn start(configuration: Configuration, options: RuleOptions) -> Self {
         Self(match configuration.board() {
@@ -94,28 +78,22 @@ impl Position {
     /// A finished game is an error, and so is a text that contradicts the rules, ring conservation included.
     pub fn parse(text: &str, options: RuleOptions) -> Result<Self, TextError> {
         let position = Self::parse_fields(text, options)?;
-        position
-            .validate()
-            .map(|()| position)
-            .map_err(TextError::from)
+        position.validate()?;
+        Ok(position)
     }
 
     /// Like [`Self::parse`], but does not check ring conservation. For hand-made positions.
     pub fn parse_partial(text: &str, options: RuleOptions) -> Result<Self, TextError> {
         let position = Self::parse_fields(text, options)?;
-        on_state!(&position.0, state => state.validate_structure())
-            .map(|()| position)
-            .map_err(TextError::from)
+        on_state!(&position.0, state => state.validate_structure())?;
+        Ok(position)
     }
 
     fn parse_fields(text: &str, options: RuleOptions) -> Result<Self, TextError> {
         let fields = Fields::split(text)?;
-        Ok(Self(match fields.configuration.board() {
-            Board::Square8 | Board::Hex8 => Inner::Small(State::from_fields(&fields, options)?),
-            Board::Square19 | Board::Hexagonal => {
-                Inner::Large(Box::new(State::from_fields(&fields, options)?))
-            }
-        }))
+        let mut position = Self::start(fields.configuration, options);
+        on_state!(&mut position.0, state => state.read_fields(&fields))?;
+        Ok(position)
     }
 
     /// Changes the rounds after which the last player standing wins, which are [`crate::LAST_STANDING_ROUNDS`] by
@@ -161,6 +139,13 @@ impl Position {
         on_state!(&self.0, state => state.legal(actions));
     }
 
+    /// Like [`Self::legal`], with a new list.
+    pub fn legal_actions(&self) -> Vec<Action> {
+        let mut actions = Vec::new();
+        self.legal(&mut actions);
+        actions
+    }
+
     /// Plays `action`, which must be legal. An illegal action may corrupt the position or panic, so use
     /// [`Self::try_apply`] for untrusted input. With the `validate` feature, panics if the action makes a valid
     /// position invalid.
@@ -182,14 +167,16 @@ impl Position {
 
     /// Plays `action` if it is legal. Otherwise the error lists the legal actions and the position is unchanged.
     pub fn try_apply(&mut self, action: Action) -> Result<(), IllegalAction> {
-        let mut legal = Vec::new();
-        self.legal(&mut legal);
-        if legal.contains(&action) {
-            self.apply(action);
-            Ok(())
-        } else {
-            Err(IllegalAction::new(self, action, &legal))
+        let legal = self.legal_actions();
+        if !legal.contains(&action) {
+            return Err(IllegalAction {
+                action: format!("{action:?}"),
+                position: self.canonical_text(),
+                legal: notation::format_all(self, &legal),
+            });
         }
+        self.apply(action);
+        Ok(())
     }
 
     #[inline]
@@ -293,7 +280,7 @@ impl Position {
 
     /// Lines that the player to move could process if this were its line phase.
     pub fn own_lines(&self) -> Vec<Line> {
-        on_state!(&self.0, state => state.own_lines())
+        on_state!(&self.0, state => state.own_lines().collect())
     }
 
     /// The `length` cells from `low` along `axis`, ascending; fewer where the board ends.
@@ -318,7 +305,7 @@ impl Position {
 
     /// The cells of the region that [`Action::Territory`] names by `wall` and `low`.
     pub fn region_cells(&self, wall: u8, low: Cell) -> CellSet {
-        on_state!(&self.0, state => state.region_cells(Region { wall, low }).widen())
+        on_state!(&self.0, state => state.region_cells(wall, low).widen())
     }
 
     /// True if `seat` could place a ring, move or capture if it were its turn.
@@ -337,10 +324,9 @@ impl Position {
 
     /// Returns the position with the content of each cell moved to `map[cell]`.
     pub(crate) fn mapped(&self, map: &[Cell]) -> Self {
-        Self(match &self.0 {
-            Inner::Small(state) => Inner::Small(state.mapped(map)),
-            Inner::Large(state) => Inner::Large(Box::new(state.mapped(map))),
-        })
+        let mut mapped = self.clone();
+        on_state!(&mut mapped.0, state => state.map_cells(map));
+        mapped
     }
 }
 

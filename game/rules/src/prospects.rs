@@ -6,8 +6,7 @@
 
 use crate::rows::Rows;
 use crate::state::State;
-use crate::turn::Phase;
-use crate::{Cell, Geometry};
+use crate::{Cell, Geometry, Phase};
 
 /// The cells that may wall a region in. They include the markers of every colour, because a move can turn them.
 #[derive(Clone, Copy)]
@@ -134,16 +133,9 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 
     /// The other rules of victory need all other players out of rings, or a board without room for a move.
     fn could_be_last(&self, segments: usize, enclosed_rings: usize, pocket_cells: usize) -> bool {
-        let others = || {
-            self.configuration
-                .seats()
-                .filter(|seat| *seat != self.mover)
-        };
-        let their_rings = || {
-            others()
-                .map(|seat| usize::from(self.pieces.rings_of(seat)))
-                .sum::<usize>()
-        };
+        let others = || self.seats().filter(|seat| *seat != self.mover);
+        let rings = |seat| usize::from(self.pieces.rings_of(seat));
+        let their_rings = || others().map(rings).sum::<usize>();
         let closed = self.pieces.all_collapsed() | self.pieces.all_markers();
         others().all(|seat| self.score(seat).hand == 0) && their_rings() <= enclosed_rings
             || closed.len() + pocket_cells + segments + 1 >= self.geometry.cells()
@@ -152,11 +144,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     /// The mover's rings on the board, with those that it may still place.
     fn own_rings(&self) -> usize {
         let hand = self.score(self.mover).hand;
-        let placed = if self.phase == Phase::Placement {
-            hand.min(3)
-        } else {
-            0
-        };
+        let may_place = self.phase == Phase::Placement;
+        let placed = if may_place { hand.min(3) } else { 0 };
         usize::from(self.pieces.rings_of(self.mover) + placed)
     }
 }

@@ -7,11 +7,8 @@ use crate::Cell;
 /// Parses a decimal number below 65536 without sign or leading zeros.
 pub(crate) fn number(text: &str) -> Option<u16> {
     let canonical = text == "0" || !text.starts_with('0');
-    if canonical && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        text.parse().ok()
-    } else {
-        None
-    }
+    let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
+    text.parse().ok().filter(|_| canonical && is_digits)
 }
 
 /// Writes ascending `cells` with runs abbreviated.

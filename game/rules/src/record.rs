@@ -9,8 +9,7 @@ mod write;
 
 use serde::{Deserialize, Serialize};
 
-use crate::configuration::{Board, RuleOptions, Seat};
-use crate::{Action, Position};
+use crate::{Board, Position, RuleOptions, Seat};
 
 pub use replay::{RecordedMoves, ReplayError};
 pub use verify::{Mismatch, MismatchStates, VerifiedGame, verify_game};
@@ -127,10 +126,7 @@ pub fn parse_game(line: &str) -> Result<RecordedGame, UnreadableRecord> {
 impl RecordedGame {
     /// Serialises the record as one line, without a trailing newline.
     pub fn to_line(&self) -> String {
-        #[expect(
-            clippy::expect_used,
-            reason = "records hold numbers, texts and lists of them"
-        )]
+        #[expect(clippy::expect_used, reason = "records hold only plain data")]
         serde_json::to_string(self).expect("a record is JSON")
     }
 
@@ -157,12 +153,6 @@ impl RecordedGame {
     }
 }
 
-pub(crate) fn legal_actions(position: &Position) -> Vec<Action> {
-    let mut legal = Vec::new();
-    position.legal(&mut legal);
-    legal
-}
-
 /// Keeps the first `most` moves, followed by a count of the rest.
 fn abridged(mut moves: Vec<String>, most: usize) -> Vec<String> {
     let more = moves.len().saturating_sub(most);
@@ -175,7 +165,7 @@ fn hex(hash: u64) -> String {
     format!("{hash:016x}")
 }
 
-pub fn end_of(position: &Position) -> Option<RecordedEnd> {
+fn end_of(position: &Position) -> Option<RecordedEnd> {
     let outcome = position.outcome()?;
     let seats = || position.configuration().seats();
     let final_score = |seat: Seat| {

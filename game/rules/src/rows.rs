@@ -3,8 +3,7 @@
 
 use std::array::from_fn;
 
-use crate::cells::BitSet;
-use crate::{Cell, Geometry};
+use crate::{BitSet, Cell, Geometry};
 
 /// Each word holds whole rows, with one bit for each column of the board. A small board fits into one word.
 ///
@@ -247,7 +246,7 @@ mod tests {
     }
 
     fn is_connected_by_cells(geometry: &Geometry, closed: &CellSet) -> bool {
-        let open = CellSet::first_cells(geometry.cells()) - *closed;
+        let open = CellSet::from_iter(0..geometry.cells() as Cell) - *closed;
         let mut reached: CellSet = open.first().into_iter().collect();
         let mut waiting: Vec<Cell> = reached.iter().collect();
         while let Some(cell) = waiting.pop() {
@@ -340,11 +339,8 @@ mod tests {
                     ray.iter().take_while(|&&on| set.contains(on)).count() + 1 >= length
                 };
                 let expected = set.iter().any(|cell| geometry.rays(cell).any(run));
-                assert_eq!(
-                    Rows::without(&!set, geometry).has_run(geometry, length),
-                    expected,
-                    "{set:?}"
-                );
+                let has_run = Rows::without(&!set, geometry).has_run(geometry, length);
+                assert_eq!(has_run, expected, "{set:?}");
                 found += usize::from(expected);
             }
         }

@@ -20,26 +20,16 @@ pub struct PieceSetup {
 impl PieceSetup {
     /// Returns the last four fields of the canonical text: counts, stacks, markers and collapsed cells.
     pub fn text(&self) -> Result<String, String> {
-        let mut owners = self
-            .stacks
-            .values()
-            .flatten()
-            .chain(self.markers.values())
-            .chain(self.collapsed.values());
+        let flat = self.markers.values().chain(self.collapsed.values());
+        let mut owners = self.stacks.values().flatten().chain(flat);
         let players = self.rings.len();
         if let Some(owner) = owners.find(|owner| !(1..=players).contains(&usize::from(**owner))) {
             return Err(format!("a piece belongs to player {owner} of {players}"));
         }
-        let counts = self
-            .rings
-            .iter()
-            .zip(1..)
-            .map(|((hand, eliminated), seat)| {
-                format!(
-                    "{hand},{eliminated},{}",
-                    owned(&self.collapsed, seat).count()
-                )
-            });
+        let counts = (1..).zip(&self.rings).map(|(seat, (hand, eliminated))| {
+            let territory = owned(&self.collapsed, seat).count();
+            format!("{hand},{eliminated},{territory}")
+        });
         let stacks = self.stacks.iter().map(|(cell, rings)| {
             let rings: String = rings.iter().map(u8::to_string).collect();
             format!("{cell}:{rings}")
@@ -63,8 +53,6 @@ impl PieceSetup {
 }
 
 fn owned(owners: &BTreeMap<Cell, u8>, seat: usize) -> impl Iterator<Item = Cell> {
-    owners
-        .iter()
-        .filter(move |(_, owner)| usize::from(**owner) == seat)
-        .map(|(cell, _)| *cell)
+    let owners = owners.iter();
+    owners.filter_map(move |(cell, owner)| (usize::from(*owner) == seat).then_some(*cell))
 }

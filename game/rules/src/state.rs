@@ -1,12 +1,19 @@
 //! The full state of a game, generic over the board's size class; [`crate::Position`] wraps its two instances.
 
-use crate::cells::BitSet;
-use crate::configuration::{Configuration, PLAYERS_MAX, RuleOptions, Seat};
+use serde::{Deserialize, Serialize};
+
 use crate::hash::mix;
 use crate::pieces::Pieces;
-use crate::turn::{Flags, Phase, Score, Tracker};
-use crate::victory::{LAST_STANDING_ROUNDS, Outcome};
-use crate::{Cell, Geometry};
+use crate::{
+    BitSet, Cell, Configuration, Flags, Geometry, LAST_STANDING_ROUNDS, Outcome, PLAYERS_MAX,
+    Phase, Score, Seat, Tracker,
+};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RuleOptions {
+    /// The pie rule: in a two-player game player 2 may take player 1's seat as the first thing it does.
+    pub swap: bool,
+}
 
 /// The value of `anchor` when there is no anchor stack.
 pub(crate) const NO_CELL: Cell = Cell::MAX;
@@ -36,10 +43,9 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     pub(crate) fn start(configuration: Configuration, options: RuleOptions) -> Self {
         let hand = configuration.board().rings_per_player() as u16;
         let mut scores = [Score::default(); PLAYERS_MAX];
-        scores[..configuration.players()].fill(Score {
-            hand,
-            ..Score::default()
-        });
+        configuration
+            .seats()
+            .for_each(|seat| scores[seat.index()].hand = hand);
         Self {
             configuration,
             geometry: Geometry::of(configuration.board()),
@@ -55,6 +61,11 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             swapped: false,
             outcome: None,
         }
+    }
+
+    #[inline]
+    pub(crate) fn seats(&self) -> impl Iterator<Item = Seat> + Clone {
+        self.configuration.seats()
     }
 
     #[inline]
@@ -117,11 +128,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     fn tracker_code(&self) -> u64 {
         let seat = |seat: Option<Seat>| seat.map_or(7, |seat| u64::from(seat.0));
         let had = |had: Option<bool>| had.map_or(2, u64::from);
-        let actions = self
-            .tracker
-            .had_action
-            .iter()
-            .fold(0, |code, &action| code << 2 | had(action));
+        let actions = self.tracker.had_action.iter();
+        let actions = actions.fold(0, |code, &action| code << 2 | had(action));
         seat(self.tracker.first)
             | seat(self.tracker.exclusive) << 3
             | actions << 8
@@ -129,17 +137,11 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             | u64::from(self.last_standing_rounds) << 32
     }
 
-    /// Returns the state with the content of each cell moved to `map[cell]`.
-    pub(crate) fn mapped(&self, map: &[Cell]) -> Self {
-        let anchor = if self.anchor == NO_CELL {
-            NO_CELL
-        } else {
-            map[usize::from(self.anchor)]
-        };
-        Self {
-            pieces: self.pieces.mapped(self.geometry, map),
-            anchor,
-            ..*self
+    /// Moves the content of each cell to `map[cell]`.
+    pub(crate) fn map_cells(&mut self, map: &[Cell]) {
+        self.pieces = self.pieces.mapped(map);
+        if self.anchor != NO_CELL {
+            self.anchor = map[usize::from(self.anchor)];
         }
     }
 }

@@ -4,6 +4,7 @@
 //! region's border on hex8 along the square offsets `(1, 1)` and `(-1, -1)`. One rule is asymmetric on every board: a
 //! recovery slide collapses the first run *in axis order*.
 
+use std::iter::successors;
 use std::sync::LazyLock;
 
 use crate::{Action, Board, Cell, Geometry, Position};
@@ -35,24 +36,20 @@ fn build(board: Board) -> Vec<Symmetry> {
         Board::Hexagonal => (SIXTH_TURN, 6),
         Board::Hex8 => (HALF_TURN, 2),
     };
-    let turns =
-        std::iter::successors(Some(IDENTITY), |&last| Some(multiply(turn, last))).take(order);
-    let with_mirror = |matrix| [matrix, multiply(matrix, SWAP_AXES)];
-    turns
-        .flat_map(with_mirror)
-        .map(|matrix| Symmetry::new(board, matrix))
-        .collect()
+    generate(board, turn, order).collect()
+}
+
+fn generate(board: Board, turn: [i32; 4], order: usize) -> impl Iterator<Item = Symmetry> {
+    let turns = successors(Some(IDENTITY), move |&last| Some(multiply(turn, last))).take(order);
+    let matrices = turns.flat_map(|matrix| [matrix, multiply(matrix, SWAP_AXES)]);
+    matrices.map(move |matrix| Symmetry::new(board, matrix))
 }
 
 impl Symmetry {
     fn new(board: Board, matrix: [i32; 4]) -> Self {
         let geometry = Geometry::of(board);
         // Doubled coordinates, so that the centre of an even square board lies on a whole number.
-        let centre = if board.is_hex() {
-            0
-        } else {
-            geometry.size() as i32 - 1
-        };
+        let centre = geometry.size() as i32 - 1 - 2 * geometry.offset();
         let [a, b, c, d] = matrix;
         let turn = |cell: Cell| {
             let (x, y) = geometry.coordinates(cell);
@@ -81,7 +78,7 @@ impl Symmetry {
         &self.cells
     }
 
-    pub fn axis(&self, axis: u8) -> u8 {
+    fn axis(&self, axis: u8) -> u8 {
         let geometry = Geometry::of(self.board);
         let [a, b, c, d] = self.matrix;
         let (x, y) = geometry.step(geometry.axis_direction(usize::from(axis)));
@@ -102,83 +99,42 @@ impl Symmetry {
     }
 
     /// Returns the equivalent of `action` in the transformed position. `action` must be legal in `position`.
-    pub fn action(&self, position: &Position, action: Action) -> Action {
-        let at = |cell| self.cell(cell);
-        let window = position.configuration().line_length();
-        match action {
-            Action::Place { to, count } => Action::Place { to: at(to), count },
-            Action::Move { from, to } => Action::Move {
-                from: at(from),
-                to: at(to),
-            },
-            Action::Capture { from, over, to } => Action::Capture {
-                from: at(from),
-                over: at(over),
-                to: at(to),
-            },
-            Action::ContinueCapture { from, over, to } => Action::ContinueCapture {
-                from: at(from),
-                over: at(over),
-                to: at(to),
-            },
-            Action::RecoverLineAll { from, to, pay } => Action::RecoverLineAll {
-                from: at(from),
-                to: at(to),
-                pay: at(pay),
-            },
+    pub fn action(&self, position: &Position, mut action: Action) -> Action {
+        let turn = |cell: &mut Cell| *cell = self.cell(*cell);
+        let length = position.configuration().line_length();
+        match &mut action {
+            Action::Place { to: cell, .. }
+            | Action::PayLine { from: cell }
+            | Action::PayTerritory { from: cell }
+            | Action::PayExtraction { from: cell }
+            | Action::Eliminate { from: cell } => turn(cell),
+            Action::Move { from, to } => [from, to].into_iter().for_each(turn),
+            Action::Capture { from, over, to } | Action::ContinueCapture { from, over, to } => {
+                [from, over, to].into_iter().for_each(turn)
+            }
+            Action::RecoverLineAll { from, to, pay }
+            | Action::RecoverFallback { from, to, pay }
+            | Action::RecoverStrike { from, to, pay } => [from, to, pay].into_iter().for_each(turn),
             Action::RecoverLineWindow {
                 from,
                 to,
                 axis,
-                window: low,
+                window,
             } => {
-                let (axis, window) = self.line(axis, low, window);
-                Action::RecoverLineWindow {
-                    from: at(from),
-                    to: at(to),
-                    axis,
-                    window,
-                }
+                [from, to].into_iter().for_each(turn);
+                (*axis, *window) = self.line(*axis, *window, length);
             }
-            Action::RecoverFallback { from, to, pay } => Action::RecoverFallback {
-                from: at(from),
-                to: at(to),
-                pay: at(pay),
-            },
-            Action::RecoverStrike { from, to, pay } => Action::RecoverStrike {
-                from: at(from),
-                to: at(to),
-                pay: at(pay),
-            },
             Action::LineAll { axis, low } => {
-                let (axis, low) = self.line(axis, low, position.line_around(axis, low).length);
-                Action::LineAll { axis, low }
+                (*axis, *low) = self.line(*axis, *low, position.line_around(*axis, *low).length)
             }
-            Action::LineWindow { axis, low } => {
-                let (axis, low) = self.line(axis, low, window);
-                Action::LineWindow { axis, low }
-            }
-            Action::PayLine { from } => Action::PayLine { from: at(from) },
+            Action::LineWindow { axis, low } => (*axis, *low) = self.line(*axis, *low, length),
             Action::Territory { wall, low } => {
-                let cells = position.region_cells(wall, low);
-                Action::Territory {
-                    wall,
-                    low: self.lowest(cells.iter(), low),
-                }
+                *low = self.lowest(position.region_cells(*wall, *low).iter(), *low)
             }
-            Action::PayTerritory { from } => Action::PayTerritory { from: at(from) },
-            Action::PayExtraction { from } => Action::PayExtraction { from: at(from) },
-            Action::Eliminate { from } => Action::Eliminate { from: at(from) },
-            Action::SkipPlacement
-            | Action::NoPlacement
-            | Action::Swap
-            | Action::SkipCapture
-            | Action::SkipRecovery
-            | Action::NoMovement
-            | Action::NoLine
-            | Action::SkipTerritory
-            | Action::NoTerritory => action,
+            // The other actions name no cell.
+            _ => {}
         }
+        action
     }
 
     /// Returns the axis and lowest cell of a transformed line.
@@ -198,52 +154,35 @@ impl Symmetry {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::CellSet;
+
+    /// True if `symmetry` maps the `neighbours` of each cell to those of the cell's image.
+    fn keeps(symmetry: &Symmetry, neighbours: fn(&Geometry, Cell) -> &[Cell]) -> bool {
+        let around = |cell| {
+            neighbours(Geometry::of(symmetry.board), cell)
+                .iter()
+                .copied()
+        };
+        (0..).zip(&symmetry.cells).all(|(cell, &image)| {
+            CellSet::from_iter(around(cell).map(|it| symmetry.cell(it))) == around(image).collect()
+        })
+    }
 
     /// Each board has the expected number of distinct symmetries, and each is a permutation that preserves all
     /// adjacency tables.
     #[test]
     fn symmetries_preserve_adjacency() {
         for (board, count) in Board::ALL.into_iter().zip([8, 8, 4, 12]) {
-            let (geometry, symmetries) = (Geometry::of(board), Symmetry::of(board));
+            let symmetries = Symmetry::of(board);
             assert_eq!(symmetries.len(), count);
             for (i, symmetry) in symmetries.iter().enumerate() {
-                assert!(
-                    symmetries[..i]
-                        .iter()
-                        .all(|other| other.cells != symmetry.cells)
-                );
-                let sorted = |cells: &[Cell]| {
-                    let mut cells = cells.to_vec();
-                    cells.sort_unstable();
-                    cells
-                };
-                assert_eq!(
-                    sorted(&symmetry.cells),
-                    (0..board.cells() as Cell).collect::<Vec<_>>()
-                );
-                for cell in 0..board.cells() as Cell {
-                    let turned = |cells: &[Cell]| {
-                        sorted(
-                            &cells
-                                .iter()
-                                .map(|&cell| symmetry.cell(cell))
-                                .collect::<Vec<_>>(),
-                        )
-                    };
-                    let to = symmetry.cell(cell);
-                    assert_eq!(
-                        turned(geometry.adjacent(cell)),
-                        sorted(geometry.adjacent(to))
-                    );
-                    assert_eq!(
-                        turned(geometry.territory_adjacent(cell)),
-                        sorted(geometry.territory_adjacent(to))
-                    );
-                    assert_eq!(
-                        turned(geometry.closure_adjacent(cell)),
-                        sorted(geometry.closure_adjacent(to))
-                    );
-                }
+                assert!(symmetries[..i].iter().all(|it| it.cells != symmetry.cells));
+                let mut images = symmetry.cells.clone();
+                images.sort_unstable();
+                assert_eq!(images, Vec::from_iter(0..board.cells() as Cell));
+                assert!(keeps(symmetry, Geometry::adjacent));
+                assert!(keeps(symmetry, Geometry::territory_adjacent));
+                assert!(keeps(symmetry, Geometry::closure_adjacent));
             }
             assert_eq!(symmetries[0].matrix, IDENTITY);
         }
@@ -254,32 +193,15 @@ mod tests {
     #[test]
     fn no_symmetry_is_missing() {
         for board in Board::ALL {
-            let (geometry, listed) = (Geometry::of(board), Symmetry::of(board));
             let (turn, order) = if board.is_hex() {
                 (SIXTH_TURN, 6)
             } else {
                 (QUARTER_TURN, 4)
             };
-            let turns = std::iter::successors(Some(IDENTITY), |&last| Some(multiply(turn, last)));
-            let all = turns
-                .take(order)
-                .flat_map(|matrix| [matrix, multiply(matrix, SWAP_AXES)]);
-            for matrix in all {
-                let symmetry = Symmetry::new(board, matrix);
-                let keeps_closure = (0..board.cells() as Cell).all(|cell| {
-                    let to = symmetry.cell(cell);
-                    let mut turned: Vec<_> = geometry
-                        .closure_adjacent(cell)
-                        .iter()
-                        .map(|&next| symmetry.cell(next))
-                        .collect();
-                    let mut expected = geometry.closure_adjacent(to).to_vec();
-                    turned.sort_unstable();
-                    expected.sort_unstable();
-                    turned == expected
-                });
-                let is_listed = listed.iter().any(|known| known.cells == symmetry.cells);
-                assert_eq!(keeps_closure, is_listed, "{board}: {matrix:?}");
+            for symmetry in generate(board, turn, order) {
+                let is_listed = Symmetry::of(board).contains(&symmetry);
+                let keeps_closure = keeps(&symmetry, Geometry::closure_adjacent);
+                assert_eq!(keeps_closure, is_listed, "{board}: {:?}", symmetry.matrix);
             }
         }
     }

@@ -1,20 +1,15 @@
 //! Finds and processes territory regions (`docs/concepts/ringrift.md`, Territory).
 
-use std::convert::Infallible;
-use std::ops::ControlFlow::{self, Break, Continue};
-
-use crate::cells::BitSet;
-use crate::configuration::Seat;
-use crate::position::ProcessableRegion;
 use crate::state::State;
-use crate::{Action, Cell};
+use crate::{Action, BitSet, Cell, CellSet, Seat};
 
 /// A region the player to move may process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Region {
+pub struct ProcessableRegion {
     /// The one-based seat whose markers enclose the region, or 0 if no marker borders it.
-    pub(crate) wall: u8,
-    pub(crate) low: Cell,
+    pub wall: u8,
+    pub low: Cell,
+    pub cells: CellSet,
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
@@ -27,24 +22,18 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// Calls `visit` for every region that the mover may process, each once, until it breaks.
-    pub(crate) fn processable<B>(
-        &self,
-        mut visit: impl FnMut(Region) -> ControlFlow<B>,
-    ) -> ControlFlow<B> {
+    /// True if the mover may process a region that `is_wanted`. Each is shown once, by its wall and lowest cell.
+    fn any_region(&self, mut is_wanted: impl FnMut(u8, Cell) -> bool) -> bool {
         let payers = self.payers();
         if payers.is_empty() {
-            return Continue(());
+            return false;
         }
         let payer_count = payers.len() as u16;
-        let colours = self
-            .configuration
-            .seats()
-            .filter(|&seat| self.pieces.rings_of(seat) > 0)
-            .count();
+        let has_rings = |seat: &Seat| self.pieces.rings_of(*seat) > 0;
+        let colours = self.seats().filter(has_rings).count();
         let mut unwalled = BitSet::<WORDS>::EMPTY;
         let marked = |seat: &Seat| !self.pieces.markers_of(*seat).is_empty();
-        let walls = self.configuration.seats().filter(marked).map(Some);
+        let walls = self.seats().filter(marked).map(Some);
         for wall in walls.chain([None]) {
             let Some(components) = self.components(wall, &payers) else {
                 continue;
@@ -67,29 +56,26 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
                 if wall == 0 {
                     unwalled.insert(low);
                 }
-                visit(Region { wall, low })?;
+                if is_wanted(wall, low) {
+                    return true;
+                }
             }
         }
-        Continue(())
+        false
     }
 
     pub(crate) fn has_processable(&self) -> bool {
-        self.processable(|_| Break(())).is_break()
+        self.any_region(|_, _| true)
     }
 
-    pub(crate) fn region_cells(&self, region: Region) -> BitSet<WORDS> {
-        let wall = region.wall.checked_sub(1).map(Seat);
-        let closed = |cell: Cell| {
+    pub(crate) fn region_cells(&self, wall: u8, low: Cell) -> BitSet<WORDS> {
+        let wall = wall.checked_sub(1).map(Seat);
+        let is_open = |cell: Cell| {
             let content = self.pieces.content(cell);
-            content.is_collapsed() || (content.is_marker() && Some(content.owner()) == wall)
+            !(content.is_collapsed() || content.is_marker() && Some(content.owner()) == wall)
         };
-        let mut cells = BitSet::EMPTY;
-        cells.insert(region.low);
-        self.spread(
-            cells,
-            |cell| self.geometry.territory_adjacent(cell),
-            |cell| !closed(cell),
-        )
+        let neighbours = |cell| self.geometry.territory_adjacent(cell);
+        self.spread(BitSet::from_iter([low]), neighbours, is_open)
     }
 
     /// Flood-fills from `cells` through `open` neighbours.
@@ -115,30 +101,18 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     /// Markers that collapse with the region `cells`: its border.
     fn border(&self, cells: &BitSet<WORDS>) -> BitSet<WORDS> {
         let markers = self.pieces.all_markers() - *cells;
-        let around = cells
-            .iter()
-            .flat_map(|cell| self.geometry.territory_adjacent(cell));
-        let border = around
-            .copied()
-            .filter(|&cell| markers.contains(cell))
-            .collect();
-        self.spread(
-            border,
-            |cell| self.geometry.closure_adjacent(cell),
-            |cell| markers.contains(cell),
-        )
+        let around = |cell| self.geometry.territory_adjacent(cell).iter().copied();
+        let touching = BitSet::from_iter(cells.iter().flat_map(around)) & markers;
+        let neighbours = |cell| self.geometry.closure_adjacent(cell);
+        self.spread(touching, neighbours, |cell| markers.contains(cell))
     }
 
     pub(crate) fn processable_regions(&self) -> Vec<ProcessableRegion> {
         let mut regions = Vec::new();
-        let Continue(()) = self.processable(|region| {
-            let Region { wall, low } = region;
-            regions.push(ProcessableRegion {
-                wall,
-                low,
-                cells: self.region_cells(region).widen(),
-            });
-            Continue::<Infallible>(())
+        self.any_region(|wall, low| {
+            let cells = self.region_cells(wall, low).widen();
+            regions.push(ProcessableRegion { wall, low, cells });
+            false
         });
         regions
     }
@@ -155,11 +129,10 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             }));
             return;
         }
-        let list = |Region { wall, low }: Region| {
+        self.any_region(|wall, low| {
             actions.push(Action::Territory { wall, low });
-            Continue::<Infallible>(())
-        };
-        let Continue(()) = self.processable(list);
+            false
+        });
         let skip = if actions.is_empty() {
             Action::NoTerritory
         } else {
@@ -168,15 +141,12 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         actions.push(skip);
     }
 
-    pub(crate) fn process_region(&mut self, region: Region) {
-        self.process_cells(self.region_cells(region));
-    }
-
     /// Eliminates the rings inside `cells` and collapses them with their border. The price is due then.
     pub(crate) fn process_cells(&mut self, cells: BitSet<WORDS>) {
         for cell in (cells | self.border(&cells)).iter() {
-            self.eliminate_stack(cell);
-            if self.pieces.content(cell).is_marker() {
+            if let Some(stack) = self.pieces.stack_on(cell) {
+                self.eliminate(cell, stack.height);
+            } else if self.pieces.content(cell).is_marker() {
                 self.pieces.take_marker(cell);
             }
             self.collapse_empty(cell);

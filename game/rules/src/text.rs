@@ -2,14 +2,12 @@
 
 use std::fmt::{self, Write};
 
-use crate::cells::BitSet;
-use crate::configuration::{Board, Configuration, RuleOptions, Seat};
 use crate::content::Content;
 use crate::pieces::Pieces;
 use crate::state::{NO_CELL, State};
-use crate::turn::{Flags, Phase, Score, Tracker};
-use crate::validate::Inconsistency;
-use crate::{Cell, ranges};
+use crate::{
+    Board, Cell, Configuration, Flags, Inconsistency, Phase, Score, Seat, Tracker, ranges,
+};
 
 const TEXT_BYTES_MAX: usize = 1 << 14;
 
@@ -29,10 +27,8 @@ impl From<Inconsistency> for TextError {
 }
 
 fn invalid(field: &'static str, problem: impl fmt::Display) -> TextError {
-    TextError {
-        field,
-        problem: problem.to_string(),
-    }
+    let problem = problem.to_string();
+    TextError { field, problem }
 }
 
 /// The fourteen unparsed fields, and the configuration parsed from them.
@@ -59,17 +55,17 @@ impl<'a> Fields<'a> {
             .ok()
             .and_then(|players| Configuration::new(board, usize::from(players)))
             .ok_or_else(|| invalid("players", "expected 2, 3 or 4"))?;
-        match fields[3] {
-            "A" => Ok(Self {
-                configuration,
-                fields,
-            }),
-            "F" => Err(invalid(
-                "status",
-                "the game is over; only games in progress can be read",
-            )),
-            _ => Err(invalid("status", "expected A or F")),
-        }
+        let problem = match fields[3] {
+            "A" => {
+                return Ok(Self {
+                    configuration,
+                    fields,
+                });
+            }
+            "F" => "the game is over; only games in progress can be read",
+            _ => "expected A or F",
+        };
+        Err(invalid("status", problem))
     }
 
     fn seat(&self, field: &'static str, text: &str) -> Result<Seat, TextError> {
@@ -191,36 +187,32 @@ fn number(field: &'static str, text: &str) -> Result<u16, TextError> {
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
-    /// Builds a position from its fields. [`State::validate`] checks their consistency.
-    pub(crate) fn from_fields(
-        fields: &Fields<'_>,
-        options: RuleOptions,
-    ) -> Result<Self, TextError> {
-        let mut state = Self::start(fields.configuration, options);
+    /// Reads the fields into a start position. [`State::validate`] checks their consistency.
+    pub(crate) fn read_fields(&mut self, fields: &Fields<'_>) -> Result<(), TextError> {
         let [_, _, _, _, mover, phase, anchor, ..] = fields.fields;
         let [.., swapped, counts, stacks, markers, collapsed] = fields.fields;
-        state.mover = fields.seat("player to move", mover)?;
-        state.phase = Phase::from_code(phase)
+        self.mover = fields.seat("player to move", mover)?;
+        self.phase = Phase::from_code(phase)
             .filter(|&phase| phase != Phase::Over)
             .ok_or_else(|| invalid("phase", "unknown"))?;
         if anchor != "-" {
-            state.anchor = fields.cell("anchor", anchor)?;
+            self.anchor = fields.cell("anchor", anchor)?;
         }
-        state.flags = fields.flags()?;
-        state.tracker = fields.tracker()?;
-        state.swapped = match swapped {
+        self.flags = fields.flags()?;
+        self.tracker = fields.tracker()?;
+        self.swapped = match swapped {
             "0" => false,
             "1" => true,
             _ => return Err(invalid("swap", "expected 0 or 1")),
         };
         for (seat, text) in fields.per_player("counts", counts)? {
-            state.scores[seat.index()] = fields.score(text)?;
+            self.scores[seat.index()] = fields.score(text)?;
         }
-        state.read_stacks(fields, stacks)?;
-        state.read_sets(fields, "markers", markers, Pieces::put_marker)?;
-        state.read_sets(fields, "collapsed cells", collapsed, Pieces::collapse)?;
-        state.swap_open &= state.swap_still_open();
-        Ok(state)
+        self.read_stacks(fields, stacks)?;
+        self.read_sets(fields, "markers", markers, Pieces::put_marker)?;
+        self.read_sets(fields, "collapsed cells", collapsed, Pieces::collapse)?;
+        self.swap_open &= self.swap_still_open();
+        Ok(())
     }
 
     /// Infers whether player 2 has yet to take its first turn, which the text does not record. See
@@ -298,43 +290,35 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             NO_CELL => out.write_str("-;")?,
             cell => write!(out, "{cell};")?,
         }
-        self.write_flags(out)?;
+        write!(out, "{}", self.flags)?;
         if over {
             out.write_str(";-;")?;
         } else {
             self.write_tracker(out)?;
         }
         write!(out, "{};", u8::from(self.swapped))?;
-        for seat in self.configuration.seats() {
+        for seat in self.seats() {
             let score = self.score(seat);
             let (hand, eliminated, territory) = (score.hand, score.eliminated, score.territory);
             write!(out, "{}{hand},{eliminated},{territory}", slash(seat))?;
         }
         out.write_char(';')?;
         self.write_stacks(out)?;
-        self.write_sets(out, |seat| self.pieces.markers_of(seat))?;
-        self.write_sets(out, |seat| self.pieces.collapsed_of(seat))
-    }
-
-    fn write_flags(&self, out: &mut impl Write) -> fmt::Result {
-        let letters = [
-            (self.flags.acted, 'a'),
-            (self.flags.line_due, 'l'),
-            (self.flags.recovered, 'r'),
-            (self.flags.territory_due, 't'),
-        ];
-        if self.flags == Flags::default() {
-            out.write_char('-')?;
+        for set in [Pieces::markers_of, Pieces::collapsed_of] {
+            out.write_char(';')?;
+            for seat in self.seats() {
+                out.write_str(slash(seat))?;
+                ranges::write(out, set(&self.pieces, seat).iter())?;
+            }
         }
-        let mut set = letters.into_iter().filter(|(is_set, _)| *is_set);
-        set.try_for_each(|(_, letter)| out.write_char(letter))
+        Ok(())
     }
 
     fn write_tracker(&self, out: &mut impl Write) -> fmt::Result {
         let number = |seat: Option<Seat>| seat.map_or(0, Seat::number);
         let tracker = self.tracker;
         write!(out, ";{}:", number(tracker.first))?;
-        for (seat, acted) in self.configuration.seats().zip(tracker.had_action) {
+        for (seat, acted) in self.seats().zip(tracker.had_action) {
             if let Some(acted) = acted {
                 write!(out, "{seat}{}", if acted { '+' } else { '-' })?;
             }
@@ -345,22 +329,9 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     fn write_stacks(&self, out: &mut impl Write) -> fmt::Result {
         for (i, cell) in self.pieces.all_stacks().iter().enumerate() {
             write!(out, "{}{cell}:", if i == 0 { "" } else { "," })?;
-            self.pieces
-                .rings(cell)
-                .try_for_each(|colour| write!(out, "{colour}"))?;
-        }
-        Ok(())
-    }
-
-    fn write_sets<'a>(
-        &'a self,
-        out: &mut impl Write,
-        set: impl Fn(Seat) -> &'a BitSet<WORDS>,
-    ) -> fmt::Result {
-        out.write_char(';')?;
-        for seat in self.configuration.seats() {
-            out.write_str(slash(seat))?;
-            ranges::write(out, set(seat).iter())?;
+            for colour in self.pieces.rings(cell) {
+                write!(out, "{colour}")?;
+            }
         }
         Ok(())
     }

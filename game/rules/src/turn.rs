@@ -1,6 +1,8 @@
 //! The state of a turn: phase, obligations and the last-player-standing tracker.
 
-use crate::configuration::{PLAYERS_MAX, Seat};
+use std::fmt::{self, Write};
+
+use crate::{PLAYERS_MAX, Seat};
 
 /// The phases of a turn in the order in which they are visited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,6 +65,23 @@ pub struct Flags {
     pub recovered: bool,
     /// A region was processed and its price is due.
     pub territory_due: bool,
+}
+
+/// Writes the field of the canonical text: the letters of the flags that are set, or `-`.
+impl fmt::Display for Flags {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let flags = [
+            self.acted,
+            self.line_due,
+            self.recovered,
+            self.territory_due,
+        ];
+        if !flags.contains(&true) {
+            return out.write_char('-');
+        }
+        let mut set = "alrt".chars().zip(flags).filter(|(_, is_set)| *is_set);
+        set.try_for_each(|(letter, _)| out.write_char(letter))
+    }
 }
 
 /// Tracks the players that had a real action available in recent rounds

@@ -1,11 +1,8 @@
 //! The full consistency check of a position.
 
-use crate::Cell;
-use crate::configuration::{PLAYERS_MAX, Seat};
-use crate::content::CellContent;
 use crate::pieces::Pieces;
 use crate::state::{NO_CELL, State};
-use crate::turn::{Flags, Phase, Tracker};
+use crate::{Cell, CellContent, Flags, PLAYERS_MAX, Phase, Seat, Tracker};
 
 /// The error for a position that contradicts itself or the rules. After a legal move, it indicates a bug in this crate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,16 +27,15 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     /// Checks that every ring is in a hand, on the board or eliminated, and that no colour exceeds its supply.
     fn validate_conservation(&self) -> Result<(), Inconsistency> {
         let rings = self.configuration.rings();
-        let seats = || self.configuration.seats();
         let own = |seat| usize::from(self.score(seat).hand + self.pieces.rings_of(seat));
         let eliminated = |seat| usize::from(self.score(seat).eliminated);
-        let counted: usize = seats().map(|seat| own(seat) + eliminated(seat)).sum();
+        let counted: usize = self.seats().map(|seat| own(seat) + eliminated(seat)).sum();
         ensure!(
             counted == rings,
             "{counted} rings in hands, on the board and eliminated, not {rings}"
         );
         let most = self.configuration.board().rings_per_player();
-        for seat in seats() {
+        for seat in self.seats() {
             let own = own(seat);
             ensure!(own <= most, "player {seat} has {own} of {most} rings");
         }
@@ -49,7 +45,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     /// Checks everything except ring conservation, which hand-made positions may violate.
     pub(crate) fn validate_structure(&self) -> Result<(), Inconsistency> {
         self.pieces.validate(self.geometry.cells())?;
-        for seat in self.configuration.seats() {
+        for seat in self.seats() {
             let counted = self.score(seat).territory;
             let owned = self.pieces.collapsed_of(seat).len();
             ensure!(

@@ -2,11 +2,9 @@
 
 use std::fmt;
 
-use crate::Cell;
-use crate::configuration::{PLAYERS_MAX, Seat};
 use crate::content::Content;
 use crate::state::{NO_CELL, State};
-use crate::turn::{Flags, Phase, Tracker};
+use crate::{Cell, Flags, PLAYERS_MAX, Phase, Seat, Tracker};
 
 /// Rounds in a row in which only one player has real actions, after which that player wins.
 pub const LAST_STANDING_ROUNDS: u16 = 3;
@@ -103,54 +101,37 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     }
 
     fn threshold_victory(&self) -> Option<Outcome> {
-        let seats = || self.configuration.seats();
         let rings = self.configuration.elimination_threshold();
-        if let Some(winner) =
-            seats().find(|&seat| usize::from(self.score(seat).eliminated) >= rings)
-        {
+        let has_rings = |&seat: &Seat| usize::from(self.score(seat).eliminated) >= rings;
+        if let Some(winner) = self.seats().find(has_rings) {
             return Some(self.won_by(winner, VictoryRule::RingElimination));
         }
         let cells = self.configuration.territory_threshold();
         let territory = |seat| usize::from(self.score(seat).territory);
-        let total: usize = seats().map(territory).sum();
+        let total: usize = self.seats().map(territory).sum();
         let wins = |&seat: &Seat| territory(seat) >= cells && 2 * territory(seat) > total;
-        seats()
-            .find(wins)
-            .map(|winner| self.won_by(winner, VictoryRule::TerritoryControl))
+        Some(self.won_by(self.seats().find(wins)?, VictoryRule::TerritoryControl))
     }
 
     fn sole_survivor(&self) -> Option<Outcome> {
-        let mut controllers = self
-            .configuration
-            .seats()
-            .filter(|&seat| self.controls_any(seat));
-        let (Some(winner), None) = (controllers.next(), controllers.next()) else {
-            return None;
-        };
-        let others = self
-            .configuration
-            .seats()
-            .any(|seat| seat != winner && self.has_rings(seat));
-        (!others).then(|| self.won_by(winner, VictoryRule::LastMaterial))
+        let winner = sole(self.seats().filter(|&seat| self.has_rings(seat)))?;
+        self.controls_any(winner)
+            .then(|| self.won_by(winner, VictoryRule::LastMaterial))
     }
 
     fn stalemate(&self) -> Option<Outcome> {
-        let stacks = self
-            .configuration
-            .seats()
-            .any(|seat| self.controls_any(seat));
-        let hands = self
-            .configuration
-            .seats()
-            .any(|seat| self.score(seat).hand > 0);
+        let stacks = self.seats().any(|seat| self.controls_any(seat));
+        let hands = self.seats().any(|seat| self.score(seat).hand > 0);
         if stacks || (hands && self.ring_could_be_placed()) {
             return None;
         }
-        let seats = || self.configuration.seats();
-        let by_territory = unique_maximum(seats().map(|s| self.score(s).territory));
-        let by_rings =
-            unique_maximum(seats().map(|s| self.score(s).eliminated + self.score(s).hand));
-        let by_markers = unique_maximum(seats().map(|s| self.pieces.markers_of(s).len() as u16));
+        let by_territory = unique_maximum(self.seats().map(|s| self.score(s).territory));
+        let by_rings = unique_maximum(
+            self.seats()
+                .map(|s| self.score(s).eliminated + self.score(s).hand),
+        );
+        let by_markers =
+            unique_maximum(self.seats().map(|s| self.pieces.markers_of(s).len() as u16));
         let (winner, rule) = by_territory
             .map(|seat| (seat, VictoryRule::StalemateTerritory))
             .or_else(|| by_rings.map(|seat| (seat, VictoryRule::StalemateElimination)))
@@ -170,27 +151,13 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 
     pub(crate) fn won_by(&self, winner: Seat, rule: VictoryRule) -> Outcome {
         let final_score = |seat: Seat| {
-            let score = self.score(seat);
-            (
-                score.territory,
-                score.eliminated,
-                self.pieces.markers_of(seat).len(),
-            )
+            let (score, markers) = (self.score(seat), self.pieces.markers_of(seat).len());
+            (seat == winner, score.territory, score.eliminated, markers)
         };
         let mut ranks = [0; PLAYERS_MAX];
-        for seat in self.configuration.seats() {
-            let mut others = self
-                .configuration
-                .seats()
-                .filter(|&other| other != winner && other != seat);
-            ranks[seat.index()] = if seat == winner {
-                1
-            } else {
-                let ahead = others
-                    .by_ref()
-                    .filter(|&other| final_score(other) > final_score(seat));
-                2 + ahead.count() as u8
-            };
+        for seat in self.seats() {
+            let is_ahead = |other: &Seat| final_score(*other) > final_score(seat);
+            ranks[seat.index()] = 1 + self.seats().filter(is_ahead).count() as u8;
         }
         Outcome {
             winner,
@@ -236,24 +203,20 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         let wins = tracker.rounds >= u16::from(self.last_standing_rounds)
             && tracker.exclusive == Some(mover)
             && acts
-            && !self.configuration.seats().any(rival);
+            && !self.seats().any(rival);
         wins.then(|| self.won_by(mover, VictoryRule::LastRounds))
     }
 
     fn close_round(&self, tracker: &mut Tracker) {
         let acted = |seat: &Seat| tracker.had_action[seat.index()] == Some(true);
-        let mut actors = self
-            .configuration
-            .seats()
-            .filter(|&seat| self.has_rings(seat))
-            .filter(acted);
-        let sole = actors.next().filter(|_| actors.next().is_none());
-        tracker.rounds = match sole {
+        let active = self.seats().filter(|&seat| self.has_rings(seat));
+        let actor = sole(active.filter(acted));
+        tracker.rounds = match actor {
             Some(seat) if tracker.exclusive == Some(seat) => tracker.rounds.saturating_add(1),
             Some(_) => 1,
             None => 0,
         };
-        tracker.exclusive = sole;
+        tracker.exclusive = actor;
         tracker.first = Some(self.mover);
         tracker.had_action = Default::default();
     }
@@ -262,7 +225,10 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 /// The seat with the largest value, if that is positive and no other seat has it.
 fn unique_maximum(values: impl Iterator<Item = u16> + Clone) -> Option<Seat> {
     let maximum = values.clone().max().filter(|&maximum| maximum > 0)?;
-    let mut seats = (0u8..).zip(values).filter(|&(_, value)| value == maximum);
-    let (seat, _) = seats.next()?;
-    seats.next().is_none().then_some(Seat(seat))
+    sole((0..).zip(values).filter(|&(_, value)| value == maximum)).map(|(seat, _)| Seat(seat))
+}
+
+/// Returns the only item, or `None` if there are none or several.
+pub(crate) fn sole<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    items.next().filter(|_| items.next().is_none())
 }

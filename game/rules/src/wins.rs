@@ -3,15 +3,11 @@
 //! The search plays the real rules, so every win that it reports is one. It leaves out the turns for which
 //! [`prospects`](crate::prospects) rules a win out.
 
-use std::ops::ControlFlow::{Break, Continue};
-
-use crate::cells::BitSet;
 use crate::movement::Landing;
 use crate::prospects::{Prospect, Walls};
 use crate::rows::Rows;
 use crate::state::State;
-use crate::turn::Phase;
-use crate::{Action, Cell, Position, Seat};
+use crate::{Action, BitSet, Cell, Phase, Position, Seat};
 
 /// Searches one position after another for a win in one turn.
 ///
@@ -70,12 +66,10 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             return Self { mover, ..*self }.has_win(mover, finder);
         }
         // Each segment after the first takes a ring from another stack, and a race leaves few on the board.
-        let seats = self.configuration.seats();
+        let seats = self.seats();
         let rings: u16 = seats.map(|seat| self.pieces.rings_of(seat)).sum();
-        let (walls, most) = (
-            self.walls(),
-            usize::from(finder.segments_max.min(1 + rings)),
-        );
+        let walls = self.walls();
+        let most = usize::from(finder.segments_max.min(1 + rings));
         let mut search = WinSearch {
             finder,
             capture_starts: self.capture_starts(most),
@@ -102,15 +96,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 
     /// True if a stack of any height and cap on `from` has a landing that is `wanted`.
     #[inline]
-    fn has_landing(&self, from: Cell, mut is_wanted: impl FnMut(Landing) -> bool) -> bool {
-        let visit = |landing| {
-            if is_wanted(landing) {
-                Break(())
-            } else {
-                Continue(())
-            }
-        };
-        self.landings(from, 1, u16::MAX, visit).is_break()
+    fn has_landing(&self, from: Cell, is_wanted: impl FnMut(Landing) -> bool) -> bool {
+        self.any_landing(from, 1, u16::MAX, is_wanted)
     }
 }
 
@@ -181,16 +168,12 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
         {
             return true;
         }
-        for group in actions.chunk_by(|a, b| landing(*a) == landing(*b)) {
-            if landing(group[0]).is_some_and(|cell| !self.is_promising(&outlook, cell)) {
-                continue;
-            }
+        let mut groups = actions.chunk_by(|a, b| landing(*a) == landing(*b));
+        groups.any(|group| {
             let mut placements = group.iter().filter(|it| **it != Action::Swap);
-            if placements.any(|it| self.wins_after(state, *it, walls, segments)) {
-                return true;
-            }
-        }
-        false
+            landing(group[0]).is_none_or(|cell| self.is_promising(&outlook, cell))
+                && placements.any(|it| self.wins_after(state, *it, walls, segments))
+        })
     }
 
     /// False if no rings that are placed on `cell` can win with the outlook's segments. That saves playing them.

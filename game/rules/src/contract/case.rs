@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::phase_named;
-use crate::configuration::{Board, Configuration, RuleOptions};
-use crate::record::legal_actions;
-use crate::{Action, Cell, Geometry, Line, Phase, PieceSetup, Position};
+use crate::{
+    Action, Board, Cell, Configuration, Flags, Geometry, Line, Phase, PieceSetup, Position,
+    RuleOptions,
+};
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -143,7 +144,7 @@ pub(super) struct Expected {
 pub(super) enum Play {
     /// An action, played whether it is legal or not.
     Act(Action),
-    /// These cells are processed as a region.
+    /// These cells are processed as a region, if there are any.
     Process(Vec<Cell>),
     /// A move that the reference engine accepts but ignores.
     Nothing,
@@ -208,10 +209,7 @@ impl Input {
             "choose_territory_option" | "process_territory_region" => {
                 let regions = played.disconnected_regions.iter().flatten();
                 let cells = self.cells(regions.flat_map(|region| &region.spaces))?;
-                return Ok(match cells.is_empty() {
-                    true => Play::Nothing,
-                    false => Play::Process(cells),
-                });
+                return Ok(Play::Process(cells));
             }
             "skip_territory_processing" => Action::SkipTerritory,
             "no_territory_action" => Action::NoTerritory,
@@ -225,13 +223,13 @@ impl Input {
 
     /// Returns the payment named by the move's context or, without a context, implied by the phase.
     fn payment(&self, position: &Position, from: Cell) -> Action {
-        let context = self.played.elimination_context;
-        match context.unwrap_or_else(|| match position.phase() {
+        let implied = match position.phase() {
             Phase::Lines => EliminationContext::Line,
             Phase::ForcedElimination => EliminationContext::Forced,
             _ if position.flags().recovered => EliminationContext::Recovery,
             _ => EliminationContext::Territory,
-        }) {
+        };
+        match self.played.elimination_context.unwrap_or(implied) {
             EliminationContext::Line => Action::PayLine { from },
             EliminationContext::Territory => Action::PayTerritory { from },
             EliminationContext::Forced => Action::Eliminate { from },
@@ -273,10 +271,9 @@ impl Input {
             return Ok(Action::LineAll { axis, low });
         }
         let window = position.configuration().line_length();
-        let windows = position.cells_along(axis, low, length + 1 - window);
-        windows
-            .map(|low| Action::LineWindow { axis, low })
-            .find(|action| window_of(position, *action).eq(chosen.iter().copied()))
+        let mut windows = position.cells_along(axis, low, length + 1 - window);
+        let low = windows.find(|low| is_window(position, axis, *low, &chosen));
+        low.map(|low| Action::LineWindow { axis, low })
             .ok_or_else(|| format!("{chosen:?} are not {window} cells in a row of the line"))
     }
 
@@ -288,28 +285,33 @@ impl Input {
         let payer = payer.map(|key| self.cell(point_of(key)?)).transpose()?;
         let window = self.cells(played.collapse_positions.iter().flatten())?;
         let is_free = played.recovery_option == Some(2);
-        let is_mode = |mode| played.recovery_mode.is_none_or(|named| named == mode);
+        let is = |mode, from, to| {
+            (from, to) == step && played.recovery_mode.is_none_or(|named| named == mode)
+        };
         let pays = |pay| !is_free && payer.is_none_or(|named| named == pay);
         let fits = |action: &Action| match *action {
             Action::RecoverLineAll { from, to, pay } => {
-                is_mode(RecoveryMode::Line) && (from, to) == step && pays(pay)
+                is(RecoveryMode::Line, from, to) && pays(pay)
             }
-            Action::RecoverLineWindow { from, to, .. } => {
-                let cells = window_of(position, *action);
-                is_mode(RecoveryMode::Line)
+            Action::RecoverLineWindow {
+                from,
+                to,
+                axis,
+                window: low,
+            } => {
+                is(RecoveryMode::Line, from, to)
                     && is_free
-                    && (from, to) == step
-                    && cells.eq(window.iter().copied())
+                    && is_window(position, axis, low, &window)
             }
             Action::RecoverFallback { from, to, pay } => {
-                is_mode(RecoveryMode::Fallback) && (from, to) == step && pays(pay)
+                is(RecoveryMode::Fallback, from, to) && pays(pay)
             }
             Action::RecoverStrike { from, to, pay } => {
-                is_mode(RecoveryMode::StackStrike) && (from, to) == step && pays(pay)
+                is(RecoveryMode::StackStrike, from, to) && pays(pay)
             }
             _ => false,
         };
-        let mut fitting = legal_actions(position).into_iter().filter(fits);
+        let mut fitting = position.legal_actions().into_iter().filter(fits);
         match (fitting.next(), fitting.next()) {
             (Some(action), None) => Ok(action),
             (None, _) => Err(format!("no such recovery slide is legal in {position}")),
@@ -325,13 +327,14 @@ impl Input {
         let (history, mover) = (&self.state.move_history, self.state.current_player);
         let firsts = ["place_ring", "skip_placement", "no_placement_action"];
         let begins = |played: &PastMove| firsts.contains(&played.kind.as_str());
-        let other = history.iter().rposition(|played| played.player != mover);
-        let own = &history[other.map_or(0, |at| at + 1)..];
+        let own = history
+            .rsplit(|played| played.player != mover)
+            .next()
+            .unwrap_or(&[]);
         &own[own.iter().rposition(begins).unwrap_or(0)..]
     }
 
-    /// Returns the flags field of the canonical text: acted, line price due, recovered.
-    fn flags(&self, phase: Phase) -> String {
+    fn flags(&self, phase: Phase) -> Flags {
         let turn: &[PastMove] = match phase {
             Phase::Placement => &[],
             _ => self.turn(),
@@ -340,10 +343,12 @@ impl Input {
         let recovered = turn.iter().any(|played| played.kind == "recovery_slide");
         let is_idle = |kind: &str| kind.starts_with("skip_") || kind.starts_with("no_");
         let acted = line_due || turn.iter().any(|played| !is_idle(&played.kind));
-        let flags = [(acted, 'a'), (line_due, 'l'), (recovered, 'r')];
-        let set = flags.into_iter().filter(|(is_set, _)| *is_set);
-        let set: String = set.map(|(_, letter)| letter).collect();
-        if set.is_empty() { "-".to_owned() } else { set }
+        Flags {
+            acted,
+            line_due,
+            recovered,
+            territory_due: false,
+        }
     }
 
     /// Builds the position by writing and parsing its canonical text.
@@ -395,16 +400,10 @@ impl Input {
     }
 }
 
-/// Returns the cells that a line-window action collapses, or no cells for other actions.
-fn window_of(position: &Position, action: Action) -> impl Iterator<Item = Cell> + use<> {
-    let (axis, low, length) = match action {
-        Action::LineWindow { axis, low }
-        | Action::RecoverLineWindow {
-            axis, window: low, ..
-        } => (axis, low, position.configuration().line_length()),
-        _ => (0, 0, 0),
-    };
-    position.cells_along(axis, low, length)
+/// True if the window that starts at `low` has exactly these `cells`.
+fn is_window(position: &Position, axis: u8, low: Cell, cells: &[Cell]) -> bool {
+    let window = position.cells_along(axis, low, position.configuration().line_length());
+    window.eq(cells.iter().copied())
 }
 
 /// Reads a key such as `3,4` or `1,-1,0`.

@@ -1,9 +1,7 @@
 //! Replays the moves of a recorded game without verifying its other fields.
 
-use super::{RecordedGame, abridged, legal_actions};
-use crate::configuration::RuleOptions;
-use crate::text::TextError;
-use crate::{Action, Position, notation};
+use super::{RecordedGame, abridged};
+use crate::{Action, Position, RuleOptions, TextError, notation};
 
 const LISTED_MOVES_MAX: usize = 40;
 
@@ -83,7 +81,7 @@ fn read(position: &mut Position, ply: usize, text: &str) -> Result<Action, Repla
         },
         Err(error) => format!("cannot be read ({error})"),
     };
-    let legal = notation::format_all(position, &legal_actions(position));
+    let legal = notation::format_all(position, &position.legal_actions());
     Err(ReplayError::Ply {
         ply,
         read: text.chars().take(80).collect(),

@@ -1,16 +1,13 @@
 //! Replays a recorded game and verifies every field.
 
-use super::{RecordedGame, RecordedPly, abridged, end_of, hex, legal_actions};
-use crate::configuration::{Configuration, Seat};
-use crate::hash::text_hash;
-use crate::{Action, Outcome, Position, notation};
+use super::{RecordedGame, RecordedPly, abridged, end_of, hex};
+use crate::{Action, Configuration, Outcome, Position, Seat, notation, text_hash};
 
 /// The maximum number of moves listed when two lists of legal moves differ.
 const LISTED_MOVES_MAX: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifiedGame {
-    pub id: String,
     pub configuration: Configuration,
     pub plies: usize,
     /// The number of plies with two or more legal moves.
@@ -93,7 +90,7 @@ pub fn verify_game(game: &RecordedGame) -> Result<VerifiedGame, Mismatch> {
     for (number, ply) in game.plies.iter().enumerate() {
         check.ply = Some(number);
         check.same("ply number", ply.n, number)?;
-        let legal = legal_actions(&position);
+        let legal = position.legal_actions();
         decisions += usize::from(legal.len() > 1);
         play(&check, &mut position, &legal, ply)?;
     }
@@ -104,7 +101,6 @@ pub fn verify_game(game: &RecordedGame) -> Result<VerifiedGame, Mismatch> {
         plies: game.plies.len(),
         decisions,
         outcome: position.outcome().copied(),
-        id: game.id.clone(),
     })
 }
 
@@ -113,11 +109,11 @@ fn check_end(game: &RecordedGame, check: &Check<'_>, position: &Position) -> Res
     let is_cut_off = game.end.is_none();
     check.same("unfinished", is_cut_off, position.outcome().is_none())?;
     check.same("truncated", game.truncated, is_cut_off)?;
-    if let Some(end) = &game.end {
-        let computed = end_of(position);
-        if computed.as_ref() != Some(end) {
-            return Err(check.mismatch("result", format!("{end:?}"), format!("{computed:?}")));
-        }
+    let computed = end_of(position);
+    if let Some(end) = &game.end
+        && computed != game.end
+    {
+        return Err(check.mismatch("result", format!("{end:?}"), format!("{computed:?}")));
     }
     Ok(())
 }

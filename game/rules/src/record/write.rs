@@ -1,10 +1,7 @@
 //! Writing a played game as a record.
 
-use super::{RecordedGame, RecordedPly, RecordedRules, end_of, hex, legal_actions};
-use crate::apply::IllegalAction;
-use crate::configuration::{RuleOptions, Seat};
-use crate::hash::text_hash;
-use crate::{Action, Position, notation};
+use super::{RecordedGame, RecordedPly, RecordedRules, end_of, hex};
+use crate::{Action, IllegalAction, Position, RuleOptions, Seat, notation, text_hash};
 
 /// The position text is written every this many plies, and on the last ply. The hash is always written.
 const TEXT_EVERY: usize = 10;
@@ -55,13 +52,13 @@ fn record_ply(
     action: Action,
     with_text: bool,
 ) -> Result<RecordedPly, IllegalAction> {
-    let mut legal = notation::format_all(position, &legal_actions(position));
+    let mut legal = notation::format_all(position, &position.legal_actions());
     legal.sort();
     let list = legal.join(" ");
     let before = position.clone();
     position.try_apply(action)?;
     let text = position.canonical_text();
-    let forced = is_bookkeeping(action);
+    let forced = action.is_pass();
     Ok(RecordedPly {
         n,
         p: before.to_move().map_or(0, Seat::number),
@@ -74,12 +71,4 @@ fn record_ply(
         h: hex(text_hash(&text)),
         s: with_text.then_some(text),
     })
-}
-
-/// True if the action is a forced pass.
-fn is_bookkeeping(action: Action) -> bool {
-    matches!(
-        action,
-        Action::NoPlacement | Action::NoMovement | Action::NoLine | Action::NoTerritory
-    )
 }
