@@ -13,12 +13,9 @@ const PLIES: usize = 12;
 
 /// Feeds one input to the parser that it names, and panics if an accepted input fails a consistency check.
 pub fn run(input: &[u8]) {
-    let Ok(text) = std::str::from_utf8(input) else {
+    let (Ok(text), ..=INPUT_BYTES_MAX) = (str::from_utf8(input), input.len()) else {
         return;
     };
-    if text.len() > INPUT_BYTES_MAX {
-        return;
-    }
     let (parser, rest) = text.split_once('\n').unwrap_or((text, ""));
     match parser {
         "position" => position(rest),
@@ -54,20 +51,14 @@ fn position(text: &str) {
     for _ in 0..PLIES {
         assert_eq!(position.validate(), Ok(()), "{position}");
         position.legal(&mut actions);
-        assert_eq!(
-            actions.is_empty(),
-            position.to_move().is_none(),
-            "{position}"
-        );
+        let is_over = position.to_move().is_none();
+        assert_eq!(actions.is_empty(), is_over, "{position}");
         let Some(&action) = actions.get(seed % actions.len().max(1)) else {
             break;
         };
         let written = notation::format(&position, action);
-        assert_eq!(
-            notation::parse(&position, &written),
-            Ok(action),
-            "{written} in {position}"
-        );
+        let parsed = notation::parse(&position, &written);
+        assert_eq!(parsed, Ok(action), "{written} in {position}");
         assert!(!words::describe(&position, action).is_empty());
         position.apply(action);
         seed = seed / 3 + 1;

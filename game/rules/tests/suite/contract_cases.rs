@@ -7,81 +7,50 @@ use std::collections::BTreeSet;
 
 use riftmesh_rules::contract::ContractCases;
 use riftmesh_rules::{
-    Action, Cell, CellContent, CellSet, Configuration, Phase, Position, RuleOptions, Seat, notation,
+    Action, Cell, CellContent, CellSet, Phase, Position, RuleOptions, Seat, notation,
 };
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-/// A game whose moves are written down as cases.
-struct Script {
-    position: Position,
-    history: Vec<Value>,
-    cases: Vec<Value>,
+use crate::common::square8;
+
+/// Plays legal moves separated by spaces, and writes a case for each.
+fn cases_of(mut position: Position, moves: &str) -> Vec<Value> {
+    let (mut history, mut cases) = (Vec::new(), Vec::new());
+    for text in moves.split(' ') {
+        let action = notation::parse(&position, text).unwrap();
+        let before = position.clone();
+        position.try_apply(action).unwrap();
+        let played = move_json(&before, action);
+        cases.push(json!({
+                        "id": text,
+                        "settled": false,
+                        "input": {"state": state_json(&before, &history), "move": played},
+                        "expectedOutput": {"assertions": assertions(&before, &position)},
+        }));
+        history.push(played);
+    }
+    cases
 }
 
-impl Script {
-    /// Starts player 1's turn on `board` with no rings in hand.
-    fn board(players: usize, board: &str) -> Self {
-        let territory = if board.ends_with("/1-61") { 61 } else { 0 };
-        let mut counts = vec!["0,0,0".to_owned(); players];
-        counts[1] = format!("0,0,{territory}");
-        let text = format!(
-            "RR1;square8;{players};A;1;RP;-;-;0::0:0;0;{};{board}",
-            counts.join("/")
-        );
-        Self::of(Position::parse_partial(&text, RuleOptions::default()).unwrap())
-    }
+fn start(configuration: &str) -> Position {
+    Position::start(configuration.parse().unwrap(), RuleOptions { swap: true })
+}
 
-    fn start(configuration: &str) -> Self {
-        let configuration: Configuration = configuration.parse().unwrap();
-        Self::of(Position::start(configuration, RuleOptions { swap: true }))
-    }
-
-    fn of(position: Position) -> Self {
-        Self {
-            position,
-            history: Vec::new(),
-            cases: Vec::new(),
-        }
-    }
-
-    /// Plays legal moves separated by spaces, and writes a case for each.
-    fn play(mut self, moves: &str) -> Vec<Value> {
-        for text in moves.split(' ') {
-            let action = notation::parse(&self.position, text).unwrap();
-            let before = self.position.clone();
-            self.position.try_apply(action).unwrap();
-            let played = move_json(&before, action);
-            self.cases.push(json!({
-                "id": text,
-                "settled": false,
-                "input": {"state": self.state(&before), "move": played},
-                "expectedOutput": {"assertions": assertions(&before, &self.position)},
-            }));
-            self.history.push(played);
-        }
-        self.cases
-    }
-
-    fn state(&self, position: &Position) -> Value {
-        let mut state = json!({
-            "board": board_json(position),
-            "players": position.configuration().seats().map(|seat| {
-                let score = position.score(seat);
-                json!({"ringsInHand": score.hand, "eliminatedRings": score.eliminated})
-            }).collect::<Vec<_>>(),
-            "currentPlayer": mover(position),
-            "currentPhase": phase(position),
-            "moveHistory": self.history,
-            "pendingLineRewardElimination": position.flags().line_due,
-        });
-        if let Some(anchor) = position
-            .anchor()
-            .filter(|_| position.phase() == Phase::ChainCapture)
-        {
-            state["chainCapturePosition"] = point(position, anchor);
-        }
-        state
-    }
+fn state_json(position: &Position, history: &[Value]) -> Value {
+    let player = |seat| {
+        let score = position.score(seat);
+        json!({"ringsInHand": score.hand, "eliminatedRings": score.eliminated})
+    };
+    let is_chain = position.phase() == Phase::ChainCapture;
+    json!({
+        "board": board_json(position),
+        "players": Value::from_iter(position.configuration().seats().map(player)),
+        "currentPlayer": mover(position),
+        "currentPhase": phase(position),
+        "moveHistory": history,
+        "pendingLineRewardElimination": position.flags().line_due,
+        "chainCapturePosition": position.anchor().filter(|_| is_chain).map(|cell| point(position, cell)),
+    })
 }
 
 fn mover(position: &Position) -> u8 {
@@ -107,10 +76,7 @@ fn point(position: &Position, cell: Cell) -> Value {
 }
 
 fn points(position: &Position, cells: impl IntoIterator<Item = Cell>) -> Value {
-    cells
-        .into_iter()
-        .map(|cell| point(position, cell))
-        .collect()
+    Value::from_iter(cells.into_iter().map(|cell| point(position, cell)))
 }
 
 fn key(position: &Position, cell: Cell) -> String {
@@ -119,29 +85,23 @@ fn key(position: &Position, cell: Cell) -> String {
 }
 
 fn board_json(position: &Position) -> Value {
-    let (mut stacks, mut markers, mut collapsed) = (Map::new(), Map::new(), Map::new());
+    let board = position.configuration().board();
+    let mut all = json!({"type": board, "stacks": {}, "markers": {}, "collapsedSpaces": {}});
     for cell in 0..position.geometry().cells() as Cell {
         let (key, place) = (key(position, cell), point(position, cell));
         match position.content(cell) {
             CellContent::Empty => {}
             CellContent::Marker(owner) => {
-                markers.insert(key, json!({"position": place, "player": owner.number()}));
+                all["markers"][key] = json!({"position": place, "player": owner.number()})
             }
-            CellContent::Collapsed(owner) => {
-                collapsed.insert(key, json!(owner.number()));
-            }
+            CellContent::Collapsed(owner) => all["collapsedSpaces"][key] = json!(owner.number()),
             CellContent::Stack(_) => {
                 let rings: Vec<_> = position.rings(cell).map(Seat::number).collect();
-                stacks.insert(key, json!({"position": place, "rings": rings}));
+                all["stacks"][key] = json!({"position": place, "rings": rings});
             }
         }
     }
-    json!({
-        "type": position.configuration().board().to_string(),
-        "stacks": stacks,
-        "markers": markers,
-        "collapsedSpaces": collapsed,
-    })
+    all
 }
 
 fn count(position: &Position, set: fn(&Position, Seat) -> CellSet) -> usize {
@@ -255,21 +215,24 @@ fn move_json(position: &Position, action: Action) -> Value {
 fn cases() -> Vec<Value> {
     let recovery = "40:21,50:221;32/;/";
     [
-        Script::start("hex8_2p").play("P0x2 M0-2 nl nt sw P30x1 M30-31 nl nt sp M2-4"),
-        Script::board(2, "0:11;1/2;/").play("np M0-3 nl nt"),
-        Script::board(2, "0:11,2:21,4:2;/3;/").play("np C0x2-3 K3x4-6"),
-        Script::board(2, "0:1,3:2;/;/").play("np M0-1 sc"),
-        Script::board(2, "3:1,11:11;0-2/;/").play("np M3-4 L0,1,2,3 EL11 nl"),
-        Script::board(2, "4:1,11:11;0-3/;/").play("np M4-5 O0,1,2,3,4=1,2,3,4"),
-        Script::board(2, "4:1,11:11;0-3/;/").play("np M4-5 O0,1,2,3,4=all EL5"),
-        Script::board(2, "16:1,40:11,63:2;1,8/;/").play("np M16-17 nl T0 ET40"),
-        Script::board(2, "0:11,63:2;/;/1-61").play("np nm nl st F0"),
-        Script::board(2, "40:21,50:221;0-2,12/;/").play("np R12-3L@50"),
-        Script::board(2, "40:21,50:221;0-2,4,11/;/").play("np R11-3L=0,1,2,3"),
-        Script::board(2, recovery).play("np R32-24F@40 nl"),
-        Script::board(2, recovery).play("np R32-40S@50"),
-        Script::board(2, recovery).play("np sr"),
-        Script::board(2, "40:21,50:221;1,16/;/").play("np R16-8F@40 nl T0 ER50"),
+        cases_of(
+            start("hex8_2p"),
+            "P0x2 M0-2 nl nt sw P30x1 M30-31 nl nt sp M2-4",
+        ),
+        cases_of(square8("0:11;1/2;/"), "np M0-3 nl nt"),
+        cases_of(square8("0:11,2:21,4:2;/3;/"), "np C0x2-3 K3x4-6"),
+        cases_of(square8("0:1,3:2;/;/"), "np M0-1 sc"),
+        cases_of(square8("3:1,11:11;0-2/;/"), "np M3-4 L0,1,2,3 EL11 nl"),
+        cases_of(square8("4:1,11:11;0-3/;/"), "np M4-5 O0,1,2,3,4=1,2,3,4"),
+        cases_of(square8("4:1,11:11;0-3/;/"), "np M4-5 O0,1,2,3,4=all EL5"),
+        cases_of(square8("16:1,40:11,63:2;1,8/;/"), "np M16-17 nl T0 ET40"),
+        cases_of(square8("0:11,63:2;/;/1-61"), "np nm nl st F0"),
+        cases_of(square8("40:21,50:221;0-2,12/;/"), "np R12-3L@50"),
+        cases_of(square8("40:21,50:221;0-2,4,11/;/"), "np R11-3L=0,1,2,3"),
+        cases_of(square8(recovery), "np R32-24F@40 nl"),
+        cases_of(square8(recovery), "np R32-40S@50"),
+        cases_of(square8(recovery), "np sr"),
+        cases_of(square8("40:21,50:221;1,16/;/"), "np R16-8F@40 nl T0 ER50"),
     ]
     .concat()
 }
@@ -289,40 +252,19 @@ fn wrong(cases: &[Value]) -> Vec<String> {
 fn every_type_of_move_is_read() {
     let cases = cases();
     assert_eq!(wrong(&cases), Vec::<String>::new());
-    let kinds: BTreeSet<_> = cases
-        .iter()
-        .map(|case| case["input"]["move"]["type"].as_str().unwrap())
-        .collect();
-    let expected = [
-        "choose_line_option",
-        "choose_territory_option",
-        "continue_capture_segment",
-        "eliminate_rings_from_stack",
-        "forced_elimination",
-        "move_stack",
-        "no_line_action",
-        "no_movement_action",
-        "no_placement_action",
-        "no_territory_action",
-        "overtaking_capture",
-        "place_ring",
-        "process_line",
-        "recovery_slide",
-        "skip_capture",
-        "skip_placement",
-        "skip_recovery",
-        "skip_territory_processing",
-        "swap_sides",
-    ];
-    assert_eq!(kinds.into_iter().collect::<Vec<_>>(), expected);
+    let kind = |case: &Value| case["input"]["move"]["type"].as_str().unwrap().to_owned();
+    let kinds = Vec::from_iter(BTreeSet::from_iter(cases.iter().map(kind)));
+    let expected = "choose_line_option choose_territory_option continue_capture_segment eliminate_rings_from_stack \
+        forced_elimination move_stack no_line_action no_movement_action no_placement_action no_territory_action \
+        overtaking_capture place_ring process_line recovery_slide skip_capture skip_placement skip_recovery \
+        skip_territory_processing swap_sides";
+    assert_eq!(kinds.join(" "), expected);
 }
 
 #[test]
 fn resignation_or_timeout_ends_the_game() {
     for (players, winner) in [(2, json!("2")), (3, Value::Null)] {
-        let mut case = Script::start(&format!("hex8_{players}p"))
-            .play("P0x1")
-            .remove(0);
+        let mut case = cases_of(start(&format!("hex8_{players}p")), "P0x1").remove(0);
         for (kind, reason) in [("resign", "resignation"), ("timeout", "timeout")] {
             case["input"]["move"] = json!({"type": kind, "player": 1});
             case["expectedOutput"]["assertions"] = json!({"gameStatus": "completed", "victoryReason": reason, "victoryWinner": winner});
@@ -333,26 +275,18 @@ fn resignation_or_timeout_ends_the_game() {
 
 #[test]
 fn failing_cases_are_reported_by_id() {
-    let right = Script::board(2, "3:1,11:11;0-2/;/").play("np M3-4 L0,1,2,3");
-    let with = |number: usize, change: &dyn Fn(&mut Value)| {
+    let right = cases_of(square8("3:1,11:11;0-2/;/"), "np M3-4 L0,1,2,3");
+    let line = json!({"type": "process_line", "formedLines": [{"positions": [{"x": 5, "y": 5}]}]});
+    let with = |number: usize, pointer, value| {
         let mut case = right[number].clone();
-        change(&mut case);
+        *case.pointer_mut(pointer).unwrap() = value;
         wrong(&[case]).concat()
     };
-    assert_eq!(
-        with(
-            1,
-            &|case| case["expectedOutput"]["assertions"]["markerCount"] = json!(7)
-        ),
-        "case M3-4: markerCount: expected 7, computed 4"
-    );
-    let other_line =
-        json!({"type": "process_line", "formedLines": [{"positions": [{"x": 5, "y": 5}]}]});
-    let message = with(2, &|case| case["input"]["move"] = other_line.clone());
-    assert!(
-        message.starts_with("case L0,1,2,3: no line through [45]"),
-        "{message}"
-    );
-    let message = with(0, &|case| case["input"]["move"]["type"] = json!("jump"));
+    let message = with(1, "/expectedOutput/assertions/markerCount", json!(7));
+    assert_eq!(message, "case M3-4: markerCount: expected 7, computed 4");
+    let message = with(2, "/input/move", line);
+    let expected = "case L0,1,2,3: no line through [45]";
+    assert!(message.starts_with(expected), "{message}");
+    let message = with(0, "/input/move/type", json!("jump"));
     assert_eq!(message, "case np: unknown move type jump");
 }

@@ -3,6 +3,8 @@
 use riftmesh_rules::diagram::{ColourMode, Diagram, differing_cells};
 use riftmesh_rules::{Configuration, Position, RuleOptions, words};
 
+use crate::common::{play, start};
+
 const SQUARES: &str = "RR1;square8;2;A;1;CC;21;a;1:1+:0:0;0;10,1,2/12,0,1;4:1,11:11,21:1112,60:222222222222;1/32,41;0-1/63";
 
 fn plain(text: &str) -> String {
@@ -44,8 +46,7 @@ numbers: empty cells  (1) marker  [1] territory  1:3 stack of 3 rings  1*3 with 
 
 #[test]
 fn hexagons_are_shifted() {
-    let configuration: Configuration = "hex8_3p".parse().unwrap();
-    let start = Position::start(configuration, RuleOptions::default());
+    let start = start("hex8_3p".parse().unwrap());
     assert_eq!(Diagram::of(&start).draw(ColourMode::Plain), HEXAGONS_DRAWN);
 }
 
@@ -73,13 +74,8 @@ numbers: empty cells  (1) marker  [1] territory  1:3 stack of 3 rings  1*3 with 
 #[test]
 fn colours_change_no_text() {
     for configuration in Configuration::ALL {
-        let mut position = Position::start(configuration, RuleOptions::default());
-        let mut actions = Vec::new();
-        for step in 0..400 {
-            position.legal(&mut actions);
-            let Some(&action) = actions.get(step * 7 % actions.len().max(1)) else {
-                break;
-            };
+        let mut position = start(configuration);
+        for action in play(&mut position.clone(), 400, |ply, count| ply * 7 % count) {
             assert!(!words::describe(&position, action).is_empty());
             position.apply(action);
         }
@@ -88,15 +84,9 @@ fn colours_change_no_text() {
         assert_eq!(without_escapes(&diagram.draw(ColourMode::Ansi)), plain);
         let board = plain.lines().skip(2).take(position.geometry().size());
         assert!(board.clone().all(|line| line.len() <= 100), "{plain}");
-        let read = Diagram::read(&position.canonical_text()).unwrap();
-        let same = |line: &&str| !line.contains(configuration.to_string().as_str());
-        assert!(
-            read.draw(ColourMode::Plain)
-                .lines()
-                .filter(same)
-                .eq(plain.lines().filter(same)),
-            "the canonical text of {position} draws the same"
-        );
+        let read = self::plain(&position.canonical_text());
+        // The headline of a finished game names the winner, which the text does not record.
+        assert!(read.lines().skip(1).eq(plain.lines().skip(1)), "{position}");
     }
 }
 
@@ -122,8 +112,7 @@ fn finished_games_are_drawn() {
 
 #[test]
 fn differences_are_found() {
-    let configuration: Configuration = "square8_2p".parse().unwrap();
-    let start = Position::start(configuration, RuleOptions::default());
+    let start = start("square8_2p".parse().unwrap());
     let mut after = start.clone();
     after.apply(riftmesh_rules::Action::Place { to: 9, count: 2 });
     assert_eq!(differing_cells(&start, &after), [9]);
@@ -141,9 +130,7 @@ fn documented_boards_match_the_output() {
         let block = block.split("```").next().unwrap_or_default();
         let (position, board) = block.split_once('\n').unwrap_or_default();
         let drawn = match position.parse::<Configuration>() {
-            Ok(start) => {
-                Diagram::of(&Position::start(start, RuleOptions::default())).draw(ColourMode::Plain)
-            }
+            Ok(configuration) => Diagram::of(&start(configuration)).draw(ColourMode::Plain),
             Err(_) => plain(position.trim_matches('\'')),
         };
         assert!(drawn.contains(board), "{position}:\n{drawn}");

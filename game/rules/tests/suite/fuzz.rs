@@ -6,7 +6,7 @@
 mod target;
 
 use std::fs;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::catch_unwind;
 use std::path::Path;
 
 use crate::mutate::Mutator;
@@ -28,13 +28,9 @@ fn corpus() -> Vec<(String, Vec<u8>)> {
 
 /// Runs one input, and prints it on failure.
 fn run(name: &str, input: &[u8]) {
-    let outcome = catch_unwind(AssertUnwindSafe(|| target::run(input)));
-    if outcome.is_err() {
-        panic!(
-            "{name}: this input fails:\n{}",
-            String::from_utf8_lossy(input)
-        );
-    }
+    let outcome = catch_unwind(|| target::run(input));
+    let text = String::from_utf8_lossy(input);
+    assert!(outcome.is_ok(), "{name}: this input fails:\n{text}");
 }
 
 #[test]

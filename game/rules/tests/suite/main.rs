@@ -1,6 +1,7 @@
 //! Tests the public API: moves, texts, records, diagrams and the finder of wins.
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
+mod common;
 mod contract_cases;
 mod diagrams;
 mod fuzz;

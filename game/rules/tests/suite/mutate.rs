@@ -4,33 +4,8 @@
 /// The separators in positions, moves and records.
 const SEPARATORS: &[u8] = b";,:/-x@=\n\" ";
 /// Boundary values for number parsing and range checks.
-const NUMBERS: &[&str] = &[
-    "0",
-    "1",
-    "2",
-    "3",
-    "4",
-    "5",
-    "18",
-    "36",
-    "60",
-    "61",
-    "63",
-    "64",
-    "00",
-    "01",
-    "-1",
-    "255",
-    "256",
-    "360",
-    "361",
-    "468",
-    "469",
-    "65535",
-    "65536",
-    "4294967296",
-    "99999999999999999999",
-];
+const NUMBERS: &str = "0 1 2 3 4 5 18 36 60 61 63 64 00 01 -1 255 256 360 361 468 469 65535 65536 4294967296 \
+    99999999999999999999";
 /// Syntax characters of the parsers, plus some invalid bytes.
 const BYTES: &[u8] = b"PMCKRLOTEFS0123456789x@=,-;:/+alrtspnwAF\"{}[]\n \xc3\xff";
 /// The maximum length of a generated input. Short inputs find the same bugs faster.
@@ -78,7 +53,8 @@ impl Mutator {
         match self.below(8) {
             0 => self.change_byte(input),
             1 | 2 => {
-                let number = NUMBERS[self.below(NUMBERS.len())];
+                let numbers: Vec<_> = NUMBERS.split(' ').collect();
+                let number = numbers[self.below(numbers.len())];
                 self.replace_part(input, number.as_bytes());
             }
             3 => {
@@ -97,15 +73,9 @@ impl Mutator {
     fn part(&mut self, input: &[u8]) -> std::ops::Range<usize> {
         let at = self.below(input.len() + 1);
         let is_separator = |byte: &u8| SEPARATORS.contains(byte);
-        let start = input[..at]
-            .iter()
-            .rposition(is_separator)
-            .map_or(0, |found| found + 1);
-        let end = input[at..]
-            .iter()
-            .position(is_separator)
-            .map_or(input.len(), |found| at + found);
-        start..end
+        let before = input[..at].iter().rposition(is_separator);
+        let after = input[at..].iter().position(is_separator);
+        before.map_or(0, |found| found + 1)..after.map_or(input.len(), |found| at + found)
     }
 
     fn replace_part(&mut self, input: &mut Vec<u8>, by: &[u8]) {
@@ -114,19 +84,13 @@ impl Mutator {
     }
 
     fn exchange_parts(&mut self, input: &mut Vec<u8>) {
-        let (one, other) = (self.part(input), self.part(input));
-        let (first, second) = if one.start <= other.start {
-            (one, other)
-        } else {
-            (other, one)
-        };
+        let mut parts = [self.part(input), self.part(input)];
+        parts.sort_by_key(|part| part.start);
+        let [first, second] = parts;
         if first.end > second.start {
             return;
         }
-        let (head, tail) = (
-            input[first.clone()].to_vec(),
-            input[second.clone()].to_vec(),
-        );
+        let [head, tail] = [&first, &second].map(|part| input[part.clone()].to_vec());
         input.splice(second, head);
         input.splice(first, tail);
     }

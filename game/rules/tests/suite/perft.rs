@@ -2,35 +2,23 @@
 
 use riftmesh_rules::{Configuration, Position, RuleOptions, perft};
 
-/// The position after `plies` moves of a fixed, arbitrary game: it has stacks, markers and territory of everybody.
-fn middle_game(configuration: Configuration, plies: usize) -> Position {
-    let mut position = Position::start(configuration, RuleOptions::default());
-    let (mut number, mut actions) = (7usize, Vec::new());
-    for _ in 0..plies {
-        position.legal(&mut actions);
-        number = (number * 1_103_515_245 + 12_345) % (1 << 31);
-        position.apply(actions[number / 64 % actions.len()]);
-    }
-    position
-}
+use crate::common::{play, start};
 
 #[test]
 fn counts_are_as_pinned() {
     let mut computed = String::new();
     for configuration in Configuration::ALL {
         let small = configuration.board().cells() < 100;
-        let (depth, plies, middle_depth) = if small { (5, 64, 5) } else { (3, 300, 3) };
-        let start = perft(
-            &Position::start(configuration, RuleOptions::default()),
-            depth,
-        );
-        let middle = middle_game(configuration, plies);
-        let counts = format!(
-            "{start} {} {:016x}",
-            perft(&middle, middle_depth),
-            middle.text_hash()
-        );
-        computed += &format!("{configuration} {counts}\n");
+        let (depth, plies) = if small { (5, 64) } else { (3, 300) };
+        // A fixed, arbitrary game gives stacks, markers and territory to everybody.
+        let (mut middle, mut number) = (start(configuration), 7usize);
+        play(&mut middle, plies, |_, count| {
+            number = (number * 1_103_515_245 + 12_345) % (1 << 31);
+            number / 64 % count
+        });
+        let (early, late) = (perft(&start(configuration), depth), perft(&middle, depth));
+        let hash = middle.text_hash();
+        computed += &format!("{configuration} {early} {late} {hash:016x}\n");
     }
     assert_eq!(computed, PINNED);
 }
@@ -56,8 +44,5 @@ hexagonal_4p 70062 248 d94b9ba5974e1ad7
 fn the_pie_rule_adds_a_choice() {
     let configuration = Configuration::ALL[0];
     let count = |swap| perft(&Position::start(configuration, RuleOptions { swap }), 5);
-    assert_eq!(
-        count(true) - count(false),
-        perft(&Position::start(configuration, RuleOptions::default()), 2)
-    );
+    assert_eq!(count(true) - count(false), perft(&start(configuration), 2));
 }

@@ -58,7 +58,7 @@ proptest! {
     #[test]
     fn notation_round_trips(configuration in configurations(), choices in choices()) {
         play(start(configuration), &choices, 400, |position, actions| {
-            let mut texts: Vec<_> = actions.iter().map(|&action| notation::format(position, action)).collect();
+            let mut texts = notation::format_all(position, actions);
             for (text, &action) in texts.iter().zip(actions) {
                 assert_eq!(notation::parse(position, text), Ok(action), "{text} in {position}");
             }
@@ -78,9 +78,7 @@ proptest! {
             let read = Position::parse(&text, RuleOptions { swap: position.swap_open() }).unwrap();
             assert_eq!(&read, position);
             assert_eq!(read.key(), position.key());
-            let mut again = Vec::new();
-            read.legal(&mut again);
-            assert_eq!(again, actions, "{text}");
+            assert_eq!(read.legal_actions(), actions, "{text}");
         });
     }
 
@@ -101,8 +99,7 @@ proptest! {
                 return;
             }
             let mut expected: Vec<_> = actions.iter().map(|&action| symmetry.action(position, action)).collect();
-            let mut computed = Vec::new();
-            turned.legal(&mut computed);
+            let mut computed = turned.legal_actions();
             expected.sort();
             computed.sort();
             assert_eq!(computed, expected, "{position}");

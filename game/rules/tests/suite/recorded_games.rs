@@ -3,8 +3,6 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use flate2::read::GzDecoder;
@@ -37,29 +35,20 @@ fn verify_file(file: &Path, step: usize) -> Vec<VerifiedGame> {
 }
 
 /// Verifies `files` in parallel, taking every `step(file)`-th game of each.
-fn verify_all(files: &[PathBuf], step: impl Fn(&Path) -> usize + Sync) -> Vec<VerifiedGame> {
-    let next = AtomicUsize::new(0);
-    let verified = Mutex::new(Vec::new());
+fn verify_all(files: &[PathBuf], step: fn(&Path) -> usize) -> Vec<VerifiedGame> {
     thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(2, usize::from) {
-            scope.spawn(|| {
-                while let Some(file) = files.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let games = verify_file(file, step(file));
-                    verified.lock().unwrap().extend(games);
-                }
-            });
-        }
-    });
-    verified.into_inner().unwrap()
+        let spawn = |file| scope.spawn(move || verify_file(file, step(file)));
+        let threads: Vec<_> = files.iter().map(PathBuf::as_path).map(spawn).collect();
+        let games = threads.into_iter().map(|thread| thread.join().unwrap());
+        games.flatten().collect()
+    })
 }
 
 /// The sample in `tests/data` covers all boards, player counts, rare endings and the pie rule. See its README.
 #[test]
 fn committed_sample_is_reproduced() {
-    let games = verify_all(
-        &files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")),
-        |_| 1,
-    );
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
+    let games = verify_all(&files(&folder), |_| 1);
     assert!(games.len() >= 100, "the sample has {} games", games.len());
 }
 

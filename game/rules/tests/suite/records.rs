@@ -5,18 +5,12 @@ use riftmesh_rules::record::{
 };
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions};
 
+use crate::common::{play, start};
+
 /// Records a game of `plies` moves that always plays the middle move of the legal list.
 fn recorded(configuration: Configuration, options: RuleOptions, plies: usize) -> RecordedGame {
     let start = Position::start(configuration, options);
-    let (mut position, mut played, mut legal) = (start.clone(), Vec::new(), Vec::new());
-    for _ in 0..plies {
-        position.legal(&mut legal);
-        let Some(&action) = legal.get(legal.len() / 2) else {
-            break;
-        };
-        position.apply(action);
-        played.push(action);
-    }
+    let played = play(&mut start.clone(), plies, |_, count| count / 2);
     record_game("game", "middle", &start, options, &played).unwrap()
 }
 
@@ -59,10 +53,7 @@ fn mismatch_includes_both_positions() {
     assert_eq!(states.recorded, Some(wrong));
     assert_eq!(states.computed, Some(text));
     let before = parse_game(&right.to_line()).unwrap().replay().unwrap();
-    assert_eq!(
-        states.before,
-        before.position_after(9).unwrap().canonical_text()
-    );
+    assert_eq!(states.before, before.position_after(9).unwrap().to_string());
 }
 
 #[test]
@@ -71,10 +62,7 @@ fn differing_lists_name_the_difference() {
         let list = game.plies[0].l.as_mut().unwrap();
         *list = list.replacen("P0x1", "P99x1", 1);
     });
-    assert_eq!(
-        (found.recorded.as_str(), found.computed.as_str()),
-        ("P99x1", "P0x1")
-    );
+    assert_eq!([found.recorded, found.computed], ["P99x1", "P0x1"]);
     assert!(found.states.is_some());
 }
 
@@ -109,7 +97,7 @@ fn other_versions_are_refused() {
     assert_eq!(text, "last-player-standing rounds 2: only 3 can be read");
     let error = parse_game("{\"v\":1}").unwrap_err().to_string();
     assert!(error.contains("missing field"), "{error}");
-    let start = Position::start(Configuration::ALL[0], RuleOptions::default());
+    let start = start(Configuration::ALL[0]);
     let illegal = [Action::Move { from: 0, to: 1 }];
     assert!(record_game("x", "y", &start, RuleOptions::default(), &illegal).is_err());
 }

@@ -4,14 +4,15 @@ use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use riftmesh_rules::{Action, Configuration, Phase, Position, RuleOptions, Seat, WinFinder};
 
+use crate::common::{partial, start};
+
 /// The actions after which the brute force leaves a position out.
 const STEPS_MAX: u32 = 12_000;
 
 /// Returns the fewest moves and captures with which `seat` wins in this turn. The answer means nothing if no `steps`
 /// are left.
 fn fewest_segments(position: &Position, seat: Seat, steps: &mut u32) -> Option<u16> {
-    let mut legal = Vec::new();
-    position.legal(&mut legal);
+    let legal = position.legal_actions();
     let after = |action: Action| {
         *steps = steps.checked_sub(1)?;
         let mut next = position.clone();
@@ -33,7 +34,7 @@ fn fewest_segments(position: &Position, seat: Seat, steps: &mut u32) -> Option<u
 /// Returns the positions of a random game. It places single rings, which keeps chains of captures short.
 fn random_game(configuration: Configuration, rng: &mut TestRng) -> Vec<Position> {
     let (mut game, mut legal) = (Vec::new(), Vec::new());
-    let mut position = Position::start(configuration, RuleOptions::default());
+    let mut position = start(configuration);
     while position.to_move().is_some() {
         game.push(position.clone());
         position.legal(&mut legal);
@@ -49,11 +50,8 @@ fn the_finder_agrees_with_brute_force_in_every_phase() {
     // The positions with no win, and with one in up to one, two and more segments.
     let mut counts = [0; 4];
     for configuration in Configuration::ALL {
-        let (games, last) = if configuration.board().cells() > 64 {
-            (2, 40)
-        } else {
-            (6, 150)
-        };
+        let is_large = configuration.board().cells() > 64;
+        let (games, last) = if is_large { (2, 40) } else { (6, 150) };
         let games: Vec<_> = (0..games)
             .map(|_| random_game(configuration, &mut rng))
             .collect();
@@ -66,11 +64,8 @@ fn the_finder_agrees_with_brute_force_in_every_phase() {
             counts[fewest.map_or(0, |it| usize::from(it.clamp(1, 3)))] += 1;
             for most in [1, 2, u16::MAX] {
                 let is_found = WinFinder::new(most, u64::MAX).can_win(position);
-                assert_eq!(
-                    is_found,
-                    fewest.is_some_and(|it| it <= most),
-                    "{most}: {position}"
-                );
+                let expected = fewest.is_some_and(|it| it <= most);
+                assert_eq!(is_found, expected, "{most}: {position}");
             }
         }
     }
@@ -90,7 +85,7 @@ fn a_threat_is_a_win_of_the_player_who_is_not_to_move() {
 fn a_wall_that_lacks_one_marker_is_found_in_few_steps() {
     for (markers, wins) in [("1,13/", true), ("1/", false), ("/1,13", false)] {
         let text = format!("RR1;hexagonal;2;A;1;RP;-;-;0::0:0;0;50,0,0/50,0,0;44:2;{markers};/");
-        let position = Position::parse_partial(&text, RuleOptions::default()).unwrap();
+        let position = partial(&text);
         let mut finder = WinFinder::new(1, u64::MAX);
         assert_eq!(finder.can_win(&position), wins, "{markers}");
         assert!(finder.steps() < 50, "{markers}: {}", finder.steps());
