@@ -1,8 +1,6 @@
 //! Evaluators: the sources of priors and values.
 
-use crate::game::Game;
-use crate::search::{Search, SearchOutcome, Step};
-use crate::values::SeatValues;
+use crate::{Game, Search, SearchOutcome, SeatValues, Step};
 
 #[derive(Debug)]
 pub struct Leaf<'a, G: Game> {
@@ -43,15 +41,6 @@ impl<G: Game> Evaluator<G> for UniformEvaluator {
             values: SeatValues::even(leaf.game.players()),
         };
         leaves.iter().map(uniform).collect()
-    }
-}
-
-#[derive(Debug, Clone)]
-pub struct ScriptedEvaluator<F>(pub F);
-
-impl<G: Game, F: FnMut(Leaf<'_, G>) -> Evaluation> Evaluator<G> for ScriptedEvaluator<F> {
-    fn evaluate(&mut self, leaves: &[Leaf<'_, G>]) -> Vec<Evaluation> {
-        leaves.iter().map(|leaf| (self.0)(*leaf)).collect()
     }
 }
 

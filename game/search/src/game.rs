@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use crate::values::SeatValues;
+use crate::SeatValues;
 
 /// A deterministic game of perfect information for up to [`SEATS_MAX`](crate::SEATS_MAX) seats.
 ///
@@ -26,8 +26,7 @@ pub trait Game: Clone {
 
     /// True if `action` swaps the players in seats 0 and 1 (pie rule). Their values are swapped when backed up through
     /// such a move.
-    fn exchanges_seats(&self, action: Self::Action) -> bool {
-        let _ = action;
+    fn exchanges_seats(&self, _action: Self::Action) -> bool {
         false
     }
 
@@ -40,14 +39,12 @@ pub trait Game: Clone {
     /// Counts what the mover can gain in this turn, if a count says much about this game. Lowers the `logits` of the
     /// moves that gain less than others, and returns the lead of seat 0 over seat 1 as log-odds. Where the moves are
     /// too many for every position of a search, it follows them to about `wide_endings` ends of the turn.
-    fn count(&self, logits: &mut [f64], wide_endings: u64) -> Option<f64> {
-        let _ = (logits, wide_endings);
+    fn count(&self, _logits: &mut [f64], _wide_endings: u64) -> Option<f64> {
         None
     }
 
     /// Examines moves, given as indices in the `order` of preference, until enough of them win or else are safe.
-    fn sift(&self, order: &[usize], limits: SiftLimits) -> Sifted {
-        let _ = (order, limits);
+    fn sift(&self, _order: &[usize], _limits: SiftLimits) -> Sifted {
         Sifted::Nothing
     }
 

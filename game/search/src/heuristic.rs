@@ -10,59 +10,42 @@ use riftmesh_rules::{
     Action, Cell, CellContent, PLAYERS_MAX, Phase, Position, ProcessableRegion, Seat,
 };
 
-use crate::values::SeatValues;
+use crate::SeatValues;
+use crate::transform::maximum;
 
 /// Changes whenever the heuristic player would play differently.
 pub const HEURISTIC_VERSION: u16 = 1;
 
 /// The weights of a seat's features. Everything is from the seat's own point of view; a position is scored by the
 /// seat's sum minus that of its strongest rival.
-struct HeuristicWeights {
+mod weight {
     /// For eliminated rings, as a fraction of the victory threshold.
-    eliminated: f64,
+    pub const ELIMINATED: f64 = 20.0;
     /// For territory, as a fraction of the victory threshold.
-    territory: f64,
-    stack: f64,
+    pub const TERRITORY: f64 = 20.0;
+    pub const STACK: f64 = 0.3;
     /// Per ring in a cap.
-    cap: f64,
+    pub const CAP: f64 = 0.02;
     /// Per direction in which a controlled stack can move by its own height.
-    mobility: f64,
+    pub const MOBILITY: f64 = 0.01;
     /// Per stack of a rival that a controlled stack can overtake.
-    target: f64,
+    pub const TARGET: f64 = 0.1;
     /// Per controlled stack that a rival can overtake.
-    exposed: f64,
-    marker: f64,
+    pub const EXPOSED: f64 = -0.1;
+    pub const MARKER: f64 = 0.01;
     /// Per pair of own markers next to each other along an axis: runs grow into lines, and markers that touch
     /// into borders.
-    marker_pair: f64,
+    pub const MARKER_PAIR: f64 = 0.01;
     /// Per own ring below the top of a stack.
-    buried: f64,
-    hand: f64,
+    pub const BURIED: f64 = -0.02;
+    pub const HAND: f64 = 0.1;
     /// For the player to move: share of the gain from the best processable region, which may be taken this turn.
-    region: f64,
+    pub const REGION: f64 = 0.5;
     /// For having neither a stack nor a ring in hand, which soon loses by the last-player-standing rule.
-    stranded: f64,
+    pub const STRANDED: f64 = -3.0;
     /// Per round in which no rival had a real action; three of them win.
-    alone: f64,
+    pub const ALONE: f64 = 2.0;
 }
-
-/// The weights of [`HEURISTIC_VERSION`].
-const WEIGHTS: HeuristicWeights = HeuristicWeights {
-    eliminated: 20.0,
-    territory: 20.0,
-    stack: 0.3,
-    cap: 0.02,
-    mobility: 0.01,
-    target: 0.1,
-    exposed: -0.1,
-    marker: 0.01,
-    marker_pair: 0.01,
-    buried: -0.02,
-    hand: 0.1,
-    region: 0.5,
-    stranded: -3.0,
-    alone: 2.0,
-};
 
 /// The score of a won game, above any sum of features.
 const WON: f64 = 1e6;
@@ -77,11 +60,9 @@ pub fn random_action(actions: &[Action], rng: &mut impl Rng) -> Action {
 /// `actions` may be any non-empty subset of the legal actions of `position`.
 pub fn heuristic_action(position: &Position, actions: &[Action], rng: &mut impl Rng) -> Action {
     let mut scratch = Vec::new();
-    let scores: Vec<f64> = actions
-        .iter()
-        .map(|action| action_score(position, *action, &mut scratch))
-        .collect();
-    let best = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    let score = |action: &Action| action_score(position, *action, &mut scratch);
+    let scores: Vec<f64> = actions.iter().map(score).collect();
+    let best = maximum(&scores);
     let equals: Vec<usize> = (0..scores.len()).filter(|i| scores[*i] == best).collect();
     actions[equals[rng.random_range(0..equals.len())]]
 }
@@ -94,12 +75,8 @@ fn action_score(position: &Position, action: Action, scratch: &mut Vec<Action>) 
     after.apply(action);
     settle(&mut after, scratch);
     // After a swap (pie rule), the mover continues in the other seat.
-    let seat = if action == Action::Swap {
-        Seat(1 - mover.0)
-    } else {
-        mover
-    };
-    position_score(&after, seat)
+    let swaps = action == Action::Swap;
+    position_score(&after, if swaps { Seat(1 - mover.0) } else { mover })
 }
 
 /// Plays actions that have no alternative.
@@ -116,15 +93,9 @@ fn position_score(position: &Position, seat: Seat) -> f64 {
     if let Some(outcome) = position.outcome() {
         return if outcome.winner == seat { WON } else { -WON };
     }
-    let seat_scores = seat_scores(position);
-    let rivals = position
-        .configuration()
-        .seats()
-        .filter(|other| *other != seat);
-    let strongest = rivals
-        .map(|other| seat_scores[other.index()])
-        .fold(f64::NEG_INFINITY, f64::max);
-    seat_scores[seat.index()] - strongest
+    let mut scores = seat_scores(position);
+    let own = std::mem::replace(&mut scores[seat.index()], f64::NEG_INFINITY);
+    own - maximum(&scores[..position.configuration().players()])
 }
 
 /// Estimates each seat's win probability as the softmax of the heuristic scores at `temperature`. A finished game gives
@@ -135,10 +106,7 @@ pub fn heuristic_values(position: &Position, temperature: f64) -> SeatValues {
     }
     let players = position.configuration().players();
     let seat_scores = seat_scores(position);
-    let best = seat_scores[..players]
-        .iter()
-        .copied()
-        .fold(f64::NEG_INFINITY, f64::max);
+    let best = maximum(&seat_scores[..players]);
     let weights = seat_scores.map(|score| ((score - best) / temperature).exp());
     let sum: f64 = weights[..players].iter().sum();
     SeatValues::new(&weights[..players]).scaled(1.0 / sum)
@@ -150,19 +118,19 @@ fn seat_scores(position: &Position) -> [f64; PLAYERS_MAX] {
     for seat in position.configuration().seats() {
         let mut sum = material_score(position, seat);
         for cell in position.stacks_of(seat).iter() {
-            sum += WEIGHTS.stack + WEIGHTS.cap * f64::from(position.cap(cell));
+            sum += weight::STACK + weight::CAP * f64::from(position.cap(cell));
             let buried = position.rings(cell).skip(1);
-            buried.for_each(|owner| seat_scores[owner.index()] += WEIGHTS.buried);
+            buried.for_each(|owner| seat_scores[owner.index()] += weight::BURIED);
             add_ray_scores(position, seat, cell, &mut seat_scores);
         }
         seat_scores[seat.index()] += sum;
     }
     if let Some(mover) = position.to_move() {
-        seat_scores[mover.index()] += WEIGHTS.region * best_region(position);
+        seat_scores[mover.index()] += weight::REGION * best_region(position);
     }
     let tracker = position.tracker();
     if let Some(seat) = tracker.exclusive {
-        seat_scores[seat.index()] += WEIGHTS.alone * f64::from(tracker.rounds);
+        seat_scores[seat.index()] += weight::ALONE * f64::from(tracker.rounds);
     }
     seat_scores
 }
@@ -170,23 +138,21 @@ fn seat_scores(position: &Position) -> [f64; PLAYERS_MAX] {
 /// The gain of the player to move from its best region: the cells, and the rings on them.
 fn best_region(position: &Position) -> f64 {
     let configuration = position.configuration();
-    let cell = WEIGHTS.territory / configuration.territory_threshold() as f64;
-    let ring = WEIGHTS.eliminated / configuration.elimination_threshold() as f64;
+    let cell = weight::TERRITORY / configuration.territory_threshold() as f64;
+    let ring = weight::ELIMINATED / configuration.elimination_threshold() as f64;
     let gain = |region: &ProcessableRegion| {
         let rings: u16 = region.cells.iter().map(|cell| position.height(cell)).sum();
         cell * region.cells.len() as f64 + ring * f64::from(rings)
     };
-    position
-        .processable_regions()
-        .iter()
-        .map(gain)
-        .fold(0.0, f64::max)
+    let regions = position.processable_regions();
+    regions.iter().map(gain).fold(0.0, f64::max)
 }
 
 fn material_score(position: &Position, seat: Seat) -> f64 {
     let configuration = position.configuration();
     let score = position.score(seat);
     let share = |part: u16, whole: usize| f64::from(part) / whole as f64;
+    let is_stranded = score.hand == 0 && position.stacks_of(seat).is_empty();
     let markers = position.markers_of(seat);
     let geometry = position.geometry();
     let next_along =
@@ -196,16 +162,12 @@ fn material_score(position: &Position, seat: Seat) -> f64 {
         .flat_map(|cell| (0..geometry.axes()).filter_map(move |axis| next_along(cell, axis)))
         .filter(|next| markers.contains(**next))
         .count();
-    WEIGHTS.eliminated * share(score.eliminated, configuration.elimination_threshold())
-        + WEIGHTS.territory * share(score.territory, configuration.territory_threshold())
-        + WEIGHTS.marker * markers.len() as f64
-        + WEIGHTS.marker_pair * pairs as f64
-        + WEIGHTS.hand * f64::from(score.hand)
-        + if score.hand == 0 && position.stacks_of(seat).is_empty() {
-            WEIGHTS.stranded
-        } else {
-            0.0
-        }
+    weight::ELIMINATED * share(score.eliminated, configuration.elimination_threshold())
+        + weight::TERRITORY * share(score.territory, configuration.territory_threshold())
+        + weight::MARKER * markers.len() as f64
+        + weight::MARKER_PAIR * pairs as f64
+        + weight::HAND * f64::from(score.hand)
+        + if is_stranded { weight::STRANDED } else { 0.0 }
 }
 
 /// Adds the mobility and capture threats of the stack on `cell` to the scores.
@@ -216,16 +178,16 @@ fn add_ray_scores(
     seat_scores: &mut [f64; PLAYERS_MAX],
 ) {
     let height = usize::from(position.height(cell));
-    let passable = |cell: Cell| {
+    let passable = |cell: &&Cell| {
         matches!(
-            position.content(cell),
+            position.content(**cell),
             CellContent::Empty | CellContent::Marker(_)
         )
     };
     for ray in position.geometry().rays(cell) {
-        let open = ray.iter().take_while(|cell| passable(**cell)).count();
+        let open = ray.iter().take_while(passable).count();
         if open >= height {
-            seat_scores[seat.index()] += WEIGHTS.mobility;
+            seat_scores[seat.index()] += weight::MOBILITY;
         }
         let Some(&target) = ray.get(open) else {
             continue;
@@ -233,15 +195,12 @@ fn add_ray_scores(
         let CellContent::Stack(rival) = position.content(target) else {
             continue;
         };
-        let beyond = ray[open + 1..]
-            .iter()
-            .take_while(|cell| passable(**cell))
-            .count();
+        let beyond = ray[open + 1..].iter().take_while(passable).count();
         // The farthest landing is `open + 1 + beyond` steps away, the stack itself at `open + 1`.
         let lands = beyond > 0 && open + 1 + beyond >= height;
         if rival != seat && lands && position.cap(cell) >= position.cap(target) {
-            seat_scores[seat.index()] += WEIGHTS.target;
-            seat_scores[rival.index()] += WEIGHTS.exposed;
+            seat_scores[seat.index()] += weight::TARGET;
+            seat_scores[rival.index()] += weight::EXPOSED;
         }
     }
 }

@@ -14,7 +14,6 @@ pub mod heuristic;
 pub mod material;
 mod minimax;
 pub mod noise;
-mod prefetch;
 pub mod proofs;
 mod rivals;
 pub mod search;
@@ -27,7 +26,7 @@ mod tree;
 pub mod turns;
 pub mod values;
 
-pub use evaluator::{Evaluation, Evaluator, Leaf, ScriptedEvaluator, UniformEvaluator, run};
+pub use evaluator::{Evaluation, Evaluator, Leaf, UniformEvaluator, run};
 pub use game::{Game, SiftLimits, Sifted};
 pub use heuristic::{HEURISTIC_VERSION, heuristic_action, heuristic_values, random_action};
 pub use riftmesh_base::Tactics;

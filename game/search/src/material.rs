@@ -6,7 +6,7 @@
 
 use riftmesh_rules::{Action, Phase, Position, Seat};
 
-use crate::tree::is_allowed;
+use crate::is_allowed;
 use crate::turns::TurnWalker;
 
 /// The worth of a ring in hand, in eliminated rings. A ring on the board counts nothing.
@@ -58,10 +58,8 @@ pub fn lead(position: &Position, seat: Seat) -> f64 {
         return sign * configuration.elimination_threshold() as f64;
     }
     let rivals = configuration.seats().filter(|rival| *rival != seat);
-    material(position, seat)
-        - rivals
-            .map(|rival| material(position, rival))
-            .fold(0.0, f64::max)
+    let rivals = rivals.map(|rival| material(position, rival));
+    material(position, seat) - rivals.fold(0.0, f64::max)
 }
 
 /// Returns the [`lead`] between two turns. A turn of the race gains `1 - HAND`, and half of that counts in advance, so

@@ -3,15 +3,12 @@
 //!
 //! Both searches evaluate the children of a position together, which gives few, large batches.
 
-use crate::game::Game;
+use crate::Game;
 use crate::transform::{TreeNodeView, argmax, highest};
 use crate::tree::{NodeIndex, ROOT, Tree};
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Expansion {
-    pub nodes: Vec<NodeIndex>,
-    pub width: usize,
-}
+/// The nodes to expand, and the number of moves of each.
+pub(crate) type Expansion = (Vec<NodeIndex>, usize);
 
 /// Returns the next layer of a fixed-depth search, or `None` if the depth is reached or the remaining budget `left` is
 /// too small.
@@ -26,7 +23,7 @@ pub(crate) fn next_layer<G: Game>(tree: &Tree<G>, depth: u32, left: usize) -> Op
     let reached = tree.path(*nodes.first()?).len() as u32;
     let layers = depth.saturating_sub(reached);
     let width = widest(left / nodes.len(), layers);
-    (width > 0).then_some(Expansion { nodes, width })
+    (width > 0).then_some((nodes, width))
 }
 
 /// Returns the largest width at which a tree of `layers` layers has at most `positions` nodes below its root.
@@ -51,23 +48,16 @@ pub(crate) fn principal_leaf<G: Game>(tree: &Tree<G>) -> Option<NodeIndex> {
         if tree.visits(at) == 1 {
             return Some(at);
         }
-        at = best_open_child(tree, at)?;
+        let open = tree.children(at).filter(|(it, _)| !tree.node(*it).closed);
+        at = first_best(open.map(|(child, branch)| (child, branch.q)))?;
     }
     None
 }
 
-fn best_open_child<G: Game>(tree: &Tree<G>, index: NodeIndex) -> Option<NodeIndex> {
-    let mut best: Option<(f64, NodeIndex)> = None;
-    for (child, branch) in tree
-        .children(index)
-        .filter(|(child, _)| !tree.node(*child).closed)
-    {
-        let worth = branch.q;
-        if best.is_none_or(|(most, _)| worth > most) {
-            best = Some((worth, child));
-        }
-    }
-    best.map(|(_, child)| child)
+/// Returns the first of the items with the greatest value.
+fn first_best<T>(items: impl Iterator<Item = (T, f64)>) -> Option<T> {
+    let best = items.reduce(|best, next| if next.1 > best.1 { next } else { best });
+    best.map(|(item, _)| item)
 }
 
 /// The moves with the greatest logits, at most `width` of them, the likeliest first.
@@ -94,14 +84,8 @@ pub(crate) fn most_visited_or_solved(
 fn choose(node: TreeNodeView<'_>, allowed: impl Fn(usize) -> bool) -> usize {
     let visited = |edge: &usize| node.visits[*edge] > 0 && allowed(*edge);
     let candidates = likeliest(node.logits, node.logits.len());
-    let mut best = candidates[0];
-    let mut most = f64::NEG_INFINITY;
-    for edge in candidates.into_iter().filter(visited) {
-        if node.q[edge] > most {
-            (best, most) = (edge, node.q[edge]);
-        }
-    }
-    best
+    let edges = candidates.iter().copied().filter(visited);
+    first_best(edges.map(|edge| (edge, node.q[edge]))).unwrap_or(candidates[0])
 }
 
 #[cfg(test)]

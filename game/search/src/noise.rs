@@ -8,10 +8,7 @@ pub fn gumbel(count: usize, scale: f64, rng: &mut impl Rng) -> Vec<f64> {
     if scale == 0.0 {
         return vec![0.0; count];
     }
-    #[expect(
-        clippy::expect_used,
-        reason = "location 0 and scale 1 are valid parameters"
-    )]
+    #[expect(clippy::expect_used, reason = "the parameters are constants")]
     let standard = Gumbel::new(0.0, 1.0).expect("the standard Gumbel distribution exists");
     (0..count).map(|_| scale * standard.sample(rng)).collect()
 }

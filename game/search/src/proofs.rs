@@ -3,7 +3,7 @@
 use rand::Rng;
 use riftmesh_rules::{Action, Position, Seat};
 
-use crate::heuristic::random_action;
+use crate::random_action;
 use crate::turns::{TurnWalker, is_between_turns};
 
 /// The turns after which a question stays open. A position has some 3,000 on a small board and 50,000 on a large one.

@@ -6,14 +6,11 @@ use rand::Rng;
 use riftmesh_base::Tactics;
 
 use self::gumbel::Halving;
-use crate::evaluator::{Evaluation, Leaf};
-use crate::game::Game;
-use crate::minimax::{self, Expansion};
-use crate::noise;
-use crate::settings::{Algorithm, PuctSettings, SearchSettings};
 use crate::transform::{TreeNodeView, ValueTransform, argmax, puct_scores, softmax};
 use crate::tree::{EdgeStatistics, NodeIndex, ROOT, Tree, is_open};
-use crate::values::SeatValues;
+use crate::{
+    Algorithm, Evaluation, Game, Leaf, PuctSettings, SearchSettings, SeatValues, minimax, noise,
+};
 
 /// A search that only time ends has a huge budget, of which it uses little.
 const RESERVED_SIMULATIONS_MAX: u32 = 4_096;
@@ -107,7 +104,7 @@ impl<G: Game> Search<G> {
         Self::start(Tree::new(), root, settings, noise)
     }
 
-    fn start(mut tree: Tree<G>, root: G, settings: SearchSettings, noise: Vec<f64>) -> Self {
+    fn start(mut tree: Tree<G>, root: G, settings: SearchSettings, mut noise: Vec<f64>) -> Self {
         let expected = settings.simulations.min(RESERVED_SIMULATIONS_MAX) as usize;
         tree.restart(root, expected + 1);
         let moves = tree.game(ROOT).actions().len();
@@ -117,10 +114,9 @@ impl<G: Game> Search<G> {
             "{} noise numbers for {moves} moves",
             noise.len()
         );
-        let noise = match settings.algorithm {
-            Algorithm::Gumbel(_) if noise.is_empty() => vec![0.0; moves],
-            _ => noise,
-        };
+        if let Algorithm::Gumbel(_) = settings.algorithm {
+            noise.resize(moves, 0.0);
+        }
         Self {
             simulations: settings.simulations,
             algorithm: settings.algorithm,
@@ -169,16 +165,19 @@ impl<G: Game> Search<G> {
                 minimax::next_layer(&self.tree, settings.depth, left)
             }
             Algorithm::BestFirst(settings) => {
-                minimax::principal_leaf(&self.tree).map(|node| Expansion {
-                    nodes: vec![node],
-                    width: left.min(settings.width_max as usize),
-                })
+                let width = left.min(settings.width_max as usize);
+                minimax::principal_leaf(&self.tree).map(|node| (vec![node], width))
             }
         };
-        let Some(Expansion { nodes, width }) = expansion else {
+        let Some((nodes, width)) = expansion else {
             return false;
         };
-        nodes.into_iter().for_each(|node| self.expand(node, width));
+        for node in nodes {
+            for edge in minimax::likeliest(self.tree.logits(node), width) {
+                let child = self.tree.add_child(node, edge);
+                self.reach(child);
+            }
+        }
         width > 0
     }
 
@@ -229,19 +228,17 @@ impl<G: Game> Search<G> {
         );
         let mut room = EdgeStatistics::default();
         let view = self.tree.view(ROOT, &mut room);
+        let improved = || ValueTransform::default().improved_policy(view);
         let (chosen, policy) = match self.algorithm {
             Algorithm::Gumbel(settings) => self.gumbel_result(&settings, view),
             Algorithm::Puct(_) => puct_result(view),
-            Algorithm::FixedDepth(_) => (minimax::most_valuable(view), improved_policy(view)),
+            Algorithm::FixedDepth(_) => (minimax::most_valuable(view), improved()),
             Algorithm::BestFirst(_) => {
                 let solved = |edge| {
                     let child = self.tree.child(ROOT, edge);
                     child.is_some_and(|child| self.tree.is_solved(child))
                 };
-                (
-                    minimax::most_visited_or_solved(view, solved),
-                    improved_policy(view),
-                )
+                (minimax::most_visited_or_solved(view, solved), improved())
             }
         };
         let mut move_values = vec![None; view.visits.len()];
@@ -249,10 +246,8 @@ impl<G: Game> Search<G> {
             move_values[branch.edge as usize] = self.tree.edge_values(child);
         }
         // The evaluator expects the gain or loss of a good move already, so the count of the chosen one is taken back.
-        let change = self
-            .tree
-            .child(ROOT, chosen)
-            .map_or(0.0, |it| self.count_since_root(it));
+        let child = self.tree.child(ROOT, chosen);
+        let change = child.map_or(0.0, |it| self.count_since_root(it));
         for values in move_values.iter_mut().flatten() {
             *values = values.with_odds_raised(-change);
         }
@@ -288,11 +283,9 @@ impl<G: Game> Search<G> {
             let node = self.tree.view(at, &mut room);
             // Finished games and positions that await their evaluation have no logits.
             let rank = |edge: &usize| (is_open(node.logits[*edge]), node.visits[*edge]);
-            let best = (0..node.logits.len()).max_by(|a, b| {
-                rank(a)
-                    .cmp(&rank(b))
-                    .then(node.logits[*a].total_cmp(&node.logits[*b]))
-            });
+            let by_logit = |a: &usize, b: &usize| node.logits[*a].total_cmp(&node.logits[*b]);
+            let best =
+                (0..node.logits.len()).max_by(|a, b| rank(a).cmp(&rank(b)).then(by_logit(a, b)));
             line.extend(best.map(|edge| self.tree.game(at).actions()[edge]));
             next = best.and_then(|edge| self.tree.child(at, edge));
         }
@@ -319,15 +312,11 @@ impl<G: Game> Search<G> {
 
     fn puct_root_edge(&self, settings: &PuctSettings, room: &mut EdgeStatistics) -> usize {
         let view = self.tree.view(ROOT, room);
-        argmax(&puct_scores(settings, view, &self.root_priors(settings)))
-    }
-
-    fn root_priors(&self, settings: &PuctSettings) -> Vec<f64> {
-        let mut priors = softmax(self.tree.logits(ROOT));
+        let mut priors = softmax(view.logits);
         for (prior, noise) in priors.iter_mut().zip(&self.noise) {
             *prior += settings.dirichlet_weight * (noise - *prior);
         }
-        priors
+        argmax(&puct_scores(settings, view, &priors))
     }
 
     /// Descends from the root through `edge` to a new position, which is queued for evaluation, or to a certain result,
@@ -359,14 +348,6 @@ impl<G: Game> Search<G> {
         self.reach(leaf);
     }
 
-    /// Adds children for up to `width` moves with the highest priors.
-    fn expand(&mut self, index: NodeIndex, width: usize) {
-        for edge in minimax::likeliest(self.tree.logits(index), width) {
-            let child = self.tree.add_child(index, edge);
-            self.reach(child);
-        }
-    }
-
     /// Counts a simulation that ended at `leaf`.
     fn reach(&mut self, leaf: NodeIndex) {
         self.leaves.push(leaf);
@@ -385,10 +366,6 @@ impl<G: Game> Search<G> {
     }
 }
 
-fn improved_policy(view: TreeNodeView<'_>) -> Vec<f64> {
-    ValueTransform::default().improved_policy(view)
-}
-
 /// The most visited move, and the shares of visits; the priors when nothing was visited.
 fn puct_result(view: TreeNodeView<'_>) -> (usize, Vec<f64>) {
     let total: u32 = view.visits.iter().sum();
@@ -396,10 +373,7 @@ fn puct_result(view: TreeNodeView<'_>) -> (usize, Vec<f64>) {
         let priors = softmax(view.logits);
         return (argmax(&priors), priors);
     }
-    let policy: Vec<f64> = view
-        .visits
-        .iter()
-        .map(|visits| f64::from(*visits) / f64::from(total))
-        .collect();
+    let share = |visits: &u32| f64::from(*visits) / f64::from(total);
+    let policy: Vec<f64> = view.visits.iter().map(share).collect();
     (argmax(&policy), policy)
 }

@@ -4,8 +4,7 @@ use riftmesh_base::game::SIMULATIONS_MAX;
 use riftmesh_base::{Recipe, Tactics};
 use serde::{Deserialize, Serialize};
 
-use crate::game::SiftLimits;
-use crate::transform::ValueTransform;
+use crate::{SiftLimits, ValueTransform};
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -26,34 +25,23 @@ impl SearchSettings {
             4..32 => Tactics::Quick,
             32.. => Tactics::Thorough,
         };
-        Self {
-            simulations,
-            algorithm: Algorithm::Gumbel(GumbelSettings {
-                tactics,
-                ..GumbelSettings::default()
-            }),
-        }
+        let gumbel = GumbelSettings {
+            tactics,
+            ..GumbelSettings::default()
+        };
+        Algorithm::Gumbel(gumbel).with_budget(simulations)
     }
 
     pub fn puct(simulations: u32) -> Self {
-        Self {
-            simulations,
-            algorithm: Algorithm::Puct(PuctSettings::default()),
-        }
+        Algorithm::Puct(PuctSettings::default()).with_budget(simulations)
     }
 
     pub fn fixed_depth(simulations: u32) -> Self {
-        Self {
-            simulations,
-            algorithm: Algorithm::FixedDepth(FixedDepthSettings::default()),
-        }
+        Algorithm::FixedDepth(FixedDepthSettings::default()).with_budget(simulations)
     }
 
     pub fn best_first(simulations: u32) -> Self {
-        Self {
-            simulations,
-            algorithm: Algorithm::BestFirst(BestFirstSettings::default()),
-        }
+        Algorithm::BestFirst(BestFirstSettings::default()).with_budget(simulations)
     }
 }
 
@@ -90,6 +78,15 @@ pub enum Algorithm {
     /// Unbounded best-first minimax (Korf and Chickering, 1996) over the evaluator's values. Always expands the leaf of
     /// the principal variation.
     BestFirst(BestFirstSettings),
+}
+
+impl Algorithm {
+    pub fn with_budget(self, simulations: u32) -> SearchSettings {
+        SearchSettings {
+            simulations,
+            algorithm: self,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -86,10 +86,8 @@ impl Shortlist {
         }
         // The first move wins a tie, and rounding can tie moves that are almost equally likely.
         let lead = self.logits[self.edges.len()];
-        let first = self
-            .unvisited
-            .iter()
-            .position(|logit| *logit >= lead - CLEAR_LEAD)?;
+        let is_close = |logit: &f64| *logit >= lead - CLEAR_LEAD;
+        let first = self.unvisited.iter().position(is_close)?;
         (self.unvisited[first] == lead && last.abs() < MAGNITUDE_MAX).then_some(first)
     }
 

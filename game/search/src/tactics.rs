@@ -4,8 +4,8 @@
 use riftmesh_rules::{Position, Seat, WinFinder};
 
 use crate::forcing::ForcingFinder;
-use crate::game::{SiftLimits, Sifted};
 use crate::turns::{TurnWalker, is_between_turns};
+use crate::{SiftLimits, Sifted};
 
 /// The ends of a turn that are tried after each move. Chains of captures can have millions.
 const ENDINGS: u64 = 2_000;
@@ -32,11 +32,8 @@ pub fn sift(
     let segments = if limits.is_thorough { u16::MAX } else { 2 };
     // Tall stacks on a large board use up any limit, and stay for many turns.
     let is_large = position.geometry().cells() > 64;
-    let share = if limits.is_thorough && is_large {
-        50
-    } else {
-        10
-    };
+    let is_costly = limits.is_thorough && is_large;
+    let share = if is_costly { 50 } else { 10 };
     let mut sieve = Sieve {
         seat,
         finder: WinFinder::new(segments, limits.steps / share),
@@ -81,12 +78,8 @@ impl Sieve {
         after: impl Fn(usize) -> Vec<Position>,
         order: &[usize],
     ) -> Vec<usize> {
-        let Some(action) = self
-            .finder
-            .can_win(position)
-            .then(|| self.finder.found())
-            .flatten()
-        else {
+        let can_win = self.finder.can_win(position);
+        let Some(action) = self.finder.found().filter(|_| can_win) else {
             return Vec::new();
         };
         let (mut proven, wanted) = (position.clone(), self.limits.wanted);
@@ -119,9 +112,8 @@ impl Sieve {
         if !has_refuted {
             Sifted::Nothing
         } else if kept.is_empty() {
-            Sifted::Lost {
-                winner: self.winner.index(),
-            }
+            let winner = self.winner.index();
+            Sifted::Lost { winner }
         } else {
             Sifted::Safe(kept)
         }

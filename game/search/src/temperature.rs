@@ -8,11 +8,8 @@ pub fn relative_entropy(policy: &[f64]) -> f64 {
     if policy.len() < 2 {
         return 0.0;
     }
-    let entropy: f64 = policy
-        .iter()
-        .filter(|p| **p > 0.0)
-        .map(|p| -p * p.ln())
-        .sum();
+    let possible = policy.iter().filter(|p| **p > 0.0);
+    let entropy: f64 = possible.map(|p| -p * p.ln()).sum();
     (entropy / (policy.len() as f64).ln()).clamp(0.0, 1.0)
 }
 
@@ -25,10 +22,8 @@ pub fn sample(policy: &[f64], temperature: f64, rng: &mut impl Rng) -> usize {
         policy.len()
     );
     let max = policy.iter().copied().fold(0.0, f64::max);
-    let weights: Vec<f64> = policy
-        .iter()
-        .map(|p| (p / max).powf(1.0 / temperature))
-        .collect();
+    let weight = |p: &f64| (p / max).powf(1.0 / temperature);
+    let weights: Vec<f64> = policy.iter().map(weight).collect();
     let mut rest = rng.random::<f64>() * weights.iter().sum::<f64>();
     for (i, weight) in weights.iter().enumerate() {
         rest -= weight;

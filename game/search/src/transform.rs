@@ -5,6 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::PuctSettings;
+
 /// Converts move values to logit offsets (the sigma transform of Gumbel AlphaZero).
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -56,12 +58,7 @@ impl ValueTransform {
         }
         let max = maximum(node.logits);
         let (mut weight, mut weighted) = (0.0, 0.0);
-        for (i, _) in node
-            .visits
-            .iter()
-            .enumerate()
-            .filter(|(_, visits)| **visits > 0)
-        {
+        for i in (0..node.visits.len()).filter(|i| node.visits[*i] > 0) {
             // The lower bound avoids dividing by zero if the priors of all visited moves underflow.
             let prior = (node.logits[i] - max).exp().max(f64::MIN_POSITIVE);
             weight += prior;
@@ -72,17 +69,10 @@ impl ValueTransform {
     }
 
     /// The value of each move: its mean where visited, else [`mixed_value`](Self::mixed_value).
-    pub fn completed_q(&self, node: TreeNodeView<'_>) -> Vec<f64> {
-        let mut q = Vec::new();
-        self.write_completed_q(node, &mut q);
-        q
-    }
-
-    fn write_completed_q(&self, node: TreeNodeView<'_>, completed: &mut Vec<f64>) {
+    pub fn completed_q(&self, node: TreeNodeView<'_>) -> impl Iterator<Item = f64> {
         let mixed = self.mixed_value(node);
-        let complete = |(&q, &visits): (&f64, &u32)| if visits > 0 { q } else { mixed };
-        completed.clear();
-        completed.extend(node.q.iter().zip(node.visits).map(complete));
+        let complete = move |(&q, &visits): (&f64, &u32)| if visits > 0 { q } else { mixed };
+        node.q.iter().zip(node.visits).map(complete)
     }
 
     /// Returns the logit offsets: completed values, optionally rescaled, times `(visits_offset + max visits) * scale`.
@@ -93,7 +83,8 @@ impl ValueTransform {
     }
 
     fn write_scaled_q(&self, node: TreeNodeView<'_>, q: &mut Vec<f64>) {
-        self.write_completed_q(node, q);
+        q.clear();
+        q.extend(self.completed_q(node));
         if self.rescale {
             rescale(q);
         }
@@ -114,20 +105,18 @@ impl ValueTransform {
     /// Overwrites `scores` with the logits of the [`improved_policy`](Self::improved_policy).
     pub(crate) fn write_improved_logits(&self, node: TreeNodeView<'_>, scores: &mut Vec<f64>) {
         self.write_scaled_q(node, scores);
-        scores
-            .iter_mut()
-            .zip(node.logits)
-            .for_each(|(score, logit)| *score += logit);
+        for (score, logit) in scores.iter_mut().zip(node.logits) {
+            *score += logit;
+        }
     }
 
     /// Scores below the root: the improved policy minus the share of visits each move already has.
     pub fn interior_scores(&self, node: TreeNodeView<'_>) -> Vec<f64> {
         let mut scores = self.improved_policy(node);
         let total = f64::from(1 + node.visits.iter().sum::<u32>());
-        scores
-            .iter_mut()
-            .zip(node.visits)
-            .for_each(|(score, visits)| *score -= f64::from(*visits) / total);
+        for (score, visits) in scores.iter_mut().zip(node.visits) {
+            *score -= f64::from(*visits) / total;
+        }
         scores
     }
 
@@ -146,11 +135,7 @@ impl ValueTransform {
 
 /// PUCT scores: values mapped from [`value_min`, `value_max`] to [0, 1], 0 where unvisited, plus exploration in
 /// proportion to `priors`.
-pub fn puct_scores(
-    settings: &crate::PuctSettings,
-    node: TreeNodeView<'_>,
-    priors: &[f64],
-) -> Vec<f64> {
+pub fn puct_scores(settings: &PuctSettings, node: TreeNodeView<'_>, priors: &[f64]) -> Vec<f64> {
     let own = f64::from(1 + node.visits.iter().sum::<u32>());
     let exploration =
         own.sqrt() * (settings.c_init + ((own + settings.c_base + 1.0) / settings.c_base).ln());

@@ -5,12 +5,9 @@
 
 use std::ops::Range;
 
-use crate::evaluator::Evaluation;
-use crate::game::Game;
-use crate::prefetch::prefetch;
 use crate::shortlist::Shortlist;
 use crate::transform::TreeNodeView;
-use crate::values::SeatValues;
+use crate::{Evaluation, Game, SeatValues};
 
 pub(crate) type NodeIndex = u32;
 
@@ -36,7 +33,7 @@ pub(crate) fn is_open(logit: f64) -> bool {
     logit > -REFUTED / 2.0
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Node {
     /// The seat to move, or `None` if the result is certain.
     pub mover: Option<usize>,
@@ -302,11 +299,8 @@ impl<G: Game> Tree<G> {
         let mut at = index;
         loop {
             self.node_mut(at).sum += values;
-            let mean = self
-                .node(at)
-                .sum
-                .scaled(1.0 / f64::from(self.visits(at) + 1));
-            self.visit(at, mean);
+            let share = 1.0 / f64::from(self.visits(at) + 1);
+            self.visit(at, self.node(at).sum.scaled(share));
             let node = self.node(at);
             if at == ROOT {
                 return;
@@ -391,11 +385,8 @@ impl<G: Game> Tree<G> {
         let visited = children
             .filter(|branch| branch.visits > 0)
             .map(|branch| (branch.edge as usize, branch.visits, branch.q));
-        list.fill(
-            self.logits(index),
-            node.raw[node.mover.unwrap_or(0)],
-            visited,
-        );
+        let raw = node.raw[node.mover.unwrap_or(0)];
+        list.fill(self.logits(index), raw, visited);
     }
 
     /// The moves from the root to a node.
@@ -422,14 +413,26 @@ impl Node {
         Self {
             mover,
             moves: game.actions().len(),
-            logits: 0..0,
             raw,
-            value: SeatValues::default(),
-            closed: false,
-            sum: SeatValues::default(),
             parent,
             exchanged,
             first_child: NO_CHILD,
+            ..Self::default()
         }
+    }
+}
+
+/// Starts to fetch the bytes of `value`, but not what they point to.
+#[inline]
+fn prefetch<T: ?Sized>(value: &T) {
+    /// The size of a cache line on most processors, in bytes.
+    const LINE: usize = 64;
+    /// The processor fetches the rest of a longer value by itself, once it is being read.
+    const BYTES_MAX: usize = 1_024;
+    /// `branches` counts the cache levels from 0.
+    const SECOND_LEVEL: i32 = 1;
+    let start = std::ptr::from_ref(value).cast::<u8>();
+    for offset in (0..size_of_val(value).min(BYTES_MAX)).step_by(LINE) {
+        branches::prefetch_read_data::<u8, SECOND_LEVEL>(start.wrapping_add(offset));
     }
 }

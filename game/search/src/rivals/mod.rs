@@ -12,8 +12,8 @@ use rand::Rng;
 use riftmesh_base::Engine;
 use riftmesh_rules::{Action, Position, Seat};
 
-use crate::heuristic::{heuristic_action, random_action};
 use crate::turns::TurnWalker;
+use crate::{heuristic_action, random_action};
 
 /// The score of a won game, above any other.
 const WON: i32 = 1 << 30;

@@ -65,10 +65,8 @@ fn narrow(cells: Option<CellSet>) -> impl Fn(&Position, &mut Vec<Action>) {
                 |it| !matches!(it, Action::Place { to, .. } if !cells.contains(*to)),
             );
             // Where a single ring lands decides who is inside a wall, so it keeps all its moves.
-            if position
-                .anchor()
-                .is_none_or(|cell| position.height(cell) > 1)
-            {
+            let anchor = position.anchor();
+            if anchor.is_none_or(|cell| position.height(cell) > 1) {
                 keep_moves(position, actions, WIDTH.1);
             }
         }
@@ -123,15 +121,9 @@ fn keep_moves(position: &Position, actions: &mut Vec<Action>, width: usize) {
 /// The worth of `seat` less that of its strongest opponent.
 fn lead(position: &Position, seat: Seat) -> i32 {
     final_score(position, seat).unwrap_or_else(|| {
-        let others = position
-            .configuration()
-            .seats()
-            .filter(|other| *other != seat);
-        worth(position, seat)
-            - others
-                .map(|other| worth(position, other))
-                .max()
-                .unwrap_or(0)
+        let seats = position.configuration().seats();
+        let others = seats.filter(|it| *it != seat).map(|it| worth(position, it));
+        worth(position, seat) - others.max().unwrap_or(0)
     })
 }
 

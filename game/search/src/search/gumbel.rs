@@ -6,13 +6,11 @@ use std::cmp::Ordering;
 use riftmesh_base::Tactics;
 
 use super::Search;
-use crate::evaluator::Evaluation;
-use crate::game::{Game, SiftLimits, Sifted};
 use crate::halving::considered_visits;
-use crate::settings::{Algorithm, GumbelSettings, RootBatching};
 use crate::shortlist::Shortlist;
 use crate::transform::{TreeNodeView, argmax, highest};
 use crate::tree::{EdgeStatistics, NodeIndex, ROOT, is_allowed, is_open};
+use crate::{Algorithm, Evaluation, Game, GumbelSettings, RootBatching, SiftLimits, Sifted};
 
 /// The budget of the first halving of a search that deepens. Each further one doubles the tree.
 const FIRST_BUDGET: u32 = 16;
@@ -148,17 +146,12 @@ impl<G: Game> Search<G> {
         let open = (0..scores.len()).filter(|i| is_open(root.logits[*i]));
         let most = open.map(|i| root.visits[i]).max().unwrap_or(0);
         // The finalists of a later halving have had unequal shares of the earlier ones.
-        let least = if settings.deepens {
-            most.div_ceil(2)
-        } else {
-            most
-        };
+        let least = most.div_ceil(if settings.deepens { 2 } else { 1 });
         let is_finalist = move |i: usize| is_open(root.logits[i]) && root.visits[i] >= least;
         move |&a, &b| {
             let by_rank = is_finalist(b).cmp(&is_finalist(a));
-            by_rank
-                .then(scores[b].total_cmp(&scores[a]))
-                .then(a.cmp(&b))
+            let by_score = scores[b].total_cmp(&scores[a]);
+            by_rank.then(by_score).then(a.cmp(&b))
         }
     }
 

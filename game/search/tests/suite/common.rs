@@ -20,6 +20,20 @@ pub struct State {
     pub exchange: Option<usize>,
 }
 
+impl State {
+    /// A state whose moves have logits of zero. Without moves it is a finished game.
+    pub fn new(mover: usize, value: &[f64], children: &[usize]) -> Self {
+        Self {
+            mover,
+            terminal: children.is_empty(),
+            value: value.to_vec(),
+            logits: vec![0.0; children.len()],
+            children: children.to_vec(),
+            exchange: None,
+        }
+    }
+}
+
 /// A position of a graph; moves are numbered from 0.
 #[derive(Debug, Clone)]
 pub struct GraphGame {

@@ -34,7 +34,7 @@ struct SearchCase<C, E> {
     states: Vec<State>,
     #[serde(default)]
     gumbel: Vec<f64>,
-    expect: E,
+    expect: SearchExpect<E>,
 }
 
 #[derive(Deserialize)]
@@ -45,26 +45,33 @@ struct GumbelConfig {
     transform: TransformConfig,
 }
 
-/// `root_value` and `q_vector` are in the max^n file, `root_value_mover` in the two-player one.
+/// `root_value` and `q_vector` are in the max^n file, `root_value_mover` in the two-player ones.
 #[derive(Deserialize)]
-struct GumbelExpect {
+struct SearchExpect<E> {
     trace: Vec<Vec<u32>>,
     visit_counts: Vec<u32>,
     q_mover: Vec<Option<f64>>,
     root_value: Option<Vec<f64>>,
     root_value_mover: Option<f64>,
     q_vector: Option<Vec<Option<Vec<f64>>>>,
+    action: Option<usize>,
+    #[serde(flatten)]
+    root: E,
+}
+
+#[derive(Deserialize)]
+struct NodeExpect {
     mixed_value: f64,
     completed_q: Vec<f64>,
     scaled_q: Vec<f64>,
     improved_policy: Vec<f64>,
-    action: usize,
 }
 
-fn cases<C: DeserializeOwned>(name: &str) -> Vec<C> {
+pub fn cases<C: DeserializeOwned>(name: &str, count: usize) -> Vec<C> {
     let path = format!("{}/tests/data/{name}", env!("CARGO_MANIFEST_DIR"));
-    let text = std::fs::read_to_string(&path).unwrap();
-    serde_json::from_str::<File<C>>(&text).unwrap().cases
+    let file: File<C> = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
+    assert_eq!(file.cases.len(), count, "{name}");
+    file.cases
 }
 
 fn transform(config: &TransformConfig) -> ValueTransform {
@@ -93,16 +100,8 @@ fn schedules_match_mctx() {
         n: u32,
         sequence: Vec<u32>,
     }
-    let cases: Vec<Case> = cases("seq_halving.json");
-    assert_eq!(cases.len(), 172);
-    for case in cases {
-        assert_eq!(
-            considered_visits(case.m, case.n),
-            case.sequence,
-            "m {} n {}",
-            case.m,
-            case.n
-        );
+    for Case { m, n, sequence } in cases("seq_halving.json", 172) {
+        assert_eq!(considered_visits(m, n), sequence, "m {m} n {n}");
     }
 }
 
@@ -122,17 +121,14 @@ fn node_arithmetic_matches_mctx() {
     }
     #[derive(Deserialize)]
     struct Expect {
-        mixed_value: f64,
-        completed_q: Vec<f64>,
-        scaled_q: Vec<f64>,
-        improved_policy: Vec<f64>,
+        #[serde(flatten)]
+        node: NodeExpect,
         interior_scores: Vec<f64>,
         interior_action: usize,
         root_scores: Vec<Option<f64>>,
         root_action: usize,
     }
-    let cases: Vec<Case> = cases("node_transforms.json");
-    assert_eq!(cases.len(), 120);
+    let cases: Vec<Case> = cases("node_transforms.json", 120);
     for (number, case) in cases.iter().enumerate() {
         let id = &format!("case {number}");
         let q: Vec<f64> = case.q_mover.iter().map(|q| q.unwrap_or(0.0)).collect();
@@ -144,25 +140,7 @@ fn node_arithmetic_matches_mctx() {
         };
         let transform = transform(&case.config);
         let expect = &case.expect;
-        assert_close(
-            id,
-            "mixed value",
-            &[transform.mixed_value(view)],
-            &[expect.mixed_value],
-        );
-        assert_close(
-            id,
-            "completed",
-            &transform.completed_q(view),
-            &expect.completed_q,
-        );
-        assert_close(id, "scaled", &transform.scaled_q(view), &expect.scaled_q);
-        assert_close(
-            id,
-            "policy",
-            &transform.improved_policy(view),
-            &expect.improved_policy,
-        );
+        check_node(id, &transform, view, &expect.node);
         let interior = transform.interior_scores(view);
         assert_close(id, "interior", &interior, &expect.interior_scores);
         assert_eq!(argmax(&interior), expect.interior_action, "{id}");
@@ -172,115 +150,87 @@ fn node_arithmetic_matches_mctx() {
                 *score = f64::NEG_INFINITY;
             }
         }
-        let expected: Vec<f64> = expect
-            .root_scores
-            .iter()
-            .map(|s| s.unwrap_or(f64::NEG_INFINITY))
-            .collect();
+        let expected = expect.root_scores.iter();
+        let expected: Vec<f64> = expected.map(|it| it.unwrap_or(f64::NEG_INFINITY)).collect();
         assert_close(id, "root", &root, &expected);
         assert_eq!(argmax(&root), expect.root_action, "{id}");
     }
 }
 
+fn check_node(id: &str, transform: &ValueTransform, view: TreeNodeView<'_>, expect: &NodeExpect) {
+    let mixed = transform.mixed_value(view);
+    assert_close(id, "mixed value", &[mixed], &[expect.mixed_value]);
+    let completed = Vec::from_iter(transform.completed_q(view));
+    assert_close(id, "completed", &completed, &expect.completed_q);
+    assert_close(id, "scaled", &transform.scaled_q(view), &expect.scaled_q);
+    let policy = transform.improved_policy(view);
+    assert_close(id, "policy", &policy, &expect.improved_policy);
+}
+
+/// Runs the search of `case`, and checks its paths, visits and values.
+fn check_search<C, E>(case: &SearchCase<C, E>, settings: SearchSettings) -> SearchOutcome<usize> {
+    let (id, expect, mover) = (&case.id, &case.expect, case.states[0].mover);
+    let game = GraphGame::new(case.states.clone(), case.players);
+    let mut search = Search::with_noise(game, settings, case.gumbel.clone());
+    let outcome = run(&mut search, &mut GraphEvaluator);
+    assert_eq!(search.paths().collect::<Vec<_>>(), expect.trace, "{id}");
+    assert_eq!(outcome.visits, expect.visit_counts, "{id}");
+    for (got, expected) in outcome.move_values.iter().zip(&expect.q_mover) {
+        let got = got.map(|values| values[mover]);
+        assert_close(id, "q", got.as_slice(), expected.as_slice());
+    }
+    assert!(expect.root_value.is_some() || expect.root_value_mover.is_some());
+    if let Some(root) = &expect.root_value {
+        assert_close(id, "root value", outcome.values.seats(case.players), root);
+    }
+    if let Some(root) = expect.root_value_mover {
+        assert_close(id, "root value", &[outcome.values[mover]], &[root]);
+    }
+    let vectors = expect.q_vector.iter().flatten();
+    for pair in outcome.move_values.iter().zip(vectors) {
+        if let (Some(got), Some(expected)) = pair {
+            assert_close(id, "q vector", got.seats(case.players), expected);
+        }
+    }
+    outcome
+}
+
 /// Whole searches with alternating and repeated movers and values z and -z.
 #[test]
 fn two_player_searches_match_mctx() {
-    let cases: Vec<SearchCase<GumbelConfig, GumbelExpect>> = cases("search_2p_mctx.json");
-    assert_eq!(cases.len(), 40);
-    cases.into_iter().for_each(check_gumbel);
+    check_gumbel(cases("search_2p_mctx.json", 40));
 }
 
 /// Whole searches with two, three and four seats and value vectors.
 #[test]
 fn maxn_searches_match_the_reference() {
-    let cases: Vec<SearchCase<GumbelConfig, GumbelExpect>> = cases("search_maxn_reference.json");
-    assert_eq!(cases.len(), 48);
-    cases.into_iter().for_each(check_gumbel);
+    check_gumbel(cases("search_maxn_reference.json", 48));
 }
 
-fn check_gumbel(case: SearchCase<GumbelConfig, GumbelExpect>) {
-    let id = case.id.as_str();
-    let settings = GumbelSettings {
-        considered_max: case.config.max_num_considered_actions,
-        transform: transform(&case.config.transform),
-        noise_scale: 1.0,
-        batching: RootBatching::Single,
-        root_visits: 0,
-        tactics: Tactics::Off,
-        ..GumbelSettings::default()
-    };
-    let root = case.states[0].clone();
-    let game = GraphGame::new(case.states, case.players);
-    let settings_all = SearchSettings {
-        simulations: case.config.num_simulations,
-        algorithm: Algorithm::Gumbel(settings),
-    };
-    let mut search = Search::with_noise(game, settings_all, case.gumbel);
-    let outcome = run(&mut search, &mut GraphEvaluator);
-    let expect = &case.expect;
-    assert_eq!(search.paths().collect::<Vec<_>>(), expect.trace, "{id}");
-    assert_eq!(outcome.visits, expect.visit_counts, "{id}");
-    assert_eq!(outcome.action(), expect.action, "{id}");
-    check_values(id, &outcome, expect, root.mover, case.players);
-    let q: Vec<f64> = outcome
-        .move_values
-        .iter()
-        .map(|v| v.map_or(0.0, |v| v[root.mover]))
-        .collect();
-    let view = TreeNodeView {
-        logits: &root.logits,
-        visits: &outcome.visits,
-        q: &q,
-        raw: outcome.raw_values[root.mover],
-    };
-    assert_close(
-        id,
-        "mixed value",
-        &[settings.transform.mixed_value(view)],
-        &[expect.mixed_value],
-    );
-    assert_close(
-        id,
-        "completed",
-        &settings.transform.completed_q(view),
-        &expect.completed_q,
-    );
-    assert_close(
-        id,
-        "scaled",
-        &settings.transform.scaled_q(view),
-        &expect.scaled_q,
-    );
-    assert_close(id, "policy", &outcome.policy, &expect.improved_policy);
-}
-
-fn check_values(
-    id: &str,
-    outcome: &SearchOutcome<usize>,
-    expect: &GumbelExpect,
-    mover: usize,
-    players: usize,
-) {
-    for (got, expected) in outcome.move_values.iter().zip(&expect.q_mover) {
-        assert_eq!(got.is_some(), expected.is_some(), "{id}");
-        if let (Some(got), Some(expected)) = (got, expected) {
-            assert_close(id, "q", &[got[mover]], &[*expected]);
-        }
-    }
-    if let Some(root) = &expect.root_value {
-        assert_close(id, "root value", outcome.values.seats(players), root);
-    }
-    if let Some(root) = expect.root_value_mover {
-        assert_close(id, "root value", &[outcome.values[mover]], &[root]);
-    }
-    for (got, expected) in outcome
-        .move_values
-        .iter()
-        .zip(expect.q_vector.iter().flatten())
-    {
-        if let (Some(got), Some(expected)) = (got, expected) {
-            assert_close(id, "q vector", got.seats(players), expected);
-        }
+fn check_gumbel(cases: Vec<SearchCase<GumbelConfig, NodeExpect>>) {
+    for case in cases {
+        let (id, root, expect) = (&case.id, &case.states[0], &case.expect);
+        let gumbel = GumbelSettings {
+            considered_max: case.config.max_num_considered_actions,
+            transform: transform(&case.config.transform),
+            noise_scale: 1.0,
+            batching: RootBatching::Single,
+            root_visits: 0,
+            tactics: Tactics::Off,
+            ..GumbelSettings::default()
+        };
+        let settings = Algorithm::Gumbel(gumbel).with_budget(case.config.num_simulations);
+        let outcome = check_search(&case, settings);
+        assert_eq!(Some(outcome.action()), expect.action, "{id}");
+        let values = outcome.move_values.iter();
+        let view = TreeNodeView {
+            logits: &root.logits,
+            visits: &outcome.visits,
+            q: &Vec::from_iter(values.map(|it| it.map_or(0.0, |it| it[root.mover]))),
+            raw: outcome.raw_values[root.mover],
+        };
+        check_node(id, &gumbel.transform, view, &expect.root);
+        assert_close(id, "policy", &outcome.policy, &expect.root.improved_policy);
     }
 }
 
@@ -297,60 +247,18 @@ fn puct_searches_match_mctx() {
     }
     #[derive(Deserialize)]
     struct Expect {
-        trace: Vec<Vec<u32>>,
-        visit_counts: Vec<u32>,
-        q_mover: Vec<Option<f64>>,
-        root_value_mover: f64,
         visit_policy: Vec<f64>,
     }
-    let cases: Vec<SearchCase<Config, Expect>> = cases("search_2p_puct_mctx.json");
-    assert_eq!(cases.len(), 12);
-    for case in cases {
-        let id = case.id.as_str();
-        let settings = PuctSettings {
+    for case in cases::<SearchCase<Config, Expect>>("search_2p_puct_mctx.json", 12) {
+        let puct = PuctSettings {
             c_init: case.config.pb_c_init,
             c_base: case.config.pb_c_base,
             value_min: case.config.min_value,
             value_max: case.config.max_value,
             ..PuctSettings::default()
         };
-        let mover = case.states[0].mover;
-        let settings = SearchSettings {
-            simulations: case.config.num_simulations,
-            algorithm: Algorithm::Puct(settings),
-        };
-        let mut search = Search::with_noise(
-            GraphGame::new(case.states, case.players),
-            settings,
-            Vec::new(),
-        );
-        let outcome = run(&mut search, &mut GraphEvaluator);
-        assert_eq!(
-            search.paths().collect::<Vec<_>>(),
-            case.expect.trace,
-            "{id}"
-        );
-        assert_eq!(outcome.visits, case.expect.visit_counts, "{id}");
-        assert_close(
-            id,
-            "visit policy",
-            &outcome.policy,
-            &case.expect.visit_policy,
-        );
-        assert_close(
-            id,
-            "root value",
-            &[outcome.values[mover]],
-            &[case.expect.root_value_mover],
-        );
-        for (got, expected) in outcome.move_values.iter().zip(&case.expect.q_mover) {
-            assert_eq!(got.is_some(), expected.is_some(), "{id}");
-            assert_close(
-                id,
-                "q",
-                &[got.map_or(0.0, |v| v[mover])],
-                &[expected.unwrap_or(0.0)],
-            );
-        }
+        let settings = Algorithm::Puct(puct).with_budget(case.config.num_simulations);
+        let policy = check_search(&case, settings).policy;
+        assert_close(&case.id, "policy", &policy, &case.expect.root.visit_policy);
     }
 }

@@ -19,26 +19,14 @@ pub fn graphs() -> impl Strategy<Value = (usize, Vec<State>)> {
 
 fn state(at: usize, players: usize) -> BoxedStrategy<State> {
     if at >= STATES * 2 / 3 {
-        return (0..players)
-            .prop_map(move |winner| State {
-                mover: 0,
-                terminal: true,
-                value: SeatValues::winner(winner).seats(players).to_vec(),
-                logits: Vec::new(),
-                children: Vec::new(),
-                exchange: None,
-            })
-            .boxed();
+        let won = move |winner| State::new(0, SeatValues::winner(winner).seats(players), &[]);
+        return (0..players).prop_map(won).boxed();
     }
     let moves = prop::collection::vec((-3.0..3.0f64, at + 1..STATES), 1..7);
     let exchange =
         prop::option::weighted(0.3, 0usize..7).prop_map(move |e| e.filter(|_| players == 2));
-    (
-        0..players,
-        prop::collection::vec(0.01..1.0f64, players),
-        moves,
-        exchange,
-    )
+    let weights = prop::collection::vec(0.01..1.0f64, players);
+    (0..players, weights, moves, exchange)
         .prop_map(|(mover, weights, moves, exchange)| {
             let sum: f64 = weights.iter().sum();
             let (logits, children) = moves.into_iter().unzip();

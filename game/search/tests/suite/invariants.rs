@@ -4,32 +4,26 @@ use proptest::prelude::*;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::SeedableRng;
 use riftmesh_search::{
-    Algorithm, Evaluation, GumbelSettings, Leaf, PuctSettings, RootBatching, ScriptedEvaluator,
-    Search, SearchSettings, SeatValues, Tactics, UniformEvaluator, run,
+    Algorithm, Evaluator, GumbelSettings, PuctSettings, RootBatching, Search, SearchSettings, Step,
+    Tactics, UniformEvaluator, run,
 };
 
 use crate::common::{GraphEvaluator, GraphGame, State};
 use crate::graphs::{graphs, rotated, search};
 
 fn algorithms() -> impl Strategy<Value = Algorithm> {
-    prop_oneof![
-        (
-            1u32..8,
-            prop_oneof![Just(RootBatching::Single), Just(RootBatching::Round)],
-            prop_oneof![Just(Tactics::Off), Just(Tactics::Thorough)],
-            any::<bool>(),
-        )
-            .prop_map(
-                |(considered_max, batching, tactics, deepens)| Algorithm::Gumbel(GumbelSettings {
-                    considered_max,
-                    batching,
-                    tactics,
-                    deepens,
-                    ..GumbelSettings::default()
-                })
-            ),
-        Just(Algorithm::Puct(PuctSettings::default())),
-    ]
+    let batching = prop_oneof![Just(RootBatching::Single), Just(RootBatching::Round)];
+    let tactics = prop_oneof![Just(Tactics::Off), Just(Tactics::Thorough)];
+    let settings = |(considered_max, batching, tactics, deepens)| GumbelSettings {
+        considered_max,
+        batching,
+        tactics,
+        deepens,
+        ..GumbelSettings::default()
+    };
+    let gumbel = (1u32..8, batching, tactics, any::<bool>()).prop_map(settings);
+    let puct = Algorithm::Puct(PuctSettings::default());
+    prop_oneof![gumbel.prop_map(Algorithm::Gumbel), Just(puct)]
 }
 
 proptest! {
@@ -97,27 +91,17 @@ proptest! {
     }
 }
 
-/// A state with the given moves; logits are zero.
 fn choice(mover: usize, value: [f64; 2], children: &[usize]) -> State {
-    State {
-        mover,
-        terminal: false,
-        value: value.to_vec(),
-        logits: vec![0.0; children.len()],
-        children: children.to_vec(),
-        exchange: None,
-    }
+    State::new(mover, &value, children)
 }
 
 fn result(value: [f64; 2]) -> State {
-    State {
-        mover: 0,
-        terminal: true,
-        value: value.to_vec(),
-        logits: Vec::new(),
-        children: Vec::new(),
-        exchange: None,
-    }
+    State::new(0, &value, &[])
+}
+
+fn without_noise(states: Vec<State>, simulations: u32) -> Search<GraphGame> {
+    let settings = SearchSettings::gumbel(simulations);
+    Search::with_noise(GraphGame::new(states, 2), settings, Vec::new())
 }
 
 /// Every search plays an immediate win for either mover, even if the other moves are evaluated optimistically.
@@ -191,10 +175,7 @@ fn zero_simulations_play_the_policy() {
         noise_scale: 0.0,
         ..GumbelSettings::default()
     };
-    let settings = SearchSettings {
-        simulations: 0,
-        algorithm: Algorithm::Gumbel(gumbel),
-    };
+    let settings = Algorithm::Gumbel(gumbel).with_budget(0);
     let (outcome, _) = search(GraphGame::new(states, 2), settings, 0);
     assert_eq!(outcome.action(), 1);
     assert!(outcome.policy[1] > outcome.policy[2] && outcome.policy[2] > outcome.policy[0]);
@@ -209,22 +190,17 @@ fn positions_are_evaluated_once() {
         result([0.0, 1.0]),
         result([1.0, 0.0]),
     ];
-    let mut search = Search::with_noise(
-        GraphGame::new(states, 2),
-        SearchSettings::gumbel(10),
-        Vec::new(),
-    );
+    let mut search = without_noise(states, 10);
     assert_eq!(search.step(), search.step());
     assert_eq!(search.leaves().len(), 1);
     let mut asked = 0;
-    let mut evaluator = ScriptedEvaluator(|leaf: Leaf<'_, GraphGame>| {
-        asked += 1;
-        Evaluation {
-            logits: vec![0.0; leaf.actions.len()],
-            values: SeatValues::even(2),
-        }
-    });
-    let outcome = run(&mut search, &mut evaluator);
+    while search.step() == Step::Evaluate {
+        let leaves: Vec<_> = search.leaves().collect();
+        asked += leaves.len();
+        let evaluations = UniformEvaluator.evaluate(&leaves);
+        search.resume(evaluations);
+    }
+    let outcome = search.outcome();
     assert_eq!(asked, 2);
     assert_eq!(outcome.visits.iter().sum::<u32>(), 10);
 }
@@ -232,17 +208,9 @@ fn positions_are_evaluated_once() {
 #[test]
 #[should_panic(expected = "not finite")]
 fn evaluations_that_are_not_finite_stop_the_search() {
-    let states = vec![choice(0, [0.5, 0.5], &[1, 1]), result([1.0, 0.0])];
-    let mut search = Search::with_noise(
-        GraphGame::new(states, 2),
-        SearchSettings::gumbel(4),
-        Vec::new(),
-    );
-    let mut broken = ScriptedEvaluator(|_: Leaf<'_, GraphGame>| Evaluation {
-        logits: vec![0.0, f64::NAN],
-        values: SeatValues::even(2),
-    });
-    run(&mut search, &mut broken);
+    let mut states = vec![choice(0, [0.5, 0.5], &[1, 1]), result([1.0, 0.0])];
+    states[0].logits[1] = f64::NAN;
+    run(&mut without_noise(states, 4), &mut GraphEvaluator);
 }
 
 #[test]
@@ -254,10 +222,6 @@ fn uniform_evaluations_find_a_forced_win() {
         result([1.0, 0.0]),
         result([0.0, 1.0]),
     ];
-    let mut search = Search::with_noise(
-        GraphGame::new(states, 2),
-        SearchSettings::gumbel(32),
-        Vec::new(),
-    );
+    let mut search = without_noise(states, 32);
     assert_eq!(run(&mut search, &mut UniformEvaluator).action(), 1);
 }

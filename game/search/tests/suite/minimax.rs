@@ -25,24 +25,12 @@ fn solve(states: &[State], at: usize, depth: u32) -> (SeatValues, usize) {
     (best, positions)
 }
 
-fn fixed_depth(depth: u32, simulations: u32) -> SearchSettings {
-    SearchSettings {
-        simulations,
-        algorithm: Algorithm::FixedDepth(FixedDepthSettings { depth }),
-    }
-}
-
 /// All expanded replies lose, but a winning reply was never expanded. The move's value must not be treated as exact.
 #[test]
 fn move_with_unexpanded_replies_is_not_solved() {
     const CHAIN: usize = 60;
-    let state = |mover, value: f64, children: Vec<usize>| State {
-        mover,
-        terminal: children.is_empty(),
-        value: vec![value, 1.0 - value],
-        logits: vec![0.0; children.len()],
-        children,
-        exchange: None,
+    let state = |mover, value: f64, children: Vec<usize>| {
+        State::new(mover, &[value, 1.0 - value], &children)
     };
     let mut states = vec![state(0, 0.5, vec![1, 12]), state(1, 0.9, (2..12).collect())];
     states[1].logits = (0..10).map(|reply| -f64::from(reply)).collect();
@@ -55,31 +43,30 @@ fn move_with_unexpanded_replies_is_not_solved() {
     assert_eq!(outcome.chosen, 1);
 }
 
+/// Checks that a search sees the whole graph to `depth`, and that the root and the chosen move have the exact value.
+fn assert_exact(states: &[State], players: usize, depth: u32, settings: SearchSettings) {
+    let ((worth, positions), mover) = (solve(states, 0, depth), states[0].mover);
+    let (outcome, paths) = search(GraphGame::new(states.to_vec(), players), settings, 0);
+    assert_eq!((outcome.values, paths.len()), (worth, positions));
+    assert_eq!(
+        outcome.move_values[outcome.chosen].unwrap()[mover],
+        worth[mover]
+    );
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
-    /// If the budget covers every move, the root and the chosen move have the exact minimax value.
     #[test]
     fn a_fixed_depth_is_searched_exactly((players, states) in graphs(), depth in 1u32..4) {
-        let (worth, positions) = solve(&states, 0, depth);
-        let game = GraphGame::new(states.clone(), players);
-        let (outcome, paths) = search(game, fixed_depth(depth, 2_000), 0);
-        prop_assert_eq!(outcome.values, worth);
-        prop_assert_eq!(paths.len(), positions);
-        let mover = states[0].mover;
-        prop_assert_eq!(outcome.move_values[outcome.chosen].unwrap()[mover], worth[mover]);
+        let settings = Algorithm::FixedDepth(FixedDepthSettings { depth }).with_budget(2_000);
+        assert_exact(&states, players, depth, settings);
     }
 
     #[test]
     fn best_first_search_solves_small_games((players, states) in graphs()) {
-        let (worth, positions) = solve(&states, 0, u32::MAX);
-        prop_assume!(positions < 3_000);
-        let game = GraphGame::new(states.clone(), players);
-        let (outcome, paths) = search(game, SearchSettings::best_first(4_000), 0);
-        prop_assert_eq!(outcome.values, worth);
-        prop_assert_eq!(paths.len(), positions);
-        let mover = states[0].mover;
-        prop_assert_eq!(outcome.move_values[outcome.chosen].unwrap()[mover], worth[mover]);
+        prop_assume!(solve(&states, 0, u32::MAX).1 < 3_000);
+        assert_exact(&states, players, u32::MAX, SearchSettings::best_first(4_000));
     }
 
     /// With a small budget, a search stays within it, returns a valid policy, is deterministic, and is unaffected by

@@ -32,18 +32,17 @@ fn game(mut position: Position, engines: &[Engine], seed: u64) -> impl Iterator<
 }
 
 fn ends(position: &Position) -> Vec<Position> {
-    let (mut legal, mut all) = (Vec::new(), Vec::new());
-    position.legal(&mut legal);
-    for action in legal {
+    let after = |action| {
         let mut next = position.clone();
         next.apply(action);
         if is_between_turns(&next) {
-            all.push(next);
+            vec![next]
         } else {
-            all.extend(ends(&next));
+            ends(&next)
         }
-    }
-    all
+    };
+    let legal = position.legal_actions();
+    legal.into_iter().flat_map(after).collect()
 }
 
 /// True if `seat` wins within `turns` turns of all players, whatever the others do.
