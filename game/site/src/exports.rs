@@ -1,21 +1,21 @@
 //! The functions that JavaScript calls. Only numbers cross the boundary: a caller writes its input to the memory that
-//! [`buffer`] returns, and reads the JSON of a [`SiteReply`] from the same buffer. The others return its length.
+//! [`buffer`] returns, and reads the JSON of a [`crate::SiteReply`] from the same buffer. The others return its length.
 
 #![expect(unsafe_code, reason = "`no_mangle` is unsafe because names may clash")]
 
 use std::cell::RefCell;
 use std::time::Duration;
 
-use crate::{SiteReply, SiteService};
+use crate::{SiteResult, SiteService};
 
 thread_local! {
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     static SERVICE: RefCell<SiteService> = RefCell::default();
 }
 
-fn exchange(handle: impl FnOnce(&mut SiteService, &[u8]) -> SiteReply) -> usize {
+fn exchange(handle: impl FnOnce(&mut SiteService, &[u8]) -> SiteResult) -> usize {
     BUFFER.with_borrow_mut(|buffer| {
-        let reply = SERVICE.with_borrow_mut(|service| handle(service, buffer));
+        let (Ok(reply) | Err(reply)) = SERVICE.with_borrow_mut(|service| handle(service, buffer));
         *buffer = reply.into_json().into_bytes();
         buffer.len()
     })

@@ -5,7 +5,7 @@
 mod exports;
 mod service;
 
-pub use service::{SiteReply, SiteService};
+pub use service::{SiteReply, SiteResult, SiteService};
 
 #[cfg(all(target_family = "wasm", not(target_feature = "simd128")))]
 compile_error!(

@@ -37,6 +37,9 @@ pub enum SiteReply {
     Searching,
 }
 
+/// Either side is sent to the caller. An `Err` is a reply that ends a call early.
+pub type SiteResult = Result<SiteReply, SiteReply>;
+
 impl SiteReply {
     /// Returns an object with the field `answer`, `error` or `network`, or `null` while searching.
     pub fn into_json(self) -> String {
@@ -48,13 +51,9 @@ impl SiteReply {
         }
     }
 
-    fn of(answer: &impl Serialize) -> Self {
-        serde_json::to_string(answer).map_or_else(|error| error.to_string().into(), Self::Answer)
-    }
-
-    /// Lets `work` end early with `?`.
-    fn from_work(work: impl FnOnce() -> Result<Self, Self>) -> Self {
-        work().unwrap_or_else(|reply| reply)
+    fn of(answer: &impl Serialize) -> SiteResult {
+        let json = serde_json::to_string(answer).map_err(|error| error.to_string())?;
+        Ok(Self::Answer(json))
     }
 }
 
@@ -96,34 +95,30 @@ impl Default for SiteService {
 
 impl SiteService {
     /// Takes the JSON list of the site's networks. It must come before any request.
-    pub fn offer_networks(&mut self, list: &[u8]) -> SiteReply {
-        SiteReply::from_work(|| {
-            let list = parse::<Vec<ServedModel>>(list)?.into_iter();
-            self.offered = list.map(|label| (label.configuration, label)).collect();
-            Ok(SiteReply::of(&()))
-        })
+    pub fn offer_networks(&mut self, list: &[u8]) -> SiteResult {
+        let list = parse::<Vec<ServedModel>>(list)?.into_iter();
+        self.offered = list.map(|label| (label.configuration, label)).collect();
+        SiteReply::of(&())
     }
 
     /// Takes the files of an offered network.
-    pub fn load_network(&mut self, manifest: &[u8], weights: &[u8]) -> SiteReply {
-        SiteReply::from_work(|| {
-            let network =
-                Checkpoint::from_bytes(manifest, weights).map_err(|error| error.to_string())?;
-            let (named, hash) = (&network.manifest.configuration, network.manifest.weights);
-            let label = (self.offered.values())
-                .find(|label| {
-                    label.hash == Some(hash) && label.configuration.to_string() == named.as_str()
-                })
-                .ok_or_else(|| format!("the site does not list {hash} for {named}"))?;
-            let model = LoadedModel::network(label.name.clone(), network);
-            self.models
-                .insert(model.map_err(|error| error.to_string())?);
-            Ok(SiteReply::of(&()))
-        })
+    pub fn load_network(&mut self, manifest: &[u8], weights: &[u8]) -> SiteResult {
+        let network =
+            Checkpoint::from_bytes(manifest, weights).map_err(|error| error.to_string())?;
+        let (named, hash) = (&network.manifest.configuration, network.manifest.weights);
+        let label = (self.offered.values())
+            .find(|label| {
+                label.hash == Some(hash) && label.configuration.to_string() == named.as_str()
+            })
+            .ok_or_else(|| format!("the site does not list {hash} for {named}"))?;
+        let model = LoadedModel::network(label.name.clone(), network);
+        self.models
+            .insert(model.map_err(|error| error.to_string())?);
+        SiteReply::of(&())
     }
 
     /// Answers `/v1/players`.
-    pub fn players(&self) -> SiteReply {
+    pub fn players(&self) -> SiteResult {
         let labels = self.models.labels();
         let labels = labels.map(|label| self.offered.get(&label.configuration).unwrap_or(label));
         SiteReply::of(&PlayersAnswer {
@@ -132,61 +127,53 @@ impl SiteService {
     }
 
     /// Answers `/v1/board`.
-    pub fn board(request: &[u8]) -> SiteReply {
-        SiteReply::from_work(|| {
-            let view = riftmesh_play::board::describe(&parse(request)?)?;
-            Ok(SiteReply::of(&view))
-        })
+    pub fn board(request: &[u8]) -> SiteResult {
+        SiteReply::of(&riftmesh_play::board::describe(&parse(request)?)?)
     }
 
     /// Answers `/v1/predict`.
-    pub fn predict(&mut self, request: &[u8]) -> SiteReply {
-        SiteReply::from_work(|| {
-            let request = parse(request)?;
-            let mut predictions = Vec::with_capacity(position_count(&request)?);
-            for position in parse_positions(&request)? {
-                let model = self.model(&position)?;
-                let task = AnalysisTask::new(position.clone(), SearchEffort::default(), 0);
-                let mut analysis = Analysis::new(task);
-                while self.advance(&mut analysis, &model, Duration::ZERO) == Step::Evaluate {}
-                predictions.push(prediction(&position, analysis.result(), &model));
-            }
-            Ok(SiteReply::of(&PredictAnswer { predictions }))
-        })
+    pub fn predict(&mut self, request: &[u8]) -> SiteResult {
+        let request = parse(request)?;
+        let mut predictions = Vec::with_capacity(position_count(&request)?);
+        for position in parse_positions(&request)? {
+            let model = self.model(&position)?;
+            let task = AnalysisTask::new(position.clone(), SearchEffort::default(), 0);
+            let mut analysis = Analysis::new(task);
+            while self.advance(&mut analysis, &model, Duration::ZERO) == Step::Evaluate {}
+            predictions.push(prediction(&position, analysis.result(), &model));
+        }
+        SiteReply::of(&PredictAnswer { predictions })
     }
 
     /// Starts to answer `/v1/move` as the search `id`. `seed` is for a request that has none.
-    pub fn start_move(&mut self, id: u32, request: &[u8], seed: u64) -> SiteReply {
-        SiteReply::from_work(|| {
-            let request: AnalysisRequest = parse(request)?;
-            let skips_forced = request.skip_forced;
-            let (wants_territory, request) = (request.territory, MoveRequest::from(request));
-            let mut effort = effort(&request, SIMULATIONS_MAX)?;
-            let mut position = position_of(&request)?;
-            if skips_forced {
-                play_forced(&mut position)?;
-            }
-            limit_effort(&mut effort, SIMULATIONS_MAX)?;
-            let seed = request.seed.unwrap_or(seed);
-            let running = RunningMove {
-                model: self.model(&position)?,
-                analysis: Analysis::new(AnalysisTask::new(position.clone(), effort, seed)),
-                position,
-                territory: wants_territory.then_some(seed),
-            };
-            self.moves.insert(id, running);
-            Ok(SiteReply::Searching)
-        })
+    pub fn start_move(&mut self, id: u32, request: &[u8], seed: u64) -> SiteResult {
+        let request: AnalysisRequest = parse(request)?;
+        let skips_forced = request.skip_forced;
+        let (wants_territory, request) = (request.territory, MoveRequest::from(request));
+        let mut effort = effort(&request, SIMULATIONS_MAX)?;
+        let mut position = position_of(&request)?;
+        if skips_forced {
+            play_forced(&mut position)?;
+        }
+        limit_effort(&mut effort, SIMULATIONS_MAX)?;
+        let seed = request.seed.unwrap_or(seed);
+        let running = RunningMove {
+            model: self.model(&position)?,
+            analysis: Analysis::new(AnalysisTask::new(position.clone(), effort, seed)),
+            position,
+            territory: wants_territory.then_some(seed),
+        };
+        self.moves.insert(id, running);
+        Ok(SiteReply::Searching)
     }
 
     /// Evaluates one batch of the search `id`, whose request arrived `elapsed` ago.
-    pub fn continue_move(&mut self, id: u32, elapsed: Duration) -> SiteReply {
-        let Some(mut running) = self.moves.remove(&id) else {
-            return format!("there is no search {id}").into();
-        };
+    pub fn continue_move(&mut self, id: u32, elapsed: Duration) -> SiteResult {
+        let running = self.moves.remove(&id);
+        let mut running = running.ok_or_else(|| format!("there is no search {id}"))?;
         if self.advance(&mut running.analysis, &running.model, elapsed) == Step::Evaluate {
             self.moves.insert(id, running);
-            return SiteReply::Searching;
+            return Ok(SiteReply::Searching);
         }
         let (model, position) = (&running.model, &running.position);
         let (result, milliseconds) = (running.analysis.result(), elapsed.as_millis() as u64);
@@ -235,7 +222,7 @@ mod tests {
 
     fn finish(service: &mut SiteService, id: u32) -> MoveAnswer {
         loop {
-            match service.continue_move(id, Duration::ZERO) {
+            match service.continue_move(id, Duration::ZERO).unwrap() {
                 SiteReply::Searching => {}
                 SiteReply::Answer(text) => return serde_json::from_str(&text).unwrap(),
                 other => panic!("{other:?}"),
@@ -250,26 +237,26 @@ mod tests {
         let hash = network.manifest.weights;
         let mut service = SiteService::default();
         let list = json!([{"configuration": "hex8_2p", "name": "mine", "hash": hash}]);
-        service.offer_networks(list.to_string().as_bytes());
+        service.offer_networks(list.to_string().as_bytes()).unwrap();
 
         let damaged = service.load_network(&manifest, &weights[1..]);
-        assert_matches!(damaged, SiteReply::Error(_));
+        assert_matches!(damaged, Err(SiteReply::Error(_)));
         let reply = service.start_move(1, REQUEST, 0);
-        assert_eq!(reply, SiteReply::NeedsNetwork(hash));
+        assert_eq!(reply, Err(SiteReply::NeedsNetwork(hash)));
 
-        service.load_network(&manifest, &weights);
-        assert_eq!(service.start_move(1, REQUEST, 0), SiteReply::Searching);
+        service.load_network(&manifest, &weights).unwrap();
+        assert_eq!(service.start_move(1, REQUEST, 0), Ok(SiteReply::Searching));
         assert_eq!(finish(&mut service, 1).model.name, "mine");
     }
 
     #[test]
     fn searches_that_overlap_answer_as_they_do_alone() {
         let mut service = SiteService::default();
-        service.start_move(1, REQUEST, 7);
+        service.start_move(1, REQUEST, 7).unwrap();
         let alone = finish(&mut service, 1);
-        service.start_move(2, REQUEST, 7);
-        service.continue_move(2, Duration::ZERO);
-        service.start_move(3, REQUEST, 8);
+        service.start_move(2, REQUEST, 7).unwrap();
+        service.continue_move(2, Duration::ZERO).unwrap();
+        service.start_move(3, REQUEST, 8).unwrap();
         assert_ne!(finish(&mut service, 3), alone);
         assert_eq!(finish(&mut service, 2), alone);
     }
