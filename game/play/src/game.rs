@@ -9,9 +9,7 @@ const EXAMPLES: usize = 6;
 const MESSAGE_CHARS_MAX: usize = 300;
 
 pub fn legal_moves(position: &Position) -> Vec<Action> {
-    let mut legal = Vec::new();
-    position.legal(&mut legal);
-    legal
+    position.legal_actions()
 }
 
 pub fn legal_line(position: &Position) -> String {

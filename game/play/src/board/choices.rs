@@ -71,15 +71,7 @@ pub(super) fn picks(action: Action) -> Vec<CellPick> {
             vec![pick(from, "Choose the stack that gives up its cap")]
         }
         Action::PayExtraction { from } => vec![extract(from)],
-        Action::SkipPlacement
-        | Action::NoPlacement
-        | Action::Swap
-        | Action::SkipCapture
-        | Action::SkipRecovery
-        | Action::NoMovement
-        | Action::NoLine
-        | Action::SkipTerritory
-        | Action::NoTerritory => Vec::new(),
+        _ => Vec::new(),
     }
 }
 

@@ -113,7 +113,7 @@ fn parse_move(position: &Position, legal: &[Action], text: &str) -> Result<Optio
     let action = notation::parse(position, text).map_err(|error| error.to_string())?;
     match legal.first() {
         _ if legal.contains(&action) => Ok(Some(action)),
-        _ if is_pass(action) => Ok(None),
+        _ if action.is_pass() => Ok(None),
         Some(&other) => {
             let example = notation::format(position, other);
             Err(format!(
@@ -129,16 +129,8 @@ fn advance_to_decision(position: &mut Position) -> Vec<Action> {
     loop {
         let legal = legal_moves(position);
         match legal[..] {
-            [only] if is_pass(only) => position.apply(only),
+            [only] if only.is_pass() => position.apply(only),
             _ => return legal,
         }
     }
-}
-
-/// True for the moves that only say that nothing can be done in a phase.
-fn is_pass(action: Action) -> bool {
-    matches!(
-        action,
-        Action::NoPlacement | Action::NoMovement | Action::NoLine | Action::NoTerritory
-    )
 }

@@ -93,30 +93,18 @@ fn a_region_shows_its_border_and_a_recovery_takes_three_picks() {
 
 #[test]
 fn errors_name_the_move() {
-    for (configuration, moves, line, expected) in [
-        ("hex9_2p", "", "", "`hex9_2p` is not a configuration"),
-        (
-            "hex8_2p",
-            "P30x2 M30-31",
-            "",
-            "move 2 of the game: `M30-31` is not legal",
-        ),
-        (
-            "hex8_2p",
-            "P99x1",
-            "",
-            "move 1 of the game: `P99x1` names cell 99",
-        ),
-        ("hex8_2p", "", "é", "move 1 of the line"),
-        (
-            "hex8_2p",
-            &"nl ".repeat(MOVES_MAX + 1),
-            "",
-            "the game has 10001 moves",
-        ),
-    ] {
+    let refuses = |configuration, moves: &str, line, expected| {
         let error = game(configuration, moves, line).unwrap_err();
         assert!(error.starts_with(expected), "{error}");
+    };
+    refuses("hex9_2p", "", "", "`hex9_2p` is not a configuration");
+    refuses("hex8_2p", "", "é", "move 1 of the line");
+    for (moves, expected) in [
+        ("P30x2 M30-31", "move 2 of the game: `M30-31` is not legal"),
+        ("P99x1", "move 1 of the game: `P99x1` names cell 99"),
+        (&"nl ".repeat(MOVES_MAX + 1), "the game has 10001 moves"),
+    ] {
+        refuses("hex8_2p", moves, "", expected);
     }
 }
 

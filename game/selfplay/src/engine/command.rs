@@ -158,17 +158,17 @@ impl GoLimits {
         let budget = self.simulations.or(of_level).filter(|_| !self.infinite);
         let deepens = budget.is_none() && (self.infinite || self.movetime.is_some());
         let level = self.level.unwrap_or_default();
+        let usual = if deepens {
+            open_budget
+        } else {
+            SIMULATIONS_DEFAULT
+        };
         SearchEffort {
-            simulations: budget.unwrap_or(if deepens {
-                open_budget
-            } else {
-                SIMULATIONS_DEFAULT
-            }),
+            simulations: budget.unwrap_or(usual),
             time: self.movetime.filter(|_| !self.infinite),
             deepens,
-            varies: level.varies,
             mistakes: self.mistakes.unwrap_or(level.mistakes),
-            is_gentle: level.is_gentle,
+            ..level
         }
     }
 }

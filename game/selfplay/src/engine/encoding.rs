@@ -126,8 +126,7 @@ mod tests {
         let mut slides = 0;
         for game in games.filter(|game| game.iter().any(recovers)) {
             for (position, _) in game {
-                let legal = legal_moves(&position).into_iter();
-                let legal: Vec<_> = legal.map(|one| notation::format(&position, one)).collect();
+                let legal = notation::format_all(&position, &legal_moves(&position));
                 match legal.len() {
                     1 => assert!(EncodedDecision::new(&position, None).is_err()),
                     _ => assert_eq!(reachable(&position, None, &mut slides), legal),

@@ -11,7 +11,6 @@ use rand::{RngExt, SeedableRng};
 use riftmesh_api::play::MoveRequest;
 use riftmesh_learning::Backend;
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisTask, SearchEffort};
-use riftmesh_learning::matches::restrictions::MoveRestrictions;
 use riftmesh_rules::{Action, Position, RuleOptions, VictoryRule, notation};
 use riftmesh_search::{Evaluator, Step, UniformEvaluator};
 
@@ -67,10 +66,8 @@ fn every_position_gets_a_legal_line_and_whole_distributions() {
             let (moves, shares): (Vec<_>, Vec<f32>) = result.probabilities.into_iter().unzip();
             assert_eq!(moves, legal_moves(&position));
             for shares in [shares, result.values] {
-                assert!(
-                    (shares.iter().sum::<f32>() - 1.0).abs() < 1e-3,
-                    "{position}"
-                );
+                let sum: f32 = shares.iter().sum();
+                assert!((sum - 1.0).abs() < 1e-3, "{position}");
             }
             recoveries += u32::from(notation::format(&position, result.line[0]).starts_with('R'));
             for action in result.line {
@@ -86,30 +83,16 @@ fn excluded_moves_are_never_played() {
     let mut captures = 0;
     for (position, played) in (0..3).flat_map(|seed| random_game("hex8_2p", seed)) {
         for level in [1, 6] {
-            let task = AnalysisTask::new(position.clone(), effort_of(level).unwrap(), 1);
+            let mut task = AnalysisTask::new(position.clone(), effort_of(level).unwrap(), 1);
             if legal_moves(&position).contains(&Action::SkipCapture) {
                 captures += 1;
-                assert_ne!(
-                    analyse(AnalysisTask {
-                        restrictions: MoveRestrictions {
-                            must_capture: true,
-                            ..MoveRestrictions::default()
-                        },
-                        ..task.clone()
-                    })
-                    .line[0],
-                    Action::SkipCapture
-                );
+                let mut task = task.clone();
+                task.restrictions.must_capture = true;
+                assert_ne!(analyse(task).line[0], Action::SkipCapture);
             }
             if matches!(played, Action::Move { .. }) {
-                assert_eq!(
-                    analyse(AnalysisTask {
-                        candidates: vec![played],
-                        ..task
-                    })
-                    .line[0],
-                    played
-                );
+                task.candidates = vec![played];
+                assert_eq!(analyse(task).line[0], played);
             }
         }
     }
@@ -173,14 +156,12 @@ fn forced_moves_may_be_written_or_left_out() {
     let is_choice = |(position, _): &(Position, Action)| legal_moves(position).len() > 1;
     let end = game[..80].iter().rposition(is_choice).unwrap() + 1;
     for writes_forced in [true, false] {
-        let written = game[..end]
-            .iter()
-            .filter(|step| writes_forced || is_choice(step));
+        let steps = game[..end].iter();
+        let written = steps.filter(|step| writes_forced || is_choice(step));
+        let moves = written.map(|(position, action)| notation::format(position, *action));
         let request = MoveRequest {
             configuration: "hex8_3p".parse().ok(),
-            moves: written
-                .map(|(position, action)| notation::format(position, *action))
-                .collect(),
+            moves: moves.collect(),
             ..MoveRequest::default()
         };
         assert_eq!(position_of(&request).unwrap(), game[end].0);
@@ -366,12 +347,8 @@ fn a_limit_replaces_only_its_own_option() {
             "{options}, {go}"
         );
     }
-    let answer = |go| {
-        talk(format!(
-            "setoption name level value 1\nnewgame hex8_2p\n{go}"
-        ))
-        .pop()
-    };
+    let setup = "setoption name level value 1\nnewgame hex8_2p";
+    let answer = |go| talk(format!("{setup}\n{go}")).pop();
     assert_eq!(answer("go simulations 8"), answer("go"));
 }
 

@@ -31,12 +31,9 @@ pub struct DetailPlace {
 
 impl From<ApiError> for DetailError {
     fn from(mut error: ApiError) -> Self {
-        error.status = match error.status {
-            StatusCode::BAD_REQUEST | StatusCode::UNSUPPORTED_MEDIA_TYPE => {
-                StatusCode::UNPROCESSABLE_ENTITY
-            }
-            status => status,
-        };
+        if let StatusCode::BAD_REQUEST | StatusCode::UNSUPPORTED_MEDIA_TYPE = error.status {
+            error.status = StatusCode::UNPROCESSABLE_ENTITY;
+        }
         Self(error)
     }
 }

@@ -7,7 +7,7 @@ use std::num::NonZeroU8;
 use riftmesh_learning::matches::restrictions::MoveRestrictions;
 use riftmesh_rules::contract::phase_named;
 use riftmesh_rules::{
-    Board, Cell, Configuration, Geometry, Phase, PieceSetup, Position, RuleOptions, Seat,
+    Board, Cell, Configuration, Flags, Geometry, Phase, PieceSetup, Position, RuleOptions, Seat,
 };
 use schemars::JsonSchema;
 use serde::de::{MapAccess, Visitor};
@@ -275,11 +275,9 @@ impl ServerGame {
             (Phase::Movement | Phase::Capture, Some(key), _) => {
                 return self.keyed_cell("mustMoveFromStackKey", key).map(Some);
             }
-            (Phase::Movement, ..) => (
-                "moveHistory",
-                last.filter(|past| past.kind == "place_ring")
-                    .and_then(|past| past.to),
-            ),
+            (Phase::Movement, ..) if last.is_some_and(|past| past.kind == "place_ring") => {
+                ("moveHistory", last.and_then(|past| past.to))
+            }
             _ => return Ok(None),
         };
         at.map(|at| self.keyed_cell(field, &at.key())).transpose()
@@ -299,30 +297,19 @@ impl ServerGame {
                 .unwrap_or_else(|| self.is_sandbox() && is_after_lines())
     }
 
-    /// Returns the flags field of the canonical text.
-    fn flags(&self, phase: Phase, line_due: bool) -> String {
+    fn flags(&self, phase: Phase, line_due: bool) -> Flags {
         let has_begun = phase != Phase::Placement;
         let turn = if has_begun { self.turn() } else { &[] };
         let kinds = || turn.iter().map(|past| past.kind.as_str());
-        let territory_due = phase == Phase::Territory
-            && matches!(
-                kinds().next_back(),
-                Some("choose_territory_option" | "process_territory_region")
-            );
-        let recovered = kinds().any(|kind| kind == "recovery_slide");
-        if !line_due && kinds().all(|kind| kind.starts_with("skip_") || kind.starts_with("no_")) {
-            return "-".to_owned();
+        let is_region =
+            |kind| matches!(kind, "choose_territory_option" | "process_territory_region");
+        let is_idle = |kind: &str| kind.starts_with("skip_") || kind.starts_with("no_");
+        Flags {
+            acted: line_due || !kinds().all(is_idle),
+            line_due,
+            recovered: kinds().any(|kind| kind == "recovery_slide"),
+            territory_due: phase == Phase::Territory && kinds().next_back().is_some_and(is_region),
         }
-        let flags = [
-            (true, 'a'),
-            (line_due, 'l'),
-            (recovered, 'r'),
-            (territory_due, 't'),
-        ];
-        flags
-            .into_iter()
-            .filter_map(|(is_set, letter)| is_set.then_some(letter))
-            .collect()
     }
 
     /// Returns the tracker field of the canonical text. The game server sends only the completed rounds, so the

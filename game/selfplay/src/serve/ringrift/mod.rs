@@ -213,11 +213,11 @@ fn level(difficulty: Option<u8>) -> Result<(u8, SearchEffort), ApiError> {
 
 fn seat_index(game: &ServerGame, number: u8) -> Result<usize, ApiError> {
     let players = game.players.len();
-    let wrong = || format!("player_number: expected 1 to {players}, found {number}");
-    let index = usize::from(number).checked_sub(1);
-    index
-        .filter(|index| *index < players)
-        .ok_or_else(|| invalid(wrong()))
+    if !(1..=players).contains(&number.into()) {
+        let message = format!("player_number: expected 1 to {players}, found {number}");
+        return Err(invalid(message));
+    }
+    Ok(usize::from(number) - 1)
 }
 
 fn now() -> Option<String> {

@@ -24,13 +24,10 @@ pub fn describe(position: &Position, action: Action) -> Option<Value> {
         Action::Place { count: 1, .. } => Some("placementCount"),
         Action::PayLine { from }
         | Action::PayTerritory { from }
-        | Action::PayExtraction { from } => {
+        | Action::PayExtraction { from }
+        | Action::Eliminate { from } => {
             described["eliminationFromStack"] = json!({ "position": at(from) });
-            None
-        }
-        Action::Eliminate { from } => {
-            described["eliminationFromStack"] = json!({ "position": at(from) });
-            Some("eliminationContext")
+            matches!(action, Action::Eliminate { .. }).then_some("eliminationContext")
         }
         Action::LineAll { axis, low } | Action::LineWindow { axis, low } => {
             let cells = all(line_cells(position, axis, low));
@@ -80,11 +77,10 @@ fn region_order(geometry: &Geometry, mut left: CellSet) -> Vec<Cell> {
         visited += 1;
         left.remove(cell);
         let (x, y) = geometry.coordinates(cell);
-        let around = steps
-            .iter()
-            .map(|(dx, dy)| geometry.cell_at(x + dx, y + dy));
-        for next in around.flatten() {
-            if left.contains(next) {
+        for (dx, dy) in steps {
+            if let Some(next) = geometry.cell_at(x + dx, y + dy)
+                && left.contains(next)
+            {
                 left.remove(next);
                 order.push(next);
             }
@@ -99,7 +95,7 @@ fn region_colour(position: &Position, wall: u8, cells: CellSet) -> Option<u8> {
     if wall != 0 {
         return Some(wall);
     }
-    let is_inside = |pieces: CellSet| pieces.iter().any(|cell| cells.contains(cell));
+    let is_inside = |pieces: CellSet| !(pieces & cells).is_empty();
     let seats = || position.configuration().seats();
     let outside = seats().find(|seat| {
         let markers = position.markers_of(*seat);

@@ -79,19 +79,14 @@ fn state_after(moves: usize) -> Value {
 #[test]
 fn whole_games_are_read_back() {
     let (mut all, mut identical) = (0, 0);
-    for (configuration, seed) in ["hex8_2p", "square8_2p", "hex8_3p", "square8_4p"]
-        .into_iter()
-        .cycle()
-        .zip(0..8)
-    {
+    let configurations = ["hex8_2p", "square8_2p", "hex8_3p", "square8_4p"];
+    for (configuration, seed) in configurations.into_iter().cycle().zip(0..8) {
         let mut history = Vec::new();
         for (position, action) in random_game(configuration, seed) {
             let found = read(&game_state(&position, &history)).unwrap();
             assert_eq!(legal_moves(&found), legal_moves(&position), "{position}");
-            assert_eq!(
-                (found.flags(), found.tracker().rounds),
-                (position.flags(), position.tracker().rounds)
-            );
+            assert_eq!(found.flags(), position.flags());
+            assert_eq!(found.tracker().rounds, position.tracker().rounds);
             all += 1;
             identical += u32::from(found.canonical_text() == position.canonical_text());
             history.push(describe(&position, action));
@@ -224,10 +219,7 @@ fn the_search_expects_that_regions_are_taken_and_the_first_stack_pays() {
             // The keys of the test's JSON are sorted.
             let key = |cell: &Cell| Coordinates::of(position.geometry(), *cell).key();
             for action in line {
-                let Some(seat) = now
-                    .to_move()
-                    .filter(|seat| Some(*seat) == position.to_move())
-                else {
+                let Some(seat) = now.to_move().filter(|it| Some(*it) == position.to_move()) else {
                     break;
                 };
                 assert_ne!(action, Action::SkipTerritory);
