@@ -4,6 +4,7 @@
 mod checkpoints;
 mod common;
 mod damage;
+mod decisions;
 mod export;
 mod games;
 mod gradients;

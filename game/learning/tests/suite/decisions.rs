@@ -15,7 +15,7 @@ use riftmesh_rules::{Action, Configuration, Position, RuleOptions, Symmetry};
 use riftmesh_search::Game;
 
 /// Synthetic positions that exercise rare rules.
-const POSITIONS: &str = include_str!("data/positions.txt");
+const POSITIONS: &str = include_str!("../data/positions.txt");
 
 const PLAIN: RuleOptions = RuleOptions { swap: false };
 
