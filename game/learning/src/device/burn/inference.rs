@@ -3,10 +3,9 @@
 use std::ops::Range;
 use std::time::Instant;
 
-use burn::tensor::{Device, Int, ProfileOptions, ProfileTicks, Tensor};
+use burn::tensor::{Device, ProfileOptions, ProfileTicks, Tensor};
 use futures::executor::block_on;
 
-use super::input::{PackedInput, Unpacker};
 use super::network::{Net, NetFrame};
 use super::parameters::DeviceLayout;
 use super::transfer::{confirm, fault, floats, guarded, integers, read};
@@ -20,8 +19,6 @@ use crate::net::weights::{SEATS, Weights};
 pub struct BurnNet {
     net: Net,
     frame: NetFrame,
-    unpacker: Unpacker,
-    device: Device,
 }
 
 impl BurnNet {
@@ -33,37 +30,16 @@ impl BurnNet {
     ) -> Result<Self, DeviceFault> {
         let layout = DeviceLayout::new(&weights.layout, frame);
         let places = layout.to_device(&weights.values).into_iter();
-        let places = places.zip(layout.used()).map(|(value, used)| value * used);
+        let places = places.zip(&layout.used).map(|(value, used)| value * used);
         guarded(|| {
-            let flat = floats(places.collect(), [layout.used().len()], device);
+            let flat = floats(places.collect(), [layout.used.len()], device);
             confirm(&flat)?;
-            let net_frame = NetFrame::new(weights.layout.dims, frame, device, precision);
-            let loaded = Self {
-                net: Net::new(&layout.name(&layout.split(&flat)), &net_frame),
-                unpacker: Unpacker::new(frame.side(), net_frame.wide, device),
-                frame: net_frame,
-                device: device.clone(),
-            };
+            let frame = NetFrame::new(weights.layout.dims, frame, device, precision);
+            let net = Net::new(&layout.name(&layout.split(&flat)), &frame);
             // Fusion looks for patterns in the queued operations. Keep the loading out of the first batch's.
             device.flush().map_err(fault)?;
-            Ok(loaded)
+            Ok(Self { net, frame })
         })
-    }
-
-    /// Uploads the positions, and the places of the outputs that are wanted.
-    fn upload(&self, batch: &[PositionInput<'_>], size: usize) -> (PackedInput, Tensor<1, Int>) {
-        let wanted = self.frame.places.wanted(batch);
-        let length = wanted.len();
-        let wanted = integers(wanted, [length], &self.device);
-        let positions = batch.iter().map(|one| (one.squares, one.globals));
-        (self.unpacker.upload(positions, size), wanted)
-    }
-
-    /// Queues the computation of the `wanted` outputs.
-    fn launch(&self, input: PackedInput, wanted: Tensor<1, Int>) -> Tensor<1> {
-        let output = self.net.play(self.unpacker.expand(input));
-        let all = Tensor::cat(vec![output.policy, output.value], 1);
-        all.reshape([-1]).select(0, wanted)
     }
 }
 
@@ -76,12 +52,17 @@ impl GpuNet for BurnNet {
         assert!(batch.len() <= size, "a batch fits its padded size");
         let begin = Instant::now();
         let (outputs, ticks) = guarded(|| {
-            let (input, wanted) = self.upload(batch, size);
+            let unpacker = &self.frame.unpacker;
+            let wanted = self.frame.places.wanted(batch);
+            let shape = [wanted.len()];
+            let wanted = integers(wanted, shape, &unpacker.device);
+            let input = unpacker.upload(batch.iter().map(|one| (one.squares, one.globals)), size);
+            let launch = || {
+                let all = Tensor::cat(self.net.play(unpacker.expand(input)).into(), 1);
+                all.reshape([-1]).select(0, wanted)
+            };
             let whole = ProfileOptions::default().flush();
-            let timed = self
-                .device
-                .profile_with(whole, || self.launch(input, wanted));
-            let (outputs, time) = timed.map_err(fault)?;
+            let (outputs, time) = unpacker.device.profile_with(whole, launch).map_err(fault)?;
             Ok((read(outputs)?, block_on(time.resolve())))
         })?;
         let call = begin..Instant::now();
@@ -124,10 +105,8 @@ mod tests {
         let zero = Instant::now();
         let at = |seconds| zero + Duration::from_secs(seconds);
         let busy = |start, end| {
-            busy_period(
-                at(10)..at(20),
-                Some(ProfileTicks::from_start_end(at(start), at(end))),
-            )
+            let ticks = ProfileTicks::from_start_end(at(start), at(end));
+            busy_period(at(10)..at(20), Some(ticks))
         };
         assert_eq!(busy(12, 15), at(12)..at(15));
         assert_eq!(busy(1, 4), at(10)..at(13));

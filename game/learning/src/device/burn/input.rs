@@ -8,22 +8,11 @@ use crate::encode::{GLOBALS, PLANE_FIELDS, PLANES, PackedSquare, PlaneField, WOR
 
 const PADDED_PLANES: usize = padded(PLANES);
 
-#[derive(Debug, Clone)]
 pub struct NetInput {
     /// `[batch, side, side, PADDED_PLANES]`; squares off the board are zero.
     pub planes: Tensor<4>,
     /// `[batch, GLOBALS]`.
     pub globals: Tensor<2>,
-}
-
-impl NetInput {
-    /// Lets the input take part in a computation that is differentiated.
-    pub fn autodiff(self) -> Self {
-        Self {
-            planes: self.planes.autodiff(),
-            globals: self.globals.autodiff(),
-        }
-    }
 }
 
 pub struct PackedInput {
@@ -35,7 +24,7 @@ pub struct PackedInput {
 
 /// [`PLANE_FIELDS`] on a device, with one entry per plane.
 pub struct Unpacker {
-    device: Device,
+    pub device: Device,
     side: usize,
     wide: FloatDType,
     words: Tensor<1, Int>,

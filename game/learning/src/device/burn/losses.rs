@@ -4,7 +4,7 @@ use burn::tensor::activation::log_softmax;
 use burn::tensor::{Device, Int, Tensor};
 
 use super::network::{NetFrame, TrainOutput};
-use super::transfer::{floats, integers};
+use super::transfer::{constant, floats, integers};
 use crate::games::record::PROBABILITY_MIN;
 use crate::net::weights::{OWNER_CLASSES, SCORES_PER_SEAT, SEATS};
 use crate::step::loss::{HEADS, HeadLosses, LossWeights, SOFT_TEMPERATURE};
@@ -42,16 +42,11 @@ pub struct Targets {
 
 impl Targets {
     /// Uploads the targets of `rows`, padded to `size`. With `autodiff`, they can meet outputs that are differentiated.
-    pub fn upload(
-        rows: &[TrainingRow],
-        size: usize,
-        frame: &NetFrame,
-        device: &Device,
-        autodiff: bool,
-    ) -> Self {
+    pub fn upload(rows: &[TrainingRow], size: usize, frame: &NetFrame, autodiff: bool) -> Self {
         const SCORES: usize = SEATS * SCORES_PER_SEAT;
         let most = rows.iter().map(|row| row.policy.len()).max().unwrap_or(0);
         let width = most.next_power_of_two().max(ACTIONS_MIN);
+        let device = &frame.unpacker.device;
         let batch = Padded { rows, size, device };
         let places = batch.table(width, 0, |row| {
             row.policy.iter().map(|entry| frame.places.of(entry.0))
@@ -60,7 +55,7 @@ impl Targets {
         let is_legal = policy.clone().greater_equal_elem(0.0).float();
         let soft = policy.clone().clamp_min(PROBABILITY_MIN);
         let soft = soft.powf_scalar(1.0 / SOFT_TEMPERATURE) * is_legal.clone();
-        let finish = |tensor: Tensor<2>| if autodiff { tensor.autodiff() } else { tensor };
+        let finish = |tensor| constant(tensor, autodiff);
         let rank = batch.floats(SEATS * SEATS, 0.0, rank_target);
         Self {
             places: integers(places, [size, width], device),
@@ -87,8 +82,8 @@ impl Targets {
         let legal = |logits: Tensor<2>| logits.gather(1, self.places.clone()) + self.legal.clone();
         let surprise = self.policy.clone().clamp_min(f32::MIN_POSITIVE).log().neg();
         let entropy = mean(surprise * self.policy.clone());
-        let policy = cross_entropy(legal(output.play.policy), self.policy);
-        let value = cross_entropy(output.play.value + self.present, self.value);
+        let policy = cross_entropy(legal(output.policy), self.policy);
+        let value = cross_entropy(output.value + self.present, self.value);
         let owner = cross_entropy(output.owner, self.owner);
         let rank = cross_entropy(output.rank, self.rank);
         let scores = mean((output.scores - self.scores).square() * self.score_share);

@@ -12,27 +12,19 @@ use burn::tensor::module::conv2d;
 use burn::tensor::ops::ConvOptions;
 use burn::tensor::{Device, FloatDType, Tensor};
 
-use super::input::NetInput;
+use super::input::{NetInput, Unpacker};
 use super::parameters::Parameters;
 use super::rays::DeviceRays;
-use super::transfer::floats;
+use super::transfer::{constant, floats};
 use crate::device::choice::Precision;
 use crate::device::staging::LogitPlaces;
 use crate::encode::frame::Frame;
 use crate::net::weights::{NetDims, OWNER_CLASSES, SEATS};
 
-/// The outputs that self-play and matches need.
-#[derive(Debug, Clone)]
-pub struct PlayOutput {
-    /// Logits `[batch, side * side * padded(action_planes) + specials]`; see `LogitPlaces`.
-    pub policy: Tensor<2>,
-    /// Logits `[batch, SEATS]`, players relative to the decider.
-    pub value: Tensor<2>,
-}
-
-#[derive(Debug, Clone)]
 pub struct TrainOutput {
-    pub play: PlayOutput,
+    /// The outputs of [`Net::play`].
+    pub policy: Tensor<2>,
+    pub value: Tensor<2>,
     /// Logits of the policy softened with temperature 4, shaped as the policy.
     pub soft: Tensor<2>,
     /// Logits `[batch * side * side, OWNER_CLASSES]` of the final owner of each square.
@@ -43,17 +35,17 @@ pub struct TrainOutput {
     pub scores: Tensor<2>,
 }
 
-/// The board's mask, the places of the logits and the float type, which all networks of one shape share.
-#[derive(Clone)]
+/// The constants on a device that all networks of one shape share.
 pub struct NetFrame {
-    pub dims: NetDims,
+    dims: NetDims,
+    pub unpacker: Unpacker,
     /// The float type of convolutions and the activations between them.
-    pub wide: FloatDType,
+    wide: FloatDType,
     /// `[1, side, side, 1]`: 1 on the board. `None` if the board fills the frame.
     mask: Option<Tensor<4>>,
     cells: usize,
     rays: DeviceRays,
-    /// The order of a row of [`PlayOutput::policy`].
+    /// The order of a row of policy logits.
     pub(super) places: LogitPlaces,
 }
 
@@ -68,6 +60,7 @@ impl NetFrame {
             cells: frame.cells(),
             rays: DeviceRays::new(frame, device),
             places: LogitPlaces::new(dims, frame),
+            unpacker: Unpacker::new(side, wide, device),
         }
     }
 }
@@ -189,10 +182,7 @@ impl Net {
         let (wide, dims) = (frame.wide, frame.dims);
         let loader = Loader { parameters, wide };
         let stem = loader.convolution("stem.conv");
-        let like_weights = |mask: Tensor<4>| match stem.bias.device().is_autodiff() {
-            true => mask.autodiff(),
-            false => mask,
-        };
+        let like_weights = |mask| constant(mask, stem.bias.device().is_autodiff());
         Self {
             wide,
             mask: frame.mask.clone().map(like_weights),
@@ -209,7 +199,9 @@ impl Net {
         }
     }
 
-    pub fn play(&self, input: NetInput) -> PlayOutput {
+    /// Returns the logits of the policy, `[batch, side * side * padded(action_planes) + specials]`, and those of the
+    /// value, `[batch, SEATS]` with the players relative to the decider.
+    pub fn play(&self, input: NetInput) -> [Tensor<2>; 2] {
         self.play_heads(&self.body(input))
     }
 
@@ -219,24 +211,22 @@ impl Net {
         let body = net.body(input);
         let soft = loader.policy(["aux.soft", "aux.soft_rays", "aux.soft_special"], frame);
         let rank = loader.affine("aux.rank").apply(body.hidden.clone());
+        let [policy, value] = net.play_heads(&body);
+        let soft = soft.apply(&body);
+        let owner = to_f32(loader.point("aux.owner").apply(body.squares));
         TrainOutput {
-            play: net.play_heads(&body),
-            soft: soft.apply(&body),
-            owner: to_f32(loader.point("aux.owner").apply(body.squares)).narrow(
-                1,
-                0,
-                OWNER_CLASSES,
-            ),
+            policy,
+            value,
+            soft,
+            owner: owner.narrow(1, 0, OWNER_CLASSES),
             rank: rank.reshape([-1, SEATS as i32]),
             scores: loader.affine("aux.scores").apply(body.hidden),
         }
     }
 
-    fn play_heads(&self, body: &Body) -> PlayOutput {
-        PlayOutput {
-            policy: self.policy.apply(body),
-            value: self.value_out.apply(body.hidden.clone()),
-        }
+    fn play_heads(&self, body: &Body) -> [Tensor<2>; 2] {
+        let policy = self.policy.apply(body);
+        [policy, self.value_out.apply(body.hidden.clone())]
     }
 
     fn body(&self, input: NetInput) -> Body {

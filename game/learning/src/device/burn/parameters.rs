@@ -7,7 +7,7 @@ use burn::tensor::Tensor;
 
 use crate::device::staging::padded;
 use crate::encode::frame::{Frame, TAPS};
-use crate::net::weights::{Layout, TensorSpec};
+use crate::net::weights::{Layout, TensorSpec, Weights};
 
 /// Every tensor starts at a multiple of this many values. A device can then use its part of the whole in place.
 pub const ALIGNMENT: usize = 128;
@@ -33,10 +33,10 @@ pub struct DeviceLayout {
     /// For each place, the index in the checkpoint's [`Layout`], or `None` for padding.
     sources: Vec<Option<u32>>,
     /// For each place, 1 if the value affects the network, and 0 for padding and for taps that the board lacks.
-    used: Vec<f32>,
+    pub used: Vec<f32>,
     /// For each place, 1 if weight decay applies.
-    decays: Vec<f32>,
-    checkpoint_len: usize,
+    pub decays: Vec<f32>,
+    checkpoint: Layout,
 }
 
 struct Part {
@@ -53,7 +53,7 @@ impl DeviceLayout {
             sources: Vec::new(),
             used: Vec::new(),
             decays: Vec::new(),
-            checkpoint_len: layout.len(),
+            checkpoint: layout.clone(),
         };
         for tensor in layout.tensors() {
             let start = this.sources.len();
@@ -61,7 +61,7 @@ impl DeviceLayout {
             let end = this.sources.len().next_multiple_of(ALIGNMENT);
             this.sources.resize(end, None);
             this.used.resize(end, 0.0);
-            this.decays.resize(end, f32::from(u8::from(tensor.decays)));
+            this.decays.resize(end, f32::from(tensor.decays));
             this.parts.push(Part {
                 name: tensor.name.clone(),
                 shape,
@@ -73,10 +73,11 @@ impl DeviceLayout {
 
     /// Appends the places of `tensor`, and returns its shape on the device.
     fn arrange(&mut self, tensor: &TensorSpec, taps: [bool; TAPS]) -> Vec<usize> {
-        let mut push = |index: Option<usize>, is_used: bool| {
+        // A place is used if it has a source, unless the board lacks its tap.
+        let mut push = |index: Option<usize>, has_tap: bool| {
             let source = index.map(|index| (tensor.range.start + index) as u32);
             self.sources.push(source);
-            self.used.push(f32::from(u8::from(is_used)));
+            self.used.push(f32::from(index.is_some() && has_tap));
         };
         let is_last = LAST_CONVOLUTIONS
             .iter()
@@ -92,7 +93,7 @@ impl DeviceLayout {
                     let (output, tap) = (place / padded / TAPS, place / padded % TAPS);
                     let input = Some(place % padded).filter(|input| *input < inputs);
                     let index = input.map(|input| (output * inputs + input) * TAPS + tap);
-                    push(index, index.is_some() && taps[tap]);
+                    push(index, taps[tap]);
                 }
                 vec![outputs, height, width, padded]
             }
@@ -100,16 +101,13 @@ impl DeviceLayout {
                 let width = width(outputs);
                 for place in 0..inputs * width {
                     let output = Some(place % width).filter(|output| *output < outputs);
-                    push(
-                        output.map(|output| output * inputs + place / width),
-                        output.is_some(),
-                    );
+                    push(output.map(|output| output * inputs + place / width), true);
                 }
                 vec![inputs, width]
             }
             [outputs] => {
                 for output in 0..width(outputs) {
-                    push((output < outputs).then_some(output), output < outputs);
+                    push((output < outputs).then_some(output), true);
                 }
                 vec![width(outputs)]
             }
@@ -120,28 +118,21 @@ impl DeviceLayout {
         }
     }
 
-    pub fn used(&self) -> &[f32] {
-        &self.used
-    }
-
-    pub fn decays(&self) -> &[f32] {
-        &self.decays
-    }
-
     pub fn to_device(&self, values: &[f32]) -> Vec<f32> {
         let value = |source: &Option<u32>| source.map_or(0.0, |index| values[index as usize]);
         self.sources.iter().map(value).collect()
     }
 
     /// The inverse of [`Self::to_device`].
-    pub fn to_checkpoint(&self, places: &[f32]) -> Vec<f32> {
-        let mut values = vec![0.0; self.checkpoint_len];
+    pub fn to_checkpoint(&self, places: &[f32]) -> Weights {
+        let mut values = vec![0.0; self.checkpoint.len()];
         for (source, value) in self.sources.iter().zip(places) {
             if let Some(index) = source {
                 values[*index as usize] = *value;
             }
         }
-        values
+        let layout = self.checkpoint.clone();
+        Weights { layout, values }
     }
 
     /// Cuts `flat` into its tensors, in order. Each includes its padding, so their concatenation is `flat`.
@@ -169,8 +160,8 @@ mod tests {
     use riftmesh_base::Seed;
 
     use super::*;
+    use crate::NetShape;
     use crate::net::compatibility::dims_of;
-    use crate::{NetShape, Weights};
 
     #[test]
     fn every_parameter_has_one_place() {
@@ -179,10 +170,8 @@ mod tests {
         let device = DeviceLayout::new(&layout, Frame::of(configuration.board()));
         let values: Vec<f32> = (1..=layout.len()).map(|value| value as f32).collect();
         let places = device.to_device(&values);
-        assert_eq!(
-            places.iter().filter(|value| **value > 0.0).count(),
-            values.len()
-        );
-        assert_eq!(device.to_checkpoint(&places), values);
+        let filled = places.iter().filter(|value| **value > 0.0);
+        assert_eq!(filled.count(), values.len());
+        assert_eq!(device.to_checkpoint(&places).values, values);
     }
 }

@@ -3,25 +3,21 @@
 
 use burn::tensor::{Device, Tensor};
 
-use super::input::{NetInput, Unpacker};
+use super::input::NetInput;
 use super::losses::{Targets, head_losses, total};
 use super::network::{Net, NetFrame};
 use super::parameters::{ALIGNMENT, DeviceLayout};
-use super::transfer::{confirm, fault, floats, guarded, read};
+use super::transfer::{confirm, constant, fault, floats, guarded, read};
 use crate::device::DeviceFault;
 use crate::device::choice::Precision;
 use crate::device::trainer::{Trainer, TrainerState};
 use crate::encode::frame::Frame;
-use crate::net::weights::{Layout, Weights};
 use crate::step::loss::{HeadLosses, LossWeights};
 use crate::step::optimizer::{BETA_1, BETA_2, EPSILON, OptimizerSettings, OptimizerState};
 use crate::step::rows::TrainingRow;
 
 pub struct BurnTrainer {
-    device: Device,
     frame: NetFrame,
-    unpacker: Unpacker,
-    checkpoint_layout: Layout,
     layout: DeviceLayout,
     /// [`DeviceLayout::used`] and [`DeviceLayout::decays`].
     used: Tensor<1>,
@@ -67,15 +63,12 @@ impl BurnTrainer {
         state.optimizer.drop_bases(&state.average.layout);
         guarded(|| {
             let layout = DeviceLayout::new(&state.average.layout, frame);
-            let upload = |places: Vec<f32>| floats(places, [layout.used().len()], device);
+            let upload = |places: Vec<f32>| floats(places, [layout.used.len()], device);
             let arranged = |values: &[f32]| upload(layout.to_device(values));
-            let net_frame = NetFrame::new(state.average.layout.dims, frame, device, precision);
             let trainer = Self {
-                device: device.clone(),
-                unpacker: Unpacker::new(frame.side(), net_frame.wide, device),
-                frame: net_frame,
-                used: upload(layout.used().to_vec()),
-                decays: upload(layout.decays().to_vec()),
+                frame: NetFrame::new(state.average.layout.dims, frame, device, precision),
+                used: upload(layout.used.clone()),
+                decays: upload(layout.decays.clone()),
                 live: arranged(&state.optimizer.live),
                 first_moment: arranged(&state.optimizer.first_moment),
                 second_moment: arranged(&state.optimizer.second_moment),
@@ -84,7 +77,6 @@ impl BurnTrainer {
                 steps: state.optimizer.steps,
                 size: batch,
                 losses: Vec::new(),
-                checkpoint_layout: state.average.layout,
                 layout,
                 _cleanup: MemoryCleanup(device.clone()),
             };
@@ -96,9 +88,11 @@ impl BurnTrainer {
     fn upload(&self, rows: &[TrainingRow], autodiff: bool) -> (NetInput, Targets) {
         assert!(rows.len() <= self.size, "the rows fit the trainer's batch");
         let positions = rows.iter().map(|row| (&row.squares[..], &row.globals[..]));
-        let input = (self.unpacker).expand(self.unpacker.upload(positions, self.size));
-        let targets = Targets::upload(rows, self.size, &self.frame, &self.device, autodiff);
-        (if autodiff { input.autodiff() } else { input }, targets)
+        let unpacker = &self.frame.unpacker;
+        let NetInput { planes, globals } = unpacker.expand(unpacker.upload(positions, self.size));
+        let targets = Targets::upload(rows, self.size, &self.frame, autodiff);
+        let (planes, globals) = (constant(planes, autodiff), constant(globals, autodiff));
+        (NetInput { planes, globals }, targets)
     }
 
     /// Returns the gradient of the live weights on `rows`, and keeps the losses.
@@ -148,7 +142,7 @@ impl Trainer for BurnTrainer {
             let gradient = self.gradient(rows, loss);
             self.update(gradient, settings);
             // Fusion would hold the update back until the next step's rows have been uploaded.
-            self.device.flush().map_err(fault)
+            self.frame.unpacker.device.flush().map_err(fault)
         })
     }
 
@@ -185,22 +179,19 @@ impl Trainer for BurnTrainer {
     }
 
     fn state(&mut self) -> Result<TrainerState, DeviceFault> {
-        let values = |flat: &Tensor<1>| {
+        let weights = |flat: &Tensor<1>| {
             guarded(|| read(flat.clone())).map(|places| self.layout.to_checkpoint(&places))
         };
         Ok(TrainerState {
             optimizer: OptimizerState {
-                live: values(&self.live)?,
-                first_moment: values(&self.first_moment)?,
-                second_moment: values(&self.second_moment)?,
+                live: weights(&self.live)?.values,
+                first_moment: weights(&self.first_moment)?.values,
+                second_moment: weights(&self.second_moment)?.values,
                 bases: Vec::new(),
                 steps: self.steps,
             },
-            average: Weights {
-                layout: self.checkpoint_layout.clone(),
-                values: values(&self.average)?,
-            },
-            best: values(&self.best)?,
+            average: weights(&self.average)?,
+            best: weights(&self.best)?.values,
         })
     }
 }

@@ -23,6 +23,11 @@ pub fn integers<const D: usize>(
     Tensor::from_data(TensorData::new(values, shape), (device, DType::I32))
 }
 
+/// With `autodiff`, lets a constant take part in a computation that is differentiated.
+pub fn constant<const D: usize>(tensor: Tensor<D>, autodiff: bool) -> Tensor<D> {
+    if autodiff { tensor.autodiff() } else { tensor }
+}
+
 /// Waits for `tensor`, which must be `f32`, and returns its elements in row-major order.
 pub fn read<const D: usize>(tensor: Tensor<D>) -> Result<Vec<f32>, DeviceFault> {
     let data = tensor.try_into_data().map_err(fault)?;
