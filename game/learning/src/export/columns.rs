@@ -4,75 +4,46 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
-use std::marker::PhantomData;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use riftmesh_rules::{Configuration, Position, notation};
 
 use super::npz::{Element, NpzWriter};
+use crate::encode::frame::Frame;
 use crate::encode::{GLOBALS, planes_of};
 use crate::games::record::{GameRecord, SegmentHeader};
 use crate::games::replay::replay;
 use crate::net::weights::{SCORES_PER_SEAT, SEATS};
-use crate::step::rows::{TrainingRow, expected_values, rows_as_played};
+use crate::step::rows::{expected_values, rows_as_played};
 
 /// An array buffered in an unnamed temporary file, which disappears when the process exits.
-struct Column<T> {
+struct Column {
+    name: &'static str,
+    /// `None` for texts, which are kept one per line until the longest is known.
+    dtype: Option<&'static str>,
+    /// The bytes of an element, or of the longest text.
+    width: usize,
+    /// The shape of one entry.
+    entry: Vec<usize>,
     file: BufWriter<File>,
+    /// The number of elements.
     length: usize,
-    bytes: Vec<u8>,
-    numbers: PhantomData<T>,
 }
 
-impl<T: Element> Column<T> {
-    fn new(folder: &Path) -> io::Result<Self> {
-        Ok(Self {
-            file: BufWriter::new(tempfile::tempfile_in(folder)?),
-            length: 0,
-            bytes: Vec::new(),
-            numbers: PhantomData,
-        })
-    }
-
-    fn push(&mut self, numbers: &[T]) -> io::Result<()> {
-        self.bytes.clear();
-        for number in numbers {
-            number.put(&mut self.bytes);
+impl Column {
+    fn move_to(self, archive: &mut NpzWriter) -> io::Result<()> {
+        let (name, width) = (self.name, self.width);
+        let entries = self.length / self.entry.iter().product::<usize>();
+        let shape = [&[entries][..], &self.entry].concat();
+        let mut file = self.file.into_inner()?;
+        file.rewind()?;
+        if let Some(dtype) = self.dtype {
+            return archive.bytes(name, dtype, width, &shape, |out| {
+                io::copy(&mut file, out).map(drop)
+            });
         }
-        self.length += numbers.len();
-        self.file.write_all(&self.bytes)
-    }
-
-    /// Moves the array to `archive`, as entries of the shape `entry`.
-    fn finish(self, archive: &mut NpzWriter, name: &str, entry: &[usize]) -> io::Result<()> {
-        let entries = self.length / entry.iter().product::<usize>();
-        let shape = [&[entries][..], entry].concat();
-        let mut file = rewound(self.file)?;
-        archive.bytes(name, T::DTYPE, size_of::<T>(), &shape, |out| {
-            io::copy(&mut file, out).map(drop)
-        })
-    }
-}
-
-/// Strings buffered in a file, one per line, until their maximum length is known.
-struct TextColumn {
-    file: BufWriter<File>,
-    length: usize,
-    longest: usize,
-}
-
-impl TextColumn {
-    fn push(&mut self, text: &str) -> io::Result<()> {
-        self.length += 1;
-        self.longest = self.longest.max(text.len());
-        writeln!(self.file, "{text}")
-    }
-
-    fn finish(self, archive: &mut NpzWriter, name: &str) -> io::Result<()> {
-        let (width, shape) = (self.longest.max(1), [self.length]);
-        let lines = BufReader::new(rewound(self.file)?).split(b'\n');
         archive.bytes(name, &format!("|S{width}"), width, &shape, |out| {
-            for line in lines {
+            for line in BufReader::new(file).split(b'\n') {
                 let mut text = line?;
                 text.resize(width, 0);
                 out.write_all(&text)?;
@@ -82,95 +53,62 @@ impl TextColumn {
     }
 }
 
-fn rewound(file: BufWriter<File>) -> io::Result<File> {
-    let mut file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.rewind()?;
-    Ok(file)
-}
-
-/// The arrays that `docs/programming/python.md` lists, under the same names.
+/// The arrays that `docs/programming/python.md` lists. Every game adds to all of them, in the order of the archive.
+#[derive(Default)]
 pub(super) struct Columns {
-    globals: Column<f32>,
-    policy_start: Column<u64>,
-    policy_index: Column<u32>,
-    policy_probability: Column<f32>,
-    value: Column<f32>,
-    search_value: Column<f32>,
-    owner: Column<u8>,
-    rank: Column<u8>,
-    scores: Column<f32>,
-    row_game: Column<u32>,
-    row_decision: Column<u32>,
-    game_job: Column<u64>,
-    game_number: Column<u64>,
-    game_winner: Column<u8>,
-    game_row_start: Column<u64>,
-    move_start: Column<u64>,
-    moves: TextColumn,
-    decision_start: Column<u64>,
-    decision_action: Column<u32>,
-    decision_simulations: Column<u32>,
-    decision_flags: Column<u8>,
+    /// The place of the temporary files. The archive's folder should have enough space.
+    folder: PathBuf,
+    arrays: Vec<Column>,
+    /// The games so far.
+    games: u32,
+    pub(super) rows: u64,
+    policy_entries: u64,
+    moves: u64,
+    decisions: u64,
 }
 
 impl Columns {
-    /// Creates empty arrays with temporary files in `folder`. Pass the archive's folder, which should have enough
-    /// space.
-    pub(super) fn new(folder: &Path) -> io::Result<Self> {
-        Ok(Self {
-            globals: Column::new(folder)?,
-            policy_start: Column::new(folder)?,
-            policy_index: Column::new(folder)?,
-            policy_probability: Column::new(folder)?,
-            value: Column::new(folder)?,
-            search_value: Column::new(folder)?,
-            owner: Column::new(folder)?,
-            rank: Column::new(folder)?,
-            scores: Column::new(folder)?,
-            row_game: Column::new(folder)?,
-            row_decision: Column::new(folder)?,
-            game_job: Column::new(folder)?,
-            game_number: Column::new(folder)?,
-            game_winner: Column::new(folder)?,
-            game_row_start: Column::new(folder)?,
-            move_start: Column::new(folder)?,
-            moves: TextColumn {
-                file: BufWriter::new(tempfile::tempfile_in(folder)?),
-                length: 0,
-                longest: 0,
-            },
-            decision_start: Column::new(folder)?,
-            decision_action: Column::new(folder)?,
-            decision_simulations: Column::new(folder)?,
-            decision_flags: Column::new(folder)?,
-        })
-    }
-
-    pub(super) fn rows(&self) -> usize {
-        self.row_game.length
-    }
-
-    /// `number` is the index of the row's decision.
-    fn add_row(
-        &mut self,
-        number: usize,
-        row: &TrainingRow,
-        expected: [f32; SEATS],
-    ) -> io::Result<()> {
-        self.globals.push(&row.globals)?;
-        self.policy_start.push(&[self.policy_index.length as u64])?;
-        for &(index, probability) in &row.policy {
-            self.policy_index.push(&[index])?;
-            self.policy_probability.push(&[probability])?;
+    pub(super) fn new(folder: &Path) -> Self {
+        let folder = folder.to_owned();
+        Self {
+            folder,
+            ..Self::default()
         }
-        self.value.push(&row.value)?;
-        self.search_value.push(&expected)?;
-        self.owner.push(&row.owner)?;
-        self.rank.push(&row.rank)?;
-        self.scores.push(row.scores.as_flattened())?;
-        // The limits on games and decisions are far below `u32::MAX`.
-        self.row_game.push(&[self.game_job.length as u32])?;
-        self.row_decision.push(&[number as u32])
+    }
+
+    /// Returns the array `name`, which its first use creates.
+    fn column(&mut self, name: &'static str, entry: &[usize]) -> io::Result<&mut Column> {
+        if let Some(at) = self.arrays.iter().position(|array| array.name == name) {
+            return Ok(&mut self.arrays[at]);
+        }
+        Ok(self.arrays.push_mut(Column {
+            name,
+            dtype: None,
+            width: 1,
+            entry: entry.to_vec(),
+            file: BufWriter::new(tempfile::tempfile_in(&self.folder)?),
+            length: 0,
+        }))
+    }
+
+    /// Appends `numbers` to the array `name`, whose entries have the shape `entry`.
+    fn add<T: Element>(
+        &mut self,
+        name: &'static str,
+        entry: &[usize],
+        numbers: impl IntoIterator<Item = T>,
+    ) -> io::Result<()> {
+        let (column, mut bytes) = (self.column(name, entry)?, Vec::new());
+        numbers.into_iter().for_each(|it| it.put(&mut bytes));
+        (column.dtype, column.width) = (Some(T::DTYPE), size_of::<T>());
+        column.length += bytes.len() / column.width;
+        column.file.write_all(&bytes)
+    }
+
+    /// Appends to an array of offsets, which starts with zero and then has the end of each item.
+    fn add_ends(&mut self, name: &'static str, ends: &[u64]) -> io::Result<()> {
+        let start = (self.games == 0).then_some(&0);
+        self.add(name, &[], start.into_iter().chain(ends).copied())
     }
 
     /// Replays a game, writes the planes of its rows to `out`, and keeps all its other data.
@@ -183,66 +121,62 @@ impl Columns {
     ) -> io::Result<()> {
         let replayed = replay(configuration, header.options(), record)
             .map_err(|reject| io::Error::new(io::ErrorKind::InvalidData, reject))?;
-        self.mark_game_bound()?;
-        for (number, row) in rows_as_played(record, &replayed) {
-            let expected = expected_values(&replayed.decisions[number], &record.decisions[number]);
-            self.add_row(number, &row, expected)?;
+        let (numbers, rows): (Vec<_>, Vec<_>) =
+            rows_as_played(record, &replayed).into_iter().unzip();
+        let mut policy_ends = Vec::new();
+        for row in &rows {
             out(&planes_of(&row.squares))?;
+            self.policy_entries += row.policy.len() as u64;
+            policy_ends.push(self.policy_entries);
         }
-        self.game_job.push(&[header.job.0])?;
-        self.game_number.push(&[record.number])?;
-        self.game_winner.push(&[record.winner])?;
+        self.rows += rows.len() as u64;
+        self.moves += record.moves.len() as u64;
+        self.decisions += record.decisions.len() as u64;
+
+        let (rows, decisions) = (|| rows.iter(), || record.decisions.iter());
+        let policy = || rows().flat_map(|row| &row.policy);
+        let expected =
+            |at: &usize| expected_values(&replayed.decisions[*at], &record.decisions[*at]);
+        let side = Frame::of(configuration.board()).side();
+        let globals = rows().flat_map(|row| &row.globals).copied();
+        let owners = rows().flat_map(|row| &row.owner).copied();
+        let scores = rows().flat_map(|row| row.scores).flatten();
+        self.add("globals", &[GLOBALS], globals)?;
+        self.add_ends("policy_start", &policy_ends)?;
+        self.add("policy_index", &[], policy().map(|it| it.0))?;
+        self.add("policy_probability", &[], policy().map(|it| it.1))?;
+        self.add("value", &[SEATS], rows().flat_map(|row| row.value))?;
+        self.add("search_value", &[SEATS], numbers.iter().flat_map(expected))?;
+        self.add("owner", &[side, side], owners)?;
+        self.add("rank", &[SEATS], rows().flat_map(|row| row.rank))?;
+        self.add("scores", &[SEATS, SCORES_PER_SEAT], scores)?;
+        // The limits on games and decisions are far below `u32::MAX`.
+        self.add("row_game", &[], vec![self.games; numbers.len()])?;
+        self.add("row_decision", &[], numbers.iter().map(|at| *at as u32))?;
+        self.add("game_job", &[], [header.job.0])?;
+        self.add("game_number", &[], [record.number])?;
+        self.add("game_winner", &[], [record.winner])?;
+        self.add_ends("game_row_start", &[self.rows])?;
+        self.add_ends("move_start", &[self.moves])?;
+        let moves = self.column("moves", &[])?;
         let mut position = Position::start(configuration, header.options());
         for &action in &record.moves {
-            self.moves.push(&notation::format(&position, action))?;
+            let text = notation::format(&position, action);
+            (moves.length, moves.width) = (moves.length + 1, moves.width.max(text.len()));
+            writeln!(moves.file, "{text}")?;
             position.apply(action);
         }
-        for decision in &record.decisions {
-            self.decision_action.push(&[decision.chosen])?;
-            self.decision_simulations.push(&[decision.simulations])?;
-            self.decision_flags.push(&[decision.flags])?;
-        }
+        self.add_ends("decision_start", &[self.decisions])?;
+        self.add("decision_action", &[], decisions().map(|it| it.chosen))?;
+        let simulations = decisions().map(|it| it.simulations);
+        self.add("decision_simulations", &[], simulations)?;
+        self.add("decision_flags", &[], decisions().map(|it| it.flags))?;
+        self.games += 1;
         Ok(())
     }
 
-    /// Notes in the offset arrays that one game ends here, and any next one starts.
-    fn mark_game_bound(&mut self) -> io::Result<()> {
-        self.game_row_start.push(&[self.row_game.length as u64])?;
-        self.move_start.push(&[self.moves.length as u64])?;
-        let decisions = self.decision_action.length;
-        self.decision_start.push(&[decisions as u64])
-    }
-
-    pub(super) fn finish(mut self, archive: &mut NpzWriter, side: usize) -> io::Result<()> {
-        // Each offset array has one extra element: the end of the last item.
-        self.policy_start.push(&[self.policy_index.length as u64])?;
-        self.mark_game_bound()?;
-
-        self.globals.finish(archive, "globals", &[GLOBALS])?;
-        self.policy_start.finish(archive, "policy_start", &[])?;
-        self.policy_index.finish(archive, "policy_index", &[])?;
-        self.policy_probability
-            .finish(archive, "policy_probability", &[])?;
-        self.value.finish(archive, "value", &[SEATS])?;
-        self.search_value
-            .finish(archive, "search_value", &[SEATS])?;
-        self.owner.finish(archive, "owner", &[side, side])?;
-        self.rank.finish(archive, "rank", &[SEATS])?;
-        self.scores
-            .finish(archive, "scores", &[SEATS, SCORES_PER_SEAT])?;
-        self.row_game.finish(archive, "row_game", &[])?;
-        self.row_decision.finish(archive, "row_decision", &[])?;
-        self.game_job.finish(archive, "game_job", &[])?;
-        self.game_number.finish(archive, "game_number", &[])?;
-        self.game_winner.finish(archive, "game_winner", &[])?;
-        self.game_row_start.finish(archive, "game_row_start", &[])?;
-        self.move_start.finish(archive, "move_start", &[])?;
-        self.moves.finish(archive, "moves")?;
-        self.decision_start.finish(archive, "decision_start", &[])?;
-        self.decision_action
-            .finish(archive, "decision_action", &[])?;
-        self.decision_simulations
-            .finish(archive, "decision_simulations", &[])?;
-        self.decision_flags.finish(archive, "decision_flags", &[])
+    pub(super) fn finish(self, archive: &mut NpzWriter) -> io::Result<()> {
+        let mut arrays = self.arrays.into_iter();
+        arrays.try_for_each(|array| array.move_to(archive))
     }
 }

@@ -42,7 +42,7 @@ pub struct ExportProgress {
     pub rows_planned: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct ExportSummary {
     pub configuration: String,
     pub segments: usize,
@@ -114,10 +114,8 @@ struct Selection {
     configuration: Configuration,
     /// For each segment, whether each of its games is exported.
     segments: Vec<(SegmentIndex, Vec<bool>)>,
-    games: usize,
-    rows: usize,
-    rejected: BTreeMap<GameDefect, u64>,
-    other_configurations: BTreeMap<String, usize>,
+    /// The counts of the games, without those of the archive.
+    summary: ExportSummary,
 }
 
 /// Writes the games of `segments` to the archive `out`, which may replace an earlier export. Without a `configuration`,
@@ -132,15 +130,15 @@ pub fn export(
 ) -> Result<ExportSummary, ExportError> {
     let file = OutputFile::create(out, EARLIER_EXPORT).map_err(ExportError::Io)?;
     let selection = select(segments, configuration, stop)?;
-    if selection.rows > EXPORT_ROWS_MAX {
-        return Err(ExportError::TooManyRows(selection.rows));
+    if selection.summary.rows > EXPORT_ROWS_MAX {
+        return Err(ExportError::TooManyRows(selection.summary.rows));
     }
     let failed = |source: io::Error| match source.downcast::<SegmentError>() {
         Ok(error) => ExportError::Segment(error),
         Err(source) if source.kind() == io::ErrorKind::Interrupted => ExportError::Stopped,
         Err(reason) => ExportError::Io(reason),
     };
-    let columns = Columns::new(file.folder()).map_err(failed)?;
+    let columns = Columns::new(file.folder());
     let mut archive = NpzWriter::new(file);
     selection
         .write(&mut archive, columns, progress, stop)
@@ -150,12 +148,9 @@ pub fn export(
     Ok(ExportSummary {
         configuration: selection.configuration.to_string(),
         segments: segments.len(),
-        games: selection.games,
-        rows: selection.rows,
         bytes,
-        rejected: selection.rejected,
-        other_configurations: selection.other_configurations,
         arrays,
+        ..selection.summary
     })
 }
 
@@ -185,8 +180,7 @@ fn select(
     stop: &AtomicBool,
 ) -> Result<Selection, ExportError> {
     let mut gate = GameValidator::new();
-    let mut other_configurations = BTreeMap::new();
-    let (mut selected, mut games, mut rows) = (Vec::new(), 0, 0);
+    let (mut selected, mut summary) = (Vec::new(), ExportSummary::default());
     for segment in gate.index(segments)? {
         if gate.unless_damaged(segment.verify())?.is_none() {
             continue;
@@ -198,7 +192,7 @@ fn select(
         if let Err(defect) = gate.admit_segment(&segment.header, segment.games(), ours) {
             if defect == GameDefect::WrongConfiguration {
                 let other = segment.header.configuration.to_string();
-                *other_configurations.entry(other).or_default() += segment.games();
+                *summary.other_configurations.entry(other).or_default() += segment.games();
             }
             continue;
         }
@@ -212,25 +206,22 @@ fn select(
                 record.filter(|record| gate.admit_game(&segment.header, ours, record).is_ok());
             exported.push(admitted.is_some());
             if let Some(record) = admitted {
-                (games, rows) = (games + 1, rows + record.rows());
+                summary.games += 1;
+                summary.rows += record.rows();
             }
         }
         selected.push((segment, exported));
     }
-    match configuration {
-        Some(configuration) if games > 0 => Ok(Selection {
-            configuration,
-            segments: selected,
-            games,
-            rows,
-            rejected: gate.rejected,
-            other_configurations,
-        }),
-        _ => Err(ExportError::NoGames {
-            segments: segments.len(),
-            rejected: gate.rejected,
-        }),
-    }
+    let Some(configuration) = configuration.filter(|_| summary.games > 0) else {
+        let (segments, rejected) = (segments.len(), gate.rejected);
+        return Err(ExportError::NoGames { segments, rejected });
+    };
+    summary.rejected = gate.rejected;
+    Ok(Selection {
+        configuration,
+        segments: selected,
+        summary,
+    })
 }
 
 impl Selection {
@@ -244,7 +235,7 @@ impl Selection {
     ) -> io::Result<()> {
         let side = Frame::of(self.configuration.board()).side();
         // The planes are by far the largest array, so they are streamed directly to the archive.
-        let shape = [self.rows, PLANES, side, side];
+        let shape = [self.summary.rows, PLANES, side, side];
         archive.array::<f32>(FIRST_ARRAY, &shape, |out| {
             for (segment, exported) in &self.segments {
                 let games = segment.read_games(|position| exported[position]);
@@ -255,13 +246,13 @@ impl Selection {
                     let record = record.map_err(io::Error::other)?;
                     columns.add_game(self.configuration, &segment.header, &record, out)?;
                     progress(ExportProgress {
-                        rows: columns.rows() as u64,
-                        rows_planned: self.rows as u64,
+                        rows: columns.rows,
+                        rows_planned: self.summary.rows as u64,
                     });
                 }
             }
             Ok(())
         })?;
-        columns.finish(archive, side)
+        columns.finish(archive)
     }
 }
