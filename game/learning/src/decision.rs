@@ -2,6 +2,7 @@
 //! only these.
 
 use std::cell::RefCell;
+use std::iter::zip;
 
 use rand::Rng;
 use riftmesh_base::Engine;
@@ -172,10 +173,7 @@ impl Decision {
             actions.retain(|action| first_step(*action) == choice);
         }
         let mut positions = vec![self.position.clone(); actions.len()];
-        positions
-            .iter_mut()
-            .zip(actions)
-            .for_each(|(it, action)| it.apply(action));
+        zip(&mut positions, actions).for_each(|(it, action)| it.apply(action));
         positions
     }
 
@@ -221,11 +219,8 @@ impl Game for Decision {
     }
 
     fn terminal_values(&self) -> SeatValues {
-        self.position
-            .outcome()
-            .map_or_else(SeatValues::default, |outcome| {
-                SeatValues::winner(outcome.winner.index())
-            })
+        let winner = self.position.outcome().map(|end| end.winner.index());
+        winner.map_or_else(SeatValues::default, SeatValues::winner)
     }
 
     fn actions(&self) -> &[Choice] {

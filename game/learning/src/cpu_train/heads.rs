@@ -116,7 +116,7 @@ impl TrainNet<'_> {
     ) -> f32 {
         let share = 1.0 / self.grid.cells() as f32;
         let factor = objective.weights.owner * objective.share;
-        let squares = self.grid.frame().squares();
+        let squares = self.grid.frame.squares();
         let mut loss = 0.0;
         for (&centre, &square) in self.grid.of(slot).iter().zip(squares) {
             let logits = &mut owner[centre * GROUP..][..OWNER_CLASSES];
@@ -193,7 +193,7 @@ pub(super) struct PolicyLayers {
 
 impl PolicyLayers {
     pub(super) fn load(load: &mut Loader<'_>, [planes, rays, special]: [&str; 3]) -> Self {
-        let codec = Codec::of(load.grid.frame().board());
+        let codec = Codec::of(load.grid.frame.board());
         Self {
             head: PolicyHead::new(load.weights, [planes, rays], codec),
             planes: load.matrix_sums(planes, false),
@@ -339,14 +339,10 @@ fn rank(logits: &mut [f32], row: &TrainingRow, factor: f32) -> f32 {
 
 fn scores(outputs: &mut [f32], row: &TrainingRow, factor: f32) -> f32 {
     let present = row.players * SCORES_PER_SEAT;
-    let mut loss = 0.0;
+    let (mut loss, each) = (0.0, 1.0 / present as f32);
     let targets = row.scores.as_flattened();
     for (number, (output, target)) in outputs.iter_mut().zip(targets).enumerate() {
-        let share = if number < present {
-            1.0 / present as f32
-        } else {
-            0.0
-        };
+        let share = if number < present { each } else { 0.0 };
         let error = *output - target;
         loss += share * error * error;
         *output = 2.0 * factor * share * error;

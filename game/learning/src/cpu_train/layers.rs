@@ -11,7 +11,7 @@ use aligned_vec::AVec;
 use super::weight_gradient::WeightGradient;
 use crate::net::channels::{self, GROUP, Group, padded, zeros};
 use crate::net::grid::Grid;
-use crate::net::kernels::{Finish, PackedConv, Windows, convolve, dispatch};
+use crate::net::kernels::{PackedConv, Windows, dispatch};
 use crate::net::weights::Weights;
 
 /// Copies one tensor's part of `sums` to its place in the final gradient.
@@ -20,7 +20,7 @@ pub(super) type GradientMapping = Box<dyn Fn(&[f32], &mut [f32]) + Sync>;
 pub(super) struct ConvLayer {
     pub(super) forward: PackedConv,
     /// The transposed convolution that computes the input gradient.
-    backward: PackedConv,
+    pub(super) backward: PackedConv,
     sums: LayerSums,
 }
 
@@ -45,16 +45,6 @@ impl ConvLayer {
     #[inline(always)]
     pub(super) fn add_bias(&self, grad: &[f32], sums: &mut [f32]) {
         add(grad, &mut sums[self.sums.bias.clone()]);
-    }
-
-    pub(super) fn back(
-        &self,
-        windows: &Windows<'_>,
-        finish: Finish,
-        grads: &[f32],
-        input: &mut [f32],
-    ) {
-        convolve(&self.backward, windows, finish, grads, input);
     }
 }
 

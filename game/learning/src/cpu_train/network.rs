@@ -98,10 +98,8 @@ impl<'a> TrainNet<'a> {
     #[inline(always)]
     pub(super) fn places(&self, slot: usize, group: usize) -> impl Iterator<Item = usize> {
         let stride = self.width / GROUP;
-        self.grid
-            .of(slot)
-            .iter()
-            .map(move |centre| centre * stride + group)
+        let centres = self.grid.of(slot).iter();
+        centres.map(move |centre| centre * stride + group)
     }
 
     /// Converts the accumulated `sums` of all chunks to a gradient in layout order.

@@ -65,10 +65,8 @@ impl TrainNet<'_> {
         rectify(&mut squeezed);
         squeezed.resize(padded(squeezed.len()), 0.0);
         let excited = block.excite.apply(&squeezed);
-        let mut gain: Vec<f32> = excited[..channels]
-            .iter()
-            .map(|value| 1.0 / (1.0 + (-value).exp()))
-            .collect();
+        let sigmoid = |value: &f32| 1.0 / (1.0 + (-value).exp());
+        let mut gain: Vec<f32> = excited[..channels].iter().map(sigmoid).collect();
         gain.resize(self.width, 0.0);
         let mut shift = excited[channels..].to_vec();
         shift.resize(self.width, 0.0);
@@ -128,7 +126,8 @@ impl TrainNet<'_> {
         }
         for (layer, output) in [(&self.policy_hidden, &grads.hidden), (&self.owner, owner)] {
             layer.add_weights(windows, trunk, output, sums);
-            layer.back(windows, Finish::Added, output, &mut grads.trunk);
+            let transposed = &layer.backward;
+            convolve(transposed, windows, Finish::Added, output, &mut grads.trunk);
         }
     }
 
@@ -148,13 +147,15 @@ impl TrainNet<'_> {
             self.gates_back(block, (slot, gates, &kept.branch), &total, grads, sums);
         }
         conv2.add_weights(windows, &kept.inner, &grads.branch, sums);
-        conv2.back(windows, Finish::Plain, &grads.branch, &mut grads.inner);
+        let (branch, inner) = (&grads.branch, &mut grads.inner);
+        convolve(&conv2.backward, windows, Finish::Plain, branch, inner);
         for slot in 0..positions {
             let grad = self.relu_back(slot, &kept.inner, &mut grads.inner);
             conv1.add_bias(&grad, sums);
         }
         conv1.add_weights(windows, &trunks[index], &grads.inner, sums);
-        conv1.back(windows, Finish::Added, &grads.inner, &mut grads.trunk);
+        let (inner, trunk) = (&grads.inner, &mut grads.trunk);
+        convolve(&conv1.backward, windows, Finish::Added, inner, trunk);
     }
 
     /// Backpropagates to the branch through `after = before + gain * branch + shift` and the squeeze-excitation layers.
@@ -188,9 +189,8 @@ impl TrainNet<'_> {
             .collect();
         excited.extend(&total[..channels]);
         let mut squeezed = vec![0.0; gates.squeezed.len()];
-        block
-            .excite
-            .back(&gates.squeezed, &excited, sums, &mut squeezed);
+        let excite = &block.excite;
+        excite.back(&gates.squeezed, &excited, sums, &mut squeezed);
         relu_mask(&gates.squeezed, &mut squeezed);
         let mut mean = vec![0.0; width];
         block.squeeze.back(&gates.means, &squeezed, sums, &mut mean);

@@ -37,17 +37,12 @@ impl WithSimd for WeightGradient<'_> {
 
 #[inline(always)]
 fn add_tiles<S: Simd, const INPUTS: usize>(simd: S, operands: WeightGradient<'_>) {
-    let WeightGradient {
-        conv,
-        windows,
-        input,
-        grads,
-        sums,
-    } = operands;
-    let (input, tiles) = (input.as_chunks::<INPUTS>().0, conv.inputs() / INPUTS);
+    let (conv, windows) = (operands.conv, operands.windows);
+    let (input, grads, sums) = (operands.input, operands.grads, operands.sums);
+    let (input, tiles) = (input.as_chunks::<INPUTS>().0, conv.inputs / INPUTS);
     let (grads, blocks) = (grads.as_chunks::<GROUP>().0, conv.outputs() / GROUP);
     let sums = sums.as_chunks_mut::<GROUP>().0.as_chunks_mut::<INPUTS>().0;
-    let (parts, taps) = (GROUP / (2 * S::F32_LANES), conv.offsets().len());
+    let (parts, taps) = (GROUP / (2 * S::F32_LANES), conv.offsets.len());
     let (mut corners, mut panel) = ([0; CELLS], [[simd.splat_f32s(0.0); 2]; CELLS]);
     for centres in windows.centres.chunks(CELLS) {
         for (block, part) in (0..blocks * parts).map(|at| (at / parts, at % parts)) {
@@ -55,7 +50,7 @@ fn add_tiles<S: Simd, const INPUTS: usize>(simd: S, operands: WeightGradient<'_>
                 corners[at] = (centre - windows.corner) * tiles;
                 panel[at] = pairs::<S>(&grads[centre * blocks + block])[part];
             }
-            for (tap, offset) in conv.offsets().iter().enumerate() {
+            for (tap, offset) in conv.offsets.iter().enumerate() {
                 let of_tap = &mut sums[(block * taps + tap) * tiles..][..tiles];
                 for (number, sums) in of_tap.iter_mut().enumerate() {
                     let input = &input[offset * tiles + number..];

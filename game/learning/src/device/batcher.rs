@@ -52,7 +52,8 @@ pub(crate) fn handle(gpu: Gpu, weights: &Weights, frame: &Frame) -> BatcherHandl
     let runtime = gpu.runtime();
     let mut batchers = BATCHERS.lock();
     let batcher = find(&batchers, gpu).unwrap_or_else(|| {
-        let batcher = Batcher::start(move |weights, frame| runtime.network(gpu, weights, frame));
+        let load = move |weights: &_, frame: &_| runtime.network(gpu, weights, frame);
+        let batcher = Batcher::start(Box::new(load));
         batchers.push((gpu, Arc::clone(&batcher)));
         batcher
     });
@@ -65,7 +66,8 @@ fn find(batchers: &[(Gpu, Arc<Batcher>)], gpu: Gpu) -> Option<Arc<Batcher>> {
     found.map(|(_, batcher)| Arc::clone(batcher))
 }
 
-type LoadNetwork = dyn Fn(&Weights, &Frame) -> Result<Box<dyn GpuNet>, DeviceFault> + Send + Sync;
+pub(super) type LoadNetwork =
+    dyn Fn(&Weights, &Frame) -> Result<Box<dyn GpuNet>, DeviceFault> + Send + Sync;
 /// The copies of networks that one lane has on the device.
 type LaneNetworks = Vec<(Weak<BatchedNetwork>, Box<dyn GpuNet>)>;
 
@@ -87,24 +89,18 @@ struct BatcherState {
 
 impl Batcher {
     /// Starts the lanes. They end only with a fault.
-    pub(super) fn start(
-        load_network: impl Fn(&Weights, &Frame) -> Result<Box<dyn GpuNet>, DeviceFault>
-        + Send
-        + Sync
-        + 'static,
-    ) -> Arc<Self> {
+    pub(super) fn start(load_network: Box<LoadNetwork>) -> Arc<Self> {
         let batcher = Arc::new(Self {
             state: Mutex::default(),
             due: Condvar::new(),
             networks: Mutex::default(),
-            load_network: Box::new(load_network),
+            load_network,
         });
         for _ in 0..LANES {
             let own = Arc::clone(&batcher);
             let lane = std::thread::Builder::new().name("gpu-lane".to_owned());
             if let Err(error) = lane.stack_size(LANE_STACK).spawn(move || own.run_lane()) {
-                let reason = format!("its thread cannot start: {error}");
-                batcher.fail(DeviceFault { reason });
+                batcher.fail(format!("its thread cannot start: {error}"));
             }
         }
         batcher
@@ -135,8 +131,8 @@ impl Batcher {
         let mut networks = LaneNetworks::new();
         match catch_unwind(AssertUnwindSafe(|| self.compute_batches(&mut networks))) {
             Ok(Ok(())) => {}
-            Ok(Err(fault)) => self.fail(fault),
-            Err(panic) => self.fail(DeviceFault::new(panic_text(panic.as_ref()))),
+            Ok(Err(fault)) => self.fail(fault.reason),
+            Err(panic) => self.fail(panic_text(panic.as_ref())),
         }
     }
 
@@ -199,9 +195,9 @@ impl Batcher {
     }
 
     /// Keeps the first fault, and wakes every waiting thread and lane.
-    fn fail(&self, fault: DeviceFault) {
+    fn fail(&self, reason: String) {
         let mut state = self.state.lock();
-        state.fault.get_or_insert(fault);
+        state.fault.get_or_insert(DeviceFault { reason });
         state.queue.abandon();
         self.due.notify_all();
     }

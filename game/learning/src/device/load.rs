@@ -56,9 +56,7 @@ impl DeviceLoad {
             batches: self.batches.saturating_sub(earlier.batches),
             requests: self.requests.saturating_sub(earlier.requests),
             positions: self.positions.saturating_sub(earlier.positions),
-            padded_positions: self
-                .padded_positions
-                .saturating_sub(earlier.padded_positions),
+            padded_positions: (self.padded_positions).saturating_sub(earlier.padded_positions),
             busy: self.busy.saturating_sub(earlier.busy),
             waited: self.waited.saturating_sub(earlier.waited),
         }
@@ -161,7 +159,7 @@ impl LoadMeter {
     }
 
     /// Wraps `net` so that its evaluations count as the job's.
-    pub fn on(&self, net: Box<dyn Inference>) -> Box<dyn Inference> {
+    pub(crate) fn on(&self, net: Box<dyn Inference>) -> Box<dyn Inference> {
         let load = Arc::clone(&self.own);
         Box::new(MeteredNet { net, load })
     }

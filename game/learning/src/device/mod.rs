@@ -41,12 +41,6 @@ pub struct DeviceFault {
     pub reason: String,
 }
 
-impl DeviceFault {
-    fn new(reason: String) -> Self {
-        Self { reason }
-    }
-}
-
 #[derive(Debug, Clone)]
 pub struct ComputedBatch {
     /// One evaluation per position, in order.
@@ -103,15 +97,9 @@ pub(crate) trait GpuRuntime: Sync {
     ) -> Result<Box<dyn Trainer>, DeviceFault>;
 }
 
-/// Loads `weights` on `backend` for playing games, which the CPU does in 8 bits. On a GPU, all handles of a process to
-/// the same weights share one network and its batches, and they unwind if the device fails; see
-/// [`catch_fault`].
-pub fn load_network(weights: &Weights, frame: &Frame, backend: Backend) -> Box<dyn Inference> {
-    load_network_with(weights, frame, backend, CpuPrecision::Int8)
-}
-
-/// Like [`load_network`], with a choice of the CPU's precision.
-pub(crate) fn load_network_with(
+/// Loads `weights` on `backend`. Only the CPU uses `precision`. On a GPU, all handles of a process to the same weights
+/// share one network and its batches, and they unwind if the device fails; see [`catch_fault`].
+pub(crate) fn load_network(
     weights: &Weights,
     frame: &Frame,
     backend: Backend,

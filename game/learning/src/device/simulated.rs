@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use rand::{RngExt, SeedableRng};
@@ -36,10 +36,14 @@ const BATCH_TIME: &str = "RIFTMESH_SIMULATED_BATCH_TIME";
 /// while it exists, so that a test can repair the device of a running node.
 const FAULT: &str = "RIFTMESH_SIMULATED_FAULT";
 
-static SIMULATION: LazyLock<Result<Arc<GpuSimulation>, DeviceFault>> = LazyLock::new(|| {
+static SIMULATION: LazyLock<Result<GpuSimulation, DeviceFault>> = LazyLock::new(|| {
     let variable = |name| std::env::var_os(name).map(|text| text.to_string_lossy().into_owned());
     GpuSimulation::parse(variable(BATCH_TIME).as_deref(), variable(FAULT).as_deref())
 });
+
+fn simulation() -> Result<&'static GpuSimulation, DeviceFault> {
+    SIMULATION.as_ref().map_err(Clone::clone)
+}
 
 pub(crate) struct SimulatedGpus;
 
@@ -61,7 +65,7 @@ impl GpuRuntime for SimulatedGpus {
     }
 
     fn self_test(&self, _gpu: Gpu) -> Result<(), DeviceFault> {
-        SIMULATION.clone().map(drop)
+        simulation().map(drop)
     }
 
     fn products(&self, _gpu: Gpu, side: usize, length: usize) -> Result<Products, DeviceFault> {
@@ -74,7 +78,14 @@ impl GpuRuntime for SimulatedGpus {
         weights: &Weights,
         frame: &Frame,
     ) -> Result<Box<dyn GpuNet>, DeviceFault> {
-        Ok(SIMULATION.clone()?.network(gpu.number, weights, frame))
+        Ok(match simulation()?.batch_time {
+            Some(time) => Box::new(TimedNet {
+                device: gpu.number,
+                time,
+                places: LogitPlaces::new(weights.layout.dims, frame),
+            }),
+            None => Box::new(CpuNet::with_precision(weights, frame, CpuPrecision::Int8)),
+        })
     }
 
     fn trainer(
@@ -84,7 +95,7 @@ impl GpuRuntime for SimulatedGpus {
         frame: &Frame,
         _batch: usize,
     ) -> Result<Box<dyn Trainer>, DeviceFault> {
-        let (simulation, mut trainer) = (SIMULATION.clone()?, CpuTrainer::new(state, frame));
+        let (simulation, mut trainer) = (simulation()?, CpuTrainer::new(state, frame));
         trainer.before_step = Box::new(move || simulation.count_call());
         Ok(Box::new(trainer))
     }
@@ -99,8 +110,10 @@ struct GpuSimulation {
 }
 
 impl GpuSimulation {
-    fn parse(batch_time: Option<&str>, fault: Option<&str>) -> Result<Arc<Self>, DeviceFault> {
-        let wrong = |name: &str, problem: &str| DeviceFault::new(format!("{name}: {problem}"));
+    fn parse(batch_time: Option<&str>, fault: Option<&str>) -> Result<Self, DeviceFault> {
+        let wrong = |name: &str, problem: &str| DeviceFault {
+            reason: format!("{name}: {problem}"),
+        };
         let parse_fault = |text: &str| {
             let (count, file) = match text.split_once(':') {
                 Some((count, file)) if !file.is_empty() => (count, Some(file.into())),
@@ -110,27 +123,12 @@ impl GpuSimulation {
             Ok((count.parse().map_err(|_| wrong(FAULT, expected))?, file))
         };
         let batch_time = batch_time.map(parse_duration).transpose();
-        Ok(Arc::new(Self {
+        Ok(Self {
             batch_time: batch_time.map_err(|problem| wrong(BATCH_TIME, &problem))?,
             fault: fault.map(parse_fault).transpose()?,
             calls: AtomicU64::new(0),
             free_at: Mutex::default(),
-        }))
-    }
-
-    fn network(self: Arc<Self>, device: u16, weights: &Weights, frame: &Frame) -> Box<dyn GpuNet> {
-        match self.batch_time {
-            Some(time) => Box::new(TimedNet {
-                simulation: self,
-                device,
-                time,
-                places: LogitPlaces::new(weights.layout.dims, frame),
-            }),
-            None => Box::new(ComputingNet {
-                simulation: self,
-                net: CpuNet::with_precision(weights, frame, CpuPrecision::Int8),
-            }),
-        }
+        })
     }
 
     /// Counts a batch or a step, and fails if [`FAULT`] says so.
@@ -155,28 +153,22 @@ impl GpuSimulation {
     }
 }
 
-struct ComputingNet {
-    simulation: Arc<GpuSimulation>,
-    net: CpuNet,
-}
-
-impl GpuNet for ComputingNet {
+impl GpuNet for CpuNet {
     fn compute(
         &mut self,
         batch: &[PositionInput<'_>],
         _size: usize,
     ) -> Result<ComputedBatch, DeviceFault> {
-        self.simulation.count_call()?;
+        simulation()?.count_call()?;
         let begin = Instant::now();
         Ok(ComputedBatch {
-            evaluations: self.net.infer(batch),
+            evaluations: self.infer(batch),
             busy: begin..Instant::now(),
         })
     }
 }
 
 struct TimedNet {
-    simulation: Arc<GpuSimulation>,
     device: u16,
     time: Duration,
     places: LogitPlaces,
@@ -192,8 +184,8 @@ impl GpuNet for TimedNet {
         batch: &[PositionInput<'_>],
         size: usize,
     ) -> Result<ComputedBatch, DeviceFault> {
-        self.simulation.count_call()?;
-        let busy = (self.simulation).reserve(self.device, Instant::now(), self.time);
+        simulation()?.count_call()?;
+        let busy = simulation()?.reserve(self.device, Instant::now(), self.time);
         black_box(self.places.wanted(batch));
         let evaluations = pseudo_random(batch, size);
         std::thread::sleep(busy.end.saturating_duration_since(Instant::now()));

@@ -15,7 +15,7 @@ use super::*;
 use crate::encode::PackedSquare;
 use crate::net::batch::{NetEvaluations, PositionBatch};
 use crate::net::compatibility::dims_of;
-use crate::net::infer::Inference;
+use crate::net::infer::{Inference, NetEvaluation};
 use crate::net::weights::NetShape;
 use crate::players::evaluator::NetEvaluator;
 use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play};
@@ -45,11 +45,8 @@ fn name_of(weights: &Weights) -> u8 {
 /// Calls `work` with `count` positions that differ in every part, from each other and from those of another `tag`.
 fn with_positions<T>(tag: u32, count: u32, work: impl FnOnce(&[PositionInput<'_>]) -> T) -> T {
     let part = |id: u32| {
-        (
-            [PackedSquare([id; 3])],
-            [id as f32],
-            vec![id; id as usize % 4],
-        )
+        let actions = vec![id; id as usize % 4];
+        ([PackedSquare([id; 3])], [id as f32], actions)
     };
     let parts: Vec<_> = (100 * tag..100 * tag + count).map(part).collect();
     let positions = parts
@@ -64,18 +61,14 @@ fn with_positions<T>(tag: u32, count: u32, work: impl FnOnce(&[PositionInput<'_>
 }
 
 fn echo(name: u8, batch: &[PositionInput<'_>]) -> NetEvaluations {
-    let evaluation = |position: &PositionInput<'_>| {
-        (
-            position.actions.iter().map(|id| *id as f32).collect(),
-            [
-                position.squares[0].0[0] as f32,
-                position.globals[0],
-                position.players as f32,
-                name.into(),
-            ],
-        )
-    };
-    batch.iter().map(evaluation).collect()
+    let mut all = NetEvaluations::default();
+    for one in batch {
+        let logits = &Vec::from_iter(one.actions.iter().map(|id| *id as f32));
+        let square = one.squares[0].0[0] as f32;
+        let values = [square, one.globals[0], one.players as f32, name.into()];
+        all.push(NetEvaluation { logits, values });
+    }
+    all
 }
 
 #[derive(Default)]
@@ -211,10 +204,10 @@ impl GpuNet for EchoNet {
 
 /// Starts a batcher whose networks call `before` for each batch, and hold one reference to it each.
 fn echoing(before: Arc<BeforeBatch>) -> Arc<Batcher> {
-    Batcher::start(move |weights, _| {
+    Batcher::start(Box::new(move |weights, _| {
         let (name, before) = (name_of(weights), Arc::clone(&before));
         Ok(Box::new(EchoNet { name, before }))
-    })
+    }))
 }
 
 fn handle(batcher: &Arc<Batcher>, name: u8) -> BatcherHandle {
@@ -255,11 +248,11 @@ fn networks_stay_on_the_device_until_they_are_pushed_out() {
     let loads = Arc::new(AtomicUsize::new(0));
     let before: Arc<BeforeBatch> = Arc::new(|| Ok(()));
     let (counter, own) = (Arc::clone(&loads), Arc::clone(&before));
-    let batcher = Batcher::start(move |weights, _| {
+    let batcher = Batcher::start(Box::new(move |weights, _| {
         counter.fetch_add(1, Ordering::Relaxed);
         let (name, before) = (name_of(weights), Arc::clone(&own));
         Ok(Box::new(EchoNet { name, before }))
-    });
+    }));
     let job = |name| ask(&mut handle(&batcher, name), name, 0, 1);
     (0..20).for_each(|_| job(0));
     assert!(loads.load(Ordering::Relaxed) <= LANES);
@@ -306,7 +299,7 @@ fn a_panic_in_a_lane_is_a_fault() {
 /// The fault comes through the threads of a job as itself, and not as a panic of theirs.
 #[test]
 fn a_network_that_cannot_be_loaded_unwinds_self_play() {
-    let batcher = Batcher::start(|_, _| Err(lost()));
+    let batcher = Batcher::start(Box::new(|_, _| Err(lost())));
     let job = SelfPlayJob {
         configuration: "hex8_2p".parse().unwrap(),
         job: JobId(1),
@@ -315,17 +308,7 @@ fn a_network_that_cannot_be_loaded_unwinds_self_play() {
         settings: SelfPlaySettings::default(),
     };
     let evaluator = || NetEvaluator::with_inference(Box::new(handle(&batcher, 0)));
-    let stop = AtomicBool::new(false);
-    let games = || {
-        play(
-            &job,
-            Vec::new(),
-            3,
-            evaluator,
-            &mut |_| Ok(()),
-            &mut |_| {},
-            &stop,
-        )
-    };
+    let (stop, finished) = (AtomicBool::new(false), &mut |_| Ok(()));
+    let games = || play(&job, Vec::new(), 3, evaluator, finished, &mut |_| {}, &stop);
     assert_eq!(catch_fault(games).err(), Some(lost()));
 }

@@ -9,7 +9,7 @@ use crate::step::loss::{HeadLosses, LossWeights};
 use crate::step::optimizer::{BETA_1, OptimizerSettings, OptimizerState};
 use crate::step::rows::TrainingRow;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct TrainerState {
     /// The live weights and Adam's moments.
     pub optimizer: OptimizerState,

@@ -48,13 +48,13 @@ pub(crate) enum ActionPath {
 
 #[derive(Debug)]
 pub struct Codec {
-    geometry: &'static Geometry,
+    pub(crate) geometry: &'static Geometry,
     cells: usize,
-    /// The maximum number of steps along a ray.
-    distances: usize,
+    /// The maximum number of steps along a ray, and so the number of ray planes per direction.
+    pub(crate) distances: usize,
     /// Each line of the board, once in each direction: a cell on the edge, and the ray across the board from it.
     /// They are ordered by the direction that leads to that edge.
-    lines: Vec<(Cell, &'static [Cell])>,
+    pub(crate) lines: Vec<(Cell, &'static [Cell])>,
     /// 2^32 divided by `cells`. Dividing would take longer than the rest of an action's logit.
     reciprocal: u64,
     line_plane: usize,
@@ -107,19 +107,6 @@ impl Codec {
     /// Number of indices: `planes * cells + SPECIALS`.
     pub fn size(&self) -> usize {
         self.planes * self.cells + SPECIALS
-    }
-
-    pub(crate) fn geometry(&self) -> &'static Geometry {
-        self.geometry
-    }
-
-    pub(crate) fn lines(&self) -> &[(Cell, &'static [Cell])] {
-        &self.lines
-    }
-
-    /// Returns the number of ray planes per direction.
-    pub(crate) fn distances(&self) -> usize {
-        self.distances
     }
 
     /// Splits an index. The actions without a cell form one more plane.

@@ -212,11 +212,8 @@ mod tests {
 
     #[test]
     fn largest_counts_fit_together() {
-        let rings = Board::ALL
-            .map(Board::rings_per_player)
-            .into_iter()
-            .max()
-            .unwrap();
+        let rings = Board::ALL.map(Board::rings_per_player);
+        let rings = rings.into_iter().max().unwrap();
         let counts: [u32; PLANES] = std::array::from_fn(|plane| match plane {
             HEIGHT_SCALED => (rings * PLAYERS_MAX) as u32,
             CAP_SCALED => rings as u32,

@@ -27,10 +27,7 @@ pub enum GameFlag {
 
 impl fmt::Display for GameFlag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Short => "short",
-            Self::Certain => "certain",
-        })
+        self.serialize(f)
     }
 }
 

@@ -4,4 +4,3 @@ pub mod game_validation;
 pub mod record;
 pub mod replay;
 pub mod segment;
-pub(crate) mod values;

@@ -31,30 +31,9 @@ pub enum GameDefect {
     Duplicate,
 }
 
-impl GameDefect {
-    /// Returns the label used in metrics.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Damaged => "damaged",
-            Self::RulesVersion => "rules-version",
-            Self::CodecVersion => "codec-version",
-            Self::WrongConfiguration => "wrong-configuration",
-            Self::IllegalMove => "illegal-move",
-            Self::MovesDiffer => "moves-differ",
-            Self::Unfinished => "unfinished",
-            Self::WinnerDiffers => "winner-differs",
-            Self::EndDiffers => "end-differs",
-            Self::PolicyIllegal => "policy-illegal",
-            Self::PolicySum => "policy-sum",
-            Self::NotANumber => "not-a-number",
-            Self::Duplicate => "duplicate",
-        }
-    }
-}
-
 impl std::fmt::Display for GameDefect {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(self.name())
+        self.serialize(f)
     }
 }
 
@@ -122,9 +101,8 @@ fn replay_keeping<T>(
     let mut before_swap = 0;
     let mut legal = LegalIndices::new(codec);
     for (number, record) in game.decisions.iter().enumerate() {
-        let choice = codec
-            .decode(&decision, record.chosen)
-            .ok_or(GameDefect::IllegalMove)?;
+        let choice = codec.decode(&decision, record.chosen);
+        let choice = choice.ok_or(GameDefect::IllegalMove)?;
         check_decision(record, &decision, &mut legal)?;
         let place = RowPlace {
             decision: number,

@@ -344,11 +344,8 @@ mod tests {
     fn torn_tail_is_dropped() {
         let bytes = segment(4);
         let first = Segment::from_bytes(&bytes[..bytes.len() - 1]);
-        assert_eq!(
-            first.unwrap().games.len(),
-            4,
-            "without its trailer's last byte"
-        );
+        let kept = first.unwrap().games.len();
+        assert_eq!(kept, 4, "without its trailer's last byte");
         for length in 0..bytes.len() {
             match Segment::from_bytes(&bytes[..length]) {
                 Ok(segment) => {

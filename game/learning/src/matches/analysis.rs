@@ -224,11 +224,8 @@ impl Analysis {
     /// [`Step::Done`].
     pub fn result(&self) -> AnalysisResult {
         let by_seat = |values: SeatValues| {
-            values
-                .seats(self.root.players())
-                .iter()
-                .map(|value| *value as f32)
-                .collect()
+            let seats = values.seats(self.root.players()).iter();
+            seats.map(|value| *value as f32).collect()
         };
         let Some(search) = &self.search else {
             return AnalysisResult {
@@ -301,13 +298,11 @@ impl Analysis {
         self.task.position.legal(&mut legal);
         let groups =
             legal.chunk_by(|a, b| self.root.choice_toward(*a) == self.root.choice_toward(*b));
-        groups
-            .zip(policy)
-            .flat_map(|(group, probability)| {
-                let share = *probability as f32 / group.len() as f32;
-                group.iter().map(move |action| (*action, share))
-            })
-            .collect()
+        let shares = groups.zip(policy).flat_map(|(group, probability)| {
+            let share = *probability as f32 / group.len() as f32;
+            group.iter().map(move |action| (*action, share))
+        });
+        shares.collect()
     }
 }
 

@@ -303,9 +303,8 @@ impl MatchGame {
 
     /// The player to move: 0 is the candidate, 1 the opponent.
     fn side(&self) -> usize {
-        self.decision
-            .mover()
-            .map_or(0, |seat| usize::from(!self.seats[seat]))
+        let mover = self.decision.mover();
+        mover.map_or(0, |seat| usize::from(!self.seats[seat]))
     }
 
     fn candidate_won(&self) -> bool {
@@ -359,16 +358,10 @@ mod tests {
                 swap,
                 ..MatchSettings::default()
             };
-            let game = MatchGame::new(
-                "hex8_2p".parse().unwrap(),
-                &settings,
-                group,
-                vec![true, false],
-            );
-            assert_eq!(
-                game.decision.choices().contains(&Choice::Act(Action::Swap)),
-                swap
-            );
+            let hex8 = "hex8_2p".parse().unwrap();
+            let game = MatchGame::new(hex8, &settings, group, vec![true, false]);
+            let choices = game.decision.choices();
+            assert_eq!(choices.contains(&Choice::Act(Action::Swap)), swap);
         }
     }
 

@@ -296,11 +296,8 @@ mod tests {
     #[test]
     fn errors_come_from_the_full_covariance() {
         let pairs = (0..5).flat_map(|a| (0..a).map(move |b| (a, b)));
-        let games = Vec::from_iter(
-            pairs
-                .chain([(5, 4)])
-                .map(|(a, b)| pairing(a, b, 5_000, 5_000)),
-        );
+        let pairs = pairs.chain([(5, 4)]);
+        let games = Vec::from_iter(pairs.map(|(a, b)| pairing(a, b, 5_000, 5_000)));
         let (ratings, of_one_match) = (rate(&0, &games), ELO_PER_LOGIT / 50.0);
         for (player, variance) in [(1, 0.4), (2, 0.4), (3, 0.4), (4, 0.4), (5, 1.4)] {
             let error = ratings[&player].standard_error / of_one_match;

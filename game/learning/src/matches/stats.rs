@@ -162,10 +162,8 @@ mod tests {
         ] {
             for (wins, games) in table {
                 assert!(score(wins, games).wilson().0 > bar, "{wins} of {games}");
-                assert!(
-                    score(wins - 1, games).wilson().0 <= bar,
-                    "{wins} - 1 of {games}"
-                );
+                let fewer = score(wins - 1, games);
+                assert!(fewer.wilson().0 <= bar, "{wins} - 1 of {games}");
             }
         }
         let (low, high) = score(5, 10).wilson();
@@ -177,11 +175,8 @@ mod tests {
     #[test]
     fn intervals_follow_the_decisive_openings() {
         let of = |openings: &[u32]| MatchScore::new(214, 186, openings).wilson();
-        let (few, all, halved) = (
-            of(&[13, 160, 27]),
-            of(&[93, 0, 107]),
-            score(107, 200).wilson(),
-        );
+        let (few, all) = (of(&[13, 160, 27]), of(&[93, 0, 107]));
+        let halved = score(107, 200).wilson();
         assert!(few.0 > 0.5 && few.1 < 0.57, "{few:?}");
         assert!((all.0 - halved.0).abs() < 1e-3, "{all:?}");
     }

@@ -127,9 +127,8 @@ impl NetBenchmark {
         };
         let judge = |weights: &Weights| {
             let nowhere = vec![0.0; weights.values.len()];
-            ReferenceNet::new(weights, self.frame)
-                .derivative(rows, loss, &nowhere)
-                .loss
+            let mut reference = ReferenceNet::new(weights, self.frame);
+            reference.derivative(rows, loss, &nowhere).value
         };
         let expected = judge(&train(Backend::Cpu, rows)?.0);
         let (weights, own) = train(self.backend, repeated)?;
@@ -146,7 +145,7 @@ impl NetBenchmark {
         loss: &LossWeights,
     ) -> f64 {
         const DIRECTIONS: usize = 2;
-        let reference = ReferenceNet::new(&self.weights, self.frame);
+        let mut reference = ReferenceNet::new(&self.weights, self.frame);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(Seed(1).derive("directions", 0).0);
         let mut squares = 0.0;
         for _ in 0..DIRECTIONS {

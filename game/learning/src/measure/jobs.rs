@@ -13,10 +13,12 @@ use crate::device::load::{EvaluatorStats, LoadMeter};
 use crate::device::load_network;
 use crate::device::networks::BatchSizes;
 use crate::device::{DeviceFault, catch_fault};
+use crate::games::record::GameRecord;
 use crate::games::segment::{SegmentError, SegmentSummary, SegmentWriter};
+use crate::net::cpu::CpuPrecision;
 use crate::players::evaluator::NetEvaluator;
 use crate::players::heuristic_evaluator::HeuristicEvaluator;
-use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play, spread_for_gpu};
+use crate::selfplay::{SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play};
 use crate::step::optimizer::OptimizerSettings;
 use crate::train::resume::TrainResumeState;
 use crate::train::{
@@ -58,37 +60,28 @@ impl NetBenchmark {
         processor_time: impl Fn() -> Duration,
     ) -> Result<SelfPlayRate, DeviceFault> {
         // More games than any device can finish, so the time limit ends the run.
-        let job = self.selfplay_job(1 << 20, simulations);
-        let net = || load_network(&self.weights, self.frame, self.backend);
-        let (job, threads) = match self.backend {
-            Backend::Cpu => (job, 1),
-            Backend::Gpu(gpu) => {
-                for size in BatchSizes::on(gpu, self.frame).all() {
-                    catch_fault(|| net().infer(&self.inputs(size)))?;
-                }
-                spread_for_gpu(job, 0)
+        let mut job = self.selfplay_job(1 << 20, simulations);
+        let threads = job.spread(self.backend, 0);
+        if let Backend::Gpu(gpu) = self.backend {
+            let mut net = load_network(&self.weights, self.frame, self.backend, CpuPrecision::Int8);
+            for size in BatchSizes::on(gpu, self.frame).all() {
+                catch_fault(|| net.infer(&self.inputs(size)))?;
             }
-        };
+        }
         let (stop, meter) = (AtomicBool::new(false), LoadMeter::start(self.backend));
         let (mut ended, mut lengths, mut decisions) = (0_u64, 0_u64, 0);
         let (begin, used) = (Instant::now(), processor_time());
-        let played = catch_fault(|| {
-            play(
-                &job,
-                Vec::new(),
-                threads,
-                || NetEvaluator::with_inference(meter.on(net())),
-                &mut |game| {
-                    (ended, lengths) = (ended + 1, lengths + game.decisions.len() as u64);
-                    Ok(())
-                },
-                &mut |progress| {
-                    decisions = progress.decisions;
-                    stop.store(begin.elapsed() >= time, Ordering::Relaxed);
-                },
-                &stop,
-            )
-        })?;
+        let net =
+            || NetEvaluator::new(&self.weights, self.configuration, self.backend).metered(&meter);
+        let count = &mut |game: GameRecord| {
+            (ended, lengths) = (ended + 1, lengths + game.decisions.len() as u64);
+            Ok(())
+        };
+        let report = &mut |progress: SelfPlayProgress| {
+            decisions = progress.decisions;
+            stop.store(begin.elapsed() >= time, Ordering::Relaxed);
+        };
+        let played = catch_fault(|| play(&job, Vec::new(), threads, net, count, report, &stop))?;
         debug_assert!(played.is_ok(), "the games are only counted");
         let seconds = begin.elapsed().as_secs_f64();
         let decisions = decisions as f64 / seconds;
@@ -155,16 +148,9 @@ impl NetBenchmark {
         let games = games.clamp(TRAINING_GAMES_MIN, TRAINING_GAMES_MAX);
         let job = self.selfplay_job(games as u64, 2);
         let mut writer = SegmentWriter::create(path, &job.header())?;
-        let stop = AtomicBool::new(false);
-        play(
-            &job,
-            Vec::new(),
-            1,
-            HeuristicEvaluator::default,
-            &mut |game| writer.push(&game),
-            &mut |_| {},
-            &stop,
-        )?;
+        let (stop, heuristic) = (AtomicBool::new(false), HeuristicEvaluator::default);
+        let write = &mut |game| writer.push(&game);
+        play(&job, Vec::new(), 1, heuristic, write, &mut |_| {}, &stop)?;
         writer.finish()
     }
 

@@ -135,13 +135,3 @@ impl NetEvaluations {
         (0..self.len()).map(|index| self.at(index))
     }
 }
-
-impl FromIterator<(Vec<f32>, [f32; SEATS])> for NetEvaluations {
-    fn from_iter<I: IntoIterator<Item = (Vec<f32>, [f32; SEATS])>>(evaluations: I) -> Self {
-        let mut all = Self::default();
-        for (ref logits, values) in evaluations {
-            all.push(NetEvaluation { logits, values });
-        }
-        all
-    }
-}

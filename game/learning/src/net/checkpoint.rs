@@ -216,12 +216,10 @@ fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {
     // Editors on Windows put a byte order mark in front.
     let text = json::text_of(bytes)?;
     let manifest: Manifest = json::parse(text.trim_start_matches('\u{feff}'))?;
-    if !(1..=MANIFEST_VERSION).contains(&manifest.version) {
-        return Err(CheckpointError::Version {
-            found: manifest.version,
-        });
+    match manifest.version {
+        1..=MANIFEST_VERSION => Ok(manifest),
+        found => Err(CheckpointError::Version { found }),
     }
-    Ok(manifest)
 }
 
 pub(crate) fn check_hash(expected: BlobHash, found: BlobHash) -> Result<(), CheckpointError> {
@@ -317,9 +315,7 @@ pub(crate) fn raw<const N: usize>(
     name: &str,
 ) -> Result<[u8; N], CheckpointError> {
     let tensor = expect_tensor(file, name, Dtype::U8, &[N])?;
-    let mut bytes = [0; N];
-    bytes.copy_from_slice(tensor.data());
-    Ok(bytes)
+    Ok(std::array::from_fn(|at| tensor.data()[at]))
 }
 
 fn expect_tensor<'a>(

@@ -7,8 +7,9 @@ use crate::encode::frame::Frame;
 /// A frame with its border, for chunks of up to a fixed number of positions.
 #[derive(Debug, Clone)]
 pub(crate) struct Grid {
-    frame: Frame,
-    side: usize,
+    pub(crate) frame: Frame,
+    /// The number of grid cells per row, including the border.
+    pub(crate) side: usize,
     centres: Vec<usize>,
 }
 
@@ -27,15 +28,6 @@ impl Grid {
             side,
             centres: centres.collect(),
         }
-    }
-
-    pub(crate) fn frame(&self) -> &Frame {
-        &self.frame
-    }
-
-    /// Returns the number of grid cells per row, including the border.
-    pub(crate) fn side(&self) -> usize {
-        self.side
     }
 
     /// Returns the number of grid cells per position, including the border.

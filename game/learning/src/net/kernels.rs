@@ -14,11 +14,11 @@ use super::weights::TensorSpec;
 /// A convolution with its weights packed by groups of output channels.
 pub(crate) struct PackedConv {
     /// The offset of each used tap from the window's corner, in grid cells.
-    offsets: Vec<usize>,
+    pub(crate) offsets: Vec<usize>,
     /// The number of input channels, padded to whole groups.
-    inputs: usize,
+    pub(crate) inputs: usize,
     /// `[group of outputs][tap][input]`.
-    weights: AVec<Group>,
+    pub(super) weights: AVec<Group>,
     pub(super) bias: AVec<Group>,
 }
 
@@ -83,10 +83,8 @@ impl PackedConv {
         let value = |channel: usize, input: usize, tap: usize| {
             weight[(input * inputs + channel) * kernel + tap]
         };
-        let mirrored: Vec<_> = taps
-            .iter()
-            .map(|&(tap, offset)| (tap, 2 * corner - offset))
-            .collect();
+        let mirror = |&(tap, offset): &(usize, usize)| (tap, 2 * corner - offset);
+        let mirrored: Vec<_> = taps.iter().map(mirror).collect();
         Self::pack(value, out, &vec![0.0; inputs], &mirrored)
     }
 
@@ -123,18 +121,6 @@ impl PackedConv {
             weights: packed,
             bias: grouped(bias, out),
         }
-    }
-
-    pub(crate) fn offsets(&self) -> &[usize] {
-        &self.offsets
-    }
-
-    pub(crate) fn weights(&self) -> &[Group] {
-        &self.weights
-    }
-
-    pub(crate) fn inputs(&self) -> usize {
-        self.inputs
     }
 
     /// Returns the number of output channels, including padding.
@@ -212,15 +198,9 @@ impl WithSimd for Convolution<'_> {
 
 #[inline(always)]
 fn convolve_tiles<S: Simd, const CELLS: usize>(simd: S, operands: Convolution<'_>) {
-    let Convolution {
-        conv,
-        windows,
-        finish,
-        input,
-        output,
-    } = operands;
-    let (input, groups) = (input.as_chunks::<GROUP>().0, conv.inputs / GROUP);
-    let output = output.as_chunks_mut::<GROUP>().0;
+    let (conv, windows, finish) = (operands.conv, operands.windows, operands.finish);
+    let (input, groups) = (operands.input.as_chunks::<GROUP>().0, conv.inputs / GROUP);
+    let output = operands.output.as_chunks_mut::<GROUP>().0;
     let reach = (2 * windows.corner + 1) * groups;
     let span = conv.offsets.len() * groups;
     let parts = GROUP / (2 * S::F32_LANES);
@@ -314,15 +294,11 @@ mod tests {
             };
             let gradient =
                 CpuGradient::new(frame).gradient(&weights, &rows, &LossWeights::default());
-            (
-                [CpuPrecision::F32, CpuPrecision::Int8].map(evaluate),
-                gradient,
-            )
+            let evaluations = [CpuPrecision::F32, CpuPrecision::Int8].map(evaluate);
+            (evaluations, gradient)
         };
-        let pool = rayon::ThreadPoolBuilder::new()
-            .num_threads(1)
-            .build()
-            .unwrap();
+        let pool = rayon::ThreadPoolBuilder::new().num_threads(1);
+        let pool = pool.build().unwrap();
         let [wide, narrow] = pool.install(|| [None, pulp::x86::V3::try_new()].map(compute));
         assert!(wide.0 == narrow.0, "the evaluations differ");
         assert!(wide.1 == narrow.1, "the gradients differ");

@@ -77,11 +77,8 @@ impl PolicyHead {
         specials: &[f32],
         outputs: &mut PolicyOutputs,
     ) {
-        let PolicyOutputs {
-            logits,
-            rays,
-            partials,
-        } = outputs;
+        let (logits, rays) = (&mut outputs.logits, &mut outputs.rays);
+        let partials = &mut outputs.partials;
         logits.resize(actions.len(), 0.0);
         // It never shrinks, because growing again would write zeros.
         let needed = actions.len().max(RAY_SCORES * centres.len());

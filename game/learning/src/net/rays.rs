@@ -81,7 +81,7 @@ impl RayScores {
     /// Fills `best` in one pass over each line, because a cell's best path along it extends its neighbour's.
     fn score_best_paths(&mut self, codec: &Codec) {
         self.best.resize(self.cells.len(), f32::NEG_INFINITY);
-        for &(edge, inwards) in codec.lines() {
+        for &(edge, inwards) in &codec.lines {
             let (mut next, mut beyond) = (self.cells[usize::from(edge)], f32::NEG_INFINITY);
             for cell in inwards.iter().copied().map(usize::from) {
                 beyond = larger(next[LANDING], next[PASSING] + beyond);
@@ -99,7 +99,7 @@ impl RayScores {
         mut placements: Vec<f32>,
         grads: &mut [[f32; RAY_SCORES]],
     ) {
-        for &(edge, inwards) in codec.lines() {
+        for &(edge, inwards) in &codec.lines {
             let (mut next, mut beyond) = (self.cells[usize::from(edge)], f32::NEG_INFINITY);
             // The best path passes the cells of `inwards` from this one on, and lands before them.
             let mut passed = 0;
@@ -141,10 +141,10 @@ pub(crate) struct RayTable {
 impl RayTable {
     pub(crate) fn new(frame: &Frame) -> Self {
         let codec = Codec::of(frame.board());
-        let (directions, distances) = (codec.geometry().directions(), codec.distances());
+        let (directions, distances) = (codec.geometry.directions(), codec.distances);
         let mut targets = vec![None; frame.area() * directions * distances];
         for (cell, &square) in (0..).zip(frame.squares()) {
-            for (direction, ray) in codec.geometry().rays(cell).enumerate() {
+            for (direction, ray) in codec.geometry.rays(cell).enumerate() {
                 let first = (usize::from(square) * directions + direction) * distances;
                 for (target, &cell) in targets[first..].iter_mut().zip(ray) {
                     *target = Some(frame.squares()[usize::from(cell)]);
@@ -193,13 +193,11 @@ mod tests {
             };
             for cell in 0..codec.cells() as Cell {
                 scores.add_to(codec, [cell.into()].into_iter(), &mut [0.0]);
-                let first = codec.geometry().rays(cell).flatten().next().unwrap();
+                let first = codec.geometry.rays(cell).flatten().next().unwrap();
                 let mut expected = scores.cells.clone();
                 expected[usize::from(*first)][LANDING] = 1.0;
-                assert_eq!(
-                    scores.gradients(codec, [(cell.into(), 1.0)].into_iter()),
-                    expected
-                );
+                let grads = scores.gradients(codec, [(cell.into(), 1.0)].into_iter());
+                assert_eq!(grads, expected);
             }
         }
     }

@@ -8,31 +8,22 @@ use pulp::Simd;
 use super::channels::GROUP;
 use super::kernels::{Finish, PackedConv, Windows};
 
-/// The inputs that are not zero, by grid cell.
-struct NonZeros {
-    /// Channels and their values.
-    entries: Vec<(u32, f32)>,
-    /// The start and the end of each grid cell's entries.
-    ranges: Vec<(u32, u32)>,
-}
-
-impl NonZeros {
-    #[inline(always)]
-    fn of(conv: &PackedConv, windows: &Windows<'_>, input: &[f32]) -> Self {
-        let mut entries = vec![(0, 0.0); windows.centres.len() * conv.inputs()];
-        let mut ranges = vec![(0, 0); input.len() / conv.inputs()];
-        let mut end = 0;
-        for &centre in windows.centres {
-            let start = end;
-            for (channel, &value) in (0..).zip(&input[centre * conv.inputs()..][..conv.inputs()]) {
-                // A zero is overwritten by the next value, because a branch could not be predicted.
-                entries[end] = (channel, value);
-                end += usize::from(value != 0.0);
-            }
-            ranges[centre] = (start as u32, end as u32);
+/// Returns the inputs that are not zero as channels and values, and the start and the end of each grid cell's part.
+#[inline(always)]
+fn non_zeros(inputs: usize, centres: &[usize], input: &[f32]) -> (Vec<(u32, f32)>, Vec<[u32; 2]>) {
+    let mut entries = vec![(0, 0.0); centres.len() * inputs];
+    let mut ranges = vec![[0; 2]; input.len() / inputs];
+    let mut end = 0;
+    for &centre in centres {
+        let start = end;
+        for (channel, &value) in (0..).zip(&input[centre * inputs..][..inputs]) {
+            // A zero is overwritten by the next value, because a branch could not be predicted.
+            entries[end] = (channel, value);
+            end += usize::from(value != 0.0);
         }
-        Self { entries, ranges }
+        ranges[centre] = [start as u32, end as u32];
     }
+    (entries, ranges)
 }
 
 /// Like [`kernels::convolve`](super::kernels::convolve). Inputs outside the windows' centres count as zero.
@@ -45,15 +36,15 @@ pub(crate) fn convolve<S: Simd>(
     input: &[f32],
     output: &mut [f32],
 ) {
-    let NonZeros { entries, ranges } = NonZeros::of(conv, windows, input);
+    let (entries, ranges) = non_zeros(conv.inputs, windows.centres, input);
     let outputs = conv.outputs();
-    let block_rows = conv.offsets().len() * conv.inputs();
-    for (block, rows) in conv.weights().chunks_exact(block_rows).enumerate() {
+    let block_rows = conv.offsets.len() * conv.inputs;
+    for (block, rows) in conv.weights.chunks_exact(block_rows).enumerate() {
         for centre in windows.centres {
             let mut sums = conv.bias[block];
-            for (tap, offset) in conv.offsets().iter().enumerate() {
-                let rows = &rows[tap * conv.inputs()..];
-                let (first, end) = ranges[centre - windows.corner + offset];
+            for (tap, offset) in conv.offsets.iter().enumerate() {
+                let rows = &rows[tap * conv.inputs..];
+                let [first, end] = ranges[centre - windows.corner + offset];
                 for &(channel, value) in &entries[first as usize..end as usize] {
                     let value = simd.splat_f32s(value);
                     let weights = S::as_simd_f32s(&rows[channel as usize]).0;
@@ -116,15 +107,9 @@ mod tests {
             }
             let mut dense = vec![0.0; POSITIONS * grid.area() * CHANNELS];
             let mut sparse = dense.clone();
-            kernels::convolve(&conv, &windows, Finish::Rectified, &input, &mut dense);
-            convolve(
-                simd,
-                &conv,
-                &windows,
-                Finish::Rectified,
-                &input,
-                &mut sparse,
-            );
+            let finish = Finish::Rectified;
+            kernels::convolve(&conv, &windows, finish, &input, &mut dense);
+            convolve(simd, &conv, &windows, finish, &input, &mut sparse);
             [dense, sparse]
         }
     }

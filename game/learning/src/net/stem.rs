@@ -38,10 +38,7 @@ impl SparseStem {
         }
         let (groups, bias) = (channels.div_ceil(GROUP), weights.tensor("stem.conv.bias"));
         let mut stem = Self {
-            targets: taps
-                .iter()
-                .map(|(_, offset)| 2 * grid.corner() - offset)
-                .collect(),
+            targets: taps.iter().map(|tap| 2 * grid.corner() - tap.1).collect(),
             weights: grouped(&ordered, channels),
             groups,
             globals: GroupedAffine::new(weights.tensor("stem.globals.weight"), bias, channels),
@@ -79,7 +76,7 @@ impl SparseStem {
             }
         }
         let mut changes = [(0, 0.0); PLANES];
-        for (&square, cell) in grid.frame().squares().iter().zip(grid.of(0)) {
+        for (&square, cell) in grid.frame.squares().iter().zip(grid.of(0)) {
             let square = squares[usize::from(square)];
             if square == PackedSquare::flag(ON_BOARD) {
                 continue;
@@ -130,7 +127,7 @@ impl SparseStem {
         sums: &mut [Group],
     ) {
         let (sums, taps) = (sums.as_chunks_mut::<PLANES>().0, self.targets.len());
-        for (&square, cell) in grid.frame().squares().iter().zip(grid.of(0)) {
+        for (&square, cell) in grid.frame.squares().iter().zip(grid.of(0)) {
             let window = &grads[(cell - grid.corner()) * self.groups..];
             squares[usize::from(square)].for_each_value(
                 #[inline(always)]

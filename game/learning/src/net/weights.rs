@@ -63,16 +63,12 @@ pub struct TensorSpec {
 pub struct Layout {
     pub dims: NetDims,
     tensors: Vec<TensorSpec>,
-    len: usize,
 }
 
 impl Layout {
     pub fn new(dims: NetDims) -> Self {
-        let mut layout = Self {
-            dims,
-            tensors: Vec::new(),
-            len: 0,
-        };
+        let tensors = Vec::new();
+        let mut layout = Self { dims, tensors };
         layout.trunk();
         layout.heads();
         layout
@@ -89,12 +85,12 @@ impl Layout {
     }
 
     pub fn len(&self) -> usize {
-        self.len
+        self.tensors.last().map_or(0, |last| last.range.end)
     }
 
     /// True if there are no parameters, which never happens.
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.tensors.is_empty()
     }
 
     pub fn get(&self, name: &str) -> Option<&TensorSpec> {
@@ -166,14 +162,13 @@ impl Layout {
     }
 
     fn add(&mut self, name: String, shape: &[usize], deviation: Option<f32>) -> &mut TensorSpec {
-        let start = self.len;
-        self.len += shape.iter().product::<usize>();
+        let start = self.len();
         self.tensors.push_mut(TensorSpec {
             name,
             shape: shape.to_vec(),
             decays: deviation.is_some(),
             is_convolution: false,
-            range: start..self.len,
+            range: start..start + shape.iter().product::<usize>(),
             deviation,
         })
     }
@@ -242,10 +237,7 @@ mod tests {
         let millions = NetShape::ALL.map(|shape| Layout::new(dims(shape)).len() as f64 / 1e6);
         let expected = [0.08, 0.34, 1.08, 3.1, 8.2];
         for (found, expected) in millions.into_iter().zip(expected) {
-            assert!(
-                (found / expected - 1.0).abs() < 0.3,
-                "{found} M for {expected} M"
-            );
+            assert!((found / expected - 1.0).abs() < 0.3, "{found} {expected}");
         }
     }
 
@@ -254,11 +246,6 @@ mod tests {
         let first = Weights::fresh(dims(NetShape::Tiny), Seed(1));
         assert_eq!(first, Weights::fresh(dims(NetShape::Tiny), Seed(1)));
         assert_ne!(first, Weights::fresh(dims(NetShape::Tiny), Seed(2)));
-        assert!(
-            first
-                .tensor("stem.conv.bias")
-                .iter()
-                .all(|&value| value == 0.0)
-        );
+        assert_eq!(first.tensor("stem.conv.bias"), [0.0; 32]);
     }
 }

@@ -137,7 +137,9 @@ impl GraphProto {
 
     /// Publishes `value`, which has rows of `width` numbers, as the output `name`.
     pub fn add_output(&mut self, name: &str, value: &str, width: usize) {
-        self.add_node("Identity", &[value], &[], name);
+        self.apply("Identity", &[value]);
+        let last = self.node.len() - 1;
+        self.node[last].output = vec![name.to_owned()];
         self.output.push(rows_of(name, &[width]));
     }
 
@@ -163,7 +165,12 @@ impl GraphProto {
         attributes: &[AttributeProto],
     ) -> String {
         let output = format!("{operator}_{}", self.node.len());
-        self.add_node(operator, inputs, attributes, &output);
+        self.node.push(NodeProto {
+            input: inputs.iter().map(|&input| input.to_owned()).collect(),
+            output: vec![output.clone()],
+            op_type: operator.to_owned(),
+            attribute: attributes.to_vec(),
+        });
         output
     }
 
@@ -175,13 +182,8 @@ impl GraphProto {
         self.apply("Reshape", &[value, &shape])
     }
 
-    pub fn gather(
-        &mut self,
-        value: &str,
-        axis: i64,
-        indices: impl Iterator<Item = usize>,
-    ) -> String {
-        let indices = self.integers(&indices.map(|index| index as i64).collect::<Vec<_>>());
+    pub fn gather(&mut self, value: &str, axis: i64, at: impl Iterator<Item = usize>) -> String {
+        let indices = self.integers(&at.map(|index| index as i64).collect::<Vec<_>>());
         self.apply_with("Gather", &[value, &indices], &[int("axis", axis)])
     }
 
@@ -197,33 +199,12 @@ impl GraphProto {
         self.apply_with("Concat", values, &[int("axis", 1)])
     }
 
-    fn add_node(
-        &mut self,
-        operator: &str,
-        inputs: &[&str],
-        attributes: &[AttributeProto],
-        output: &str,
-    ) {
-        self.node.push(NodeProto {
-            input: inputs.iter().map(|&input| input.to_owned()).collect(),
-            output: vec![output.to_owned()],
-            op_type: operator.to_owned(),
-            attribute: attributes.to_vec(),
-        });
-    }
-
-    fn constant(
-        &mut self,
-        name: &str,
-        shape: &[usize],
-        data_type: i32,
-        raw_data: Vec<u8>,
-    ) -> String {
+    fn constant(&mut self, name: &str, shape: &[usize], kind: i32, bytes: Vec<u8>) -> String {
         self.initializer.push(TensorProto {
             dims: shape.iter().map(|&size| size as i64).collect(),
-            data_type,
+            data_type: kind,
             name: name.to_owned(),
-            raw_data,
+            raw_data: bytes,
         });
         name.to_owned()
     }
@@ -248,15 +229,9 @@ pub fn ints(name: &str, values: &[i64]) -> AttributeProto {
 }
 
 fn rows_of(name: &str, shape: &[usize]) -> ValueInfoProto {
-    let rows = DimensionProto {
-        size: None,
-        name: Some("rows".to_owned()),
-    };
-    let fixed = shape.iter().map(|&size| DimensionProto {
-        size: Some(size as i64),
-        name: None,
-    });
-    let dim = std::iter::once(rows).chain(fixed).collect();
+    let dimension = |size, name| DimensionProto { size, name };
+    let mut dim = vec![dimension(None, Some("rows".to_owned()))];
+    dim.extend(shape.iter().map(|&size| dimension(Some(size as i64), None)));
     let tensor = TensorTypeProto {
         elem_type: FLOAT,
         shape: ShapeProto { dim },

@@ -86,7 +86,7 @@ impl Layers<'_> {
     fn stem(&mut self, planes: &str, globals: &str) -> String {
         let dims = self.weights.layout.dims;
         let spatial = self.conv3("stem.conv", planes);
-        let weight = self.parameter("stem.globals.weight", &[dims.globals, dims.channels]);
+        let weight = self.weight("stem.globals", &[]);
         let shift = self.graph.apply("MatMul", &[globals, &weight]);
         let shift = self.graph.reshape(&shift, &[dims.channels, 1, 1]);
         let sum = self.graph.apply("Add", &[&spatial, &shift]);
@@ -186,40 +186,35 @@ impl Layers<'_> {
 
     /// Adds a 3x3 convolution. Taps that connect no neighbours on this board are set to zero.
     fn conv3(&mut self, layer: &str, x: &str) -> String {
-        let (bias, outputs, inputs) = self.bias(layer);
-        let (name, taps) = (format!("{layer}.weight"), self.frame.taps());
-        let values = self.weights.tensor(&name).iter().zip(taps.iter().cycle());
-        let values: Vec<f32> = values
-            .map(|(&value, &is_used)| if is_used { value } else { 0.0 })
-            .collect();
-        let weight = self
-            .graph
-            .floats(&name, &[outputs, inputs / taps.len(), 3, 3], &values);
-        self.graph
-            .apply_with("Conv", &[x, &weight, &bias], &[ints("pads", &[1; 4])])
+        let (spec, [weight, _]) = self.weights.layer(layer);
+        let (bias, taps) = (self.bias(layer), self.frame.taps());
+        let used = |(&value, &is_used): (&f32, &bool)| if is_used { value } else { 0.0 };
+        let values: Vec<f32> = weight.iter().zip(taps.iter().cycle()).map(used).collect();
+        let weight = self.graph.floats(&spec.name, &spec.shape, &values);
+        let pads = [ints("pads", &[1; 4])];
+        self.graph.apply_with("Conv", &[x, &weight, &bias], &pads)
     }
 
     fn conv1(&mut self, layer: &str, x: &str) -> String {
-        let (bias, outputs, inputs) = self.bias(layer);
-        let weight = self.parameter(&format!("{layer}.weight"), &[outputs, inputs, 1, 1]);
+        let (bias, weight) = (self.bias(layer), self.weight(layer, &[1, 1]));
         self.graph.apply("Conv", &[x, &weight, &bias])
     }
 
     fn linear(&mut self, layer: &str, x: &str) -> String {
-        let (bias, outputs, inputs) = self.bias(layer);
-        let weight = self.parameter(&format!("{layer}.weight"), &[inputs, outputs]);
+        let (bias, weight) = (self.bias(layer), self.weight(layer, &[]));
         self.graph.apply("Gemm", &[x, &weight, &bias])
     }
 
-    /// Adds a layer's bias. Also returns the layer's number of outputs, and its number of weights per output.
-    fn bias(&mut self, layer: &str) -> (String, usize, usize) {
+    fn bias(&mut self, layer: &str) -> String {
         let name = format!("{layer}.bias");
-        let outputs = self.weights.tensor(&name).len();
-        let inputs = self.weights.tensor(&format!("{layer}.weight")).len() / outputs;
-        (self.parameter(&name, &[outputs]), outputs, inputs)
+        let values = self.weights.tensor(&name);
+        self.graph.floats(&name, &[values.len()], values)
     }
 
-    fn parameter(&mut self, name: &str, shape: &[usize]) -> String {
-        self.graph.floats(name, shape, self.weights.tensor(name))
+    /// Adds a layer's weight, with the further axes of its `kernel`.
+    fn weight(&mut self, layer: &str, kernel: &[usize]) -> String {
+        let name = format!("{layer}.weight");
+        let shape = [&self.weights.layout.spec(&name).shape[..], kernel].concat();
+        self.graph.floats(&name, &shape, self.weights.tensor(&name))
     }
 }

@@ -10,7 +10,8 @@ use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, SEATS_MAX, SeatValues};
 
 use crate::decision::Decision;
 use crate::device::choice::Backend;
-use crate::device::load_network_with;
+use crate::device::load::LoadMeter;
+use crate::device::load_network;
 use crate::encode::frame::Frame;
 use crate::net::batch::{NetEvaluations, PositionBatch};
 use crate::net::checkpoint::{Checkpoint, CheckpointError};
@@ -89,10 +90,10 @@ impl NetEvaluator {
         precision: CpuPrecision,
     ) -> Self {
         let frame = Frame::of(configuration.board());
-        Self::with_inference(load_network_with(weights, frame, backend, precision))
+        Self::with_inference(load_network(weights, frame, backend, precision))
     }
 
-    pub fn with_inference(inference: Box<dyn Inference>) -> Self {
+    pub(crate) fn with_inference(inference: Box<dyn Inference>) -> Self {
         Self {
             inference,
             counts: EvaluatorCounts::default(),
@@ -100,6 +101,13 @@ impl NetEvaluator {
             queued: QueuedLeaves::default(),
             positions: PositionBatch::default(),
         }
+    }
+
+    /// Lets the evaluations count as those of the job that `meter` measures.
+    #[must_use]
+    pub fn metered(self, meter: &LoadMeter) -> Self {
+        let inference = meter.on(self.inference);
+        Self { inference, ..self }
     }
 
     /// Fails if the checkpoint was made for another configuration, codec or encoder.

@@ -95,11 +95,8 @@ mod tests {
 
     #[test]
     fn counting_material_spares_the_rings_in_hand() {
-        let [own, heuristic] = [
-            HeuristicEvaluator::material(),
-            HeuristicEvaluator::default(),
-        ]
-        .map(rings_per_placement);
+        let own = rings_per_placement(HeuristicEvaluator::material());
+        let heuristic = rings_per_placement(HeuristicEvaluator::default());
         assert!(own < 1.2 && heuristic > 1.2, "{own} and {heuristic}");
     }
 }

@@ -1,131 +1,106 @@
 //! A slow, scalar reference implementation of the network and its losses, without packing, skipping or reordering.
 //! Tests and `riftmesh measure` compare the fast code with it.
 //!
-//! It is generic over the number type. With `f64` it computes evaluations and losses. With dual numbers it also
-//! computes directional derivatives of the loss, which can check a gradient without a second backward pass.
+//! It computes with dual numbers, so it also gives directional derivatives of the loss, which can check a gradient
+//! without a second backward pass.
 
 mod number;
 
 use rayon::prelude::*;
 use riftmesh_rules::{Cell, Geometry};
 
-use self::number::{
-    Dual, Number, class, cross_entropy, largest, log_softmax, mean, relu, relu_all, sigmoid, sum,
-};
+pub use self::number::Dual;
+use self::number::{class, cross_entropy, largest, mean, relu, relu_all, sigmoid, softmax, sum};
 use crate::encode::codec::PLACE_PLANES;
 use crate::encode::frame::{Frame, TAPS};
 use crate::encode::{PLANES, PackedSquare};
 use crate::net::batch::NetEvaluations;
-use crate::net::infer::{Inference, PositionInput};
+use crate::net::infer::{Inference, NetEvaluation, PositionInput};
 use crate::net::rays::{LANDING, PASSING};
 use crate::net::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
 use crate::step::loss::{LossWeights, softened};
 use crate::step::rows::TrainingRow;
 
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct LossDerivative {
-    /// The mean over the rows of the weighted sum of all heads' losses.
-    pub loss: f64,
-    /// The directional derivative: the dot product of the loss gradient and the direction.
-    pub derivative: f64,
-}
-
 pub struct ReferenceNet {
-    weights: Weights,
-    frame: Frame,
+    layout: Layout,
+    values: Vec<Dual>,
+    frame: &'static Frame,
+    /// For each cell, the (tap, neighbour cell) pairs of its 3x3 window.
+    windows: Vec<Vec<(usize, usize)>>,
 }
 
 impl ReferenceNet {
     pub fn new(weights: &Weights, frame: &Frame) -> Self {
         Self {
-            weights: weights.clone(),
-            frame: frame.clone(),
+            layout: weights.layout.clone(),
+            values: weights.values.iter().copied().map(Dual::constant).collect(),
+            frame: Frame::of(frame.board()),
+            windows: windows(frame),
         }
-    }
-
-    fn in_f64(&self) -> GenericNet<'_, f64> {
-        let values = self.weights.values.iter().copied().map(f64::from);
-        GenericNet::new(&self.weights.layout, values.collect(), &self.frame)
     }
 
     /// Defines [`CpuNet::owners`](crate::CpuNet::owners).
     pub fn owners(&self, position: PositionInput<'_>) -> Vec<Vec<f32>> {
-        let net = self.in_f64();
-        let owners = |logits: &Vec<f64>| {
-            let present = log_softmax(&logits[..=position.players]);
-            present[1..].iter().map(|log| log.exp() as f32).collect()
-        };
-        let heads = net.heads(position.squares, position.globals);
+        let owners = |logits: &Vec<Dual>| softmax(&logits[..=position.players]).split_off(1);
+        let heads = self.heads(position.squares, position.globals);
         heads.owner.iter().map(owners).collect()
     }
 
-    /// Returns the loss on `rows` and its derivative along `direction`. `rows` must not be empty. `direction` has one
-    /// value per parameter, in layout order.
+    /// Returns the mean over `rows` of the weighted sum of all heads' losses, with its derivative along `direction`.
+    /// `rows` must not be empty. `direction` has one value per parameter, in layout order.
     pub fn derivative(
-        &self,
+        &mut self,
         rows: &[TrainingRow],
         weights: &LossWeights,
         direction: &[f32],
-    ) -> LossDerivative {
-        let values = self.weights.values.iter().zip(direction);
-        let moving = values.map(|(&value, &derivative)| Dual::new(value.into(), derivative.into()));
-        let net = GenericNet::new(&self.weights.layout, moving.collect(), &self.frame);
-        let losses: Vec<Dual> = rows.par_iter().map(|row| net.loss(row, weights)).collect();
-        let mean = sum(losses) / Dual::constant(rows.len() as f64);
-        LossDerivative {
-            loss: mean.value,
-            derivative: mean.derivative,
+    ) -> Dual {
+        for (value, derivative) in self.values.iter_mut().zip(direction) {
+            value.derivative = f64::from(*derivative);
         }
+        let losses: Vec<Dual> = rows.par_iter().map(|row| self.loss(row, weights)).collect();
+        sum(losses) / Dual::constant(rows.len() as f64)
     }
 }
 
 impl Inference for ReferenceNet {
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> NetEvaluations {
-        let net = self.in_f64();
         let evaluate = |position: &PositionInput<'_>| {
-            let heads = net.heads(position.squares, position.globals);
+            let heads = self.heads(position.squares, position.globals);
             let mut values = [0.0; SEATS];
-            let present = log_softmax(&heads.value[..position.players]);
-            for (value, log) in values.iter_mut().zip(present) {
-                *value = log.exp() as f32;
-            }
-            let logit = |action: &u32| heads.policy.of(*action) as f32;
+            values[..position.players].copy_from_slice(&softmax(&heads.value[..position.players]));
+            let logit = |action: &u32| heads.policy.of(*action).value as f32;
             (position.actions.iter().map(logit).collect(), values)
         };
-        NetEvaluations::from_iter(batch.par_iter().map(evaluate).collect::<Vec<_>>())
+        let results: Vec<(Vec<f32>, _)> = batch.par_iter().map(evaluate).collect();
+        let mut all = NetEvaluations::default();
+        for (ref logits, values) in results {
+            all.push(NetEvaluation { logits, values });
+        }
+        all
     }
 }
 
-/// The network with its weights as numbers of type `T`.
-struct GenericNet<'a, T> {
-    layout: &'a Layout,
-    values: Vec<T>,
-    frame: &'a Frame,
-    /// For each cell, the (tap, neighbour cell) pairs of its 3x3 window.
-    windows: Vec<Vec<(usize, usize)>>,
-}
-
 /// The network's outputs for one position. All are logits except `scores`.
-struct Heads<T> {
-    policy: ActionLogits<T>,
-    soft: ActionLogits<T>,
-    value: Vec<T>,
+struct Heads {
+    policy: ActionLogits,
+    soft: ActionLogits,
+    value: Vec<Dual>,
     /// `[cell][owner]`.
-    owner: Vec<Vec<T>>,
+    owner: Vec<Vec<Dual>>,
     /// `[seat][rank]`, flat.
-    rank: Vec<T>,
+    rank: Vec<Dual>,
     /// `[seat][score]`, flat.
-    scores: Vec<T>,
+    scores: Vec<Dual>,
 }
 
-struct ActionLogits<T> {
+struct ActionLogits {
     /// `[cell][action plane]`.
-    cells: Vec<Vec<T>>,
-    specials: Vec<T>,
+    cells: Vec<Vec<Dual>>,
+    specials: Vec<Dual>,
 }
 
-impl<T: Number> ActionLogits<T> {
-    fn of(&self, action: u32) -> T {
+impl ActionLogits {
+    fn of(&self, action: u32) -> Dual {
         let (action, cells) = (action as usize, self.cells.len());
         let (plane, cell) = (action / cells, action % cells);
         let planes = self.cells[cell].len();
@@ -136,20 +111,11 @@ impl<T: Number> ActionLogits<T> {
     }
 }
 
-impl<'a, T: Number> GenericNet<'a, T> {
-    fn new(layout: &'a Layout, values: Vec<T>, frame: &'a Frame) -> Self {
-        Self {
-            layout,
-            values,
-            frame,
-            windows: windows(frame),
-        }
-    }
-
+impl ReferenceNet {
     /// The weighted sum of the losses of [`crate::step::loss`] on one row.
-    fn loss(&self, row: &TrainingRow, weights: &LossWeights) -> T {
+    fn loss(&self, row: &TrainingRow, weights: &LossWeights) -> Dual {
         let heads = self.heads(&row.squares, &row.globals);
-        let logits = |head: &ActionLogits<T>| -> Vec<T> {
+        let logits = |head: &ActionLogits| -> Vec<Dual> {
             let actions = row.policy.iter();
             actions.map(|(action, _)| head.of(*action)).collect()
         };
@@ -161,10 +127,10 @@ impl<'a, T: Number> GenericNet<'a, T> {
         let scores = heads.scores.iter().zip(row.scores.as_flattened());
         let scores = scores.take(row.players * SCORES_PER_SEAT);
         let scores = scores.map(|(output, target)| {
-            let error = *output - T::constant((*target).into());
+            let error = *output - Dual::constant(*target);
             error * error
         });
-        let share = |count: usize, weight: f32| T::constant(f64::from(weight) / count as f64);
+        let share = |count: usize, weight: f32| Dual::constant(f64::from(weight) / count as f64);
         sum([
             cross_entropy(&logits(&heads.policy), &policy),
             cross_entropy(&heads.value[..row.players], &row.value) * share(1, weights.value),
@@ -176,16 +142,15 @@ impl<'a, T: Number> GenericNet<'a, T> {
     }
 
     /// Computes all heads. Activations are `[cell][channel]`.
-    fn heads(&self, squares: &[PackedSquare], globals: &[f32]) -> Heads<T> {
-        let number = |value: &f32| T::constant((*value).into());
-        let of_cell = |square: &u16| -> Vec<T> {
+    fn heads(&self, squares: &[PackedSquare], globals: &[f32]) -> Heads {
+        let of_cell = |square: &u16| -> Vec<Dual> {
             let square = squares[usize::from(*square)];
             (0..PLANES)
-                .map(|plane| number(&square.value(plane)))
+                .map(|plane| Dual::constant(square.value(plane)))
                 .collect()
         };
         let input: Vec<_> = self.frame.squares().iter().map(of_cell).collect();
-        let globals: Vec<T> = globals.iter().map(number).collect();
+        let globals: Vec<Dual> = globals.iter().copied().map(Dual::constant).collect();
         let shared = self.product("stem.globals", &globals);
         let mut trunk = self.convolution("stem.conv", &input);
         for cell in &mut trunk {
@@ -216,7 +181,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
     }
 
     /// Returns `[cell][action plane]`: the layer `own`, plus the scores of the layer `rays` along each action's path.
-    fn action_planes(&self, own: &str, rays: &str, hidden: &[Vec<T>]) -> Vec<Vec<T>> {
+    fn action_planes(&self, own: &str, rays: &str, hidden: &[Vec<Dual>]) -> Vec<Vec<Dual>> {
         let mut logits = self.convolution(own, hidden);
         let scores = self.convolution(rays, hidden);
         let score = |cell: &Cell, index: usize| scores[usize::from(*cell)][index];
@@ -240,7 +205,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
         logits
     }
 
-    fn block(&self, number: usize, input: &[Vec<T>]) -> Vec<Vec<T>> {
+    fn block(&self, number: usize, input: &[Vec<Dual>]) -> Vec<Vec<Dual>> {
         let name = |layer: &str| format!("block.{number}.{layer}");
         let inner = self.convolution(&name("conv1"), input);
         let inner: Vec<_> = inner.into_iter().map(relu_all).collect();
@@ -248,8 +213,8 @@ impl<'a, T: Number> GenericNet<'a, T> {
         let squeezed = relu_all(self.dense(&name("squeeze"), &mean(&branch)));
         let excited = self.dense(&name("excite"), &squeezed);
         let (gain, shift) = excited.split_at(excited.len() / 2);
-        let gain: Vec<T> = gain.iter().map(|logit| sigmoid(*logit)).collect();
-        let cell = |(input, branch): (&Vec<T>, &Vec<T>)| -> Vec<T> {
+        let gain: Vec<Dual> = gain.iter().map(|logit| sigmoid(*logit)).collect();
+        let cell = |(input, branch): (&Vec<Dual>, &Vec<Dual>)| -> Vec<Dual> {
             let channels = 0..input.len();
             let sum = |c: usize| input[c] + branch[c] * gain[c] + shift[c];
             channels.map(|channel| relu(sum(channel))).collect()
@@ -258,7 +223,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
     }
 
     /// Applies a 3x3 or 1x1 convolution, depending on the size of its weights.
-    fn convolution(&self, name: &str, input: &[Vec<T>]) -> Vec<Vec<T>> {
+    fn convolution(&self, name: &str, input: &[Vec<Dual>]) -> Vec<Vec<Dual>> {
         let (weight, bias) = (self.tensor(name, "weight"), self.tensor(name, "bias"));
         let inputs = input[0].len();
         let taps = weight.len() / (bias.len() * inputs);
@@ -281,14 +246,14 @@ impl<'a, T: Number> GenericNet<'a, T> {
         (0..input.len()).map(outputs).collect()
     }
 
-    fn dense(&self, name: &str, input: &[T]) -> Vec<T> {
+    fn dense(&self, name: &str, input: &[Dual]) -> Vec<Dual> {
         let outputs = self.product(name, input).into_iter();
         let bias = self.tensor(name, "bias").iter();
         outputs.zip(bias).map(|(sum, bias)| sum + *bias).collect()
     }
 
     /// Multiplies a row vector by the `[input][output]` matrix of a dense layer.
-    fn product(&self, name: &str, input: &[T]) -> Vec<T> {
+    fn product(&self, name: &str, input: &[Dual]) -> Vec<Dual> {
         let weight = self.tensor(name, "weight");
         let outputs = weight.len() / input.len();
         let output = |output: usize| {
@@ -298,7 +263,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
         (0..outputs).map(output).collect()
     }
 
-    fn tensor(&self, layer: &str, part: &str) -> &[T] {
+    fn tensor(&self, layer: &str, part: &str) -> &[Dual] {
         &self.values[self.layout.spec(&format!("{layer}.{part}")).range.clone()]
     }
 }

@@ -1,54 +1,33 @@
-//! Number types and elementary functions for the reference network.
+//! The numbers of the reference network, and their elementary functions.
 
 use std::ops::{Add, Div, Mul, Sub};
 
 use crate::step::rows::ABSENT;
 
-/// A scalar type of the reference network: `f64` or [`Dual`].
-pub(super) trait Number:
-    Copy
-    + Send
-    + Sync
-    + Add<Output = Self>
-    + Sub<Output = Self>
-    + Mul<Output = Self>
-    + Div<Output = Self>
-{
-    /// A number that does not depend on the weights.
-    fn constant(value: f64) -> Self;
-    fn value(self) -> f64;
-    fn exp(self) -> Self;
-    fn ln(self) -> Self;
-}
-
-impl Number for f64 {
-    fn constant(value: f64) -> Self {
-        value
-    }
-
-    fn value(self) -> f64 {
-        self
-    }
-
-    fn exp(self) -> Self {
-        f64::exp(self)
-    }
-
-    fn ln(self) -> Self {
-        f64::ln(self)
-    }
-}
-
 /// A dual number for forward-mode differentiation: a value and its derivative.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Dual {
-    pub(super) value: f64,
-    pub(super) derivative: f64,
+pub struct Dual {
+    pub value: f64,
+    pub derivative: f64,
 }
 
 impl Dual {
-    pub(super) fn new(value: f64, derivative: f64) -> Self {
+    fn new(value: f64, derivative: f64) -> Self {
         Self { value, derivative }
+    }
+
+    /// A number that does not depend on the weights.
+    pub(super) fn constant(value: impl Into<f64>) -> Self {
+        Self::new(value.into(), 0.0)
+    }
+
+    fn exp(self) -> Self {
+        let value = self.value.exp();
+        Self::new(value, self.derivative * value)
+    }
+
+    fn ln(self) -> Self {
+        Self::new(self.value.ln(), self.derivative / self.value)
     }
 }
 
@@ -87,56 +66,36 @@ impl Div for Dual {
     }
 }
 
-impl Number for Dual {
-    fn constant(value: f64) -> Self {
-        Self::new(value, 0.0)
-    }
-
-    fn value(self) -> f64 {
-        self.value
-    }
-
-    fn exp(self) -> Self {
-        let value = self.value.exp();
-        Self::new(value, self.derivative * value)
-    }
-
-    fn ln(self) -> Self {
-        Self::new(self.value.ln(), self.derivative / self.value)
-    }
+pub(super) fn sum(terms: impl IntoIterator<Item = Dual>) -> Dual {
+    terms.into_iter().fold(Dual::constant(0.0), Add::add)
 }
 
-pub(super) fn sum<T: Number>(terms: impl IntoIterator<Item = T>) -> T {
-    let terms = terms.into_iter();
-    terms.fold(T::constant(0.0), |sum, term| sum + term)
-}
-
-pub(super) fn relu<T: Number>(number: T) -> T {
-    if number.value() > 0.0 {
+pub(super) fn relu(number: Dual) -> Dual {
+    if number.value > 0.0 {
         number
     } else {
-        T::constant(0.0)
+        Dual::constant(0.0)
     }
 }
 
-pub(super) fn relu_all<T: Number>(numbers: Vec<T>) -> Vec<T> {
+pub(super) fn relu_all(numbers: Vec<Dual>) -> Vec<Dual> {
     numbers.into_iter().map(relu).collect()
 }
 
-pub(super) fn sigmoid<T: Number>(logit: T) -> T {
-    let one = T::constant(1.0);
-    one / (one + (T::constant(0.0) - logit).exp())
+pub(super) fn sigmoid(logit: Dual) -> Dual {
+    let one = Dual::constant(1.0);
+    one / (one + (Dual::constant(0.0) - logit).exp())
 }
 
-pub(super) fn mean<T: Number>(cells: &[Vec<T>]) -> Vec<T> {
-    let count = T::constant(cells.len() as f64);
+pub(super) fn mean(cells: &[Vec<Dual>]) -> Vec<Dual> {
+    let count = Dual::constant(cells.len() as f64);
     let channels = 0..cells[0].len();
     let mean = |channel: usize| sum(cells.iter().map(|cell| cell[channel])) / count;
     channels.map(mean).collect()
 }
 
-pub(super) fn largest<T: Number>(cells: &[Vec<T>]) -> Vec<T> {
-    let larger = |a: T, b: T| if b.value() > a.value() { b } else { a };
+pub(super) fn largest(cells: &[Vec<Dual>]) -> Vec<Dual> {
+    let larger = |a: Dual, b: Dual| if b.value > a.value { b } else { a };
     let of_channel = |channel: usize| {
         let numbers = cells.iter().map(|cell| cell[channel]);
         numbers.fold(cells[0][channel], larger)
@@ -144,27 +103,32 @@ pub(super) fn largest<T: Number>(cells: &[Vec<T>]) -> Vec<T> {
     (0..cells[0].len()).map(of_channel).collect()
 }
 
-pub(super) fn log_softmax<T: Number>(logits: &[T]) -> Vec<T> {
+pub(super) fn softmax(logits: &[Dual]) -> Vec<f32> {
+    let logs = log_softmax(logits);
+    logs.iter().map(|log| log.value.exp() as f32).collect()
+}
+
+fn log_softmax(logits: &[Dual]) -> Vec<Dual> {
     // Subtract the maximum to prevent overflow. It does not change the result.
-    let largest = logits.iter().map(|logit| logit.value());
-    let largest = T::constant(largest.fold(f64::MIN, f64::max));
+    let largest = logits.iter().map(|logit| logit.value);
+    let largest = Dual::constant(largest.fold(f64::MIN, f64::max));
     let powers = logits.iter().map(|logit| (*logit - largest).exp());
     let log_sum = largest + sum(powers).ln();
     logits.iter().map(|logit| *logit - log_sum).collect()
 }
 
 /// The cross-entropy of `targets` under the softmax of `logits`, in nats.
-pub(super) fn cross_entropy<T: Number>(logits: &[T], targets: &[f32]) -> T {
+pub(super) fn cross_entropy(logits: &[Dual], targets: &[f32]) -> Dual {
     let terms = log_softmax(logits).into_iter().zip(targets);
-    sum(terms.map(|(log, target)| log * T::constant(-f64::from(*target))))
+    sum(terms.map(|(log, target)| log * Dual::constant(-f64::from(*target))))
 }
 
 /// Returns the cross-entropy for the true `class`, or zero if the class is `ABSENT`.
-pub(super) fn class<T: Number>(logits: &[T], class: u8) -> T {
+pub(super) fn class(logits: &[Dual], class: u8) -> Dual {
     if class == ABSENT {
-        return T::constant(0.0);
+        return Dual::constant(0.0);
     }
-    T::constant(0.0) - log_softmax(logits)[usize::from(class)]
+    Dual::constant(0.0) - log_softmax(logits)[usize::from(class)]
 }
 
 #[cfg(test)]

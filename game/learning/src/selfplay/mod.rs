@@ -15,6 +15,7 @@ use riftmesh_base::{BlobHash, Engine, JobId, Recipe, Seed};
 use riftmesh_rules::Configuration;
 use riftmesh_search::{Algorithm, SearchSettings, TemperatureSchedule};
 
+use crate::device::choice::Backend;
 use crate::device::networks::BatchSizes;
 use crate::encode::ENCODER_VERSION;
 use crate::encode::codec::CODEC_VERSION;
@@ -60,20 +61,6 @@ impl Default for SelfPlaySettings {
     }
 }
 
-/// Chooses the threads and the games on each that keep a GPU busy, with the use of `cores` cores, or all if that is
-/// zero. Returns the adjusted job and the thread count.
-pub fn spread_for_gpu(mut job: SelfPlayJob, cores: usize) -> (SelfPlayJob, usize) {
-    /// One batch is computed, one is uploaded, and the threads prepare the third. More games would only take longer.
-    const BATCHES: usize = 3;
-    let (board, play) = (job.configuration.board(), job.settings.play);
-    let wanted = BATCHES * BatchSizes::of(Frame::of(board)).full / leaves_per_game(play);
-    let games = job.settings.games.min(wanted as u64) as usize;
-    let threads;
-    (threads, job.settings.concurrent) =
-        game_threads::spread(games, cores, board, play.simulations());
-    (job, threads)
-}
-
 /// Returns a low estimate of the positions that a game adds to each request. Gumbel search asks for one under each move
 /// that it still considers, but most rounds come late in a search, when few are left.
 fn leaves_per_game(play: Play) -> usize {
@@ -100,6 +87,23 @@ pub struct SelfPlayJob {
 }
 
 impl SelfPlayJob {
+    /// Returns the number of threads that play on `backend`. For a GPU, it also chooses the games on each that keep it
+    /// busy, with the use of `cores` cores, or all if that is zero.
+    pub fn spread(&mut self, backend: Backend, cores: usize) -> usize {
+        /// One batch is computed, one is uploaded, and the threads prepare the third. More games would only take
+        /// longer.
+        const BATCHES: usize = 3;
+        if backend == Backend::Cpu {
+            return 1;
+        }
+        let (board, play) = (self.configuration.board(), self.settings.play);
+        let wanted = BATCHES * BatchSizes::of(Frame::of(board)).full / leaves_per_game(play);
+        let games = self.settings.games.min(wanted as u64) as usize;
+        let (threads, concurrent) = game_threads::spread(games, cores, board, play.simulations());
+        self.settings.concurrent = concurrent;
+        threads
+    }
+
     pub fn header(&self) -> SegmentHeader {
         SegmentHeader {
             rules: RULES_VERSION,
@@ -249,9 +253,10 @@ pub fn play_single_game(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::device::choice::{Gpu, GpuKind};
 
     fn spread(configuration: &str, games: u64, play: Play, cores: usize) -> (usize, usize) {
-        let job = SelfPlayJob {
+        let mut job = SelfPlayJob {
             configuration: configuration.parse().unwrap(),
             job: JobId(1),
             seed: Seed(1),
@@ -262,7 +267,7 @@ mod tests {
                 ..SelfPlaySettings::default()
             },
         };
-        let (job, threads) = spread_for_gpu(job, cores);
+        let threads = job.spread(Backend::Gpu(Gpu::first(GpuKind::Simulated)), cores);
         (threads, job.settings.concurrent)
     }
 

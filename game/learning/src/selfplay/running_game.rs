@@ -5,18 +5,19 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_rules::{Action, Position, RuleOptions};
 use riftmesh_search::temperature::{relative_entropy, sample};
 use riftmesh_search::{
-    Algorithm, Evaluation, GumbelSettings, Search, SearchOutcome, Step, TemperatureContext,
+    Algorithm, Evaluation, GumbelSettings, Search, SearchOutcome, SeatValues, Step,
+    TemperatureContext,
 };
 
 use crate::decision::{Choice, Decision};
 use crate::encode::codec::Codec;
 use crate::games::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord, PROBABILITY_MIN};
-use crate::games::values::{mixed, under_policy};
 use crate::net::weights::SEATS;
 use crate::players::engine::{Turn, without_noise};
 use crate::players::evaluator::{BatchAnswers, CountingEvaluator};
 use crate::players::material;
 use crate::selfplay::{SelfPlayJob, SelfPlaySettings};
+use crate::step::value_target::mixed;
 
 /// Gives the games the `answers` to the last batch, plays on until each waits again or is over, and replaces `answers`
 /// by those to the new batch. Returns the number of decisions made.
@@ -229,4 +230,14 @@ impl RunningGame {
             end: position.text_hash(),
         }
     }
+}
+
+/// Returns the root's values if its mover follows the search's policy. The mean over all visits also counts the bad
+/// moves that were only tried, so it rates even a win in one move as uncertain. It only stands in for unvisited moves.
+fn under_policy<A>(outcome: &SearchOutcome<A>) -> SeatValues {
+    let mut sum = SeatValues::default();
+    for (share, values) in outcome.policy.iter().zip(&outcome.move_values) {
+        sum += values.unwrap_or(outcome.values).scaled(*share);
+    }
+    sum
 }

@@ -112,10 +112,7 @@ mod tests {
         policy[0].1 = 1.0;
         let target = softened(&policy);
         assert!((target.iter().sum::<f32>() - 1.0).abs() < 1e-5);
-        assert!(
-            (target[1] / target[0] - 0.0178).abs() < 1e-3,
-            "{}",
-            target[1]
-        );
+        let ratio = target[1] / target[0];
+        assert!((ratio - 0.0178).abs() < 1e-3, "{ratio}");
     }
 }

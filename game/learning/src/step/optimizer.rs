@@ -71,13 +71,11 @@ impl Default for OptimizerSettings {
 impl OptimizerSettings {
     /// Returns the settings for networks of `shape`. The tiny shape uses the defaults.
     pub fn of(shape: NetShape) -> Self {
-        match shape {
-            NetShape::Tiny => Self::default(),
-            NetShape::Small | NetShape::Parity | NetShape::Medium | NetShape::Large => Self {
-                rate: 1e-3,
-                ..Self::default()
-            },
+        let mut settings = Self::default();
+        if shape != NetShape::Tiny {
+            settings.rate = 1e-3;
         }
+        settings
     }
 
     /// Returns the settings with the decayed learning rate for `step`, which includes the steps of ancestor models.
@@ -88,10 +86,8 @@ impl OptimizerSettings {
             true => (self.hold_steps as f32 / step as f32).sqrt(),
             false => 1.0,
         };
-        Self {
-            rate: self.rate * fall,
-            ..*self
-        }
+        let rate = self.rate * fall;
+        Self { rate, ..*self }
     }
 
     /// Returns the factors of the optimiser's step number `step`, counted from 1.
@@ -138,24 +134,20 @@ impl OptimizerState {
         }
     }
 
-    /// Takes one optimiser step and updates the moving `average`. Returns the gradient's norm before clipping. Panics
-    /// if the lengths differ.
+    /// Takes one optimiser step and updates the moving `average`. Panics if the lengths differ.
     pub fn step(
         &mut self,
         settings: &OptimizerSettings,
         layout: &Layout,
         gradient: &[f32],
         average: &mut [f32],
-    ) -> f32 {
+    ) {
         assert_eq!(gradient.len(), self.live.len(), "one value per parameter");
         assert_eq!(average.len(), self.live.len(), "one average per parameter");
         self.steps += 1;
         let norm = norm(gradient);
-        let scale = if norm > settings.clip {
-            settings.clip / norm
-        } else {
-            1.0
-        };
+        let clip = settings.clip;
+        let scale = if norm > clip { clip / norm } else { 1.0 };
         let (steps, factors) = (self.steps, settings.factors(self.steps));
         let every = settings.refresh_steps;
         if every > 0 && self.bases.is_empty() {
@@ -179,7 +171,6 @@ impl OptimizerState {
         for (average, live) in average.iter_mut().zip(&self.live) {
             *average = keep * *average + (1.0 - keep) * live;
         }
-        norm
     }
 
     /// Converts the moments to the standard basis and drops the bases, for a trainer that has no others.
@@ -389,23 +380,11 @@ mod tests {
             ..OptimizerSettings::default()
         };
         let zero = vec![0.0; state.live.len()];
-        state.step(
-            &settings,
-            &weights.layout.clone(),
-            &zero,
-            &mut weights.values,
-        );
+        state.step(&settings, &weights.layout, &zero, &mut weights.values);
         for tensor in weights.layout.tensors() {
-            let expected = if tensor.decays {
-                1.0 - settings.rate
-            } else {
-                1.0
-            };
-            assert!(
-                state.live[tensor.range.clone()]
-                    .iter()
-                    .all(|&value| value == expected)
-            );
+            let expected = 1.0 - f32::from(tensor.decays) * settings.rate;
+            let live = &state.live[tensor.range.clone()];
+            assert!(live.iter().all(|&value| value == expected));
         }
     }
 }

@@ -8,7 +8,6 @@ use riftmesh_search::SeatValues;
 use serde::{Deserialize, Serialize};
 
 use crate::games::record::GameRecord;
-use crate::games::values::mixed;
 
 /// A mix of the winner and the TD(λ) return of the searches' values.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -55,6 +54,13 @@ impl ValueTarget {
         }
         targets
     }
+}
+
+/// Returns `values` with this `share` of each replaced by `other`.
+pub(crate) fn mixed(values: SeatValues, other: SeatValues, share: f64) -> SeatValues {
+    let mut sum = values.scaled(1.0 - share);
+    sum += other.scaled(share);
+    sum
 }
 
 #[cfg(test)]

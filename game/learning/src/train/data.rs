@@ -226,10 +226,8 @@ mod tests {
     fn a_sample_has_all_of_the_newest_rows_and_as_many_older_ones() {
         let sizes = [500, 0, 250, 100, 150];
         let shares = newest_first(&sizes, 0.4);
-        let rows = sizes
-            .iter()
-            .zip(shares)
-            .map(|(&size, share)| (2.0 * size as f64 * share).round() / 2.0);
+        let rows = sizes.iter().zip(shares);
+        let rows = rows.map(|(&size, share)| (2.0 * size as f64 * share).round() / 2.0);
         assert_eq!(rows.collect::<Vec<_>>(), [125.0, 0.0, 62.5, 62.5, 150.0]);
         assert_eq!(newest_first(&sizes, 1.0), [1.0; 5]);
     }

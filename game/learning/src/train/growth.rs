@@ -199,11 +199,8 @@ mod tests {
     fn a_larger_shape_begins_with_its_parents_outputs_and_learns_from_new_channels() {
         let rows = sample::rows("hex8_2p".parse().unwrap(), 4);
         let gradient = |weights: &Weights| {
-            CpuGradient::new(Frame::of(Board::Hex8)).gradient(
-                weights,
-                &rows,
-                &LossWeights::default(),
-            )
+            let mut engine = CpuGradient::new(Frame::of(Board::Hex8));
+            engine.gradient(weights, &rows, &LossWeights::default())
         };
         for (from, to) in [
             (NetShape::Tiny, NetShape::Large),

@@ -31,7 +31,6 @@ use crate::step::loss::{HeadLosses, LossWeights};
 use crate::step::optimizer::{OptimizerSettings, OptimizerState};
 use crate::step::optimizer_file::optimizer_to_bytes;
 pub use crate::step::value_target::ValueTarget;
-use data::load_data;
 pub use data::{DRAWS_PER_NEWEST_ROW, PIE_RULE_SHARE, reads_newest_rows};
 pub use growth::{growth_steps, trained_dims};
 use run::Run;
@@ -211,11 +210,10 @@ pub fn train_resumable(
             return Err(TrainError::LargerParent(parent.manifest.shape));
         }
     }
-    let data = load_data(job)?;
     let steps = job.settings.steps_max;
-    let run = Run::new(job, data, backend, pause)?;
+    let run = Run::new(job, backend, pause)?;
     tracing::info!(%backend, steps, from = run.taken(), "training starts");
-    run.finish(steps, observer)
+    run.finish(observer)
 }
 
 /// Returns the checkpoint of a randomly initialised network.

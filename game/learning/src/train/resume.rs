@@ -6,13 +6,13 @@
 use riftmesh_base::{BlobHash, Seed, codec, decode, encode};
 use serde::{Deserialize, Serialize};
 
+use crate::device::trainer::TrainerState;
 use crate::net::checkpoint::{
     CheckpointError, DataRange, WEIGHTS_BYTES_MAX, bounded, check_magnitude, le_bytes, parse,
     serialize, u8_view,
 };
-use crate::net::weights::Layout;
+use crate::net::weights::{Layout, Weights};
 use crate::step::loss::HeadLosses;
-use crate::step::optimizer::OptimizerState;
 use crate::step::optimizer_file::{flat_views, optimizer_tensors, read_optimizer, read_parameters};
 
 const MAGIC: [u8; 4] = *b"RMtp";
@@ -25,11 +25,7 @@ const NOTES_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct TrainResumeState {
-    /// The averaged parameters.
-    pub(crate) average: Vec<f32>,
-    /// The parameters with the lowest validation loss so far.
-    pub(crate) best: Vec<f32>,
-    pub(crate) optimizer: OptimizerState,
+    pub(crate) state: TrainerState,
     pub(crate) notes: ResumeMetadata,
 }
 
@@ -64,9 +60,9 @@ impl TrainResumeState {
     }
 
     fn to_bytes_of(&self, version: u16) -> Vec<u8> {
-        let mut tensors = optimizer_tensors(&self.optimizer);
-        tensors.push(("average", le_bytes(&self.average)));
-        tensors.push(("best", le_bytes(&self.best)));
+        let mut tensors = optimizer_tensors(&self.state.optimizer);
+        tensors.push(("average", le_bytes(&self.state.average.values)));
+        tensors.push(("best", le_bytes(&self.state.best)));
         let notes = codec::seal(MAGIC, version, &encode(&self.notes));
         serialize(flat_views(&tensors).chain([(NOTES.to_owned(), u8_view(&notes))]))
     }
@@ -82,18 +78,19 @@ impl TrainResumeState {
         let size = notes.data().len() as u64;
         bounded("the saved run's metadata", size, NOTES_BYTES_MAX)?;
         let notes = read_notes(notes.data())?;
-        let tensor = |name| read_parameters(&file, name, layout);
-        let average = tensor("average")?;
-        check_magnitude("average", &average)?;
-        let best = tensor("best")?;
-        check_magnitude("best", &best)?;
-        let optimizer = read_optimizer(&file, &["average", "best", NOTES], layout, notes.steps)?;
-        Ok(Self {
-            average,
-            best,
-            optimizer,
-            notes,
-        })
+        let tensor = |name| {
+            let values = read_parameters(&file, name, layout)?;
+            check_magnitude(name, &values).map(|()| values)
+        };
+        let state = TrainerState {
+            average: Weights {
+                layout: layout.clone(),
+                values: tensor("average")?,
+            },
+            best: tensor("best")?,
+            optimizer: read_optimizer(&file, &["average", "best", NOTES], layout, notes.steps)?,
+        };
+        Ok(Self { state, notes })
     }
 }
 
@@ -119,6 +116,7 @@ mod tests {
     use crate::net::compatibility::dims_of;
     use crate::net::weights::TensorSpec;
     use crate::step::bases;
+    use crate::step::optimizer::OptimizerState;
 
     /// Both saves are of a network of version 1.
     #[test]
@@ -133,14 +131,19 @@ mod tests {
             };
             let bases = bases::standard(if has_bases { tensors } else { &[] });
             TrainResumeState {
-                average: all(1.0),
-                best: all(2.0),
-                optimizer: OptimizerState {
-                    live: all(3.0),
-                    first_moment: all(4.0),
-                    second_moment: all(5.0),
-                    bases,
-                    steps: 7,
+                state: TrainerState {
+                    average: Weights {
+                        layout: layout.clone(),
+                        values: all(1.0),
+                    },
+                    best: all(2.0),
+                    optimizer: OptimizerState {
+                        live: all(3.0),
+                        first_moment: all(4.0),
+                        second_moment: all(5.0),
+                        bases,
+                        steps: 7,
+                    },
                 },
                 notes: ResumeMetadata {
                     seed: Seed(1),

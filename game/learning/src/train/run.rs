@@ -14,7 +14,7 @@ use crate::net::weights::Weights;
 use crate::step::loss::HeadLosses;
 use crate::step::rows::TrainingRow;
 
-use super::data::{Data, GameSample, PIE_RULE_SHARE, SampledWindow};
+use super::data::{GameSample, PIE_RULE_SHARE, SampledWindow, load_data};
 use super::growth::first_weights;
 use super::stream::{RowStream, RowStreamSettings};
 use super::{
@@ -41,12 +41,12 @@ impl<'a> Run<'a> {
     /// Starts a run, or continues from the `pause` of an earlier attempt of this job.
     pub fn new(
         job: &'a TrainJob,
-        data: Data,
         backend: Backend,
         pause: Option<TrainResumeState>,
     ) -> Result<Self, TrainError> {
-        let (state, mut notes) = match pause {
-            Some(pause) => resumed(job, data.range, pause)?,
+        let data = load_data(job)?;
+        let TrainResumeState { state, mut notes } = match pause {
+            Some(pause) => resumed(&fresh(job, data.range), pause)?,
             None => fresh(job, data.range),
         };
         let validation = validation_rows(job, &data.first)?;
@@ -78,23 +78,18 @@ impl<'a> Run<'a> {
         self.notes.steps - self.notes.first_step
     }
 
-    /// Trains up to a total of `steps` steps and returns the outcome.
-    pub fn finish(
-        mut self,
-        steps: u64,
-        observer: &mut dyn TrainObserver,
-    ) -> Result<TrainOutcome, TrainError> {
-        let stopped = self.take_steps(steps, observer)?;
-        let state = self.state()?;
+    pub fn finish(mut self, observer: &mut dyn TrainObserver) -> Result<TrainOutcome, TrainError> {
+        let stopped = self.take_steps(observer)?;
+        let saved = self.saved()?;
         let training = match mean(&self.notes.recent) {
             Some(recent) if stopped => recent,
             _ => self.notes.last,
         };
         let validation = self.validate()?;
         Ok(TrainOutcome {
-            pause: stopped.then(|| self.saved(state.clone())),
-            checkpoint: self.checkpoint(state.average, &training, validation.as_ref()),
-            optimizer: state.optimizer,
+            pause: stopped.then(|| saved.clone()),
+            checkpoint: self.checkpoint(saved.state.average, &training, validation.as_ref()),
+            optimizer: saved.state.optimizer,
             steps: self.taken(),
             validation,
             training,
@@ -104,21 +99,15 @@ impl<'a> Run<'a> {
     }
 
     /// Takes the remaining steps. Returns true if `observer` stopped the run.
-    fn take_steps(
-        &mut self,
-        steps: u64,
-        observer: &mut dyn TrainObserver,
-    ) -> Result<bool, TrainError> {
+    fn take_steps(&mut self, observer: &mut dyn TrainObserver) -> Result<bool, TrainError> {
+        let steps = self.job.settings.steps_max;
         let (interval, patience) = (self.job.settings.validate_every, self.job.settings.patience);
         // Most trainings of the loop end before their patience could.
         let may_stop_early = steps / interval > u64::from(patience);
         for step in self.taken() + 1..=steps {
             match observer.control() {
                 TrainControl::Continue => {}
-                TrainControl::Save => {
-                    let state = self.state()?;
-                    observer.save(self.saved(state));
-                }
+                TrainControl::Save => observer.save(self.saved()?),
                 TrainControl::Stop => return Ok(true),
             }
             self.step()?;
@@ -178,18 +167,10 @@ impl<'a> Run<'a> {
     }
 
     /// Fetches the state. The losses come first, so that no state of a diverged run leaves it.
-    fn state(&mut self) -> Result<TrainerState, TrainError> {
+    fn saved(&mut self) -> Result<TrainResumeState, TrainError> {
         self.collect_losses()?;
-        Ok(self.trainer.state()?)
-    }
-
-    fn saved(&self, state: TrainerState) -> TrainResumeState {
-        TrainResumeState {
-            average: state.average.values,
-            best: state.best,
-            optimizer: state.optimizer,
-            notes: self.notes.clone(),
-        }
+        let (state, notes) = (self.trainer.state()?, self.notes.clone());
+        Ok(TrainResumeState { state, notes })
     }
 
     /// Measures the validation loss. After `patience` measurements in a row that are clearly worse than the best,
@@ -294,7 +275,7 @@ fn validate(
 }
 
 /// Returns the state before the first step: the parent's, or that of a new network.
-fn fresh(job: &TrainJob, data: DataRange) -> (TrainerState, ResumeMetadata) {
+fn fresh(job: &TrainJob, data: DataRange) -> TrainResumeState {
     let mut state = TrainerState::fresh(&first_weights(job));
     if let Some(inherited) = &job.optimizer
         && inherited.live.len() == state.best.len()
@@ -313,30 +294,27 @@ fn fresh(job: &TrainJob, data: DataRange) -> (TrainerState, ResumeMetadata) {
         recent: Vec::new(),
         last: HeadLosses::default(),
     };
-    (state, notes)
+    TrainResumeState { state, notes }
 }
 
-/// Returns the state in `pause`, if it belongs to this job.
+/// Returns `pause`, if it belongs to the run that begins at `start`.
 fn resumed(
-    job: &TrainJob,
-    data: DataRange,
+    start: &TrainResumeState,
     pause: TrainResumeState,
-) -> Result<(TrainerState, ResumeMetadata), TrainError> {
-    let ((mut state, own), notes) = (fresh(job, data), pause.notes);
+) -> Result<TrainResumeState, TrainError> {
+    let (own, notes) = (&start.notes, &pause.notes);
+    let [own_layout, layout] = [start, &pause].map(|it| &it.state.average.layout);
     let agreement = [
         ("seed", own.seed == notes.seed),
         ("parent", own.parent == notes.parent),
         ("data", own.data == notes.data),
         ("batch", own.batch == notes.batch),
-        ("shape", state.average.values.len() == pause.average.len()),
+        ("shape", own_layout == layout),
     ];
-    if let Some((what, _)) = agreement.into_iter().find(|(_, agrees)| !agrees) {
-        return Err(TrainError::ResumeMismatch(what));
+    match agreement.into_iter().find(|(_, agrees)| !agrees) {
+        Some((what, _)) => Err(TrainError::ResumeMismatch(what)),
+        None => Ok(pause),
     }
-    state.average.values = pause.average;
-    state.best = pause.best;
-    state.optimizer = pause.optimizer;
-    Ok((state, notes))
 }
 
 fn mean(losses: &[HeadLosses]) -> Option<HeadLosses> {

@@ -3,104 +3,69 @@
 use std::assert_matches;
 use std::path::Path;
 
-use riftmesh_base::{BlobHash, Seed};
+use riftmesh_base::BlobHash;
 use riftmesh_learning::NetShape;
 use riftmesh_learning::net::checkpoint::{Checkpoint, CheckpointError, weights_from_bytes};
 use riftmesh_learning::net::compatibility::{check_compatible, dims_of};
 use riftmesh_learning::net::weights::Layout;
 use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
 use riftmesh_learning::step::optimizer_file::{optimizer_from_bytes, optimizer_to_bytes};
-use riftmesh_learning::train::untrained;
 use riftmesh_rules::Board;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
 
-use crate::common::{configuration, hex8};
-
-fn checkpoint() -> Checkpoint {
-    untrained(hex8(), NetShape::Tiny, Seed(4), "test")
-}
+use crate::common::{configuration, hex8, model};
 
 #[test]
 fn write_then_read_round_trips() {
     let folder = tempfile::tempdir().unwrap();
-    let (manifest, weights) = (
-        folder.path().join("m.json"),
-        folder.path().join("w.safetensors"),
-    );
-    checkpoint().write(&manifest, &weights).unwrap();
+    let [manifest, weights] = ["m.json", "w.safetensors"].map(|name| folder.path().join(name));
+    model().write(&manifest, &weights).unwrap();
     let read = Checkpoint::read(&manifest, &weights).unwrap();
-    assert_eq!(read, checkpoint());
-    assert_eq!(read.weights_bytes(), checkpoint().weights_bytes());
+    assert_eq!(read, model());
+    assert_eq!(read.weights_bytes(), model().weights_bytes());
     assert!(check_compatible(&read, hex8()).is_ok());
     let other = check_compatible(&read, configuration(Board::Square8, 2)).unwrap_err();
     let expected = "the network is for hex8_2p, this is square8_2p";
     assert_eq!(other.to_string(), expected);
 }
 
-/// Returns a weights file with `change` applied to its tensors.
-fn altered(change: impl Fn(&mut Vec<(String, Vec<usize>, Vec<u8>)>)) -> Vec<u8> {
-    let bytes = checkpoint().weights_bytes();
-    let file = SafeTensors::deserialize(&bytes).unwrap();
-    let mut tensors: Vec<_> = file
-        .tensors()
-        .into_iter()
-        .map(|(name, view)| (name, view.shape().to_vec(), view.data().to_vec()))
-        .collect();
-    tensors.sort();
-    change(&mut tensors);
-    let views = tensors.iter().map(|(name, shape, data)| {
-        (
-            name.clone(),
-            TensorView::new(Dtype::F32, shape.clone(), data).unwrap(),
-        )
-    });
-    safetensors::serialize(views, None).unwrap()
+/// Returns a weights file in which the tensor `name` has this shape and these numbers, or is missing.
+fn altered(name: &str, tensor: Option<(&[usize], &[f32])>) -> Vec<u8> {
+    let bytes = model().weights_bytes();
+    let mut tensors = SafeTensors::deserialize(&bytes).unwrap().tensors();
+    tensors.retain(|tensor| tensor.0 != name);
+    let numbers = tensor.iter().flat_map(|(_, numbers)| *numbers);
+    let data: Vec<u8> = numbers.flat_map(|number| number.to_le_bytes()).collect();
+    if let Some((shape, _)) = tensor {
+        let view = TensorView::new(Dtype::F32, shape.to_vec(), &data).unwrap();
+        tensors.push((name.to_owned(), view));
+    }
+    safetensors::serialize(tensors, None).unwrap()
 }
 
 #[test]
 fn invalid_tensor_errors_name_the_tensor() {
-    let layout = checkpoint().weights.layout;
-    let load = |bytes: Vec<u8>| {
-        weights_from_bytes(&bytes, layout.clone(), 2)
-            .unwrap_err()
-            .to_string()
+    const BIAS: &str = "value.out.bias";
+    let load = |bytes: Vec<u8>| weights_from_bytes(&bytes, model().weights.layout, 2);
+    assert!(load(altered("extra", None)).is_ok());
+    let refused = |name: &str, tensor: Option<(&[usize], &[f32])>, why: &str| {
+        let error = load(altered(name, tensor)).unwrap_err();
+        assert_eq!(error.to_string(), format!("tensor `{name}` {why}"));
     };
-    assert!(weights_from_bytes(&altered(|_| {}), layout.clone(), 2).is_ok());
-    let missing = altered(|tensors| tensors.retain(|tensor| tensor.0 != "value.out.bias"));
-    assert_eq!(load(missing), "tensor `value.out.bias` is missing");
-    let unknown = altered(|tensors| tensors.push(("extra".into(), vec![1], vec![0; 4])));
-    assert_eq!(
-        load(unknown),
-        "tensor `extra` is unknown to this architecture"
-    );
-    let reshaped = altered(|tensors| {
-        let tensor = tensors
-            .iter_mut()
-            .find(|tensor| tensor.0 == "value.out.bias")
-            .unwrap();
-        tensor.1 = vec![2, 2];
-    });
-    assert_eq!(
-        load(reshaped),
-        "tensor `value.out.bias` is F32 [2, 2], expected F32 [4]"
-    );
-    let infinite = altered(|tensors| {
-        let tensor = tensors
-            .iter_mut()
-            .find(|tensor| tensor.0 == "value.out.bias")
-            .unwrap();
-        tensor.2[..4].copy_from_slice(&f32::NAN.to_le_bytes());
-    });
-    assert_eq!(
-        load(infinite),
-        "tensor `value.out.bias` has a number that is not finite"
-    );
-    assert!(load(vec![7; 40]).starts_with("not a safetensors file"));
+    refused(BIAS, None, "is missing");
+    let unknown = "is unknown to this architecture";
+    refused("extra", Some((&[1], &[0.0])), unknown);
+    let reshaped = "is F32 [2, 2], expected F32 [4]";
+    refused(BIAS, Some((&[2, 2], &[0.0; 4])), reshaped);
+    let infinite = "has a number that is not finite";
+    refused(BIAS, Some((&[4], &[f32::NAN, 0.0, 0.0, 0.0])), infinite);
+    let noise = load(vec![7; 40]).unwrap_err();
+    assert!(noise.to_string().starts_with("not a safetensors file"));
 }
 
 #[test]
 fn wrong_hash_or_version_is_rejected() {
-    let mut checkpoint = checkpoint();
+    let mut checkpoint = model();
     let weights = checkpoint.weights_bytes();
     let manifest = checkpoint.manifest_bytes();
     let mut other = weights.clone();
@@ -114,18 +79,13 @@ fn wrong_hash_or_version_is_rejected() {
 
 #[test]
 fn optimiser_state_round_trips_only_for_its_model() {
-    let checkpoint = checkpoint();
+    let checkpoint = model();
     let mut state = OptimizerState::fresh(&checkpoint.weights);
     let (gradient, settings) = (&checkpoint.weights.values, OptimizerSettings::default());
-    state.step(
-        &settings,
-        &checkpoint.weights.layout,
-        gradient,
-        &mut gradient.clone(),
-    );
+    let layout = &checkpoint.weights.layout;
+    state.step(&settings, layout, gradient, &mut gradient.clone());
     assert!(!state.bases.is_empty());
     let bytes = optimizer_to_bytes(&state, checkpoint.manifest.weights);
-    let layout = &checkpoint.weights.layout;
     let larger = Layout::new(dims_of(NetShape::Small, hex8()));
     let read = optimizer_from_bytes(&bytes, layout, checkpoint.manifest.weights);
     assert_eq!(read.unwrap(), state);
@@ -137,7 +97,7 @@ fn optimiser_state_round_trips_only_for_its_model() {
 /// Old builds find no unknown field in a new manifest, so they refuse it by its version.
 #[test]
 fn golden_bytes_of_version_2() {
-    let mut model = checkpoint();
+    let mut model = model();
     model.weights.values.fill(0.5);
     model.manifest.weights = BlobHash::of(&model.weights_bytes());
     assert_eq!(model.manifest.version, 2);

@@ -4,20 +4,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::{JobId, Recipe, Seed};
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::replay::outline;
 use riftmesh_learning::games::segment::SegmentWriter;
 use riftmesh_learning::net::compatibility::dims_of;
 use riftmesh_learning::players::evaluator::CountingEvaluator;
-use riftmesh_learning::selfplay::{SelfPlayJob, SelfPlaySettings, play};
+use riftmesh_learning::selfplay::{SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play};
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowGame;
 use riftmesh_learning::train::{
     TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
-    train_resumable,
+    train_resumable, untrained,
 };
-use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
+use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration, RuleOptions};
 use riftmesh_search::SearchSettings;
 
@@ -29,10 +31,29 @@ pub fn hex8() -> Configuration {
     configuration(Board::Hex8, 2)
 }
 
+pub fn model() -> Checkpoint {
+    untrained(hex8(), NetShape::Tiny, Seed(4), "test")
+}
+
+pub fn tiny_weights(configuration: Configuration, seed: u64) -> Weights {
+    Weights::fresh(dims_of(NetShape::Tiny, configuration), Seed(seed))
+}
+
+/// Returns weights with added noise, so that biases and near-zero layers also affect the result.
+pub fn noisy_weights(of: Configuration, channels: usize, blocks: usize, seed: u64) -> Weights {
+    let mut dims = dims_of(NetShape::Tiny, of);
+    (dims.channels, dims.blocks) = (channels, blocks);
+    let mut weights = Weights::fresh(dims, Seed(seed));
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(6);
+    for value in &mut weights.values {
+        *value += rng.random_range(-0.03..0.03);
+    }
+    weights
+}
+
 /// The untrained tiny network.
-pub fn evaluator(configuration: Configuration, seed: u64) -> NetEvaluator {
-    let weights = Weights::fresh(dims_of(NetShape::Tiny, configuration), Seed(seed));
-    NetEvaluator::new(&weights, configuration, Backend::Cpu)
+pub fn evaluator(configuration: Configuration) -> NetEvaluator {
+    NetEvaluator::new(&tiny_weights(configuration, 1), configuration, Backend::Cpu)
 }
 
 pub fn job(configuration: Configuration, games: u64, simulations: u32, seed: u64) -> SelfPlayJob {
@@ -57,29 +78,37 @@ pub fn job(configuration: Configuration, games: u64, simulations: u32, seed: u64
 
 /// Games of the untrained network.
 pub fn games(job: &SelfPlayJob) -> Vec<GameRecord> {
-    games_of(job, || evaluator(job.configuration, 1))
+    games_of(job, || evaluator(job.configuration))
 }
 
 pub fn games_of<E: CountingEvaluator>(
     job: &SelfPlayJob,
     evaluator: impl Fn() -> E + Sync,
 ) -> Vec<GameRecord> {
-    let mut games = Vec::new();
-    let mut finished = |game| {
+    resumed_games(job, Vec::new(), 1, evaluator, u64::MAX).0
+}
+
+/// Plays on from the `earlier` games, and stops after `most`. Also returns the last progress.
+pub fn resumed_games<E: CountingEvaluator>(
+    job: &SelfPlayJob,
+    earlier: Vec<GameRecord>,
+    threads: usize,
+    evaluator: impl Fn() -> E + Sync,
+    most: u64,
+) -> (Vec<GameRecord>, SelfPlayProgress) {
+    let (mut games, mut last) = (Vec::new(), SelfPlayProgress::default());
+    let stop = AtomicBool::new(false);
+    let finished = &mut |game| {
         games.push(game);
         Ok(())
     };
-    play(
-        job,
-        Vec::new(),
-        1,
-        evaluator,
-        &mut finished,
-        &mut |_| {},
-        &AtomicBool::new(false),
-    )
-    .unwrap();
-    games
+    let progress = &mut |done: SelfPlayProgress| {
+        last = done;
+        stop.store(done.games >= most, Ordering::Relaxed);
+    };
+    let done = play(job, earlier, threads, evaluator, finished, progress, &stop).unwrap();
+    assert_eq!((done, done.games), (last, games.len() as u64));
+    (games, done)
 }
 
 /// Validates `games` of `job` for training.

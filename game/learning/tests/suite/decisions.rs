@@ -1,7 +1,5 @@
 //! Tests decisions, action indices and input encoding on random games of every configuration.
 
-#![expect(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeMap;
 
 use rand::RngExt;
@@ -21,17 +19,13 @@ const PLAIN: RuleOptions = RuleOptions { swap: false };
 
 /// Returns an endless mix of standard and synthetic starting positions for `configuration`.
 fn starts(configuration: Configuration) -> impl Iterator<Item = Decision> {
-    let parse = |text: &str| Position::parse(text, PLAIN).expect("a valid position");
+    let parse = |text: &str| Position::parse(text, PLAIN).unwrap();
     let ours = move |position: &Position| position.configuration() == configuration;
     let artificial: Vec<Position> = POSITIONS.lines().map(parse).filter(ours).collect();
     assert!(!artificial.is_empty());
+    let swap = configuration.players() == 2;
     (0..).map(move |game: usize| match game % 3 {
-        0 => Decision::start(
-            configuration,
-            RuleOptions {
-                swap: configuration.players() == 2,
-            },
-        ),
+        0 => Decision::start(configuration, RuleOptions { swap }),
         _ => Decision::after(artificial[game / 3 % artificial.len()].clone(), &mut |_| {}),
     })
 }
@@ -40,10 +34,10 @@ fn starts(configuration: Configuration) -> impl Iterator<Item = Decision> {
 fn walk(configuration: Configuration, count: usize, mut visit: impl FnMut(&Decision, Choice)) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(count as u64);
     let mut starts = starts(configuration);
-    let mut decision = starts.next().expect("there is always another game");
+    let mut decision = starts.next().unwrap();
     for _ in 0..count {
         while decision.choices().is_empty() {
-            decision = starts.next().expect("there is always another game");
+            decision = starts.next().unwrap();
         }
         let choices = decision.choices();
         let choice = choices[rng.random_range(0..choices.len())];
@@ -55,7 +49,7 @@ fn walk(configuration: Configuration, count: usize, mut visit: impl FnMut(&Decis
 fn kind(choice: Choice) -> String {
     let text = format!("{choice:?}");
     let name = text.trim_start_matches("Act(");
-    name.split([' ', ')']).next().expect("a name").to_owned()
+    name.split([' ', ')']).next().unwrap().to_owned()
 }
 
 /// A shared or missing index would train on a wrong move. In 10,000 decisions per configuration, every choice has a
@@ -75,41 +69,15 @@ fn choices_are_numbered_without_collision() {
             indices.sort_unstable();
             let unique = indices.windows(2).all(|pair| pair[0] < pair[1]);
             assert!(unique, "shared index in {}", decision.position());
-            assert!(
-                indices
-                    .last()
-                    .is_some_and(|last| (*last as usize) < codec.size())
-            );
+            assert!((*indices.last().unwrap() as usize) < codec.size());
             *kinds.entry(kind(choice)).or_default() += 1;
         });
     }
     let names: Vec<&str> = kinds.keys().map(String::as_str).collect();
-    assert_eq!(
-        names,
-        [
-            "Capture",
-            "ContinueCapture",
-            "Eliminate",
-            "LineAll",
-            "LineWindow",
-            "Move",
-            "PayExtraction",
-            "PayLine",
-            "PayTerritory",
-            "Place",
-            "RecoverFallback",
-            "RecoverLineAll",
-            "RecoverLineWindow",
-            "RecoverStrike",
-            "SkipCapture",
-            "SkipPlacement",
-            "SkipRecovery",
-            "SkipTerritory",
-            "Slide",
-            "Swap",
-            "Territory",
-        ]
-    );
+    let expected = "Capture ContinueCapture Eliminate LineAll LineWindow Move PayExtraction PayLine PayTerritory \
+                    Place RecoverFallback RecoverLineAll RecoverLineWindow RecoverStrike SkipCapture SkipPlacement \
+                    SkipRecovery SkipTerritory Slide Swap Territory";
+    assert_eq!(names.join(" "), expected);
 }
 
 /// A stored game is a list of actions. Replaying it visits the same decisions and choices, split slides and forced
@@ -190,17 +158,13 @@ fn encoding_is_a_function_of_the_position() {
     for configuration in Configuration::ALL {
         walk(configuration, 600, |decision, _| {
             let (planes, globals) = encoded(decision);
-            assert!(
-                planes
-                    .iter()
-                    .chain(&globals)
-                    .all(|value| (0.0..=30.0).contains(value))
-            );
+            let mut inputs = planes.iter().chain(&globals);
+            assert!(inputs.all(|value| (0.0..=30.0).contains(value)));
             if decision.prefix().is_some() || decision.position().swap_open() {
                 return;
             }
             let text = decision.position().canonical_text();
-            let read = Position::parse(&text, PLAIN).expect("the text of a position is valid");
+            let read = Position::parse(&text, PLAIN).unwrap();
             let mut forced = 0;
             let read = Decision::after(read, &mut |_| forced += 1);
             assert_eq!(forced, 0);
@@ -220,12 +184,8 @@ fn allowed_symmetries_commute_with_playing_and_encoding() {
         let mut turn = 0;
         walk(configuration, 500, |decision, choice| {
             let Choice::Act(action) = choice else { return };
-            if decision.prefix().is_some()
-                || decision
-                    .choices()
-                    .iter()
-                    .any(|c| matches!(c, Choice::Slide { .. }))
-            {
+            let is_slide = |choice: &Choice| matches!(choice, Choice::Slide { .. });
+            if decision.prefix().is_some() || decision.choices().iter().any(is_slide) {
                 return;
             }
             turn += 1;
@@ -237,25 +197,18 @@ fn allowed_symmetries_commute_with_playing_and_encoding() {
             for (cell, &square) in (0u16..).zip(frame.squares()) {
                 let target = usize::from(frame.squares()[usize::from(symmetry.cell(cell))]);
                 for plane in (0..planes.len()).step_by(area) {
-                    assert_eq!(
-                        planes[plane + usize::from(square)],
-                        turned_planes[plane + target]
-                    );
+                    let value = planes[plane + usize::from(square)];
+                    assert_eq!(value, turned_planes[plane + target]);
                 }
             }
             let turned_choice = Choice::Act(symmetry.action(decision.position(), action));
-            assert!(
-                turned.choices().contains(&turned_choice),
-                "{turned_choice:?} in {}",
-                turned.position()
-            );
+            let is_offered = turned.choices().contains(&turned_choice);
+            assert!(is_offered, "{turned_choice:?} in {}", turned.position());
             let (mut after, mut turned_after) = (decision.clone(), turned);
             after.choose(choice, &mut |_| {});
             turned_after.choose(turned_choice, &mut |_| {});
-            assert_eq!(
-                symmetry.position(after.position()),
-                *turned_after.position()
-            );
+            let expected = symmetry.position(after.position());
+            assert_eq!(expected, *turned_after.position());
         });
     }
 }
@@ -264,7 +217,7 @@ fn allowed_symmetries_commute_with_playing_and_encoding() {
 #[test]
 fn non_board_state_affects_the_encoding() {
     let look = |text: &str| {
-        let position = Position::parse_partial(text, PLAIN).expect("a valid position");
+        let position = Position::parse_partial(text, PLAIN).unwrap();
         encoded(&Decision::after(position, &mut |_| {}))
     };
     let same_but =

@@ -27,14 +27,8 @@ use serde_json::{Value, json};
 use crate::common::{configuration, games, hex8, job, segment};
 
 fn write(segments: &[PathBuf], out: &Path) -> Result<ExportSummary, ExportError> {
-    export(
-        segments,
-        None,
-        out,
-        "test",
-        &mut |_| {},
-        &AtomicBool::new(false),
-    )
+    let stop = AtomicBool::new(false);
+    export(segments, None, out, "test", &mut |_| {}, &stop)
 }
 
 /// Reads all members of an archive through its central directory, independently of `NpzWriter`.
@@ -60,12 +54,8 @@ fn members(path: &Path) -> BTreeMap<String, Vec<u8>> {
 /// Decodes the elements that follow an `.npy` header.
 fn numbers<const N: usize, T>(member: &[u8], read: impl Fn([u8; N]) -> T) -> Vec<T> {
     let length = usize::from(u16::from_le_bytes([member[8], member[9]]));
-    let body = &member[10 + length..];
-    body.as_chunks::<N>()
-        .0
-        .iter()
-        .map(|chunk| read(*chunk))
-        .collect()
+    let (elements, _) = member[10 + length..].as_chunks::<N>();
+    elements.iter().copied().map(read).collect()
 }
 
 /// The arrays match their summaries and contain the games' winners, move texts, decisions and targets.
@@ -78,10 +68,8 @@ fn archive_matches_the_played_games() {
     let summary = write(&segments, &path).unwrap();
     let played = games(&job);
     assert_eq!(summary.games, 2);
-    assert_eq!(
-        summary.rows,
-        played.iter().map(GameRecord::rows).sum::<usize>()
-    );
+    let rows: usize = played.iter().map(GameRecord::rows).sum();
+    assert_eq!(summary.rows, rows);
     assert_eq!(summary.bytes, fs::metadata(&path).unwrap().len());
 
     let members = members(&path);
@@ -89,31 +77,22 @@ fn archive_matches_the_played_games() {
     assert_eq!(list["configuration"], "square8_3p");
     assert_eq!(members.len(), 1 + summary.arrays.len());
     for array in &summary.arrays {
-        let body = numbers(
-            &members[&format!("{}.npy", array.name)],
-            |[byte]: [u8; 1]| byte,
-        );
+        let body = numbers(&members[&format!("{}.npy", array.name)], u8::from_le_bytes);
         assert_eq!(crc32fast::hash(&body), array.crc32, "{}", array.name);
     }
     let planes = &summary.arrays[0];
     assert_eq!(planes.shape, [summary.rows, PLANES, 8, 8]);
 
-    let winners = numbers(&members["game_winner.npy"], |[byte]: [u8; 1]| byte);
+    let winners = numbers(&members["game_winner.npy"], u8::from_le_bytes);
     assert!(winners.iter().eq(played.iter().map(|game| &game.winner)));
     let actions = numbers(&members["decision_action.npy"], u32::from_le_bytes);
     let chosen = played.iter().flat_map(|game| &game.decisions);
-    assert!(
-        actions
-            .into_iter()
-            .eq(chosen.map(|decision| decision.chosen))
-    );
+    assert_eq!(actions, Vec::from_iter(chosen.map(|it| it.chosen)));
     let probabilities = numbers(&members["policy_probability.npy"], f32::from_le_bytes);
     let sum: f32 = probabilities.iter().sum();
     assert!((sum - summary.rows as f32).abs() < 1e-2, "{sum}");
-    assert_eq!(
-        texts(&members["moves.npy"]),
-        moves(&played, job.configuration)
-    );
+    let texts = texts(&members["moves.npy"]);
+    assert_eq!(texts, moves(&played, job.configuration));
 }
 
 fn texts(member: &[u8]) -> Vec<String> {
@@ -145,11 +124,8 @@ fn moves(games: &[GameRecord], configuration: Configuration) -> Vec<String> {
 fn only_valid_games_are_exported() {
     let folder = tempfile::tempdir().unwrap();
     let good = segment(&job(hex8(), 1, 2, 42), folder.path(), "good");
-    let other = segment(
-        &job(configuration(Board::Square8, 2), 1, 2, 43),
-        folder.path(),
-        "other",
-    );
+    let square = job(configuration(Board::Square8, 2), 1, 2, 43);
+    let other = segment(&square, folder.path(), "other");
     let damaged = folder.path().join("damaged");
     let mut bytes = fs::read(&good).unwrap();
     let middle = bytes.len() / 2;
@@ -162,26 +138,14 @@ fn only_valid_games_are_exported() {
         GameDefect::WrongConfiguration,
         GameDefect::Duplicate,
     ];
-    assert_eq!(
-        summary.rejected,
-        BTreeMap::from(expected.map(|reason| (reason, 1)))
-    );
-    assert_eq!(
-        (summary.games, summary.configuration.as_str()),
-        (1, "hex8_2p")
-    );
+    assert_eq!(summary.rejected, expected.map(|reason| (reason, 1)).into());
+    assert_eq!((summary.games, &*summary.configuration), (1, "hex8_2p"));
 
     let nothing = folder.path().join("nothing.npz");
     let error = write(&[damaged], &nothing).unwrap_err();
     assert_matches!(error, ExportError::NoGames { segments: 1, .. }, "{error}");
-    let stopped = export(
-        &[out],
-        None,
-        &nothing,
-        "test",
-        &mut |_| {},
-        &AtomicBool::new(true),
-    );
+    let stop = AtomicBool::new(true);
+    let stopped = export(&[out], None, &nothing, "test", &mut |_| {}, &stop);
     assert!(stopped.is_err());
     assert!(fs::read_dir(folder.path()).unwrap().all(|entry| {
         let name = entry.unwrap().file_name();
@@ -189,15 +153,13 @@ fn only_valid_games_are_exported() {
     }));
 }
 
-fn script(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../docs/python")
-        .join(name)
-}
-
-/// The Python to test with: `RIFTMESH_PYTHON`, or `python3`.
-fn python() -> Command {
-    Command::new(std::env::var_os("RIFTMESH_PYTHON").unwrap_or_else(|| "python3".into()))
+/// Runs a script of the docs on `files`, with `RIFTMESH_PYTHON` or `python3`.
+fn python(script: &str, files: &[PathBuf]) -> Output {
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/python");
+    let mut python =
+        Command::new(std::env::var_os("RIFTMESH_PYTHON").unwrap_or_else(|| "python3".into()));
+    python.arg(scripts.join(script)).args(files);
+    python.output().unwrap()
 }
 
 fn answer(output: &Output) -> Value {
@@ -214,13 +176,7 @@ fn python_reads_games_without_packages() {
     let job = job(hex8(), 2, 2, 44);
     let path = folder.path().join("games.npz");
     let summary = write(&[segment(&job, folder.path(), "s")], &path).unwrap();
-    let read = || {
-        python()
-            .arg(script("games.py"))
-            .arg(&path)
-            .output()
-            .unwrap()
-    };
+    let read = || python("games.py", std::slice::from_ref(&path));
     let found = answer(&read());
     let played = games(&job);
     let wins = [0, 1].map(|seat| played.iter().filter(|game| game.winner == seat).count());
@@ -282,11 +238,8 @@ fn pytorch_outputs_match() {
         let model = without_zeros(configuration, shape, blocks, version);
         model.write(&path("manifest"), &path("weights")).unwrap();
         expect(folder.path(), &model.weights, configuration);
-        let output = python()
-            .arg(script("network.py"))
-            .args([path("weights"), path("games.npz"), path("expected.npz")])
-            .output();
-        let found = answer(&output.unwrap());
+        let files = ["weights", "games.npz", "expected.npz"].map(path);
+        let found = answer(&python("network.py", &files));
         assert_eq!(found["rows"], summary.rows);
         eprintln!("{configuration}: {found}");
     }
@@ -320,11 +273,8 @@ fn onnx_runtime_outputs_match_for_every_shape() {
         let model = without_zeros(configuration, shape, blocks, version);
         fs::write(path("model.onnx"), to_onnx(&model, configuration)).unwrap();
         expect(folder.path(), &model.weights, configuration);
-        let output = python()
-            .arg(script("onnx_check.py"))
-            .args(["model.onnx", "games.npz", "expected.npz"].map(path))
-            .output();
-        let found = answer(&output.unwrap());
+        let files = ["model.onnx", "games.npz", "expected.npz"].map(path);
+        let found = answer(&python("onnx_check.py", &files));
         eprintln!("{shape} on {configuration}: {found}");
         assert_eq!(found["rows"], rows);
         for difference in ["logits_differ_by", "values_differ_by"] {
@@ -335,10 +285,8 @@ fn onnx_runtime_outputs_match_for_every_shape() {
 
 /// Writes the CPU network's outputs for the rows of `games.npz` in `folder` to `expected.npz`.
 fn expect(folder: &Path, weights: &Weights, configuration: Configuration) {
-    let (members, out) = (
-        members(&folder.join("games.npz")),
-        folder.join("expected.npz"),
-    );
+    let members = members(&folder.join("games.npz"));
+    let out = folder.join("expected.npz");
     let floats = |name: &str| numbers(&members[name], f32::from_le_bytes);
     let (planes, globals) = (floats("planes.npy"), floats("globals.npy"));
     let starts = numbers(&members["policy_start.npy"], u64::from_le_bytes);
@@ -346,10 +294,7 @@ fn expect(folder: &Path, weights: &Weights, configuration: Configuration) {
     let frame = Frame::of(configuration.board());
 
     let mut net = CpuNet::new(weights, frame);
-    let squares: Vec<_> = planes
-        .chunks(PLANES * frame.area())
-        .map(squares_of)
-        .collect();
+    let squares = Vec::from_iter(planes.chunks(PLANES * frame.area()).map(squares_of));
     let inputs: Vec<PositionInput<'_>> = squares
         .iter()
         .zip(globals.chunks(GLOBALS))
@@ -362,10 +307,7 @@ fn expect(folder: &Path, weights: &Weights, configuration: Configuration) {
         })
         .collect();
     let results = net.infer(&inputs);
-    let logits: Vec<f32> = results
-        .iter()
-        .flat_map(|result| result.logits.to_vec())
-        .collect();
+    let logits = Vec::from_iter(results.iter().flat_map(|it| it.logits.to_vec()));
     let values: Vec<f32> = results.iter().flat_map(|result| result.values).collect();
     let mut file = NpzWriter::new(OutputFile::create(&out, Replace::AnyFile).unwrap());
     file.array("logits", &[logits.len()], |out| out(&logits))

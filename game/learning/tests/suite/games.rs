@@ -3,27 +3,27 @@
 use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::{Engine, EngineMix, Seed};
 use riftmesh_learning::device::choice::{Gpu, GpuKind};
 use riftmesh_learning::device::load::LoadMeter;
-use riftmesh_learning::device::load_network;
 use riftmesh_learning::device::load_of;
-use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::record::{DecisionRecord, GameRecord};
 use riftmesh_learning::games::replay::{GameDefect, replay};
 use riftmesh_learning::matches::arena::{MatchEntrant, MatchSettings, Seating, play_match_on};
-use riftmesh_learning::net::compatibility::dims_of;
 use riftmesh_learning::players::engine::Play;
 use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
-use riftmesh_learning::selfplay::{SelfPlayProgress, play, play_single_game};
-use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
+use riftmesh_learning::selfplay::play_single_game;
+use riftmesh_learning::{Backend, NetEvaluator};
 use riftmesh_rules::{Action, Board, RuleOptions};
 use riftmesh_search::SearchSettings;
 
-use crate::common::{configuration, evaluator, games, games_of, hex8, job, segment, window};
+use crate::common::{
+    configuration, evaluator, games, games_of, hex8, job, resumed_games, segment, tiny_weights,
+    window,
+};
 
 /// The same seed gives the same file, and a game does not depend on how many others run beside it.
 #[test]
@@ -38,7 +38,7 @@ fn self_play_is_reproducible_to_the_bit() {
     together.sort_by_key(|game| game.number);
     assert_eq!(games(&alone), together);
     let stop = AtomicBool::new(false);
-    let again = |stop| play_single_game(&alone, 2, &mut evaluator(hex8(), 1), stop);
+    let again = |stop| play_single_game(&alone, 2, &mut evaluator(hex8()), stop);
     assert_eq!(again(&stop).as_ref(), Some(&together[2]));
     assert_eq!(again(&AtomicBool::new(true)), None);
 }
@@ -56,30 +56,14 @@ fn simulated(number: u16) -> Gpu {
 fn threaded_self_play_matches_single_thread() {
     let mut spec = job(hex8(), 7, 2, 8);
     spec.settings.concurrent = 1;
-    let weights = Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(1));
-    let backend = Backend::Gpu(simulated(1));
-    let load = || load_network(&weights, Frame::of(Board::Hex8), backend);
-    let mut alone = games_of(&spec, || NetEvaluator::new(&weights, hex8(), Backend::Cpu));
-    let earlier = alone[6..].to_vec();
-    let (mut played, mut last) = (Vec::new(), SelfPlayProgress::default());
+    let (weights, backend) = (tiny_weights(hex8(), 1), Backend::Gpu(simulated(1)));
+    let mut alone = games(&spec);
     let (meter, other_job) = (LoadMeter::start(backend), LoadMeter::start(backend));
-    let done = play(
-        &spec,
-        earlier,
-        3,
-        || NetEvaluator::with_inference(meter.on(load())),
-        &mut |game| {
-            played.push(game);
-            Ok(())
-        },
-        &mut |done| last = done,
-        &AtomicBool::new(false),
-    )
-    .unwrap();
+    let metered = || NetEvaluator::new(&weights, hex8(), backend).metered(&meter);
+    let (mut played, done) = resumed_games(&spec, alone[6..].to_vec(), 3, metered, u64::MAX);
     played.sort_by_key(|game| game.number);
     alone.sort_by_key(|game| game.number);
-    assert_eq!(played, alone);
-    assert_eq!((done, done.games), (last, 7));
+    assert_eq!((played, done.games), (alone, 7));
     let (own, other) = (meter.figures(), other_job.figures());
     assert_eq!(own.evaluations, done.evaluator.evaluations);
     assert_eq!(own.evaluations, load_of(simulated(1)).positions);
@@ -91,7 +75,7 @@ fn threaded_self_play_matches_single_thread() {
 /// A match on the threads of a GPU has the result that it has on one thread of the CPU.
 #[test]
 fn threaded_match_matches_single_thread() {
-    let weights = [1, 2].map(|seed| Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(seed)));
+    let weights = [1, 2].map(|seed| tiny_weights(hex8(), seed));
     let play = SearchSettings::gumbel(2).into();
     let entrants = weights.map(|weights| MatchEntrant::Network { weights, play });
     let settings = MatchSettings {
@@ -112,11 +96,8 @@ fn heavier_values_sharpen_the_policy_target() {
         let mut spec = job(hex8(), 1, 16, 5);
         spec.settings.recipe.value_weight = value_weight;
         let game = games_of(&spec, HeuristicEvaluator::default).remove(0);
-        game.decisions[0]
-            .policy
-            .iter()
-            .map(|entry| entry.1)
-            .fold(0.0, f32::max)
+        let policy = game.decisions[0].policy.iter();
+        policy.map(|entry| entry.1).fold(0.0, f32::max)
     };
     assert!(largest_share(3) > largest_share(1));
 }
@@ -163,11 +144,7 @@ fn every_engine_plays() {
         let game = games(&spec).remove(0);
         let mut gate = GameValidator::new();
         gate.admit_game(&spec.header(), hex8(), &game).unwrap();
-        let rows = if engine.searches() {
-            game.decisions.len()
-        } else {
-            0
-        };
+        let rows = usize::from(engine.searches()) * game.decisions.len();
         assert_eq!(game.rows(), rows, "{engine:?}");
     }
 }
@@ -178,29 +155,7 @@ fn stopped_self_play_resumes() {
     let mut spec = job(hex8(), 4, 2, 6);
     spec.settings.concurrent = 1;
     let whole = games(&spec);
-    let resume = |earlier: Vec<GameRecord>, stop_after: u64| {
-        let mut played = Vec::new();
-        let mut finished = |game: GameRecord| {
-            played.push(game);
-            Ok(())
-        };
-        let stop = AtomicBool::new(false);
-        let mut progress = |done: SelfPlayProgress| {
-            stop.store(done.games >= stop_after, Ordering::Relaxed);
-        };
-        let done = play(
-            &spec,
-            earlier,
-            1,
-            || evaluator(hex8(), 1),
-            &mut finished,
-            &mut progress,
-            &stop,
-        )
-        .unwrap();
-        assert_eq!(done.games, played.len() as u64);
-        played
-    };
+    let resume = |earlier, most| resumed_games(&spec, earlier, 1, || evaluator(hex8()), most).0;
     let part = resume(Vec::new(), 2);
     assert_eq!(part, whole[..2]);
     let mut earlier = vec![part[1].clone(), part[0].clone(), part[1].clone()];
@@ -280,20 +235,13 @@ fn duplicates_and_incompatible_segments_are_rejected() {
     let mut header = job.header();
     assert!(gate.admit_segment(&header, 5, hex8()).is_ok());
     assert!(gate.admit_game(&header, hex8(), &game).is_ok());
-    assert_eq!(
-        gate.admit_game(&header, hex8(), &game).err(),
-        Some(GameDefect::Duplicate)
-    );
-    let square = configuration(Board::Square8, 2);
-    assert_eq!(
-        gate.admit_segment(&header, 5, square),
-        Err(GameDefect::WrongConfiguration)
-    );
+    let again = gate.admit_game(&header, hex8(), &game);
+    assert_eq!(again.err(), Some(GameDefect::Duplicate));
+    let square = gate.admit_segment(&header, 5, configuration(Board::Square8, 2));
+    assert_eq!(square, Err(GameDefect::WrongConfiguration));
     header.codec += 1;
-    assert_eq!(
-        gate.admit_segment(&header, 5, hex8()),
-        Err(GameDefect::CodecVersion)
-    );
+    let newer = gate.admit_segment(&header, 5, hex8());
+    assert_eq!(newer, Err(GameDefect::CodecVersion));
     assert_eq!(gate.rejected[&GameDefect::Duplicate], 1);
     assert_eq!(gate.rejected[&GameDefect::WrongConfiguration], 5);
     let report = gate.report(2);
@@ -309,24 +257,12 @@ fn matches_are_paired_and_reproducible() {
         ..MatchSettings::default()
     };
     let candidate = MatchEntrant::Network {
-        weights: Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(1)),
+        weights: tiny_weights(hex8(), 1),
         play: SearchSettings::gumbel(0).into(),
     };
-    let (entrants, stop) = (
-        [candidate, MatchEntrant::Fixed(Engine::Random)],
-        AtomicBool::new(false),
-    );
-    let play = || {
-        play_match_on(
-            Backend::Cpu,
-            1,
-            hex8(),
-            &entrants,
-            &settings,
-            &mut |_| {},
-            &stop,
-        )
-    };
+    let entrants = [candidate, MatchEntrant::Fixed(Engine::Random)];
+    let (cpu, stop) = (Backend::Cpu, AtomicBool::new(false));
+    let play = || play_match_on(cpu, 1, hex8(), &entrants, &settings, &mut |_| {}, &stop);
     let score = play();
     assert_eq!(score, play());
     let [lost, split, won] = score.openings[..] else {

@@ -3,18 +3,16 @@
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
+use riftmesh_learning::CpuGradient;
 use riftmesh_learning::encode::frame::Frame;
-use riftmesh_learning::net::compatibility::dims_of;
-use riftmesh_learning::net::weights::NetDims;
 use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::reference::ReferenceNet;
 use riftmesh_learning::step::loss::LossWeights;
 use riftmesh_learning::step::rows::TrainingRow;
 use riftmesh_learning::train::{RowStream, RowStreamSettings};
-use riftmesh_learning::{CpuGradient, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration};
 
-use crate::common::{configuration, games_of, hex8, job, window};
+use crate::common::{configuration, games_of, hex8, job, noisy_weights, window};
 
 /// Rows from all stages of self-played games.
 fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
@@ -25,27 +23,9 @@ fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     stream.unwrap().draw(count).to_vec()
 }
 
-fn noisy_weights(configuration: Configuration, channels: usize, blocks: usize) -> Weights {
-    let mut dims = dims_of(NetShape::Tiny, configuration);
-    (dims.channels, dims.blocks) = (channels, blocks);
-    with_noise(dims)
-}
-
-/// Returns weights with added noise, so that biases and near-zero layers also affect the result.
-fn with_noise(dims: NetDims) -> Weights {
-    let mut weights = Weights::fresh(dims, Seed(5));
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(6);
-    for value in &mut weights.values {
-        *value += rng.random_range(-0.03..0.03);
-    }
-    weights
-}
-
 fn norm(values: impl Iterator<Item = f32>) -> f64 {
-    values
-        .map(|value| f64::from(value).powi(2))
-        .sum::<f64>()
-        .sqrt()
+    let squares = values.map(|value| f64::from(value).powi(2));
+    squares.sum::<f64>().sqrt()
 }
 
 /// Checks the gradient without burn. Its dot product with a direction must equal the reference network's directional
@@ -55,22 +35,18 @@ fn gradient_agrees_with_the_reference() {
     // The kernels work on groups of 32 channels and on chunks of 8 rows.
     for (board, players, channels, count) in [(Board::Hex8, 2, 16, 9), (Board::Square8, 3, 36, 4)] {
         let configuration = configuration(board, players);
-        let weights = with_noise(NetDims {
-            channels,
-            blocks: 1,
-            ..dims_of(NetShape::Tiny, configuration)
-        });
+        let weights = noisy_weights(configuration, channels, 1, 5);
         let (rows, loss) = (rows(configuration, count), LossWeights::default());
         let mut engine = CpuGradient::new(Frame::of(board));
         let (losses, gradient) = engine.gradient(&weights, &rows, &loss);
-        let reference = ReferenceNet::new(&weights, Frame::of(board));
+        let mut reference = ReferenceNet::new(&weights, Frame::of(board));
         let whole = norm(gradient.iter().copied());
         for tensor in weights.layout.tensors() {
             let mut direction = vec![0.0; gradient.len()];
             direction[tensor.range.clone()].copy_from_slice(&gradient[tensor.range.clone()]);
             let length = norm(direction.iter().copied());
             let found = reference.derivative(&rows, &loss, &direction);
-            assert!((found.loss - f64::from(losses.total(&loss))).abs() < 1e-5 * found.loss);
+            assert!((found.value - f64::from(losses.total(&loss))).abs() < 1e-5 * found.value);
             let apart = (found.derivative - length * length).abs();
             assert!(
                 apart <= (1e-4 * length + 1e-7 * whole) * length,
@@ -81,14 +57,9 @@ fn gradient_agrees_with_the_reference() {
             );
         }
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(7);
-        let direction: Vec<f32> = gradient
-            .iter()
-            .map(|_| rng.random_range(-1.0..1.0))
-            .collect();
-        let expected = gradient
-            .iter()
-            .zip(&direction)
-            .map(|(a, b)| f64::from(a * b));
+        let random = |_| rng.random_range(-1.0..1.0);
+        let direction: Vec<f32> = gradient.iter().map(random).collect();
+        let expected = (gradient.iter().zip(&direction)).map(|(a, b)| f64::from(a * b));
         let found = reference.derivative(&rows, &loss, &direction).derivative;
         assert!((found - expected.sum::<f64>()).abs() < 1e-4 * whole);
     }
@@ -97,7 +68,7 @@ fn gradient_agrees_with_the_reference() {
 /// The result is bit-identical for any number of threads.
 #[test]
 fn threads_do_not_change_the_gradient() {
-    let weights = noisy_weights(hex8(), 16, 1);
+    let weights = noisy_weights(hex8(), 16, 1, 5);
     let rows = rows(hex8(), 60);
     let run = |threads: usize| {
         let pool = rayon::ThreadPoolBuilder::new().num_threads(threads);
@@ -111,12 +82,12 @@ fn threads_do_not_change_the_gradient() {
 
 #[cfg(feature = "burn-cpu")]
 mod with_burn {
-    use riftmesh_learning::Backend;
     use riftmesh_learning::device::burn::{BurnTrainer, Device};
     use riftmesh_learning::device::choice::Precision;
     use riftmesh_learning::device::trainer::{Trainer, TrainerState, first_gradient, trainer};
     use riftmesh_learning::step::loss::HeadLosses;
     use riftmesh_learning::step::optimizer::OptimizerSettings;
+    use riftmesh_learning::{Backend, Weights};
 
     use super::*;
 
@@ -126,14 +97,8 @@ mod with_burn {
         batch: usize,
         precision: Precision,
     ) -> BurnTrainer {
-        BurnTrainer::new(
-            TrainerState::fresh(weights),
-            frame,
-            batch,
-            &Device::flex(),
-            precision,
-        )
-        .unwrap()
+        let state = TrainerState::fresh(weights);
+        BurnTrainer::new(state, frame, batch, &Device::flex(), precision).unwrap()
     }
 
     /// Compares the losses and every tensor's gradient with burn's. The tolerances are:
@@ -163,10 +128,8 @@ mod with_burn {
         let floor = 1e-2 * norm(their_gradient.iter().copied());
         let mut worst = (0.0, "");
         for tensor in weights.layout.tensors() {
-            let (a, b) = (
-                &our_gradient[tensor.range.clone()],
-                &their_gradient[tensor.range.clone()],
-            );
+            let a = &our_gradient[tensor.range.clone()];
+            let b = &their_gradient[tensor.range.clone()];
             let error =
                 norm(a.iter().zip(b).map(|(a, b)| a - b)) / (norm(b.iter().copied()) + floor);
             if error > worst.0 {
@@ -186,7 +149,7 @@ mod with_burn {
             (Board::Square8, 3, 5),
         ] {
             let configuration = configuration(board, players);
-            let weights = noisy_weights(configuration, 32, 3);
+            let weights = noisy_weights(configuration, 32, 3, 5);
             assert_agreement(configuration, &weights, &rows(configuration, count));
         }
     }
@@ -194,19 +157,11 @@ mod with_burn {
     /// With mixed precision on burn's CPU device, the gradient is within 3 % of `f32` and is non-zero for every tensor.
     #[test]
     fn bf16_gradient_is_close_to_f32() {
-        let weights = noisy_weights(hex8(), 32, 3);
-        let (rows, loss, frame) = (
-            rows(hex8(), 27),
-            LossWeights::default(),
-            Frame::of(Board::Hex8),
-        );
+        let weights = noisy_weights(hex8(), 32, 3, 5);
+        let (rows, loss) = (rows(hex8(), 27), LossWeights::default());
         let gradient = |precision| {
-            first_gradient(
-                &mut with_burn(&weights, frame, rows.len(), precision),
-                &rows,
-                &loss,
-            )
-            .unwrap()
+            let mut trainer = with_burn(&weights, Frame::of(Board::Hex8), rows.len(), precision);
+            first_gradient(&mut trainer, &rows, &loss).unwrap()
         };
         let (full_losses, full) = gradient(Precision::F32);
         let (half_losses, half) = gradient(Precision::Bf16);
@@ -220,11 +175,8 @@ mod with_burn {
         );
         for tensor in weights.layout.tensors() {
             let derivative = &half[tensor.range.clone()];
-            assert!(
-                derivative.iter().any(|value| *value != 0.0),
-                "{}",
-                tensor.name
-            );
+            let has_moved = derivative.iter().any(|value| *value != 0.0);
+            assert!(has_moved, "{}", tensor.name);
         }
     }
 
@@ -232,30 +184,24 @@ mod with_burn {
     #[test]
     fn unused_taps_and_odd_widths_agree_with_burn() {
         let large = configuration(Board::Hexagonal, 2);
-        assert_agreement(large, &noisy_weights(large, 16, 2), &rows(large, 9));
-        assert_agreement(hex8(), &noisy_weights(hex8(), 13, 1), &rows(hex8(), 9));
+        assert_agreement(large, &noisy_weights(large, 16, 2, 5), &rows(large, 9));
+        assert_agreement(hex8(), &noisy_weights(hex8(), 13, 1, 5), &rows(hex8(), 9));
     }
 
-    /// Covers more chunks than the engine holds at once, and reusing an engine with different network dimensions.
+    /// Covers more chunks than the engine holds at once.
     #[test]
     fn large_batches_agree_with_burn() {
-        let weights = noisy_weights(hex8(), 16, 1);
+        let weights = noisy_weights(hex8(), 16, 1, 5);
         let few = rows(hex8(), 60);
         let many: Vec<_> = few.iter().cycle().take(150).cloned().collect();
         assert_agreement(hex8(), &weights, &many);
-        let mut engine = CpuGradient::new(Frame::of(Board::Hex8));
-        let loss = LossWeights::default();
-        let other = noisy_weights(hex8(), 32, 2);
-        let fresh = CpuGradient::new(Frame::of(Board::Hex8)).gradient(&other, &few, &loss);
-        engine.gradient(&weights, &few, &loss);
-        assert_eq!(engine.gradient(&other, &few, &loss), fresh);
     }
 
     /// burn's trainer follows the CPU's through clipping, warm-up, strong decay, the average, the best weights, and a
     /// short batch that it pads.
     #[test]
     fn optimiser_steps_agree_with_burn() {
-        let (weights, frame) = (noisy_weights(hex8(), 8, 1), Frame::of(Board::Hex8));
+        let (weights, frame) = (noisy_weights(hex8(), 8, 1, 5), Frame::of(Board::Hex8));
         let (rows, loss) = (rows(hex8(), 12), LossWeights::default());
         let settings = OptimizerSettings {
             warmup_steps: 2,

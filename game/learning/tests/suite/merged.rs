@@ -29,11 +29,8 @@ fn indexed_games(path: &Path) -> Result<Vec<GameRecord>, SegmentError> {
 fn files(folder: &Path) -> ([PathBuf; 2], PathBuf) {
     let parts = [1, 2].map(|seed| segment(&job(hex8(), 2, 2, seed), folder, &seed.to_string()));
     let merged = folder.join("merged");
-    fs::write(
-        &merged,
-        merge(&parts.each_ref().map(|part| fs::read(part).unwrap())).unwrap(),
-    )
-    .unwrap();
+    let bytes = parts.each_ref().map(|part| fs::read(part).unwrap());
+    fs::write(&merged, merge(&bytes).unwrap()).unwrap();
     (parts, merged)
 }
 
@@ -69,10 +66,8 @@ fn merging_does_not_change_the_trained_network() {
 fn random_damage_never_yields_other_games() {
     let folder = tempfile::tempdir().unwrap();
     let ([plain, _], merged) = files(folder.path());
-    assert_eq!(
-        indexed_games(&plain).unwrap(),
-        Segment::read(&plain).unwrap().games
-    );
+    let indexed = indexed_games(&plain).unwrap();
+    assert_eq!(indexed, Segment::read(&plain).unwrap().games);
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(5);
     for path in [plain, merged] {
         let (intact, games) = (fs::read(&path).unwrap(), indexed_games(&path).unwrap());
@@ -80,11 +75,8 @@ fn random_damage_never_yields_other_games() {
             let mut bytes = intact.clone();
             // The structure is at both ends of the file.
             let near = rng.random_range(0..100);
-            let at = [
-                near,
-                bytes.len() - 1 - near,
-                rng.random_range(0..bytes.len()),
-            ][round % 3];
+            let anywhere = rng.random_range(0..bytes.len());
+            let at = [near, bytes.len() - 1 - near, anywhere][round % 3];
             match round % 2 {
                 0 => bytes.truncate(at),
                 _ => bytes[at] ^= rng.random_range(1..=u8::MAX),
@@ -119,11 +111,8 @@ fn a_short_run_reads_the_newest_games_and_a_sample_of_the_others() {
     let window = [1, 2, 3].map(|job| write(job, copies, game.winner));
     let outcome = trained(window.to_vec());
     assert_eq!(outcome.checkpoint.manifest.data.games, 3 * copies);
-    assert!(
-        outcome.gate.accepted.abs_diff(copies) < copies / 5,
-        "{}",
-        outcome.gate
-    );
+    let gate = outcome.gate;
+    assert!(gate.accepted.abs_diff(copies) < copies / 5, "{gate}");
 
     // These games have the wrong winner, so the report counts those that are read.
     let newest = write(4, copies / 3, 1 - game.winner);

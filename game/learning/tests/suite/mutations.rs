@@ -7,7 +7,7 @@ use std::fs;
 
 use rand::RngExt;
 use rand_xoshiro::Xoshiro256PlusPlus;
-use riftmesh_base::{BlobHash, Seed, decode, encode};
+use riftmesh_base::{BlobHash, decode, encode};
 use riftmesh_learning::decision::Decision;
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::record::GameRecord;
@@ -18,12 +18,11 @@ use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::selfplay::SelfPlayJob;
 use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
 use riftmesh_learning::step::optimizer_file::{optimizer_from_bytes, optimizer_to_bytes};
-use riftmesh_learning::train::untrained;
-use riftmesh_learning::{Backend, NetEvaluator, NetShape};
+use riftmesh_learning::{Backend, NetEvaluator};
 use riftmesh_rules::RuleOptions;
 use riftmesh_search::{Search, SearchSettings, run};
 
-use crate::common::{games, hex8, job, segment, train, training};
+use crate::common::{games, hex8, job, model, segment, train, training};
 use crate::damage::{COPIES, damaged, generator};
 
 fn played() -> SelfPlayJob {
@@ -35,13 +34,8 @@ fn played() -> SelfPlayJob {
 fn whole_segment() -> (Vec<u8>, Vec<usize>) {
     let folder = tempfile::tempdir().unwrap();
     let bytes = fs::read(segment(&played(), folder.path(), "s")).unwrap();
-    let seals = bytes
-        .windows(3)
-        .enumerate()
-        .filter(|(_, text)| **text == *b"RMs");
-    let fields = seals
-        .flat_map(|(at, _)| [at + 4, at + 6, at + 10])
-        .collect();
+    let seals = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"RMs"));
+    let fields = seals.flat_map(|at| [at + 4, at + 6, at + 10]).collect();
     (bytes, fields)
 }
 
@@ -88,10 +82,7 @@ fn corrupt_segments_do_not_affect_training() {
     assert!(bad > COPIES / 2, "{bad}");
     let alone = train(&training(vec![good], 5, 16, 2)).unwrap();
     let beside = train(&training(files, 5, 16, 2)).unwrap();
-    assert_eq!(
-        beside.gate.rejected,
-        BTreeMap::from([(GameDefect::Damaged, bad)])
-    );
+    assert_eq!(beside.gate.rejected, [(GameDefect::Damaged, bad)].into());
     assert_eq!(beside.checkpoint, alone.checkpoint);
 }
 
@@ -123,12 +114,8 @@ fn mutated_games_are_checked_by_replay() {
                 assert_eq!((game.winner, game.end), (original.winner, original.end));
             }
             Err(reason) => {
-                assert_eq!(
-                    gate.rejected,
-                    BTreeMap::from([(reason, 1)]),
-                    "copy {number}"
-                );
-                reasons.insert(reason.name());
+                assert_eq!(gate.rejected, [(reason, 1)].into(), "copy {number}");
+                reasons.insert(reason);
             }
         }
     }
@@ -137,10 +124,6 @@ fn mutated_games_are_checked_by_replay() {
         passed > 0 && reasons.len() >= 5,
         "{passed} passed, refused as {reasons:?}"
     );
-}
-
-fn model() -> Checkpoint {
-    untrained(hex8(), NetShape::Tiny, Seed(4), "test")
 }
 
 /// Corrupts one of a model's files. For half of the corrupted weights files the manifest's hash is updated, so that
@@ -177,11 +160,8 @@ fn corrupt_models_are_rejected_or_play_legally() {
         let (manifest, weights) = damaged_model(&mut rng);
         let read = Checkpoint::from_bytes(&manifest, &weights);
         let loaded = read.and_then(|model| {
-            assert_eq!(
-                BlobHash::of(&weights),
-                model.manifest.weights,
-                "copy {number}"
-            );
+            let hash = BlobHash::of(&weights);
+            assert_eq!(hash, model.manifest.weights, "copy {number}");
             let player = NetEvaluator::from_checkpoint(&model, hex8(), Backend::Cpu);
             assert_eq!(player.is_ok(), check_compatible(&model, hex8()).is_ok());
             player
@@ -204,10 +184,7 @@ fn corrupt_models_are_rejected_or_play_legally() {
 
 fn kind(error: &CheckpointError) -> String {
     let text = format!("{error:?}");
-    let end = text
-        .find(|c: char| !c.is_alphanumeric())
-        .unwrap_or(text.len());
-    text[..end].to_owned()
+    text.chars().take_while(|c| c.is_alphanumeric()).collect()
 }
 
 #[test]

@@ -1,18 +1,18 @@
 //! Compares the native CPU network with burn and with the reference network, on random weights and inputs.
 
+use std::iter::zip;
+
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use riftmesh_base::Seed;
 use riftmesh_learning::encode::codec::Codec;
 use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::encode::{PLANE_FIELDS, PackedSquare};
-use riftmesh_learning::net::compatibility::dims_of;
 use riftmesh_learning::net::infer::{Inference, NetEvaluation, PositionInput};
 use riftmesh_learning::reference::ReferenceNet;
-use riftmesh_learning::{CpuNet, CpuPrecision, NetShape, Weights};
+use riftmesh_learning::{CpuNet, CpuPrecision, Weights};
 use riftmesh_rules::Board;
 
-use crate::common::configuration;
+use crate::common::{configuration, noisy_weights};
 
 struct RandomInput {
     squares: Vec<PackedSquare>,
@@ -24,11 +24,7 @@ struct RandomInput {
 impl RandomInput {
     fn new(weights: &Weights, board: Board, seed: u64) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let (dims, frame, size) = (
-            weights.layout.dims,
-            Frame::of(board),
-            Codec::of(board).size(),
-        );
+        let (frame, size) = (Frame::of(board), Codec::of(board).size());
         let mut squares = vec![PackedSquare::default(); frame.area()];
         for square in frame.squares() {
             for (plane, field) in PLANE_FIELDS.iter().enumerate() {
@@ -42,9 +38,9 @@ impl RandomInput {
             .collect();
         Self {
             squares,
-            globals: (0..dims.globals)
-                .map(|_| rng.random_range(0.0..1.0))
-                .collect(),
+            globals: Vec::from_iter(
+                (0..weights.layout.dims.globals).map(|_| rng.random_range(0.0..1.0)),
+            ),
             actions,
             players: rng.random_range(2..=4),
         }
@@ -60,44 +56,28 @@ impl RandomInput {
     }
 }
 
-fn noisy_weights(board: Board, shape: NetShape) -> Weights {
-    with_noise(Weights::fresh(
-        dims_of(shape, configuration(board, 2)),
-        Seed(5),
-    ))
+fn tiny(board: Board) -> Weights {
+    noisy_weights(configuration(board, 2), 32, 3, 5)
 }
 
-/// Adds noise, so that biases and near-zero layers also affect the result.
-fn with_noise(mut weights: Weights) -> Weights {
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(6);
-    for value in &mut weights.values {
-        *value += rng.random_range(-0.03..0.03);
-    }
-    weights
+fn inputs(weights: &Weights, board: Board, count: u64) -> Vec<RandomInput> {
+    let input = |seed| RandomInput::new(weights, board, seed);
+    (0..count).map(input).collect()
 }
 
 fn difference(a: NetEvaluation<'_>, b: NetEvaluation<'_>) -> f32 {
     assert_eq!(a.logits.len(), b.logits.len());
-    let pairs = a
-        .logits
-        .iter()
-        .zip(b.logits)
-        .chain(a.values.iter().zip(&b.values));
-    pairs
-        .map(|(a, b)| (a - b).abs() / (1.0 + a.abs()))
-        .fold(0.0, f32::max)
+    let pairs = zip(a.logits, b.logits).chain(zip(&a.values, &b.values));
+    let distances = pairs.map(|(a, b)| (a - b).abs() / (1.0 + a.abs()));
+    distances.fold(0.0, f32::max)
 }
 
 /// Covers square and hexagonal frames, with and without the diagonal taps, and each depth.
 #[test]
 fn cpu_network_agrees_with_the_reference_and_burn() {
     for (board, blocks) in Board::ALL.into_iter().zip([3, 1, 3, 2]) {
-        let mut dims = dims_of(NetShape::Tiny, configuration(board, 2));
-        dims.blocks = blocks;
-        let weights = with_noise(Weights::fresh(dims, Seed(5)));
-        let inputs: Vec<_> = (0..11)
-            .map(|seed| RandomInput::new(&weights, board, seed))
-            .collect();
+        let weights = noisy_weights(configuration(board, 2), 32, blocks, 5);
+        let inputs = inputs(&weights, board, 11);
         let batch: Vec<_> = inputs.iter().map(RandomInput::input).collect();
         let ours = CpuNet::new(&weights, Frame::of(board)).infer(&batch);
         #[cfg(feature = "burn-cpu")]
@@ -111,11 +91,8 @@ fn cpu_network_agrees_with_the_reference_and_burn() {
             assert!(apart < 1e-4, "{board}: {ours:?} {defined:?}");
         }
         for (input, ours) in inputs.iter().zip(ours.iter()) {
-            assert!(
-                ours.values[input.players..]
-                    .iter()
-                    .all(|value| *value == 0.0)
-            );
+            let absent = &ours.values[input.players..];
+            assert!(absent.iter().all(|value| *value == 0.0));
         }
     }
 }
@@ -123,7 +100,7 @@ fn cpu_network_agrees_with_the_reference_and_burn() {
 #[test]
 fn owners_agree_with_the_reference() {
     for (seed, board) in (0..).zip(Board::ALL) {
-        let weights = noisy_weights(board, NetShape::Tiny);
+        let weights = tiny(board);
         let input = RandomInput::new(&weights, board, seed);
         let ours = CpuNet::new(&weights, Frame::of(board)).owners(input.input());
         let defined = ReferenceNet::new(&weights, Frame::of(board)).owners(input.input());
@@ -138,19 +115,14 @@ fn owners_agree_with_the_reference() {
 /// Reproducible self-play requires that a position's evaluation is independent of the rest of the batch.
 #[test]
 fn a_position_evaluates_to_the_same_bits_in_every_batch() {
-    let weights = noisy_weights(Board::Hex8, NetShape::Tiny);
-    let inputs: Vec<_> = (0..20)
-        .map(|seed| RandomInput::new(&weights, Board::Hex8, seed))
-        .collect();
+    let weights = tiny(Board::Hex8);
+    let inputs = inputs(&weights, Board::Hex8, 20);
     let batch: Vec<_> = inputs.iter().map(RandomInput::input).collect();
     for precision in [CpuPrecision::F32, CpuPrecision::Int8] {
         let mut net = CpuNet::with_precision(&weights, Frame::of(Board::Hex8), precision);
         let together = net.infer(&batch);
         for (index, input) in batch.iter().enumerate().rev() {
-            assert_eq!(
-                net.infer(std::slice::from_ref(input)).at(0),
-                together.at(index)
-            );
+            assert_eq!(net.infer(&[*input]).at(0), together.at(index));
         }
     }
 }
@@ -164,9 +136,8 @@ fn both_precisions_agree_with_the_reference_at_any_width() {
         (Board::Square19, 13),
         (Board::Hexagonal, 32),
     ] {
-        let mut dims = dims_of(NetShape::Tiny, configuration(board, 2));
-        dims.channels = channels;
-        let (weights, frame) = (with_noise(Weights::fresh(dims, Seed(9))), Frame::of(board));
+        let weights = noisy_weights(configuration(board, 2), channels, 3, 9);
+        let frame = Frame::of(board);
         let input = RandomInput::new(&weights, board, 3);
         let defined = ReferenceNet::new(&weights, frame).infer(&[input.input()]);
         for (precision, expected) in [
@@ -182,10 +153,13 @@ fn both_precisions_agree_with_the_reference_at_any_width() {
 
 #[cfg(feature = "burn-cpu")]
 mod with_burn {
+    use riftmesh_base::Seed;
+    use riftmesh_learning::NetShape;
     use riftmesh_learning::device::GpuNet;
     use riftmesh_learning::device::burn::{BurnNet, Device};
     use riftmesh_learning::device::choice::Precision;
     use riftmesh_learning::net::batch::NetEvaluations;
+    use riftmesh_learning::net::compatibility::dims_of;
 
     use super::*;
 
@@ -217,17 +191,12 @@ mod with_burn {
     #[test]
     fn bf16_outputs_are_close_to_f32() {
         for board in [Board::Hex8, Board::Square19] {
-            let weights = noisy_weights(board, NetShape::Tiny);
-            let inputs: Vec<_> = (0..5)
-                .map(|seed| RandomInput::new(&weights, board, seed))
-                .collect();
+            let weights = tiny(board);
+            let inputs = inputs(&weights, board, 5);
             let batch: Vec<_> = inputs.iter().map(RandomInput::input).collect();
             let infer = |precision| with_burn(&weights, board, precision, &batch);
             let (full, half) = (infer(Precision::F32), infer(Precision::Bf16));
-            let apart = full
-                .iter()
-                .zip(half.iter())
-                .map(|(full, half)| difference(full, half));
+            let apart = zip(full.iter(), half.iter()).map(|(full, half)| difference(full, half));
             let worst = apart.fold(0.0, f32::max);
             assert!(worst > 1e-5 && worst < 0.01, "{board}: {worst}");
         }
@@ -241,10 +210,8 @@ mod with_burn {
     ) {
         let theirs = with_burn(weights, board, Precision::F32, batch);
         for (ours, theirs) in ours.iter().zip(theirs.iter()) {
-            assert!(
-                difference(ours, theirs) < 1e-4,
-                "{board}: {ours:?} {theirs:?}"
-            );
+            let apart = difference(ours, theirs);
+            assert!(apart < 1e-4, "{board}: {ours:?} {theirs:?}");
         }
     }
 }

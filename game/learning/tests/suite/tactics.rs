@@ -13,10 +13,8 @@ use riftmesh_search::{
 };
 
 fn parse(text: &str) -> Decision {
-    Decision::after(
-        Position::parse(text, RuleOptions::default()).unwrap(),
-        &mut |_| {},
-    )
+    let position = Position::parse(text, RuleOptions::default()).unwrap();
+    Decision::after(position, &mut |_| {})
 }
 
 fn search(decision: &Decision, tactics: Tactics, simulations: u32) -> SearchOutcome<Choice> {
@@ -28,10 +26,8 @@ fn search(decision: &Decision, tactics: Tactics, simulations: u32) -> SearchOutc
         simulations,
         algorithm,
     };
-    run(
-        &mut Search::with_noise(decision.clone(), settings, Vec::new()),
-        &mut UniformEvaluator,
-    )
+    let mut search = Search::with_noise(decision.clone(), settings, Vec::new());
+    run(&mut search, &mut UniformEvaluator)
 }
 
 /// Plays a turn, and returns its end.
@@ -120,11 +116,8 @@ fn a_deep_search_forces_a_win_in_two_turns() {
     ] {
         let start = parse(text).position().clone();
         let end = turn(&start, Tactics::Thorough, 128);
-        assert_eq!(
-            TurnGoal::WinInTwo.is_met(&start, &end),
-            Some(true),
-            "{text}"
-        );
+        let is_met = TurnGoal::WinInTwo.is_met(&start, &end);
+        assert_eq!(is_met, Some(true), "{text}");
     }
 }
 
@@ -145,11 +138,8 @@ fn a_forced_win_is_claimed_only_where_there_is_one() {
             };
             if let Sifted::Winning(_) = decision.sift(&order, limits) {
                 let end = turn(start, Tactics::Thorough, 128);
-                assert_ne!(
-                    TurnGoal::WinInTwo.is_met(start, &end),
-                    Some(false),
-                    "{start}"
-                );
+                let is_met = TurnGoal::WinInTwo.is_met(start, &end);
+                assert_ne!(is_met, Some(false), "{start}");
                 claims += 1;
             }
         }

@@ -40,10 +40,8 @@ fn run(job: &TrainJob) -> TrainOutcome {
 #[test]
 fn network_can_overfit_a_few_games() {
     let folder = tempfile::tempdir().unwrap();
-    let mut job = training(
-        vec![segment(&job(hex8(), 4, 4, 1), folder.path(), "s")],
-        600,
-    );
+    let games = segment(&job(hex8(), 4, 4, 1), folder.path(), "s");
+    let mut job = training(vec![games], 600);
     job.settings.value_target.search_share = 0.0;
     job.settings.optimizer = OptimizerSettings {
         rate: 4e-3,
@@ -73,11 +71,8 @@ fn training_is_reproducible_and_resumes() {
 
     let manifest = first.checkpoint.manifest_bytes();
     let parent = Checkpoint::from_bytes(&manifest, &first.checkpoint.weights_bytes()).unwrap();
-    let state = optimizer_from_bytes(
-        &first.optimizer_bytes(),
-        &parent.weights.layout,
-        parent.manifest.weights,
-    );
+    let layout = &parent.weights.layout;
+    let state = optimizer_from_bytes(&first.optimizer_bytes(), layout, parent.manifest.weights);
     let mut more = training(segments.clone(), 2);
     more.optimizer = Some(state.unwrap());
     more.parent = Some(parent);
@@ -93,18 +88,14 @@ fn training_is_reproducible_and_resumes() {
 
 /// Requests one save after `after` steps.
 struct SaveOnce {
+    /// The steps that are left before the save.
     after: u64,
-    asked: u64,
     saved: Option<TrainResumeState>,
 }
 
 impl SaveOnce {
     fn after(after: u64) -> Self {
-        Self {
-            after,
-            asked: 0,
-            saved: None,
-        }
+        Self { after, saved: None }
     }
 }
 
@@ -112,8 +103,9 @@ impl TrainObserver for SaveOnce {
     fn progress(&mut self, _progress: TrainProgress) {}
 
     fn control(&mut self) -> TrainControl {
-        self.asked += 1;
-        match self.asked > self.after && self.saved.is_none() {
+        let is_due = self.after == 0 && self.saved.is_none();
+        self.after = self.after.saturating_sub(1);
+        match is_due {
             true => TrainControl::Save,
             false => TrainControl::Continue,
         }
@@ -164,10 +156,8 @@ fn resumed_run_matches_uninterrupted_run() {
     for cut in [0, 7, bytes.len() / 2, bytes.len() - 1] {
         assert!(TrainResumeState::from_bytes(&bytes[..cut], layout).is_err());
     }
-    let larger = untrained(hex8(), NetShape::Small, Seed(1), "test")
-        .weights
-        .layout;
-    assert!(TrainResumeState::from_bytes(&bytes, &larger).is_err());
+    let larger = untrained(hex8(), NetShape::Small, Seed(1), "test").weights;
+    assert!(TrainResumeState::from_bytes(&bytes, &larger.layout).is_err());
 }
 
 #[test]
@@ -204,12 +194,8 @@ fn the_manifest_tells_of_games_with_the_pie_rule() {
         let (folder, mut games) = (tempfile::tempdir().unwrap(), job(hex8(), 1, 2, 4));
         games.settings.swap = swap;
         let outcome = run(&training(vec![segment(&games, folder.path(), "s")], 1));
-        outcome
-            .checkpoint
-            .manifest
-            .metrics
-            .get(PIE_RULE_SHARE)
-            .copied()
+        let metrics = outcome.checkpoint.manifest.metrics;
+        metrics.get(PIE_RULE_SHARE).copied()
     };
     assert_eq!([share(false), share(true)], [None, Some(1.0)]);
 }

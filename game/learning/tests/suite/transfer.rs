@@ -25,12 +25,8 @@ fn parent() -> Checkpoint {
 /// Evaluates the first decisions of a game.
 fn evaluations(checkpoint: &Checkpoint, configuration: Configuration) -> Vec<Evaluation> {
     check_compatible(checkpoint, configuration).unwrap();
-    let mut evaluator = NetEvaluator::with_precision(
-        &checkpoint.weights,
-        configuration,
-        Backend::Cpu,
-        CpuPrecision::F32,
-    );
+    let (weights, exact) = (&checkpoint.weights, CpuPrecision::F32);
+    let mut evaluator = NetEvaluator::with_precision(weights, configuration, Backend::Cpu, exact);
     let mut game = Decision::start(configuration, RuleOptions::default());
     let mut all = Vec::new();
     for turn in 0..12 {

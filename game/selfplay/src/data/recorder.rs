@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_api::data::WinCount;
-use riftmesh_base::{BlobHash, ConfigurationName};
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::games::replay::replay;
 use riftmesh_learning::games::segment::SegmentIndex;
 use riftmesh_learning::net::checkpoint::{Manifest, read_manifest_bytes};
+use riftmesh_node::files::BorrowedBlob;
 use riftmesh_node::monitoring::workload_view::VoterServices;
 use riftmesh_node::peers::client::NodeClient;
 use riftmesh_node::runtime::background::Leadership;
@@ -21,7 +22,7 @@ use riftmesh_statemachine::models::StoredModel;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fetch::{change, reachable};
+use super::fetch::change;
 use super::ratings::{RatingInput, Ratings};
 
 /// A new model or champion gets a point after at most this time.
@@ -114,19 +115,24 @@ impl CurveRecorder {
         Ok(change(&self.client, configuration, verb).await?)
     }
 
+    /// Fetches a file from those of its `holders` that are up.
+    async fn borrow(&self, file: BlobHash, holders: &[NodeId]) -> anyhow::Result<BorrowedBlob> {
+        let members = self.voter.mesh.running().into_iter().map(|it| it.holder());
+        let up: Vec<_> = members.filter(|it| holders.contains(&it.node)).collect();
+        self.voter.blobs.borrow_blob(file, &up).await
+    }
+
     async fn losses(&self, latest: Option<&StoredModel>) -> anyhow::Result<[Option<u32>; 4]> {
         let Some(latest) = latest else {
             return Ok([None; 4]);
         };
-        let holders = reachable(&self.voter.mesh, &latest.holders);
-        let manifest = latest.record.manifest;
-        let blob = self.voter.blobs.borrow_blob(manifest, &holders).await?;
+        let blob = self.borrow(latest.record.manifest, &latest.holders).await?;
         let manifest: Manifest = serde_json::from_slice(&read_manifest_bytes(blob.path())?)?;
         Ok(CURVE_LOSSES.map(|name| manifest.metrics.get(name).map(|loss| (loss * 1e6) as u32)))
     }
 
     async fn recent_games(&self, name: &ConfigurationName) -> anyhow::Result<GameTally> {
-        let VoterServices { raft, blobs, .. } = &self.voter;
+        let raft = &self.voter.raft;
         let newest =
             raft.read(|_, it| Vec::from_iter(it.segments(name).take(SAMPLE_FILES).cloned()));
         let (configuration, mut tally) = (Configuration::try_from(name)?, GameTally::default());
@@ -135,8 +141,7 @@ impl CurveRecorder {
                 continue;
             }
             let holders = raft.read(|_, state| state.holders(entry.record.hash));
-            let holders = reachable(&self.voter.mesh, &holders);
-            let blob = blobs.borrow_blob(entry.record.hash, &holders).await?;
+            let blob = self.borrow(entry.record.hash, &holders).await?;
             tally = spawn_blocking(move || add_games(tally, blob.path(), configuration)).await??;
         }
         Ok(tally)

@@ -3,18 +3,14 @@
 use anyhow::Context;
 use riftmesh_base::{NetShape, Seed};
 use riftmesh_learning::device::choice::Backend;
-use riftmesh_learning::device::load::{EvaluatorStats, LoadMeter};
-use riftmesh_learning::device::load_network;
-use riftmesh_learning::encode::frame::Frame;
+use riftmesh_learning::device::load::LoadMeter;
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::segment::{Segment, SegmentWriter};
 use riftmesh_learning::net::checkpoint::Checkpoint;
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::players::evaluator::{CountingEvaluator, NetEvaluator};
 use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
-use riftmesh_learning::selfplay::{
-    SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play, spread_for_gpu,
-};
+use riftmesh_learning::selfplay::{SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play};
 
 use super::assignment::JobOutput;
 use super::replay_check::{ReplayCheck, Sample};
@@ -31,17 +27,14 @@ impl JobContext<'_> {
         settings: SelfPlaySettings,
         progress: &mut Progress<'_>,
     ) -> Result<JobOutcome, JobError> {
-        let job = SelfPlayJob {
+        let mut job = SelfPlayJob {
             configuration: self.configuration,
             job: self.assignment.job,
             seed: self.assignment.seed,
             model: self.assignment.champion,
             settings,
         };
-        let (job, threads) = match self.backend {
-            Backend::Cpu => (job, 1),
-            Backend::Gpu(_) => spread_for_gpu(job, self.assignment.cores),
-        };
+        let threads = job.spread(self.backend, self.assignment.cores);
         if let Some(player) = player {
             check_compatible(player, self.configuration).map_err(permanent)?;
         }
@@ -55,16 +48,22 @@ impl JobContext<'_> {
             sample.see(&job, &game);
             writer.push(&game)
         };
-        let report = &mut |done| report_progress(progress, done, figures());
+        let report = &mut |done: SelfPlayProgress| {
+            let rows = ("rows", done.rows as f64);
+            let Some(device) = figures() else {
+                return progress.report(done.games, done.games_planned, &[rows]);
+            };
+            let rate = ("evaluations/s", device.evaluations_per_second);
+            let all = [rows, rate, ("batch", device.batch), ("busy", device.busy)];
+            progress.report(done.games, done.games_planned, &all);
+        };
         let played = match player {
             None => {
                 let evaluator = HeuristicEvaluator::material;
                 play(&job, earlier, threads, evaluator, finished, report, stop)
             }
             Some(player) => {
-                let frame = Frame::of(self.configuration.board());
-                let network = || meter.on(load_network(&player.weights, frame, self.backend));
-                let evaluator = || NetEvaluator::with_inference(network());
+                let evaluator = || self.evaluator(player).metered(&meter);
                 play(&job, earlier, threads, evaluator, finished, report, stop)
             }
         };
@@ -91,6 +90,10 @@ impl JobContext<'_> {
         Ok(JobOutcome { made, left })
     }
 
+    fn evaluator(&self, player: &Checkpoint) -> NetEvaluator {
+        NetEvaluator::new(&player.weights, self.configuration, self.backend)
+    }
+
     /// Replays a sample of the games, unless they were played on a GPU, which is not deterministic.
     fn play_sample(
         &self,
@@ -102,11 +105,10 @@ impl JobContext<'_> {
         if player.is_some() && self.backend != Backend::Cpu {
             return ReplayCheck::default();
         }
-        let network = |weights| NetEvaluator::new(weights, self.configuration, self.backend);
         let evaluator = || -> Box<dyn CountingEvaluator> {
             match player {
                 None => Box::new(HeuristicEvaluator::material()),
-                Some(player) => Box::new(network(&player.weights)),
+                Some(player) => Box::new(self.evaluator(player)),
             }
         };
         let stop = progress.stop;
@@ -139,26 +141,6 @@ impl JobContext<'_> {
             // All jobs of a run use the same untrained network.
             (None, InitialPlayer::Untrained) => Ok(Some(self.untrained(shape, run_seed, 0))),
             (None, InitialPlayer::Heuristic) => Ok(None),
-        }
-    }
-}
-
-fn report_progress(
-    progress: &mut Progress<'_>,
-    done: SelfPlayProgress,
-    device: Option<EvaluatorStats>,
-) {
-    let (games, planned, rows) = (done.games, done.games_planned, done.rows as f64);
-    match device {
-        None => progress.report(games, planned, [("rows", rows)]),
-        Some(device) => {
-            let figures = [
-                ("rows", rows),
-                ("evaluations/s", device.evaluations_per_second),
-                ("batch", device.batch),
-                ("busy", device.busy),
-            ];
-            progress.report(games, planned, figures);
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use riftmesh_api::data::{DataQuery, GameFile};
 use riftmesh_api::orders::check_jobs;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis};
@@ -16,7 +17,7 @@ use riftmesh_transport::link::BoxFuture;
 use serde_json::Value;
 
 use super::assignment::{Assignment, FinishedJob, JobOutput};
-use crate::data::fetch::resolve_list;
+use crate::data::fetch::ask;
 use riftmesh_node::peers::client::deadlines;
 use riftmesh_node::peers::protocol::{Request, Response};
 use riftmesh_node::worker::handler::{CompletedJob, InvalidJob, JobHandler, LocalJob, PreparedJob};
@@ -101,8 +102,9 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
     if let Payload::Train(order) = &mut payload
         && let Some(list) = order.list.take()
     {
-        let listed = resolve_list(job.client, configuration, list).await?;
-        order.segments.extend(listed);
+        let query = DataQuery::Files(configuration.clone(), list);
+        let listed: Vec<GameFile> = ask(job.client, query).await?;
+        order.segments.extend(listed.iter().map(|file| file.hash));
     }
     let (mut needed, games) = match &payload {
         Payload::Train(order) => (order.parent.into_iter().collect(), &order.segments[..]),

@@ -4,7 +4,7 @@ use std::cmp::min;
 use std::sync::atomic::Ordering;
 
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
-use riftmesh_base::{NetShape, Seed};
+use riftmesh_learning::Checkpoint;
 use riftmesh_learning::matches::arena::{
     MatchEntrant, MatchSettings, Seating, play_match_on, seatings,
 };
@@ -61,40 +61,24 @@ pub fn job_sizes(
     (0..jobs).map(|job| (groups + job) / jobs * group).collect()
 }
 
-pub(super) struct Pairing<'a> {
-    pub run_seed: Seed,
-    pub shape: NetShape,
-    /// The player whose wins are counted.
-    pub candidate: &'a Player,
-    pub opponent: &'a Player,
-}
-
-impl Pairing<'_> {
-    fn has_untrained(&self) -> bool {
-        let mut players = [self.candidate, self.opponent].into_iter();
-        players.any(|player| player.model().is_none() && player.fixed().is_none())
-    }
-}
-
 impl JobContext<'_> {
-    /// Plays a match. A match with an untrained player is split into rounds, each with a new network.
+    /// Plays a match, and counts the candidate's wins. A match with an untrained player is split into rounds, each with
+    /// a new network from `untrained`.
     pub(super) fn judge(
         &self,
-        pairing: &Pairing<'_>,
+        [candidate, opponent]: [&Player; 2],
         games: u32,
+        untrained: &dyn Fn(u64) -> Checkpoint,
         progress: &mut Progress<'_>,
     ) -> Result<JobOutcome, JobError> {
         // Every opening is played in all seatings.
-        let seating = seating(pairing.candidate, pairing.opponent);
+        let seating = seating(candidate, opponent);
         let group = seatings(self.configuration.players(), seating).len() as u32;
         let games = games.div_ceil(group).saturating_mul(group);
-        let round_games = if pairing.has_untrained() {
-            DRAW_GAMES
-        } else {
-            games
-        };
-        let swap =
-            self.knows_pie_rule(pairing.candidate)? && self.knows_pie_rule(pairing.opponent)?;
+        let is_untrained = |player: &Player| player.model().is_none() && player.fixed().is_none();
+        let has_untrained = is_untrained(candidate) || is_untrained(opponent);
+        let round_games = if has_untrained { DRAW_GAMES } else { games };
+        let swap = self.knows_pie_rule(candidate)? && self.knows_pie_rule(opponent)?;
         let stop = progress.stop;
         let mut played = MatchScore::default();
         for round in 0.. {
@@ -110,7 +94,7 @@ impl JobContext<'_> {
                 let mut score = MatchScore::new(played.wins, played.losses, &[]);
                 score += round;
                 let figures = [("wins", score.wins.into()), ("losses", score.losses.into())];
-                progress.report(score.games().into(), games.into(), figures);
+                progress.report(score.games().into(), games.into(), &figures);
             };
             let settings = MatchSettings {
                 games: min(left, round_games),
@@ -120,8 +104,8 @@ impl JobContext<'_> {
                 seed,
                 ..MatchSettings::of(self.configuration)
             };
-            let entrant = |player| self.entrant(player, pairing, seed.0);
-            let entrants = [entrant(pairing.candidate)?, entrant(pairing.opponent)?];
+            let entrant = |player| self.entrant(player, || untrained(seed.0));
+            let entrants = [entrant(candidate)?, entrant(opponent)?];
             let score = play_match_on(
                 self.backend,
                 self.assignment.cores,
@@ -155,8 +139,7 @@ impl JobContext<'_> {
     fn entrant(
         &self,
         player: &Player,
-        pairing: &Pairing<'_>,
-        draw: u64,
+        untrained: impl Fn() -> Checkpoint,
     ) -> Result<MatchEntrant, JobError> {
         if let Some(engine) = player.fixed() {
             return Ok(MatchEntrant::Fixed(engine));
@@ -170,7 +153,7 @@ impl JobContext<'_> {
             _ => SearchSettings::gumbel(simulations).into(),
         };
         let checkpoint = match player.model() {
-            None => self.untrained(pairing.shape, pairing.run_seed, draw),
+            None => untrained(),
             Some(model) => self.checkpoint(&model)?,
         };
         check_compatible(&checkpoint, self.configuration).map_err(permanent)?;
@@ -184,7 +167,7 @@ mod tests {
     use std::assert_matches;
     use std::sync::atomic::AtomicBool;
 
-    use riftmesh_learning::Manifest;
+    use riftmesh_base::{NetShape, Seed};
     use riftmesh_learning::train::untrained;
 
     use super::*;
@@ -249,21 +232,22 @@ mod tests {
         );
     }
 
-    /// Returns the result of a match between two networks, after `change` has seen the manifest of each side.
-    fn duel(simulations: u32, change: impl Fn(usize, &mut Manifest)) -> JobOutput {
+    /// Returns the result of a match between two bare networks, with these `shares` of games with the pie rule.
+    fn duel(shares: [f64; 2]) -> JobOutput {
         let folder = tempfile::tempdir().unwrap();
         let networks = [0, 1]
             .map(|seed| untrained("hex8_2p".parse().unwrap(), NetShape::Tiny, Seed(seed), ""));
         let player = |side: usize| Player::Model {
             model: networks[side].manifest.weights,
-            simulations,
+            simulations: 0,
         };
         let mut assignment = assignment("hex8_2p", player(0), player(1), 100);
         for (side, mut network) in networks.into_iter().enumerate() {
             let hash = network.manifest.weights;
             let [manifest, weights] =
                 ["m", "w"].map(|kind| folder.path().join(format!("{kind}{hash}")));
-            change(side, &mut network.manifest);
+            let metrics = &mut network.manifest.metrics;
+            metrics.insert(PIE_RULE_SHARE.to_owned(), shares[side]);
             network.write(&manifest, &weights).unwrap();
             assignment.manifests.insert(hash, manifest);
             assignment.inputs.insert(hash, weights);
@@ -275,16 +259,9 @@ mod tests {
 
     #[test]
     fn only_two_networks_that_know_the_pie_rule_play_with_it() {
-        let wins = |shares: [f64; 2]| {
-            duel(0, |side, network| {
-                network
-                    .metrics
-                    .insert(PIE_RULE_SHARE.to_owned(), shares[side]);
-            })
-        };
-        let without = wins([0.0, 0.0]);
-        assert_eq!(wins([1.0, 0.4]), without);
-        assert_ne!(wins([1.0, 0.6]), without);
+        let without = duel([0.0, 0.0]);
+        assert_eq!(duel([1.0, 0.4]), without);
+        assert_ne!(duel([1.0, 0.6]), without);
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 pub mod assignment;
 pub mod exec;
-mod fault;
 mod games;
 pub mod handler;
 mod implied;

@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, Seed};
-use riftmesh_learning::device::choice::{Backend, DeviceChoice, Gpu, panic_text};
+use riftmesh_learning::CheckpointError;
+use riftmesh_learning::device::choice::{Backend, Gpu, panic_text};
 use riftmesh_learning::device::{DeviceFault, fault_of};
+use riftmesh_learning::games::segment::SegmentError;
 use riftmesh_learning::net::checkpoint::Checkpoint;
 use riftmesh_learning::net::weights::NetShape;
 use riftmesh_learning::players::engine::Play;
@@ -22,9 +24,7 @@ use riftmesh_rules::Configuration;
 use riftmesh_search::TemperatureSchedule;
 
 use super::assignment::{Assignment, JobOutput};
-use super::fault::machine_fault;
 use super::implied::imply_recipe;
-use super::judge::Pairing;
 use super::training::TrainTuning;
 use riftmesh_api::payload::Payload;
 use riftmesh_node::runtime::fault::MachineFault;
@@ -76,22 +76,13 @@ impl From<anyhow::Error> for JobError {
 
 /// Marks an error as not retryable.
 pub(super) fn permanent(error: impl Into<anyhow::Error>) -> JobError {
-    JobError {
-        error: error.into(),
-        cause: FailureCause::Job,
-    }
+    let (error, cause) = (error.into(), FailureCause::Job);
+    JobError { error, cause }
 }
 
 pub(super) fn no_device(error: anyhow::Error) -> JobError {
-    JobError {
-        error,
-        cause: FailureCause::Machine(MachineFault::NoDevice),
-    }
-}
-
-/// The device that the node has chosen for the job. The caller has run its self-test.
-fn device(name: &str) -> anyhow::Result<Backend> {
-    Ok(Backend::resolve(name.parse::<DeviceChoice>()?)?)
+    let cause = FailureCause::Machine(MachineFault::NoDevice);
+    JobError { error, cause }
 }
 
 /// Describes the failure of a GPU in the words of its driver.
@@ -163,12 +154,7 @@ impl Progress<'_> {
         }
     }
 
-    pub(super) fn report<const N: usize>(
-        &mut self,
-        done: u64,
-        total: u64,
-        figures: [(&'static str, f64); N],
-    ) {
+    pub(super) fn report(&mut self, done: u64, total: u64, figures: &[(&'static str, f64)]) {
         let is_due = |last: Instant| last.elapsed() >= REPORT_INTERVAL;
         if done == total || self.last_report.is_none_or(is_due) {
             self.last_heartbeat = Instant::now();
@@ -233,98 +219,92 @@ pub fn run_tuned(
     listener: &mut dyn JobListener,
     stop: &AtomicBool,
 ) -> Result<JobOutcome, JobError> {
-    let backend = caught(|| device(&assignment.device).map_err(no_device))?;
-    caught(|| run_on(backend, assignment, tuning, listener, stop))
-        .map_err(|error| blame_gpu(error, backend))
+    // The node has chosen the device, and the caller has run its self-test.
+    let device = || Ok(Backend::resolve(assignment.device.parse()?)?);
+    let backend = caught(|| device().map_err(no_device))?;
+    let work = || {
+        let configuration =
+            Configuration::try_from(&assignment.configuration).map_err(permanent)?;
+        let context = JobContext {
+            assignment,
+            configuration,
+            backend,
+            tuning,
+        };
+        context.run(&mut Progress {
+            listener,
+            last_report: None,
+            last_heartbeat: Instant::now(),
+            stop,
+        })
+    };
+    caught(work).map_err(|error| blame_gpu(error, backend))
 }
 
 fn caught<T>(work: impl FnOnce() -> Result<T, JobError>) -> Result<T, JobError> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|panic| panicked(&panic_text(panic.as_ref())))?
 }
 
-fn run_on(
-    backend: Backend,
-    assignment: &Assignment,
-    tuning: TrainTuning,
-    listener: &mut dyn JobListener,
-    stop: &AtomicBool,
-) -> Result<JobOutcome, JobError> {
-    let configuration = Configuration::try_from(&assignment.configuration).map_err(permanent)?;
-    let context = JobContext {
-        assignment,
-        configuration,
-        backend,
-        tuning,
-    };
-    let mut progress = Progress {
-        listener,
-        last_report: None,
-        last_heartbeat: Instant::now(),
-        stop,
-    };
-    match &assignment.payload {
-        Payload::Selfplay {
-            beginner,
-            seed,
-            games,
-            simulations,
-            full_percent,
-            shape,
-            engine,
-            temperature,
-            progress_percent,
-            pie_rule,
-            recipe,
-        } => {
-            let player = context.player(*beginner, *shape, *seed)?;
-            let mut settings = SelfPlaySettings {
-                games: (*games).into(),
-                concurrent: CONCURRENT.min(*games as usize),
-                play: Play::Mix {
-                    engines: *engine,
-                    simulations: *simulations,
-                },
-                full_share: f64::from(*full_percent) / 100.0,
-                recipe: recipe.unwrap_or_default(),
-                temperature: *temperature,
-                progress: f64::from((*progress_percent).min(100)) / 100.0,
-                swap: *pie_rule && configuration.players() == 2,
-            };
-            if recipe.is_none() {
-                let network = player.as_ref().map(|network| &network.manifest);
-                imply_recipe(&mut settings, configuration.board(), *beginner, network);
+impl JobContext<'_> {
+    fn run(&self, progress: &mut Progress<'_>) -> Result<JobOutcome, JobError> {
+        let configuration = self.configuration;
+        match &self.assignment.payload {
+            Payload::Selfplay {
+                beginner,
+                seed,
+                games,
+                simulations,
+                full_percent,
+                shape,
+                engine,
+                temperature,
+                progress_percent,
+                pie_rule,
+                recipe,
+            } => {
+                let player = self.player(*beginner, *shape, *seed)?;
+                let mut settings = SelfPlaySettings {
+                    games: (*games).into(),
+                    concurrent: CONCURRENT.min(*games as usize),
+                    play: Play::Mix {
+                        engines: *engine,
+                        simulations: *simulations,
+                    },
+                    full_share: f64::from(*full_percent) / 100.0,
+                    recipe: recipe.unwrap_or_default(),
+                    temperature: *temperature,
+                    progress: f64::from((*progress_percent).min(100)) / 100.0,
+                    swap: *pie_rule && configuration.players() == 2,
+                };
+                if recipe.is_none() {
+                    let network = player.as_ref().map(|network| &network.manifest);
+                    imply_recipe(&mut settings, configuration.board(), *beginner, network);
+                }
+                let until = settings.recipe.opening;
+                let during_opening = TemperatureSchedule::Step { value: 1.0, until };
+                settings.temperature.get_or_insert(during_opening);
+                if self.assignment.champion.is_none() {
+                    // A beginner's policy is too poor for a narrow root, and its values too rough to outweigh it.
+                    let recipe = &mut settings.recipe;
+                    (recipe.opening, recipe.root_visits, recipe.value_weight) = (0, 1, 1);
+                    recipe.material_percent = 0;
+                }
+                self.selfplay(player.as_ref(), settings, progress)
             }
-            let until = settings.recipe.opening;
-            let during_opening = TemperatureSchedule::Step { value: 1.0, until };
-            settings.temperature.get_or_insert(during_opening);
-            if context.assignment.champion.is_none() {
-                // A beginner's policy is too poor for a narrow root, and its values too rough to outweigh it.
-                let recipe = &mut settings.recipe;
-                (recipe.opening, recipe.root_visits, recipe.value_weight) = (0, 1, 1);
-                recipe.material_percent = 0;
-            }
-            context.selfplay(player.as_ref(), settings, &mut progress)
-        }
-        Payload::Train(order) => context.train(order, &mut progress),
-        Payload::Evaluate {
-            seed,
-            shape,
-            candidate,
-            opponent,
-            games,
-        } => {
-            let pairing = Pairing {
-                run_seed: *seed,
-                shape: *shape,
+            Payload::Train(order) => self.train(order, progress),
+            Payload::Evaluate {
+                seed,
+                shape,
                 candidate,
                 opponent,
-            };
-            context.judge(&pairing, *games, &mut progress)
+                games,
+            } => {
+                let untrained = |draw| self.untrained(*shape, *seed, draw);
+                self.judge([candidate, opponent], *games, &untrained, progress)
+            }
         }
     }
-}
 
-impl JobContext<'_> {
     pub(super) fn untrained(&self, shape: NetShape, run_seed: Seed, draw: u64) -> Checkpoint {
         let seed = run_seed.derive("untrained", draw);
         untrained(self.configuration, shape, seed, &name_and_version())
@@ -350,9 +330,27 @@ pub(super) fn print_warning(text: &str) {
     }
 }
 
+/// Returns the fault behind an error, if it is the machine's and not the job's. The errors of the learning crate keep
+/// their causes to themselves, so they are opened here.
+fn machine_fault(error: &anyhow::Error) -> Option<MachineFault> {
+    let io = error.chain().find_map(|cause| {
+        let segment = match cause.downcast_ref() {
+            Some(TrainError::Segment(error)) => Some(error),
+            _ => cause.downcast_ref(),
+        };
+        match (segment, cause.downcast_ref()) {
+            (Some(SegmentError::Io { reason, .. }), _)
+            | (_, Some(CheckpointError::Io { reason, .. })) => Some(reason),
+            _ => None,
+        }
+    });
+    io.map_or_else(|| MachineFault::of(error), MachineFault::of_io)
+}
+
 #[cfg(test)]
 mod tests {
     use riftmesh_learning::device::choice::GpuKind;
+    use rustix::io::Errno;
 
     use super::*;
 
@@ -372,5 +370,24 @@ mod tests {
         );
         let other = blame_gpu(panicked("index out of bounds"), backend);
         assert_eq!(other.cause, FailureCause::Unknown);
+    }
+
+    #[test]
+    fn disk_errors_and_limits_in_files_of_games_are_machine_faults() {
+        let os = |errno: Errno| std::io::Error::from_raw_os_error(errno.raw_os_error());
+        let games = SegmentError::Io {
+            act: "write",
+            path: PathBuf::from("games"),
+            reason: os(Errno::NOSPC),
+        };
+        let games = anyhow::Error::from(games).context("self-play");
+        assert_eq!(machine_fault(&games), Some(MachineFault::NoSpace));
+        let unread = TrainError::Segment(SegmentError::Io {
+            act: "read",
+            path: PathBuf::from("games"),
+            reason: os(Errno::MFILE),
+        });
+        let unread = anyhow::Error::from(unread).context("training");
+        assert_eq!(machine_fault(&unread), Some(MachineFault::CannotStart));
     }
 }

@@ -53,7 +53,7 @@ impl TrainObserver for Saver<'_, '_> {
         let figures = progress.losses.named();
         let figures = figures.map(|(name, loss)| (name, f64::from(loss)));
         self.progress
-            .report(progress.steps, progress.steps_planned, figures);
+            .report(progress.steps, progress.steps_planned, &figures);
     }
 
     fn control(&mut self) -> TrainControl {

@@ -8,7 +8,7 @@ use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, OptimizerKind, Recipe};
 use riftmesh_learning::net::checkpoint::{Checkpoint, write_atomically};
 use riftmesh_learning::net::weights::Layout;
-use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
+use riftmesh_learning::step::optimizer::OptimizerState;
 use riftmesh_learning::step::optimizer_file::optimizer_from_bytes;
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
@@ -40,7 +40,7 @@ pub struct TrainTuning {
 
 impl TrainTuning {
     fn settings(&self, order: &TrainParameters, parent: Option<&Checkpoint>) -> TrainSettings {
-        let usual = match &order.recipe {
+        let mut settings = match &order.recipe {
             // The loop draws each row too rarely to need an early stop.
             Some(recipe) => TrainSettings {
                 patience: u32::MAX,
@@ -48,19 +48,13 @@ impl TrainTuning {
             },
             None => implied_training(order.shape, parent.map(|parent| &parent.manifest)),
         };
-        TrainSettings {
-            batch: order.batch as usize,
-            steps_max: order.steps,
-            window: self.window_rows.map(|floor_rows| WindowSettings {
-                floor_rows,
-                power: 0.0,
-            }),
-            optimizer: OptimizerSettings {
-                rate: self.rate.or(order.rate).unwrap_or(usual.optimizer.rate),
-                ..usual.optimizer
-            },
-            ..usual
-        }
+        (settings.batch, settings.steps_max) = (order.batch as usize, order.steps);
+        settings.window = self.window_rows.map(|floor_rows| WindowSettings {
+            floor_rows,
+            power: 0.0,
+        });
+        settings.optimizer.rate = self.rate.or(order.rate).unwrap_or(settings.optimizer.rate);
+        settings
     }
 }
 
@@ -231,11 +225,8 @@ pub(super) mod tests {
     }
 
     fn made(assignment: &Assignment) -> Result<JobOutput, JobError> {
-        let outcome = run(
-            assignment,
-            &mut |_: ProgressReport| {},
-            &AtomicBool::new(false),
-        );
+        let stop = AtomicBool::new(false);
+        let outcome = run(assignment, &mut |_: ProgressReport| {}, &stop);
         outcome.map(|outcome| outcome.made)
     }
 
@@ -250,17 +241,15 @@ pub(super) mod tests {
                 scope.spawn(|| forget_old(folder.path()).unwrap());
             }
         });
-        assert_eq!(
-            fs::read_dir(folder.path()).unwrap().count(),
-            OPTIMIZERS_KEPT
-        );
+        let left = fs::read_dir(folder.path()).unwrap();
+        assert_eq!(left.count(), OPTIMIZERS_KEPT);
     }
 
-    fn selfplay(beginner: InitialPlayer, games: u32) -> Payload {
-        Payload::Selfplay {
-            beginner,
+    fn some_games(folder: &Path) -> PathBuf {
+        let games = Payload::Selfplay {
+            beginner: InitialPlayer::Heuristic,
             seed: Seed(7),
-            games,
+            games: 8,
             simulations: 4,
             full_percent: 100,
             shape: NetShape::Tiny,
@@ -269,11 +258,7 @@ pub(super) mod tests {
             progress_percent: 0,
             pie_rule: false,
             recipe: None,
-        }
-    }
-
-    fn some_games(folder: &Path) -> PathBuf {
-        let games = selfplay(InitialPlayer::Heuristic, 8);
+        };
         let JobOutput::Segment { file, .. } = made(&assignment(folder, games)).unwrap() else {
             panic!("no games");
         };
@@ -329,10 +314,8 @@ pub(super) mod tests {
     fn a_stored_job_without_a_recipe_plays_the_games_of_its_release() {
         let folder = tempfile::tempdir().unwrap();
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let (of_version_2, of_version_1) = (
-            "tools/bench/frozen/hex8_2p-10",
-            "tools/bench/frozen/hex8_2p-5",
-        );
+        let of_version_2 = "tools/bench/frozen/hex8_2p-10";
+        let of_version_1 = "tools/bench/frozen/hex8_2p-5";
         let stored = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":2,"simulations":8,"shape":"tiny"}"#;
         for (job, network, expected) in [
             (718_057_418_983_688, of_version_2, "d0b0d0cebc8d1655"),
@@ -369,9 +352,8 @@ pub(super) mod tests {
                 order.inputs.insert(model, weights.clone());
                 order.manifests.insert(model, manifest.clone());
                 made(&order).unwrap();
-                let mut games = Segment::read(&folder.path().join("games.segment"))
-                    .unwrap()
-                    .games;
+                let file = folder.path().join("games.segment");
+                let mut games = Segment::read(&file).unwrap().games;
                 games.sort_by_key(|game| game.number);
                 games
             });

@@ -93,14 +93,9 @@ impl QuantizedConv {
         operands: Operands<'_>,
     ) {
         const { assert!(BAND.is_multiple_of(PAIRS)) };
-        let Operands {
-            grid,
-            input,
-            paired,
-            output,
-            floor,
-        } = operands;
-        let (groups, input_unit) = (self.outputs.len(), paired.fill(input));
+        let (grid, floor) = (operands.grid, operands.floor);
+        let (paired, output) = (operands.paired, operands.output);
+        let (groups, input_unit) = (self.outputs.len(), paired.fill(operands.input));
         let mut sums = [Sums([[0; GROUP]; BAND]); TERMS.len()];
         for (group, weights) in self.outputs.iter().enumerate() {
             let (mut units, bias) = (weights.units, weights.bias);
@@ -188,12 +183,8 @@ mod tests {
         let changes: [fn(f32) -> f32; 5] = [|x| x, f32::abs, |x| -x.abs(), |_| 0.3, |_| 0.0];
         for change in changes {
             let weight: Vec<_> = random.iter().copied().map(change).collect();
-            let conv = QuantizedConv::new(
-                weights.layout.get(name).unwrap(),
-                [&weight, &[0.5; 96]],
-                &grid,
-                &grid.taps(),
-            );
+            let spec = weights.layout.spec(name);
+            let conv = QuantizedConv::new(spec, [&weight, &[0.5; 96]], &grid, &grid.taps());
             for change in [f32::abs, |_| 7.0, |_| 0.0] {
                 let input: Vec<_> = random.iter().copied().map(change).collect();
                 let run = |apply: &dyn Fn(Operands<'_>)| {
@@ -228,14 +219,10 @@ mod tests {
         for board in Board::ALL {
             let mut dims = dims_of(NetShape::Tiny, Configuration::new(board, 2).unwrap());
             dims.channels = 45;
-            let (weights, grid) = (
-                Weights::fresh(dims, Seed(1)),
-                Grid::new(Frame::of(board), 1),
-            );
-            let (mut input, mut random) = (
-                zeros::<Group>(grid.area() * 2),
-                Xoshiro256PlusPlus::seed_from_u64(2),
-            );
+            let weights = Weights::fresh(dims, Seed(1));
+            let grid = Grid::new(Frame::of(board), 1);
+            let mut input = zeros::<Group>(grid.area() * 2);
+            let mut random = Xoshiro256PlusPlus::seed_from_u64(2);
             for cell in grid.of(0) {
                 let values = &mut input[cell * 2..].as_flattened_mut()[..dims.channels];
                 values.fill_with(|| f32::from(random.random_range(0..=INPUT_MAX)));

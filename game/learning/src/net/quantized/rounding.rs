@@ -34,7 +34,7 @@ pub(super) struct TermRow {
 
 /// Lists the rows that need any of `taps`, term by term.
 pub(super) fn term_rows(grid: &Grid, taps: &[(usize, usize)]) -> Vec<TermRow> {
-    let (side, mut rows) = (grid.side(), Vec::new());
+    let (side, mut rows) = (grid.side, Vec::new());
     for (index, term) in TERMS.iter().enumerate() {
         for taps in taps.chunk_by(|(_, at), (_, next)| at / side == next / side) {
             let parts = taps.iter().map(|(tap, at)| (*tap, term.shares[at % side]));
