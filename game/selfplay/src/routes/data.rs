@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anyhow::{anyhow, bail};
 use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
@@ -205,12 +206,8 @@ async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Byte
     let was_listed = locate(&node, &configuration, record.hash).await?.is_some();
     let stored = node.blobs.put_bytes(file.into()).await;
     let (hash, games, rows) = (stored.map_err(unavailable)?, record.games, record.rows);
-    change(
-        &node.client,
-        configuration.clone(),
-        DataVerb::Import(record),
-    )
-    .await?;
+    let import = DataVerb::Import(record);
+    change(&node.client, configuration.clone(), import).await?;
     let answer = PushAnswer {
         // A segment that is in a merged file is not listed again.
         is_new: !was_listed && locate(&node, &configuration, hash).await?.is_some(),
@@ -226,18 +223,13 @@ async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Byte
 fn check(bytes: &[u8], holder: NodeId) -> anyhow::Result<(ConfigurationName, SegmentRecord)> {
     let segment = Segment::from_bytes(bytes)?;
     let configuration = Configuration::try_from(&segment.header.configuration)?;
-    let mut validator = GameValidator::new();
-    if let Err(defect) =
-        validator.admit_segment(&segment.header, segment.games.len(), configuration)
-    {
-        anyhow::bail!("the segment does not fit this build: {defect}");
-    }
+    let (header, mut validator) = (&segment.header, GameValidator::new());
+    let fits = validator.admit_segment(header, segment.games.len(), configuration);
+    fits.map_err(|defect| anyhow!("the segment does not fit this build: {defect}"))?;
     for game in &segment.games {
-        if let Err(defect) = validator.admit_game(&segment.header, configuration, game) {
-            anyhow::bail!(
-                "game {} is refused as {defect}; `riftmesh data inspect` checks all games",
-                game.number
-            );
+        if let Err(defect) = validator.admit_game(header, configuration, game) {
+            let advice = "`riftmesh data inspect` checks all games";
+            bail!("game {} is refused as {defect}; {advice}", game.number);
         }
     }
     let record = SegmentRecord {

@@ -4,7 +4,6 @@ mod data;
 mod models;
 pub mod pages;
 pub mod play;
-mod registry;
 
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ pub(crate) fn all(node: &NodeServices, start: &StartOptions) -> Vec<Route> {
         start: start.clone(),
     });
     let groups = [
-        registry::routes(&node.handlers, &models),
+        models::routes(&node.handlers, &models),
         data::routes(&node.handlers, &models),
         pages::routes(),
         play::routes(node.http),

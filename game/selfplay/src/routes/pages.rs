@@ -145,14 +145,9 @@ mod tests {
         for folder in ["", "dashboard/", "play/"] {
             for entry in std::fs::read_dir(root.join(folder)).unwrap() {
                 let path = format!("{folder}{}", entry.unwrap().file_name().to_string_lossy());
-                let is_asset = [".js", ".css", ".svg"]
-                    .iter()
-                    .any(|end| path.ends_with(end));
-                assert_eq!(
-                    ASSETS.iter().any(|(known, ..)| *known == path),
-                    is_asset,
-                    "{path}"
-                );
+                let is_asset = [".js", ".css", ".svg"].map(|end| path.ends_with(end));
+                let is_served = ASSETS.iter().any(|(known, ..)| *known == path);
+                assert_eq!(is_served, is_asset.contains(&true), "{path}");
             }
         }
     }
