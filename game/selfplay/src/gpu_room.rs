@@ -61,10 +61,8 @@ mod tests {
     fn a_gpu_takes_the_next_games_when_the_last_ones_drain() {
         let games = |left| job(JobKind::Selfplay, true, left);
         for (left, expected) in [(None, false), (Some(4_999), false), (Some(10), true)] {
-            assert_eq!(
-                has_room(JobKind::Selfplay, &[games(Some(10)), games(left)]),
-                expected
-            );
+            let jobs = [games(Some(10)), games(left)];
+            assert_eq!(has_room(JobKind::Selfplay, &jobs), expected);
         }
         let full = [games(Some(10)); 3];
         assert!(!has_room(JobKind::Selfplay, &full));
@@ -73,10 +71,8 @@ mod tests {
 
     #[test]
     fn a_gpu_trains_once_at_a_time_and_a_persons_job_keeps_no_other_from_it() {
-        assert!(!has_room(
-            JobKind::Train,
-            &[job(JobKind::Train, true, None)]
-        ));
+        let training = [job(JobKind::Train, true, None)];
+        assert!(!has_room(JobKind::Train, &training));
         let own = JobKind::ALL.map(|kind| job(kind, false, None));
         assert!(JobKind::ALL.into_iter().all(|kind| has_room(kind, &own)));
     }

@@ -207,14 +207,8 @@ mod tests {
                 ..JobFilter::default()
             });
             for job in earlier.iter().map(|job| job.id).collect::<Vec<_>>() {
-                if !world
-                    .state
-                    .job_record(job)
-                    .unwrap()
-                    .state
-                    .phase()
-                    .is_final()
-                {
+                let phase = world.state.job_record(job).unwrap().state.phase();
+                if !phase.is_final() {
                     world.apply(Body::cancel(job));
                 }
             }
@@ -223,10 +217,9 @@ mod tests {
             let spec = JobSpec::plain(JobKind::Selfplay, "hex8_3p".parse().unwrap(), "{}");
             let mut other = Body::submit(vec![spec; 8]);
             if let Body::Submit(submission) = &mut other {
-                submission
-                    .jobs
-                    .iter_mut()
-                    .for_each(|job| job.purpose.clone_from(&purpose));
+                for job in &mut submission.jobs {
+                    job.purpose.clone_from(&purpose);
+                }
             }
             world.apply(other);
             world.submit(1, |_| {});
@@ -238,16 +231,9 @@ mod tests {
     #[test]
     fn lost_matches_in_a_row_are_a_problem_until_learning_is_paused() {
         let mut world = learning(2);
-        for (reason, firing) in [
-            (ModelReason::PassedOver, 0),
-            (
-                ModelReason::Tested {
-                    wins: 1,
-                    losses: 99,
-                },
-                1,
-            ),
-        ] {
+        let (wins, losses) = (1, 99);
+        let lost = ModelReason::Tested { wins, losses };
+        for (reason, firing) in [(ModelReason::PassedOver, 0), (lost, 1)] {
             for _ in 0..20 {
                 let model = world.train();
                 world.apply(Body::RejectModel {
@@ -269,22 +255,12 @@ mod tests {
         let mut world = learning(5);
         world.node(11).error = Some("illegal instruction".to_owned());
         world.run(30);
-        let (usable, excluded) = (
-            UsableFiles::of(&world.state, &[].into()),
-            ExcludedGames::of(&world.state),
-        );
-        let name = board();
-        assert!(
-            world
-                .state
-                .segments(&name)
-                .any(|segment| excluded.contains(segment))
-        );
-        for segment in world.state.segments(&name) {
-            assert_eq!(
-                usable.contains(segment),
-                segment.record.holder != NodeId(11)
-            );
+        let (state, name) = (&world.state, board());
+        let (usable, excluded) = (UsableFiles::of(state, &[].into()), ExcludedGames::of(state));
+        assert!(state.segments(&name).any(|it| excluded.contains(it)));
+        for segment in state.segments(&name) {
+            let is_trusted = segment.record.holder != NodeId(11);
+            assert_eq!(usable.contains(segment), is_trusted);
         }
     }
 }

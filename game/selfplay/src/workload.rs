@@ -88,11 +88,8 @@ mod tests {
     fn every_key_is_declared_once_and_takes_its_default() {
         let registry = settings();
         for spec in registry.specs() {
-            assert!(
-                std::ptr::eq(registry.get(&spec.key).unwrap(), spec),
-                "{}",
-                spec.key
-            );
+            let first = registry.get(&spec.key).unwrap();
+            assert!(std::ptr::eq(first, spec), "{}", spec.key);
             if let Some(default) = &spec.default {
                 assert_eq!(registry.check(&spec.key, default), Ok(()));
             }
@@ -138,16 +135,14 @@ mod tests {
             let error = settings().check(typed, "false").unwrap_err();
             assert!(error.ends_with(&format!("nearest is {meant}")), "{error}");
         }
-        assert_eq!(
-            settings().probably_meant("autopilt.voters").unwrap(),
-            "autopilot.voters"
-        );
-        assert_eq!(settings().probably_meant("autopilot.voters"), None);
-        assert_eq!(
-            settings().probably_meant("tasks.quota"),
-            Some("tasks.quota-mib")
-        );
-        assert_eq!(settings().probably_meant("window"), None);
+        for (typed, meant) in [
+            ("autopilt.voters", Some("autopilot.voters")),
+            ("autopilot.voters", None),
+            ("tasks.quota", Some("tasks.quota-mib")),
+            ("window", None),
+        ] {
+            assert_eq!(settings().probably_meant(typed), meant);
+        }
     }
 
     #[test]
@@ -161,10 +156,8 @@ mod tests {
         ] {
             script.line(line).unwrap();
         }
-        let keys = settings()
-            .invalid(script.state())
-            .into_iter()
-            .map(|(key, _)| key);
+        let invalid = settings().invalid(script.state());
+        let keys = invalid.into_iter().map(|(key, _)| key);
         assert!(keys.eq(["autopilot.enable", "blobs.keep-unnamed"]));
     }
 }

@@ -92,17 +92,13 @@ impl SegmentMerger {
             files.retain(|file| self.blobs.local(&file.hash).is_some());
             let groups = groups(files.iter().map(|file| (file.hash, file.bytes)));
             for group in groups.into_iter().take(MERGES_MAX / 4) {
-                self.merge_group(name.clone(), group).await?;
+                self.merge(name.clone(), group).await?;
             }
         }
         Ok(())
     }
 
-    async fn merge_group(
-        &self,
-        configuration: ConfigurationName,
-        group: Vec<BlobHash>,
-    ) -> anyhow::Result<()> {
+    async fn merge(&self, name: ConfigurationName, group: Vec<BlobHash>) -> anyhow::Result<()> {
         let blobs = Arc::clone(&self.blobs);
         let merging = spawn_blocking(move || {
             // A damaged file keeps its own entry, because another node may have a good copy.
@@ -122,7 +118,7 @@ impl SegmentMerger {
             bytes,
             holder: self.node,
         });
-        Ok(change(&self.client, configuration, verb).await?)
+        Ok(change(&self.client, name, verb).await?)
     }
 }
 
@@ -133,10 +129,8 @@ mod tests {
     #[test]
     fn a_group_is_full_by_size_or_by_count() {
         let sizes = |files: usize, bytes: u64| -> Vec<usize> {
-            groups((0..files).map(|file| (file, bytes)))
-                .iter()
-                .map(Vec::len)
-                .collect()
+            let groups = groups((0..files).map(|file| (file, bytes)));
+            groups.iter().map(Vec::len).collect()
         };
         assert_eq!(sizes(9, 1 << 20), [4, 4]);
         assert_eq!(sizes(70, 5_000), [32, 32]);

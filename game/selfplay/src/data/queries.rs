@@ -5,6 +5,7 @@ use riftmesh_base::ConfigurationName;
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_node::monitoring::workload_view::VoterServices;
 use riftmesh_node::peers::answer::unavailable;
+use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::query::SegmentEntry;
 use serde_json::value::{RawValue, to_raw_value};
@@ -35,13 +36,17 @@ pub fn answer(
         }
         DataQuery::Ratings(name) => to_raw_value(&ratings.get(raft, name).table),
         DataQuery::Curves(wanted) => {
-            let mut names: Vec<_> = raft.read(|_, state| state.configurations().cloned().collect());
+            let mut names = configurations(raft);
             names.retain(|name| wanted.as_ref().is_none_or(|wanted| wanted == name));
             let curves = |name| curves::answer(raft, &ratings.get(raft, &name), name);
             to_raw_value(&Vec::from_iter(names.into_iter().map(curves)))
         }
     };
     json.map_err(unavailable)
+}
+
+pub fn configurations(raft: &RaftNode) -> Vec<ConfigurationName> {
+    raft.read(|_, state| state.configurations().cloned().collect())
 }
 
 fn summary(state: &State, name: &ConfigurationName, usable: &UsableFiles<'_>) -> DataSummary {

@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use riftmesh_base::{LogIndex, NodeId};
+use riftmesh_base::LogIndex;
 use riftmesh_learning::matches::stats::Z_95;
 use riftmesh_statemachine::curves::CurveSample;
 use riftmesh_statemachine::data::DataVerb;
@@ -11,6 +11,7 @@ use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::{Batch, Body, Command};
 
 use super::*;
+use crate::planner::virtual_cluster::network;
 
 struct Run {
     state: State,
@@ -94,14 +95,8 @@ impl Run {
             let step = gain / 3.0 * self.rng.random::<f64>() + self.rng.random_range(-8.0..8.0);
             self.truth.push(self.truth[before as usize] + step);
             let model = ModelRecord {
-                hash: hash(before + 1).unwrap(),
-                bytes: 1,
                 manifest: BlobHash(self.rng.random()),
-                parent: hash(before),
-                shape: "tiny".to_owned(),
-                rows: 0,
-                steps: 0,
-                holder: NodeId(1),
+                ..network(hash(before + 1).unwrap(), hash(before))
             };
             self.apply(|configuration| Body::RegisterModel {
                 configuration,
@@ -142,10 +137,8 @@ impl Run {
 fn histories() -> impl Iterator<Item = Run> {
     (0..200).map(|seed| {
         let mut run = Run::new(seed, 512);
-        let (gain, kept) = (
-            run.rng.random_range(40.0..600.0),
-            run.rng.random_range(0.6..1.0),
-        );
+        let gain = run.rng.random_range(40.0..600.0);
+        let kept = run.rng.random_range(0.6..1.0);
         (0..20).for_each(|at| run.challenge(gain * f64::powi(kept, at)));
         run
     })
@@ -230,13 +223,9 @@ fn the_scale_outlasts_the_models_that_the_registry_drops() {
     );
     assert_eq!(few.of_champion(3), Some((0.0, 0.0)));
     for (number, _) in whole.champions {
-        let ((expected, error), (found, _)) = (
-            all.of_champion(number).unwrap(),
-            few.of_champion(number).unwrap(),
-        );
-        assert!(
-            (found - expected).abs() <= error,
-            "#{number}: {found} for {expected}"
-        );
+        let (expected, error) = all.of_champion(number).unwrap();
+        let (found, _) = few.of_champion(number).unwrap();
+        let apart = (found - expected).abs();
+        assert!(apart <= error, "#{number}: {found} for {expected}");
     }
 }

@@ -168,67 +168,33 @@ fn loss(
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_base::{LogIndex, Millis, Role};
-    use riftmesh_statemachine::data::DataVerb;
+    use riftmesh_base::Role;
     use riftmesh_statemachine::job::{JobSpec, SegmentRecord};
-    use riftmesh_statemachine::roster::NodeRecord;
     use riftmesh_statemachine::setting::{Expected, SettingWrite};
-    use riftmesh_statemachine::{Batch, Command, Reply};
 
     use super::*;
+    use crate::data::tests::{apply, founded, import};
     use crate::planner::start::StartOptions;
 
     const VOTER: NodeId = NodeId(1);
     const WORKER: NodeId = NodeId(2);
 
-    fn apply(state: &mut State, body: Body) {
-        let batch = Batch::new(Millis(0), vec![Command { origin: None, body }]);
-        let replies = state.apply(LogIndex(state.applied().0 + 1), &batch).0;
-        assert!(!matches!(replies[0], Reply::Refused(_)), "{replies:?}");
-    }
-
     fn play(state: &mut State, file: u8, (rows, bytes): (u32, u64), holder: NodeId) {
         let hash = BlobHash([file; 32]);
-        let verb = DataVerb::Import(SegmentRecord {
+        let segment = SegmentRecord {
             hash,
             bytes,
             games: 1,
             rows,
             model: None,
             holder,
-        });
-        apply(
-            state,
-            Body::Data {
-                configuration: "hex8_2p".parse().unwrap(),
-                verb,
-            },
-        );
+        };
+        import(state, segment);
     }
 
     /// Ten files of 1 MiB, of which the window needs one and the limit keeps four.
     fn state() -> State {
-        let mut state = State::new();
-        for (id, role) in [(VOTER, Role::Voter), (WORKER, Role::Worker)] {
-            apply(
-                &mut state,
-                Body::AdmitNode(NodeRecord {
-                    id,
-                    name: "n".to_owned(),
-                    role,
-                    address: String::new(),
-                }),
-            );
-        }
-        for level in 2..=9 {
-            apply(
-                &mut state,
-                Body::UpgradeTo {
-                    level,
-                    advertised: vec![VOTER],
-                },
-            );
-        }
+        let mut state = founded(&[(VOTER, Role::Voter), (WORKER, Role::Worker)], 9);
         let configurations = "hex8_2p".parse().unwrap();
         let start = StartOptions {
             configurations,
@@ -255,14 +221,11 @@ mod tests {
     }
 
     fn kept(state: &mut State) -> Vec<u8> {
-        due_commands(state, &BTreeSet::new())
-            .into_iter()
-            .for_each(|body| apply(state, body));
+        for body in due_commands(state, &BTreeSet::new()) {
+            apply(state, body);
+        }
         let name = "hex8_2p".parse().unwrap();
-        state
-            .segments(&name)
-            .map(|entry| entry.record.hash.0[0])
-            .collect()
+        Vec::from_iter(state.segments(&name).map(|it| it.record.hash.0[0]))
     }
 
     #[test]

@@ -1,16 +1,17 @@
 //! Tests of windows and model names on a real state.
 
 use riftmesh_api::answers::ModelAnswer;
-use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role, SessionId};
+use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId, Role, SessionId};
 use riftmesh_statemachine::data::DataVerb;
-use riftmesh_statemachine::job::{JobKind, JobSpec, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::job::{JobKind, JobSpec, Output, SegmentRecord};
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::terms::Offer;
-use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+use riftmesh_statemachine::{Body, Reply, State};
 
 use super::naming::named;
 use super::window::{TrainingInputs, UsableFiles, training_inputs};
+use crate::planner::virtual_cluster::{apply_at, network};
 
 const NODE: NodeId = NodeId(1);
 
@@ -18,14 +19,35 @@ fn board() -> ConfigurationName {
     "hex8_2p".parse().unwrap()
 }
 
-fn apply(state: &mut State, body: Body) -> Reply {
-    let batch = Batch::new(Millis(0), vec![Command { origin: None, body }]);
-    let reply = state
-        .apply(LogIndex(state.applied().0 + 1), &batch)
-        .0
-        .remove(0);
-    assert!(!matches!(reply, Reply::Refused(_)), "{reply}");
-    reply
+pub(super) fn apply(state: &mut State, body: Body) -> Reply {
+    apply_at(state, Millis(0), body)
+}
+
+/// Returns a state at `level` that knows these `nodes`, of which the first is its voter.
+pub(super) fn founded(nodes: &[(NodeId, Role)], level: u32) -> State {
+    let mut state = State::new();
+    for &(id, role) in nodes {
+        let record = NodeRecord {
+            id,
+            name: "n".to_owned(),
+            role,
+            address: String::new(),
+        };
+        apply(&mut state, Body::AdmitNode(record));
+    }
+    for level in 2..=level {
+        let advertised = vec![nodes[0].0];
+        apply(&mut state, Body::UpgradeTo { level, advertised });
+    }
+    state
+}
+
+pub(super) fn import(state: &mut State, segment: SegmentRecord) {
+    let body = Body::Data {
+        configuration: board(),
+        verb: DataVerb::Import(segment),
+    };
+    apply(state, body);
 }
 
 fn segment(number: u32) -> SegmentRecord {
@@ -41,37 +63,16 @@ fn segment(number: u32) -> SegmentRecord {
 
 /// Returns a cluster whose only worker has played 300 segments of 10 rows.
 fn played() -> State {
-    let mut state = State::new();
-    let record = NodeRecord {
-        id: NODE,
-        name: "n".to_owned(),
-        role: Role::Voter,
-        address: String::new(),
+    let mut state = founded(&[(NODE, Role::Voter)], LEVEL);
+    let open = Body::OpenSession {
+        node: NODE,
+        generation: 1,
+        offer: Offer::plain(1, false),
     };
-    apply(&mut state, Body::AdmitNode(record));
-    for level in 2..=LEVEL {
-        apply(
-            &mut state,
-            Body::UpgradeTo {
-                level,
-                advertised: vec![NODE],
-            },
-        );
-    }
-    let offer = Offer::plain(1, false);
-    apply(
-        &mut state,
-        Body::OpenSession {
-            node: NODE,
-            generation: 1,
-            offer,
-        },
-    );
+    apply(&mut state, open);
     for number in 0..300 {
-        apply(
-            &mut state,
-            Body::submit(vec![JobSpec::plain(JobKind::Selfplay, board(), "{}")]),
-        );
+        let games = JobSpec::plain(JobKind::Selfplay, board(), "{}");
+        apply(&mut state, Body::submit(vec![games]));
         let claim = Body::Claim {
             session: SessionId(1),
             kinds: JobKind::ALL.to_vec(),
@@ -83,16 +84,6 @@ fn played() -> State {
         apply(&mut state, Body::complete(grant.job, grant.token, outputs));
     }
     state
-}
-
-fn import(state: &mut State) {
-    apply(
-        state,
-        Body::Data {
-            configuration: board(),
-            verb: DataVerb::Import(segment(999)),
-        },
-    );
 }
 
 fn inputs(state: &State, rows: u64) -> TrainingInputs {
@@ -108,7 +99,7 @@ fn a_large_window_is_one_list_that_later_games_do_not_change() {
     );
     let large = inputs(&state, 2_800);
     assert_eq!(large.segments, []);
-    import(&mut state);
+    import(&mut state, segment(999));
     let name = board();
     let listed = UsableFiles::of(&state, &[].into()).listed(&name, large.list.unwrap());
     assert!(listed.iter().map(|entry| entry.serial).eq(21..=300));
@@ -127,45 +118,25 @@ fn a_name_that_fits_several_configurations_needs_one() {
         (0xa2, "hex8_2p", false),
         (0xb1, "square8_2p", true),
     ] {
-        let (hash, configuration) = (
-            BlobHash([byte; 32]),
-            name.parse::<ConfigurationName>().unwrap(),
-        );
-        let model = ModelRecord {
-            hash,
-            bytes: 1,
-            manifest: hash,
-            parent: None,
-            shape: "tiny".to_owned(),
-            rows: 0,
-            steps: 0,
-            holder: NODE,
+        let configuration: ConfigurationName = name.parse().unwrap();
+        let hash = BlobHash([byte; 32]);
+        let register = Body::RegisterModel {
+            configuration: configuration.clone(),
+            model: network(hash, None),
         };
-        apply(
-            &mut state,
-            Body::RegisterModel {
-                configuration: configuration.clone(),
-                model,
-            },
-        );
-        let entry = state
-            .model(&configuration, hash)
-            .unwrap()
-            .clone()
-            .rendered();
-        models.insert(
-            0,
-            ModelAnswer {
-                configuration,
-                entry,
-                champion,
-                rating_milli_elo: None,
-                skipped: false,
-                opponent_number: None,
-                registered_date: None,
-                changed_date: None,
-            },
-        );
+        apply(&mut state, register);
+        let stored = state.model(&configuration, hash).unwrap().clone();
+        let answer = ModelAnswer {
+            configuration,
+            entry: stored.rendered(),
+            champion,
+            rating_milli_elo: None,
+            skipped: false,
+            opponent_number: None,
+            registered_date: None,
+            changed_date: None,
+        };
+        models.insert(0, answer);
     }
     let find = |name| named(&models, name).map(|model| model.entry.record.hash.0[0]);
     for (name, byte) in [

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
-use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::{Body, State};
 use riftmesh_transport::link::BoxFuture;
 use tokio::task::spawn_blocking;
@@ -18,20 +17,14 @@ use super::steps::{Judged, judged_by};
 use super::transfer::due_transfers;
 use crate::data::retention;
 use riftmesh_node::cluster::scheduler::{Planner, Proposer};
-use riftmesh_node::files::BlobAccess;
-use riftmesh_node::files::surveyor::Surveyor;
 use riftmesh_node::monitoring::workload_view::VoterServices;
-use riftmesh_node::peers::gossip::SharedMesh;
 
 /// The windows move with every segment, but an entry for each move would double the log.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The planner of all learning loops, for one term.
 pub struct LoopPlanner {
-    raft: RaftNode,
-    mesh: SharedMesh,
-    blobs: Arc<BlobAccess>,
-    files: Arc<Surveyor>,
+    voter: VoterServices,
     /// True if the stores were full at the last plan. They can fill up without a new entry.
     were_stores_full: bool,
     start: StartOptions,
@@ -51,10 +44,7 @@ impl LoopPlanner {
             tracing::warn!(%recorded, own = %start, "this node's learning options are ignored; see `riftmesh learn`");
         }
         Self {
-            raft: voter.raft.clone(),
-            mesh: Arc::clone(&voter.mesh),
-            blobs: Arc::clone(&voter.blobs),
-            files: Arc::clone(&voter.files),
+            voter: voter.clone(),
             were_stores_full: false,
             start: start.clone(),
             judged: Judged::new(),
@@ -65,14 +55,15 @@ impl LoopPlanner {
     }
 
     fn gone(&self) -> BTreeSet<NodeId> {
-        self.mesh.gone().iter().map(|member| member.node).collect()
+        let members = self.voter.mesh.gone();
+        members.iter().map(|member| member.node).collect()
     }
 
     /// Returns the commands for the learning loops, if the state has changed since the last plan.
     async fn plan(&mut self, proposer: &Proposer) -> Vec<Body> {
-        let (raft, start) = (&self.raft, &self.start);
+        let (raft, start) = (self.voter.raft.clone(), &self.start);
         let (index, setting) = raft.read(|index, state| (index, record_start(state, start)));
-        let files = Arc::clone(&self.files);
+        let files = Arc::clone(&self.voter.files);
         let are_stores_full = spawn_blocking(move || files.current().is_full()).await;
         let are_stores_full = are_stores_full.unwrap_or(self.were_stores_full);
         if (index, are_stores_full) == (self.planned, self.were_stores_full) {
@@ -80,12 +71,12 @@ impl LoopPlanner {
         }
         (self.planned, self.were_stores_full) = (index, are_stores_full);
         let gone = self.gone();
-        let mut round = self.raft.read(|_, state| RoundInput::of(state, &gone));
+        let mut round = raft.read(|_, state| RoundInput::of(state, &gone));
         if self.transfer(&round, proposer).await {
-            round = self.raft.read(|_, state| RoundInput::of(state, &gone));
+            round = raft.read(|_, state| RoundInput::of(state, &gone));
         }
         let mut bodies = round.commands(&mut self.judged);
-        self.raft.read(|_, state| {
+        raft.read(|_, state| {
             retention::hold_back_games(&mut bodies, |name| {
                 are_stores_full || state.is_ledger_full(name)
             });
@@ -95,14 +86,14 @@ impl LoopPlanner {
 
     /// Makes the transfers that are due. Returns true if the state may have changed.
     async fn transfer(&mut self, round: &RoundInput, proposer: &Proposer) -> bool {
-        let mut has_changed = false;
+        let (blobs, mut has_changed) = (&self.voter.blobs, false);
         for due in due_transfers(round) {
             let (source, to) = (due.source.hash, due.to.clone());
-            if !due.is_possible(&self.blobs) || !self.transfers.insert((source, to.clone())) {
+            if !due.is_possible(blobs) || !self.transfers.insert((source, to.clone())) {
                 continue;
             }
             tracing::info!(source = source.short(), %to, "transferring a champion");
-            match due.run(&self.blobs, self.raft.node()).await {
+            match due.run(blobs, self.voter.raft.node()).await {
                 Ok(register) => has_changed |= proposer.propose(register).await,
                 Err(error) => {
                     tracing::warn!(source = source.short(), %to, "the transfer failed: {error:#}");
@@ -119,7 +110,7 @@ impl Planner for LoopPlanner {
             if Instant::now() >= self.next_retention {
                 self.next_retention = Instant::now() + RETENTION_INTERVAL;
                 let due = |_, state: &State| retention::due_commands(state, &self.gone());
-                for body in self.raft.read(due) {
+                for body in self.voter.raft.read(due) {
                     proposer.propose(body).await;
                 }
             }

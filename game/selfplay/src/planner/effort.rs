@@ -11,8 +11,7 @@ use super::keys::ListState;
 use super::list::{LearningList, ListEntry};
 use super::settings::LoopSettings;
 use crate::promotion::baseline::score;
-use crate::promotion::lineage::losses_in_a_row;
-use crate::promotion::origin::{NetworkOrigin, with_origins};
+use crate::promotion::lineage::{NetworkOrigin, losses_in_a_row, with_origins};
 
 /// A configuration's weight and the rules that adjust it. `None` switches a rule off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,33 +60,22 @@ pub struct Effort {
     pub entry: ListEntry,
 }
 
-#[derive(Debug, Clone, Default)]
-struct Results {
-    against_heuristic: MatchScore,
-    rejections: usize,
+/// Returns the champion's score against the heuristic, if there is a target. Copying the pairs is expensive.
+fn score_for_target(state: &State, settings: &LoopSettings) -> MatchScore {
+    let (name, simulations) = (&settings.configuration, settings.match_simulations);
+    let measured = settings.effort.target.and(state.champion(name));
+    measured.map_or_default(|it| score(it, simulations, &Player::Heuristic, &state.pairs(name)))
 }
 
-impl Results {
-    fn of(state: &State, settings: &LoopSettings) -> Self {
-        let name = &settings.configuration;
-        let champion = state.champion(name);
-        let reigning = champion.and_then(|hash| state.model(name, hash));
-        // A new shape may need many trainings to pass the champion, so its losses are no stall.
-        let trained_here = with_origins(state.models(name))
-            .filter_map(|(model, origin)| (origin == NetworkOrigin::Continued).then_some(model));
-        let challengers = trained_here.filter(|model| {
-            reigning
-                .is_none_or(|it| model.number > it.number && model.record.shape == it.record.shape)
-        });
-        // Copying the pairs is the expensive part, and only a target needs them.
-        let measured = champion.filter(|_| settings.effort.target.is_some());
-        let simulations = settings.match_simulations;
-        let won = measured.map(|it| score(it, simulations, &Player::Heuristic, &state.pairs(name)));
-        Self {
-            against_heuristic: won.unwrap_or_default(),
-            rejections: losses_in_a_row(challengers),
-        }
-    }
+/// Returns the number of the champion's challengers that were rejected in a row.
+fn rejections(state: &State, name: &ConfigurationName) -> usize {
+    let champion = state.champion(name).and_then(|it| state.model(name, it));
+    // A new shape may need many trainings to pass the champion, so its losses are no stall.
+    let trained_here = with_origins(state.models(name))
+        .filter_map(|(model, origin)| (origin == NetworkOrigin::Continued).then_some(model));
+    losses_in_a_row(trained_here.filter(|model| {
+        champion.is_none_or(|it| model.number > it.number && model.record.shape == it.record.shape)
+    }))
 }
 
 pub fn efforts(state: &State) -> Vec<Effort> {
@@ -95,23 +83,22 @@ pub fn efforts(state: &State) -> Vec<Effort> {
 }
 
 fn efforts_of(state: &State, entries: Vec<ListEntry>) -> Vec<Effort> {
-    let weighed = entries.into_iter().map(|mut entry| {
-        grow(&mut entry, state);
-        weigh(Results::of(state, &entry.settings), entry)
-    });
+    let weighed = entries.into_iter().map(|entry| weigh(state, entry));
     divide(weighed.collect())
 }
 
 /// Returns an effort without a share yet, and the weight that counts for it.
-fn weigh(results: Results, entry: ListEntry) -> (Effort, f64) {
-    let (rules, won) = (entry.settings.effort, results.against_heuristic);
+fn weigh(state: &State, mut entry: ListEntry) -> (Effort, f64) {
+    grow(&mut entry, state);
+    let (rules, name) = (entry.settings.effort, entry.settings.configuration.clone());
+    let won = score_for_target(state, &entry.settings);
     let is_known = won.games() >= entry.settings.games_per_match;
     let is_reached = |target: &u32| is_known && won.rate() >= f64::from(*target) / 100.0;
     let reached = rules.target.filter(is_reached).map(|target| {
         let (wins, games) = (won.wins, won.games());
         format!("target of {target} % reached ({wins} of {games} games)")
     });
-    let (weight, rejections) = (rules.weight, results.rejections);
+    let (weight, rejections) = (rules.weight, rejections(state, &name));
     let is_stalled = |limit| rejections >= limit as usize;
     let (state, factor, reason) = match (entry.state, &entry.invalid, reached) {
         (ListState::Removed, ..) => (LearningState::Removed, 0.0, "removed".to_owned()),
@@ -133,7 +120,7 @@ fn weigh(results: Results, entry: ListEntry) -> (Effort, f64) {
         _ => (LearningState::Learning, 1.0, format!("weight {weight}")),
     };
     let effort = Effort {
-        name: entry.settings.configuration.clone(),
+        name,
         state,
         share: 0.0,
         reason,
@@ -182,10 +169,8 @@ mod tests {
         let efforts = efforts_of(script.state(), entries);
         let total: f64 = efforts.iter().map(|effort| effort.share).sum();
         assert!((total - 1.0).abs() < 1e-9, "{total}");
-        let own = efforts
-            .into_iter()
-            .find(|effort| effort.name.as_str() == "hex8_2p")
-            .unwrap();
+        let is_own = |effort: &Effort| effort.name.as_str() == "hex8_2p";
+        let own = efforts.into_iter().find(is_own).unwrap();
         ((own.share * 100.0).round(), own.reason)
     }
 
@@ -196,11 +181,8 @@ mod tests {
         let script = &mut Script::new();
         after(script, CHAMPION);
         after(script, "set learning.target to 80");
-        assert_eq!(
-            after(script, "match hex8_2p 02 b1@16:10-0:heuristic").0,
-            50.0,
-            "too few games"
-        );
+        let (share, _) = after(script, "match hex8_2p 02 b1@16:10-0:heuristic");
+        assert_eq!(share, 50.0, "too few games");
         let (share, reason) = after(script, "match hex8_2p 03 b1@16:22-8:heuristic");
         assert_eq!(share, 20.0);
         assert!(reason.contains("80 % reached (32 of 40 games)"), "{reason}");

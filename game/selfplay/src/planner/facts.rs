@@ -225,7 +225,7 @@ fn model(
     let simulations = settings.match_simulations;
     let baselines = settings.baselines.iter().filter(|_| is_measured);
     let baselines = baselines.map(|baseline| {
-        let score = score(hash, simulations, &baseline.against.player(), &copy.pairs);
+        let score = score(hash, simulations, &baseline.against, &copy.pairs);
         // Jobs may be short, but the regression check needs a full match.
         match score.games() < settings.games_per_match.min(baseline.games_max) {
             true => BaselineStatus::Open,

@@ -9,7 +9,7 @@ use riftmesh_statemachine::job::{
 
 use crate::planner::overview::overview;
 use crate::planner::transfer::due_transfers;
-use crate::planner::virtual_cluster::VirtualCluster;
+use crate::planner::virtual_cluster::{VirtualCluster, network};
 
 /// Returns a cluster whose first job has played this many games of ten rows.
 fn after(games: u32) -> VirtualCluster {
@@ -35,20 +35,15 @@ fn judge(cluster: &mut VirtualCluster, shape: &str, rows: u64, wins: u32) {
 /// Registers a child of the champion, and judges it after this many wins of 400.
 fn judge_in(cluster: &mut VirtualCluster, name: &str, shape: &str, rows: u64, wins: u32) {
     let champion = cluster.state.champion(&name.parse().unwrap());
-    judge_model(cluster, name, network(champion, shape, rows), wins);
+    judge_model(cluster, name, trained(champion, shape, rows), wins);
 }
 
-fn network(parent: Option<BlobHash>, shape: &str, rows: u64) -> ModelRecord {
-    let hash = BlobHash::of(&rows.to_le_bytes());
+fn trained(parent: Option<BlobHash>, shape: &str, rows: u64) -> ModelRecord {
     ModelRecord {
-        hash,
-        bytes: 1,
-        manifest: hash,
-        parent,
         shape: shape.to_owned(),
         rows,
         steps: 1,
-        holder: NodeId(1),
+        ..network(BlobHash::of(&rows.to_le_bytes()), parent)
     }
 }
 
@@ -83,21 +78,14 @@ fn judge_model(cluster: &mut VirtualCluster, name: &str, model: ModelRecord, win
 /// Returns what `learn show` says that the planner has chosen.
 fn chosen(cluster: &VirtualCluster, key: &str) -> Option<String> {
     let (_, answer) = overview(&cluster.input()).pop_first().unwrap();
-    answer
-        .values
-        .into_iter()
-        .find(|value| value.key == key)
-        .unwrap()
-        .chosen
+    let mut values = answer.values.into_iter();
+    values.find(|value| value.key == key).unwrap().chosen
 }
 
 fn sizes(cluster: &VirtualCluster) -> (u32, u32, u64) {
     let settings = cluster.input().loops[0].settings().clone();
-    (
-        settings.selfplay_simulations,
-        settings.batch,
-        settings.rows_step,
-    )
+    let budget = settings.selfplay_simulations;
+    (budget, settings.batch, settings.rows_step)
 }
 
 #[test]
@@ -187,7 +175,7 @@ fn a_transferred_or_imported_network_is_no_stall() {
         let mut cluster = after(150_000);
         cluster.set("stall-after", "1");
         judge(&mut cluster, "tiny", 1_000_000, 300);
-        let stranger = network(parent, shape, 2_050_000);
+        let stranger = trained(parent, shape, 2_050_000);
         judge_model(&mut cluster, "hex8_2p", stranger, 200);
         assert_eq!(cluster.state.models(&"hex8_2p".parse().unwrap()).count(), 2);
         assert_eq!(chosen(&cluster, "shape"), None, "{shape} from {parent:?}");

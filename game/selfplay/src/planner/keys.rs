@@ -413,7 +413,7 @@ pub fn parse_weight(text: &str) -> Result<u32, String> {
 
 pub fn word(choice: &impl ValueEnum) -> String {
     let value = choice.to_possible_value();
-    value.map_or_else(String::new, |value| value.get_name().to_owned())
+    value.map_or_default(|value| value.get_name().to_owned())
 }
 
 pub(super) fn choice<T: ValueEnum>(text: &str) -> Result<T, String> {
@@ -482,21 +482,17 @@ fn on_or_off(is_on: bool) -> String {
 
 fn job_time(text: &str) -> Result<Millis, String> {
     let time = parse_duration(text)?;
-    match (1_000..=3_600_000).contains(&time.as_millis()) {
-        true => Ok(time.into()),
-        false => Err(format!("`{text}` is not a time from 1s to 1h")),
-    }
+    let is_allowed = (1_000..=3_600_000).contains(&time.as_millis());
+    is_allowed.ok_or_else(|| format!("`{text}` is not a time from 1s to 1h"))?;
+    Ok(time.into())
 }
 
 fn engines(text: &str) -> Result<EngineMix, String> {
     let engines: EngineMix = parsed(text)?;
     let searches = engines.shares().any(|(engine, _)| engine.searches());
-    match searches {
-        true => Ok(engines),
-        false => Err(format!(
-            "`{text}` yields no training rows: add an engine that searches, such as gumbel"
-        )),
-    }
+    let advice = "add an engine that searches, such as gumbel";
+    searches.ok_or_else(|| format!("`{text}` yields no training rows: {advice}"))?;
+    Ok(engines)
 }
 
 #[cfg(test)]

@@ -203,12 +203,8 @@ mod tests {
     fn an_invalid_value_stops_at_most_its_own_configuration() {
         let list = list(&[("batch", "none"), ("hex8_2p.shape", "huge")]);
         let entry = |name: &str| list.entry(&name.parse().unwrap()).unwrap();
-        assert!(
-            entry("hex8_2p")
-                .invalid
-                .unwrap()
-                .contains("learning.hex8_2p.shape")
-        );
+        let invalid = entry("hex8_2p").invalid.unwrap();
+        assert!(invalid.contains("learning.hex8_2p.shape"));
         let other = entry("square19_2p");
         assert_eq!((other.invalid, other.settings.batch), (None, 256));
     }

@@ -23,4 +23,4 @@ mod transfer;
 pub mod tuning;
 mod usage;
 #[cfg(test)]
-mod virtual_cluster;
+pub(crate) mod virtual_cluster;

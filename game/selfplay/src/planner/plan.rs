@@ -13,8 +13,7 @@ use super::jobs::{PlannedJob, match_payload};
 use super::settings::LoopSettings;
 use crate::data::window::TrainingInputs;
 use crate::promotion::baseline::BaselineStatus;
-use crate::promotion::lineage::{Ancestry, Lineage};
-use crate::promotion::origin::NetworkOrigin;
+use crate::promotion::lineage::{Ancestry, Lineage, NetworkOrigin};
 use riftmesh_api::payload::{Payload, TrainParameters};
 
 /// Training runs first, because all self-play is better after it.
@@ -141,14 +140,8 @@ pub fn backoff_until(deaths: &BTreeMap<JobKind, u32>, now: Millis, kind: JobKind
 }
 
 /// Returns a self-play job. `serial` makes its key unique.
-pub fn selfplay_job(
-    settings: &LoopSettings,
-    games: u32,
-    simulations: u32,
-    serial: &str,
-) -> PlannedJob {
-    let payload = settings.selfplay(games, simulations);
-    let purpose = JobPurpose::Selfplay;
+pub fn selfplay_job(settings: &LoopSettings, games: u32, budget: u32, serial: &str) -> PlannedJob {
+    let (purpose, payload) = (JobPurpose::Selfplay, settings.selfplay(games, budget));
     PlannedJob::new(settings, purpose, &payload, PRIORITY_SELFPLAY, serial)
 }
 
@@ -265,7 +258,7 @@ fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> 
             else {
                 continue;
             };
-            let (model, opponent) = (model.hash, baseline.against.player());
+            let (model, opponent) = (model.hash, baseline.against.clone());
             let simulations = settings.match_simulations;
             let player = Player::Model { model, simulations };
             let payload = match_payload(settings, player, opponent.clone(), facts.match_games);

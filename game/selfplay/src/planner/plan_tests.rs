@@ -67,16 +67,9 @@ fn kinds(jobs: &[PlannedJob]) -> Vec<JobKind> {
 
 #[test]
 fn without_workers_nothing_is_queued() {
-    assert!(
-        plan(
-            &LoopFacts {
-                slots: 0,
-                ..facts(9_000)
-            },
-            &settings()
-        )
-        .is_empty()
-    );
+    let mut facts = facts(9_000);
+    facts.slots = 0;
+    assert!(plan(&facts, &settings()).is_empty());
 }
 
 /// Planning must be idempotent, because the scheduler runs several times a second.
@@ -148,19 +141,9 @@ fn candidates_are_evaluated_at_row_intervals() {
         rows,
         ..model(n, true)
     };
-    let tried = Evidence {
-        simulations: 16,
-        ..Evidence::default()
-    };
     facts.champion = Some(hash(1));
-    facts.models = vec![
-        ModelFact {
-            evidence: tried,
-            ..at(1, 14_000)
-        },
-        at(2, 26_000),
-        at(3, 61_999),
-    ];
+    facts.models = vec![at(1, 14_000), at(2, 26_000), at(3, 61_999)];
+    facts.models[0].evidence.simulations = 16;
     facts.models[0].is_candidate = false;
     facts.models[1].lineage.has_successor = true;
     let next_candidate = |facts: &LoopFacts| next_candidate(facts).map(|model| model.hash);
@@ -225,11 +208,8 @@ fn training_continues_from_the_latest_unrejected_network() {
 }
 
 fn order(jobs: &[PlannedJob]) -> TrainParameters {
-    let train = jobs
-        .iter()
-        .find(|job| job.spec.kind == JobKind::Train)
-        .unwrap();
-    match Payload::from_json(&train.spec.payload) {
+    let train = jobs.iter().find(|job| job.spec.kind == JobKind::Train);
+    match Payload::from_json(&train.unwrap().spec.payload) {
         Ok(Payload::Train(order)) => order,
         other => panic!("{other:?}"),
     }
@@ -278,13 +258,9 @@ fn a_larger_shape_grows_from_the_champion() {
             is_lost,
             ..model(1, false)
         }];
-        order(&plan(
-            &facts,
-            &LoopSettings {
-                shape,
-                ..settings()
-            },
-        ))
+        let mut settings = settings();
+        settings.shape = shape;
+        order(&plan(&facts, &settings))
     };
     let larger = first(NetShape::Parity, false);
     assert_eq!(larger.parent, Some(hash(1)));
@@ -297,13 +273,8 @@ fn a_larger_shape_grows_from_the_champion() {
 #[test]
 fn a_match_ends_at_the_budget_at_which_it_began() {
     let mut facts = facts(0);
-    facts.models = vec![ModelFact {
-        evidence: Evidence {
-            simulations: 64,
-            ..Evidence::default()
-        },
-        ..model(1, true)
-    }];
+    facts.models = vec![model(1, true)];
+    facts.models[0].evidence.simulations = 64;
     let payload = Payload::from_json(&plan(&facts, &settings())[0].spec.payload).unwrap();
     let Payload::Evaluate { opponent, .. } = payload else {
         panic!("{payload:?}");
@@ -347,14 +318,10 @@ fn consecutive_dead_jobs_cause_backoff() {
     let mut facts = facts(14_000);
     facts.now = Millis(5_000);
     let earliest = |facts: &LoopFacts| plan(facts, &settings())[0].spec.not_before;
-    facts.deaths.insert(JobKind::Train, 2);
-    assert_eq!(earliest(&facts), Millis(0));
-    facts.deaths.insert(JobKind::Train, 3);
-    assert_eq!(earliest(&facts), Millis(6_000));
-    facts.deaths.insert(JobKind::Train, 5);
-    assert_eq!(earliest(&facts), Millis(9_000));
-    facts.deaths.insert(JobKind::Train, 60);
-    assert_eq!(earliest(&facts), Millis(65_000));
+    for (deaths, time) in [(2, 0), (3, 6_000), (5, 9_000), (60, 65_000)] {
+        facts.deaths.insert(JobKind::Train, deaths);
+        assert_eq!(earliest(&facts), Millis(time));
+    }
 }
 
 /// A candidate that has beaten the champion plays only the baselines that the champion clears.

@@ -2,7 +2,7 @@
 
 use riftmesh_api::payload::Payload;
 use riftmesh_base::BlobHash;
-use riftmesh_statemachine::job::{DeviceNeed, JobSpec, ModelRecord, Needs};
+use riftmesh_statemachine::job::{DeviceNeed, JobSpec, ModelRecord, Needs, StoredJob};
 use riftmesh_statemachine::roster::abilities::node_label;
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, Offer, Terms};
@@ -11,7 +11,7 @@ use super::*;
 use crate::planner::overview::overview;
 use crate::planner::plan::selfplay_job;
 use crate::planner::transfer::due_transfers;
-use crate::planner::virtual_cluster::{VirtualCluster, gpu_offer};
+use crate::planner::virtual_cluster::{VirtualCluster, gpu_offer, network};
 use riftmesh_node::worker::offer::with_abilities;
 
 pub const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
@@ -31,15 +31,8 @@ fn a_new_leader_with_other_options_plans_the_same_jobs() {
                 assert_eq!(record_start(&cluster.state, &other), None);
             }
         }
-        let runs = cluster.runs.into_iter();
-        runs.map(|run| {
-            (
-                run.began,
-                run.grant.spec.configuration,
-                run.grant.spec.payload,
-            )
-        })
-        .collect::<Vec<_>>()
+        let runs = (cluster.runs.into_iter()).map(|run| (run.began, run.grant.spec));
+        Vec::from_iter(runs.map(|(began, spec)| (began, spec.configuration, spec.payload)))
     });
     assert_eq!(kept, replaced);
 }
@@ -52,30 +45,19 @@ fn pausing_lets_jobs_finish_and_removing_ends_them() {
     cluster.set("training-rows", "1000000");
     cluster.set("job-time", "10m");
     cluster.run(60);
-    let kept = (
-        cluster.state.ledger(&name),
-        cluster.state.latest(&name).unwrap(),
-    );
+    let learned = |state: &State| (state.ledger(&name), state.latest(&name).unwrap());
+    let kept = learned(&cluster.state);
     for (state, left) in [
         ("paused", JobPhase::Leased),
         ("removed", JobPhase::Cancelling),
     ] {
         cluster.set("hex8_2p.state", state);
         cluster.run(1);
-        let phases: Vec<_> = cluster
-            .state
-            .scheduled_jobs()
-            .map(|(job, _)| job.state.phase())
-            .collect();
+        let jobs = cluster.state.scheduled_jobs();
+        let phases: Vec<_> = jobs.map(|(job, _)| job.state.phase()).collect();
         assert_eq!(phases, [left]);
     }
-    assert_eq!(
-        (
-            cluster.state.ledger(&name),
-            cluster.state.latest(&name).unwrap()
-        ),
-        kept
-    );
+    assert_eq!(learned(&cluster.state), kept);
 }
 
 #[test]
@@ -85,12 +67,7 @@ fn an_invalid_or_failing_configuration_leaves_its_time_to_the_others() {
     cluster.broken = "hexagonal_4p";
     cluster.run(200);
     assert!(cluster.share("hex8_2p", 200) > 0.99);
-    assert!(
-        cluster
-            .state
-            .champion(&"hex8_2p".parse().unwrap())
-            .is_some()
-    );
+    assert!(cluster.has_champion());
     assert!(cluster.state.jobs_in(JobPhase::Dead) < 25);
 }
 
@@ -147,31 +124,20 @@ fn cpus_and_gpus_get_jobs_of_their_size_and_cpus_take_over() {
     cluster.set("job-time", "20s");
     cluster.run(200);
     for run in &cluster.runs {
-        assert_eq!(
-            run.node == NodeId(2),
-            run.grant.spec.needs.device == DeviceNeed::Cuda,
-            "{run:?}"
-        );
-        assert!(
-            run.node == NodeId(2) || run.grant.spec.kind == JobKind::Selfplay,
-            "{run:?}"
-        );
+        let (spec, has_gpu) = (&run.grant.spec, run.node == NodeId(2));
+        assert_eq!(has_gpu, spec.needs.device == DeviceNeed::Cuda, "{run:?}");
+        assert!(has_gpu || spec.kind == JobKind::Selfplay, "{run:?}");
     }
     for node in [NodeId(1), NodeId(2)] {
-        let last = cluster
-            .of_kind(JobKind::Selfplay)
-            .into_iter()
-            .rfind(|run| run.node == node)
-            .unwrap();
+        let mut games = cluster.of_kind(JobKind::Selfplay).into_iter();
+        let last = games.rfind(|run| run.node == node).unwrap();
         assert!((13..28).contains(&(last.length.0 / 1_000)), "{last:?}");
     }
     cluster.lose(NodeId(2));
     cluster.run(400);
     assert_eq!(cluster.state.stranded(), None);
-    assert_eq!(
-        cluster.of_kind(JobKind::Train).last().unwrap().node,
-        NodeId(1)
-    );
+    let trainings = cluster.of_kind(JobKind::Train);
+    assert_eq!(trainings.last().unwrap().node, NodeId(1));
 }
 
 /// Returns the GPU memory that each job on `node` has reserved.
@@ -279,10 +245,8 @@ fn a_slow_job_on_a_gpu_shrinks_no_other() {
     let jobs = cluster.of_kind(JobKind::Selfplay);
     assert!(jobs.len() > 4, "{jobs:?}");
     for job in jobs {
-        assert!(
-            job.grant.spec.payload.contains(r#""games":1024"#),
-            "{job:?}"
-        );
+        let payload = &job.grant.spec.payload;
+        assert!(payload.contains(r#""games":1024"#), "{job:?}");
     }
 }
 
@@ -291,22 +255,16 @@ fn the_fastest_machine_trains_until_it_is_gone() {
     let mut cluster = VirtualCluster::new("hex8_2p").cpu(2, 0.5).cpu(1, 2.0);
     cluster.run(120);
     let trainers = |cluster: &VirtualCluster| {
-        cluster
-            .of_kind(JobKind::Train)
-            .iter()
-            .map(|run| run.node.0)
-            .collect::<Vec<_>>()
+        let trainings = cluster.of_kind(JobKind::Train);
+        Vec::from_iter(trainings.iter().map(|run| run.node.0))
     };
     let before = trainers(&cluster);
     assert!(
         before.len() > 3 && before.iter().all(|node| *node == 2),
         "{before:?}"
     );
-    while !cluster
-        .state
-        .scheduled_jobs()
-        .any(|(job, _)| job.spec.kind() == Some(JobKind::Train))
-    {
+    let is_training = |job: &StoredJob| job.spec.kind() == Some(JobKind::Train);
+    while !(cluster.state.scheduled_jobs()).any(|(job, _)| is_training(job)) {
         cluster.run(1);
     }
     cluster.lose(NodeId(2));
@@ -323,12 +281,7 @@ fn a_machine_that_only_trains_adds_nothing_to_the_backlog() {
     cluster.run(1);
     assert_eq!(cluster.state.scheduled_jobs().count(), 3);
     cluster.run(120);
-    assert!(
-        cluster
-            .state
-            .champion(&"hex8_2p".parse().unwrap())
-            .is_some()
-    );
+    assert!(cluster.has_champion());
 }
 
 #[test]
@@ -400,8 +353,7 @@ fn a_worker_without_recipes_learns_at_level_9_and_gets_no_jobs_at_level_10() {
         let mut cluster = VirtualCluster::at_level("hex8_2p", level).offering(offer, 1.0);
         cluster.run(120);
         assert_eq!(cluster.runs.is_empty(), !learns);
-        let champion = cluster.state.champion(&"hex8_2p".parse().unwrap());
-        assert_eq!(champion.is_some(), learns);
+        assert_eq!(cluster.has_champion(), learns);
         let mut payloads = cluster.runs.iter().map(|run| &run.grant.spec.payload);
         assert!(!payloads.any(|payload| payload.contains("recipe")));
     }
@@ -414,15 +366,10 @@ fn different_device_policies_starve_nobody() {
         .worker(4, 1.0, 1, &JobKind::ALL);
     cluster.set("square8_2p.selfplay-device", "any");
     cluster.run(200);
-    let late = cluster
-        .runs
-        .iter()
-        .filter(|run| run.node == NodeId(1) && run.began > Millis::from_secs(100));
-    assert!(
-        late.filter(|run| run.grant.spec.configuration.as_str() == "hex8_2p")
-            .count()
-            > 3
-    );
+    let runs = cluster.runs.iter();
+    let late = runs.filter(|run| run.node == NodeId(1) && run.began > Millis::from_secs(100));
+    let own = late.filter(|run| run.grant.spec.configuration.as_str() == "hex8_2p");
+    assert!(own.count() > 3);
 }
 
 #[test]
@@ -438,14 +385,9 @@ fn the_beginner_does_not_play_while_a_given_network_is_judged() {
     let (mut cluster, hash) = (VirtualCluster::new("hex8_2p"), BlobHash::of(b"given"));
     let name = || "hex8_2p".parse().unwrap();
     let model = ModelRecord {
-        hash,
-        bytes: 1,
-        manifest: hash,
-        parent: None,
-        shape: "tiny".to_owned(),
-        rows: 0,
         steps: 10_000,
         holder: NodeId(9),
+        ..network(hash, None)
     };
     cluster.apply(Body::RegisterModel {
         configuration: name(),

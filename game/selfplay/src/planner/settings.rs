@@ -224,7 +224,7 @@ impl LoopSettings {
         };
         let short = |baseline: &BaselineRequirement| BaselineRequirement {
             games_max: 10,
-            ..*baseline
+            ..baseline.clone()
         };
         match preset {
             Preset::Tiny => tiny,

@@ -116,18 +116,13 @@ fn longest_wait(cluster: &mut VirtualCluster, priority: u8) -> Millis {
 fn peoples_jobs_keep_their_priority_and_count_for_no_configuration() {
     for configurations in [THREE, "all"] {
         let mut cluster = cpus(configurations, &[2]);
-        let (usual, urgent) = (
-            longest_wait(&mut cluster, 100),
-            longest_wait(&mut cluster, 200),
-        );
+        let [usual, urgent] = [100, 200].map(|it| longest_wait(&mut cluster, it));
         println!("{configurations}: waits of {usual} at priority 100, {urgent} at 200");
         assert!(usual <= Millis::from_secs(120), "{usual}");
         assert!(urgent <= Millis::from_secs(20), "{urgent}");
         let round = cluster.input();
-        let due = round
-            .loops
-            .iter()
-            .find(|input| input.effort.name.as_str() == "hex8_2p");
+        let mut loops = round.loops.iter();
+        let due = loops.find(|input| input.effort.name.as_str() == "hex8_2p");
         let part = cluster.share("hex8_2p", 2_400) / due.unwrap().effort.share;
         assert!((0.9..1.1).contains(&part), "{part}");
     }

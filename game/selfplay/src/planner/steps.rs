@@ -219,13 +219,8 @@ mod tests {
         cluster.apply("promote hex8_2p b1 over=none");
         assert_eq!(chunks(&cluster.steps()), 9);
         cluster.apply("match hex8_2p 02 b1@16:179-180:untrained@16 ; promote hex8_2p b1 over=none");
-        assert_eq!(
-            cluster
-                .script
-                .state()
-                .champion(&cluster.settings.configuration),
-            None
-        );
+        let state = cluster.script.state();
+        assert_eq!(state.champion(&cluster.settings.configuration), None);
         cluster.steps();
         assert_eq!(chunks(&cluster.steps()), 1, "a game is missing");
         // The state machine's game limit must equal the planner's.
@@ -264,14 +259,9 @@ mod tests {
         ]);
         cluster.raise_level();
         let mut state = cluster.script.state().clone();
-        cluster.settings.shape = state
-            .models(&cluster.settings.configuration)
-            .next()
-            .unwrap()
-            .record
-            .shape
-            .parse()
-            .unwrap();
+        let name = cluster.settings.configuration.clone();
+        let first = state.models(&name).next().unwrap();
+        cluster.settings.shape = first.record.shape.parse().unwrap();
         let mut parents_after = |state: &mut riftmesh_statemachine::State| {
             for _ in 0..2 {
                 for step in cluster.steps_at(state) {

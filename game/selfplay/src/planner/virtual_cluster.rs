@@ -21,6 +21,8 @@ use super::steps::Judged;
 use crate::gpu_room::JOBS_PER_GPU;
 
 const STEP: Millis = Millis(100);
+/// The part of its games that a candidate loses.
+const LOST_SHARE: f64 = 1.0 / 3.0;
 
 #[derive(Debug, Clone)]
 pub struct VirtualRun {
@@ -61,6 +63,29 @@ impl Costs {
     }
 }
 
+/// Applies a command that the state must accept.
+pub fn apply_at(state: &mut State, now: Millis, body: Body) -> Reply {
+    let batch = Batch::new(now, vec![Command { origin: None, body }]);
+    let index = LogIndex(state.applied().0 + 1);
+    let reply = state.apply(index, &batch).0.remove(0);
+    assert!(!matches!(reply, Reply::Refused(_)), "{reply} for {batch:?}");
+    reply
+}
+
+/// Returns the record of a network that node 1 holds.
+pub fn network(hash: BlobHash, parent: Option<BlobHash>) -> ModelRecord {
+    ModelRecord {
+        hash,
+        bytes: 1,
+        manifest: hash,
+        parent,
+        shape: "tiny".to_owned(),
+        rows: 0,
+        steps: 0,
+        holder: NodeId(1),
+    }
+}
+
 /// Returns the offer of a worker with one GPU, as a node makes it. A memory of zero is unknown.
 pub fn gpu_offer(slots: u16, memory_mib: u32) -> Offer {
     let mut offer = with_abilities(Offer::plain(slots, true), &JobKind::ALL, 1);
@@ -76,8 +101,6 @@ pub struct VirtualCluster {
     pub judged: Judged,
     /// The configuration whose jobs fail.
     pub broken: &'static str,
-    /// The part of its games that a candidate loses.
-    pub lost_share: f64,
     pub small_board: Costs,
     now: Millis,
     speeds: Vec<f64>,
@@ -104,7 +127,6 @@ impl VirtualCluster {
             runs: Vec::new(),
             judged: Judged::new(),
             broken: "",
-            lost_share: 1.0 / 3.0,
             small_board: Costs::SMALL_BOARD,
             speeds: Vec::new(),
         };
@@ -157,14 +179,11 @@ impl VirtualCluster {
     }
 
     pub fn apply(&mut self, body: Body) -> Reply {
-        let batch = Batch::new(self.now, vec![Command { origin: None, body }]);
-        let reply = self
-            .state
-            .apply(LogIndex(self.state.applied().0 + 1), &batch)
-            .0
-            .remove(0);
-        assert!(!matches!(reply, Reply::Refused(_)), "{reply} for {batch:?}");
-        reply
+        apply_at(&mut self.state, self.now, body)
+    }
+
+    pub fn has_champion(&self) -> bool {
+        self.state.champion(&"hex8_2p".parse().unwrap()).is_some()
     }
 
     pub fn input(&self) -> RoundInput {
@@ -197,18 +216,14 @@ impl VirtualCluster {
     pub fn share(&self, name: &str, seconds: u64) -> f64 {
         let from = self.now.since(Millis::from_secs(seconds));
         let time = |run: &VirtualRun| (run.began + run.worked).since(run.began.max(from)).0 as f64;
-        let own = self
-            .runs
-            .iter()
-            .filter(|run| run.grant.spec.configuration.as_str() == name);
+        let runs = self.runs.iter();
+        let own = runs.filter(|run| run.grant.spec.configuration.as_str() == name);
         own.map(time).sum::<f64>() / self.runs.iter().map(time).sum::<f64>()
     }
 
     pub fn of_kind(&self, kind: JobKind) -> Vec<&VirtualRun> {
-        self.runs
-            .iter()
-            .filter(|run| run.grant.spec.kind == kind)
-            .collect()
+        let runs = self.runs.iter();
+        runs.filter(|run| run.grant.spec.kind == kind).collect()
     }
 
     fn plan(&mut self) {
@@ -224,22 +239,16 @@ impl VirtualCluster {
 
     pub fn claim(&mut self) {
         for session in self.state.sessions().cloned().collect::<Vec<_>>() {
-            let kinds = JobKind::ALL
-                .into_iter()
-                .filter(|kind| session.takes(*kind))
-                .collect();
+            let mut kinds = JobKind::ALL.to_vec();
+            kinds.retain(|kind| session.takes(*kind));
             let reply = self.apply(Body::Claim {
                 session: session.id,
                 kinds,
                 jobs_max: 64,
                 ahead: Default::default(),
             });
-            for grant in reply
-                .granted()
-                .unwrap()
-                .into_iter()
-                .map(|job| job.grant.with(job.grant.spec.released().unwrap()))
-            {
+            for job in reply.granted().unwrap() {
+                let grant = job.grant.with(job.grant.spec.released().unwrap());
                 let (node, began) = (session.node, self.now);
                 let (millis, output) = self.work(&grant, node);
                 let noise = 0.8 + (Seed(1).derive("noise", grant.job.0).0 % 400) as f64 / 1_000.0;
@@ -285,24 +294,17 @@ impl VirtualCluster {
                 (game * f64::from(games), Output::Segment(segment))
             }
             Payload::Train(order) => {
-                let inherited = order
-                    .parent
-                    .and_then(|parent| self.state.model(name, parent));
+                let inherited = order.parent.and_then(|it| self.state.model(name, it));
                 let steps = order.steps + inherited.map_or(0, |parent| parent.record.steps);
                 let model = ModelRecord {
-                    hash,
-                    bytes: 1,
-                    manifest: hash,
-                    parent: order.parent,
                     shape: order.shape.to_string(),
                     rows: order.rows,
                     steps,
                     holder,
+                    ..network(hash, order.parent)
                 };
-                (
-                    costs.step_ms * order.steps as f64 * f64::from(order.batch) / 64.0,
-                    Output::Model(model),
-                )
+                let millis = costs.step_ms * order.steps as f64 * f64::from(order.batch) / 64.0;
+                (millis, Output::Model(model))
             }
             Payload::Evaluate {
                 candidate,
@@ -312,7 +314,7 @@ impl VirtualCluster {
             } => {
                 let searching =
                     u32::from(candidate.simulations() > 0) + u32::from(opponent.simulations() > 0);
-                let losses = (f64::from(games) * self.lost_share) as u32;
+                let losses = (f64::from(games) * LOST_SHARE) as u32;
                 let played = MatchRecord {
                     candidate,
                     opponent,
@@ -320,28 +322,19 @@ impl VirtualCluster {
                     losses,
                     openings: Default::default(),
                 };
-                (
-                    costs.match_game_ms * f64::from(games * searching) / 2.0,
-                    Output::Match(played),
-                )
+                let millis = costs.match_game_ms * f64::from(games * searching) / 2.0;
+                (millis, Output::Match(played))
             }
         }
     }
 
     /// Returns true if a job was asked to give up its slot.
     fn release_preempted(&mut self) -> bool {
-        let Some((job, token)) = self
-            .state
-            .preemption_request()
-            .map(|request| (request.job, request.token))
-        else {
+        let Some(request) = self.state.preemption_request() else {
             return false;
         };
-        self.apply(Body::Release {
-            job,
-            token,
-            reason: Loss::Left,
-        });
+        let (job, token, reason) = (request.job, request.token, Loss::Left);
+        self.apply(Body::Release { job, token, reason });
         true
     }
 
@@ -357,14 +350,9 @@ impl VirtualCluster {
             .filter_map(|run| Some((run.output.take()?, run.grant.clone())))
             .collect();
         let has_ended = !ended.is_empty();
-        for (
-            output,
-            Grant {
-                job, token, spec, ..
-            },
-        ) in ended
-        {
-            self.apply(match spec.configuration.as_str() == self.broken {
+        for (output, grant) in ended {
+            let (job, token) = (grant.job, grant.token);
+            self.apply(match grant.spec.configuration.as_str() == self.broken {
                 true => Body::Fail {
                     job,
                     token,

@@ -7,33 +7,12 @@ use riftmesh_base::BlobHash;
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::query::PairView;
-use serde::{Deserialize, Serialize};
 
 use crate::data::ratings;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum BaselineOpponent {
-    Random,
-    /// Looks one ply ahead with a fixed evaluation.
-    Heuristic,
-}
-
-impl BaselineOpponent {
-    pub const ALL: [Self; 2] = [Self::Random, Self::Heuristic];
-
-    pub fn player(self) -> Player {
-        match self {
-            Self::Random => Player::Random,
-            Self::Heuristic => Player::Heuristic,
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BaselineRequirement {
-    pub against: BaselineOpponent,
+    pub against: Player,
     /// The required win rate with [a single seat](crate::runner::judge::seating). Chance is 100 divided by the number
     /// of players.
     pub percent: u32,
@@ -62,8 +41,8 @@ impl BaselineRequirement {
             games_max: 120,
         };
         vec![
-            baseline(BaselineOpponent::Random, 85),
-            baseline(BaselineOpponent::Heuristic, 60),
+            baseline(Player::Random, 85),
+            baseline(Player::Heuristic, 60),
         ]
     }
 
@@ -105,10 +84,10 @@ mod tests {
 
     #[test]
     fn baseline_is_cleared_by_the_lower_confidence_bound() {
-        let [random, heuristic] = BaselineRequirement::defaults(2)[..] else {
+        let [random, heuristic] = &BaselineRequirement::defaults(2)[..] else {
             panic!("expected two baselines");
         };
-        let of = |baseline: BaselineRequirement, wins, games| {
+        let of = |baseline: &BaselineRequirement, wins, games| {
             baseline.status(&MatchScore::new(wins, games - wins, &[]))
         };
         assert_eq!(of(random, 92, 100), BaselineStatus::Clear);
@@ -125,9 +104,8 @@ mod tests {
     #[test]
     fn baseline_requirements_are_above_chance() {
         let percents = |players| {
-            BaselineRequirement::defaults(players)
-                .into_iter()
-                .map(|f| f.percent)
+            let defaults = BaselineRequirement::defaults(players);
+            defaults.into_iter().map(|it| it.percent)
         };
         assert!(percents(2).eq([85, 60]));
         assert!(percents(3).eq([74, 43]));

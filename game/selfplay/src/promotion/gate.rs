@@ -4,10 +4,11 @@
 //! matches reveal this. Every champion nearly always beats random play, so the heuristic is the more sensitive test.
 
 use riftmesh_base::BlobHash;
+use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::note::{ModelReason, Regression};
 use riftmesh_statemachine::query::PairView;
 
-use super::baseline::{BaselineOpponent, BaselineStatus, score};
+use super::baseline::{BaselineStatus, score};
 use crate::planner::plan::{LoopFacts, ModelFact, is_binding};
 use crate::planner::settings::LoopSettings;
 
@@ -40,7 +41,7 @@ pub fn gate(facts: &LoopFacts, settings: &LoopSettings, candidate: &ModelFact) -
             _ if !is_binding(facts, at) => {}
             Some(BaselineStatus::Missed) => {
                 return PromotionGate::Closed(ModelReason::BelowBaseline {
-                    opponent: baseline.against.player(),
+                    opponent: baseline.against.clone(),
                     percent: baseline.percent,
                 });
             }
@@ -61,13 +62,14 @@ pub fn regression(
     simulations: u32,
     pairs: &[PairView],
 ) -> Option<Box<Regression>> {
-    BaselineOpponent::ALL.into_iter().find_map(|opponent| {
-        let score = |model| score(model, simulations, &opponent.player(), pairs);
+    let opponents = [Player::Random, Player::Heuristic];
+    opponents.into_iter().find_map(|opponent| {
+        let score = |model| score(model, simulations, &opponent, pairs);
         let (now, before) = (score(later), score(earlier));
         let met = now.games().min(before.games()) >= GAMES_MIN;
         (met && now.wilson().1 < before.wilson().0).then(|| {
             Box::new(Regression {
-                opponent: opponent.player(),
+                opponent,
                 score: (now.wins, now.games()),
                 earlier,
                 earlier_score: (before.wins, before.games()),
@@ -78,24 +80,13 @@ pub fn regression(
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_statemachine::job::Player;
 
     use super::*;
 
     const OLD: BlobHash = BlobHash([1; 32]);
     const NEW: BlobHash = BlobHash([2; 32]);
 
-    fn met(model: BlobHash, simulations: u32, wins: u64, losses: u64) -> PairView {
-        against(Player::Random, model, simulations, wins, losses)
-    }
-
-    fn against(
-        first: Player,
-        model: BlobHash,
-        simulations: u32,
-        wins: u64,
-        losses: u64,
-    ) -> PairView {
+    fn met(first: Player, model: BlobHash, simulations: u32, wins: u64, losses: u64) -> PairView {
         PairView {
             first,
             second: Player::Model { model, simulations },
@@ -105,31 +96,37 @@ mod tests {
         }
     }
 
+    fn random(model: BlobHash, simulations: u32, wins: u64, losses: u64) -> PairView {
+        met(Player::Random, model, simulations, wins, losses)
+    }
+
     #[test]
     fn regression_requires_a_significant_difference() {
         let judge = |pairs: &[PairView]| regression(NEW, OLD, 16, pairs);
-        let old = met(OLD, 16, 40, 0);
-        let reason = judge(&[old.clone(), met(NEW, 16, 30, 10)])
-            .unwrap()
-            .to_string();
+        let old = random(OLD, 16, 40, 0);
+        let worse = judge(&[old.clone(), random(NEW, 16, 30, 10)]);
+        let reason = worse.unwrap().to_string();
         assert!(
             reason.contains("30 of 40") && reason.contains("40 of 40"),
             "{reason}"
         );
-        assert_eq!(judge(&[old.clone(), met(NEW, 16, 35, 5)]), None);
-        assert_eq!(judge(&[old.clone(), met(NEW, 0, 10, 30)]), None);
+        assert_eq!(judge(&[old.clone(), random(NEW, 16, 35, 5)]), None);
+        assert_eq!(judge(&[old.clone(), random(NEW, 0, 10, 30)]), None);
         assert_eq!(judge(&[old]), None);
-        assert_eq!(judge(&[met(NEW, 16, 10, 30)]), None);
-        assert_eq!(judge(&[met(OLD, 16, 20, 0), met(NEW, 16, 0, 20)]), None);
+        assert_eq!(judge(&[random(NEW, 16, 10, 30)]), None);
+        assert_eq!(
+            judge(&[random(OLD, 16, 20, 0), random(NEW, 16, 0, 20)]),
+            None
+        );
     }
 
     /// Both models nearly always beat random play.
     #[test]
     fn regression_against_only_the_heuristic_is_detected() {
-        let heuristic = |model, wins, losses| against(Player::Heuristic, model, 16, wins, losses);
+        let heuristic = |model, wins, losses| met(Player::Heuristic, model, 16, wins, losses);
         let mut pairs = vec![
-            met(OLD, 16, 79, 1),
-            met(NEW, 16, 77, 3),
+            random(OLD, 16, 79, 1),
+            random(NEW, 16, 77, 3),
             heuristic(OLD, 68, 12),
             heuristic(NEW, 62, 18),
         ];

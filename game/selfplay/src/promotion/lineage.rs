@@ -3,13 +3,11 @@
 //! A new network is used at once; only promotion waits for a verdict. Some networks are evaluated, and if one is worse
 //! than the champion, its descendants are abandoned with it. See `docs/adr/0041-the-newest-network-plays.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
-
-use super::origin::{NetworkOrigin, with_origins};
 
 /// An unjudged network is abandoned after this many rejected children. A single rejection may be bad luck.
 const REJECTED_CHILDREN_MAX: u32 = 2;
@@ -215,6 +213,36 @@ fn is_replicated(model: &StoredModel, voters: &[NodeId]) -> bool {
     2 * keepers.count() >= voters.len().max(1)
 }
 
+/// The point at which a network's training began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NetworkOrigin {
+    /// At an earlier network of this configuration.
+    Continued,
+    /// At random weights, in this run or before an import.
+    Fresh,
+    /// At a network of another configuration or run, so it was transferred or imported.
+    Foreign,
+}
+
+/// Pairs each of a configuration's `models`, which must be oldest first, with its origin.
+pub fn with_origins<'a>(
+    models: impl IntoIterator<Item = &'a StoredModel>,
+) -> impl Iterator<Item = (&'a StoredModel, NetworkOrigin)> {
+    let (mut earlier, mut last_numbers) = (BTreeSet::new(), [0; 2]);
+    models.into_iter().map(move |model| {
+        // The parent is nearly always the network before it, or the one before that where two shapes took turns.
+        let follows_gap = last_numbers != [2, 1].map(|back| model.number.saturating_sub(back));
+        let origin = match model.record.parent {
+            None => NetworkOrigin::Fresh,
+            Some(parent) if follows_gap || earlier.contains(&parent) => NetworkOrigin::Continued,
+            Some(_) => NetworkOrigin::Foreign,
+        };
+        earlier.insert(model.record.hash);
+        last_numbers = [last_numbers[1], model.number];
+        (model, origin)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use riftmesh_statemachine::State;
@@ -302,9 +330,9 @@ mod tests {
     /// Returns each model's ancestry, by the first byte of its hash.
     fn ancestries(lines: &[&str]) -> BTreeMap<u8, Ancestry> {
         let mut script = Script::new();
-        lines
-            .iter()
-            .for_each(|line| drop(script.line(line).unwrap()));
+        for line in lines {
+            script.line(line).unwrap();
+        }
         let name = "hex8_2p".parse().unwrap();
         let models: Vec<_> = script.state().models(&name).cloned().collect();
         let lineages = lineages(&models).into_iter();
@@ -453,5 +481,21 @@ mod tests {
         assert_eq!(plays("admit n2 voter ; admit n4 voter"), Some(0xa1));
         assert_eq!(plays("holder a2 n2"), Some(0xa1), "one voter may be away");
         assert_eq!(plays("holder a2 n4"), Some(0xa2));
+    }
+
+    #[test]
+    fn an_unknown_parent_is_foreign_unless_the_registry_has_dropped_it() {
+        use NetworkOrigin::{Continued, Foreign, Fresh};
+        let mut script = Script::new();
+        let models = ["a1", "a2:a1", "a3:a1", "c1:ff"].map(|it| format!("register hex8_2p {it}"));
+        script.line("admit n1 voter").unwrap();
+        script.line(&models.join(" ; ")).unwrap();
+        let name = "hex8_2p".parse().unwrap();
+        let origins = |dropped| {
+            let models = with_origins(script.state().models(&name).skip(dropped));
+            models.map(|(_, origin)| origin).collect::<Vec<_>>()
+        };
+        assert_eq!(origins(0), [Fresh, Continued, Continued, Foreign]);
+        assert_eq!(origins(1), [Continued, Continued, Foreign]);
     }
 }

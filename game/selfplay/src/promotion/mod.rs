@@ -3,4 +3,3 @@
 pub mod baseline;
 pub mod gate;
 pub mod lineage;
-pub mod origin;

@@ -19,8 +19,8 @@ use riftmesh_statemachine::models::ModelState;
 use riftmesh_statemachine::{Body, State};
 use serde_json::value::{RawValue, to_raw_value};
 
-use self::progress::RatedConfiguration;
 use crate::data::naming::named;
+use crate::data::queries::configurations;
 use crate::data::ratings::{RatingCache, milli};
 use crate::planner::effort::efforts;
 use crate::planner::overview::overview;
@@ -49,22 +49,23 @@ impl LearningView {
     }
 
     fn models(&self) -> Vec<ModelAnswer> {
-        let mut models = Vec::new();
-        for view in RatedConfiguration::all(&self.voter.raft, &self.ratings) {
-            let numbers =
-                BTreeMap::from_iter(view.models.iter().map(|it| (it.record.hash, it.number)));
-            models.extend(view.models.into_iter().map(|entry| ModelAnswer {
-                configuration: view.name.clone(),
+        let (raft, mut models) = (&self.voter.raft, Vec::new());
+        for name in configurations(raft) {
+            let entries: Vec<_> = raft.read(|_, it| it.models_with_holders(&name).collect());
+            let ratings = self.ratings.get(raft, &name);
+            let numbers = BTreeMap::from_iter(entries.iter().map(|it| (it.record.hash, it.number)));
+            models.extend(entries.into_iter().map(|entry| ModelAnswer {
+                configuration: name.clone(),
                 champion: entry.state == ModelState::Promoted,
                 skipped: progress::is_skipped(&entry),
                 opponent_number: (entry.evidence.opponent).and_then(|it| numbers.get(&it).copied()),
-                rating_milli_elo: view.ratings.of_model(entry.number).map(|it| milli(it.elo)),
+                rating_milli_elo: ratings.of_model(entry.number).map(|it| milli(it.elo)),
                 entry: entry.rendered(),
                 registered_date: None,
                 changed_date: None,
             }));
         }
-        self.voter.raft.read(|_, state| {
+        raft.read(|_, state| {
             for model in &mut models {
                 model.registered_date = records::date(state, model.entry.registered);
                 model.changed_date = records::date(state, model.entry.changed);
@@ -158,10 +159,8 @@ impl WorkloadRules for LearningView {
     }
 
     fn review(&self) {
-        let round = self
-            .voter
-            .raft
-            .read(|_, state| RoundInput::of(state, &BTreeSet::new()));
+        let raft = &self.voter.raft;
+        let round = raft.read(|_, state| RoundInput::of(state, &BTreeSet::new()));
         let all = overview(&round).into_iter();
         let due = all.filter(|(_, one)| one.rows_to_training == Some(0));
         *self.trainings_due.lock() = due.map(|(name, _)| name).collect();

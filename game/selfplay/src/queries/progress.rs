@@ -10,11 +10,11 @@ use riftmesh_base::{ConfigurationName, Millis};
 use riftmesh_httpd::metrics::exposition::Exposition;
 use riftmesh_node::files::BlobAccess;
 use riftmesh_node::monitoring::workload_view::VoterServices;
-use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::job::{JobKind, JobPhase, Output, Player, StoredJob};
 use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
-use riftmesh_statemachine::query::{JobFilter, LedgerTotals};
+use riftmesh_statemachine::query::JobFilter;
 
+use crate::data::queries::configurations;
 use crate::data::ratings::{RatingCache, Ratings, milli};
 use crate::planner::overview::overview;
 use crate::planner::round::RoundInput;
@@ -38,23 +38,26 @@ pub fn all(voter: &VoterServices, ratings: &RatingCache) -> Vec<ProgressAnswer> 
     let running = newest(JobPhase::Leased, None, 64);
     let matches = newest(JobPhase::Done, Some(JobKind::Evaluate), 16);
     let mut answers = BTreeMap::new();
-    for view in RatedConfiguration::all(raft, ratings) {
-        let is_own = |job: &&Arc<StoredJob>| job.spec.configuration() == Some(&view.name);
+    for name in configurations(raft) {
+        let (models, ledger): (Vec<_>, _) =
+            raft.read(|_, it| (it.models_with_holders(&name).collect(), it.ledger(&name)));
+        let ratings = ratings.get(raft, &name);
+        let is_own = |job: &&Arc<StoredJob>| job.spec.configuration() == Some(&name);
         let running = Vec::from_iter(running.iter().filter(is_own).map(Arc::as_ref));
-        let (models, latest) = (&view.models, view.models.last());
+        let latest = models.last();
         let champion = models.iter().find(|it| it.state == ModelState::Promoted);
         let answer = ProgressAnswer {
             phase: phase(&running),
-            games: view.ledger.games,
-            rows: view.ledger.rows,
+            games: ledger.games,
+            rows: ledger.rows,
             running: Vec::from_iter(running.iter().filter_map(|job| running_answer(job, voter))),
-            champion: champion.map(|model| champion_answer(model, &view.ratings)),
-            verdicts: view.models.iter().filter_map(verdict).collect(),
+            champion: champion.map(|model| champion_answer(model, &ratings)),
+            verdicts: models.iter().filter_map(verdict).collect(),
             last_match: matches.iter().find(is_own).and_then(|job| last_match(job)),
             losses: latest.map_or_default(|model| losses(model, &voter.blobs)),
-            ..not_started(view.name.clone(), now.0)
+            ..not_started(name.clone(), now.0)
         };
-        answers.insert(view.name, answer);
+        answers.insert(name, answer);
     }
     let (round, now) = raft.read(|_, state| (RoundInput::of(state, &BTreeSet::new()), state.now()));
     for (name, learning) in overview(&round) {
@@ -179,32 +182,6 @@ fn losses(model: &StoredModel, blobs: &BlobAccess) -> Vec<(String, f64)> {
     Vec::from_iter(metrics.filter_map(|(name, value)| {
         Some((name.strip_prefix(LOSS_PREFIX)?.to_owned(), value.as_f64()?))
     }))
-}
-
-pub struct RatedConfiguration {
-    pub name: ConfigurationName,
-    /// The models, oldest first.
-    pub models: Vec<StoredModel>,
-    pub ledger: LedgerTotals,
-    pub ratings: Arc<Ratings>,
-}
-
-impl RatedConfiguration {
-    pub fn all(raft: &RaftNode, ratings: &RatingCache) -> Vec<Self> {
-        let names = raft.read(|_, state| state.configurations().cloned().collect::<Vec<_>>());
-        let copy = |name: ConfigurationName| {
-            let (models, ledger) =
-                raft.read(|_, it| (it.models_with_holders(&name).collect(), it.ledger(&name)));
-            let ratings = ratings.get(raft, &name);
-            Self {
-                name,
-                models,
-                ledger,
-                ratings,
-            }
-        };
-        names.into_iter().map(copy).collect()
-    }
 }
 
 /// Returns a sample for each configuration that has the value.
