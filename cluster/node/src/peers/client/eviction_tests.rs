@@ -2,16 +2,15 @@
 
 use std::assert_matches;
 use std::future::ready;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Mutex as Shared;
 
-use riftmesh_base::{Seed, SessionId};
+use riftmesh_base::SessionId;
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec};
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::{Batch, Bounds, Command, State};
-use riftmesh_transport::memory::MemoryNetwork;
 
+use super::tests::local_client;
 use super::*;
 
 const NODE: NodeId = NodeId(1);
@@ -71,13 +70,6 @@ impl Cluster {
     fn jobs(&self) -> u64 {
         self.state.lock().unwrap().jobs_in(JobPhase::Ready)
     }
-
-    fn client(self: &Arc<Self>) -> NodeClient {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 7_000));
-        let link = MemoryNetwork::new(Seed(1)).link(NODE, address);
-        let service = Arc::clone(self) as Arc<dyn LocalService>;
-        NodeClient::new(link, Arc::new(Here(address)), Some((NODE, service)), 7)
-    }
 }
 
 impl LocalService for Cluster {
@@ -97,30 +89,16 @@ impl LocalService for Cluster {
     }
 }
 
-struct Here(SocketAddr);
-
-impl VoterDirectory for Here {
-    fn voters(&self) -> Vec<Target> {
-        vec![Target {
-            node: Some(NODE),
-            address: self.0,
-        }]
-    }
-}
-
 fn submission() -> Body {
     let configuration = "hex8_2p".parse().unwrap();
-    Body::submit(vec![JobSpec::plain(
-        JobKind::Selfplay,
-        configuration,
-        String::new(),
-    )])
+    let job = JobSpec::plain(JobKind::Selfplay, configuration, String::new());
+    Body::submit(vec![job])
 }
 
 #[tokio::test(start_paused = true)]
 async fn evicted_client_can_propose_new_commands() {
     let cluster = Cluster::new();
-    let client = cluster.client();
+    let client = local_client(cluster.clone());
     for jobs in 1..4 {
         let reply = client.propose(submission(), deadlines::COMMAND).await;
         assert_matches!(reply, Ok(Reply::Submitted { .. }));
@@ -143,7 +121,7 @@ async fn evicted_client_can_propose_new_commands() {
 #[tokio::test(start_paused = true)]
 async fn retry_after_eviction_has_an_unknown_outcome() {
     let cluster = Cluster::new();
-    let client = cluster.client();
+    let client = local_client(cluster.clone());
     let known = client.propose(Body::Tick, deadlines::COMMAND).await;
     assert_eq!(known, Ok(Reply::Done));
     *cluster.lose.lock().unwrap() = true;

@@ -242,12 +242,20 @@ impl NodeClient {
             }
             let Ok(Some((target, attempt))) = timeout_at(until, attempts.next()).await else {
                 // Do not start the next call with an unresponsive voter.
-                for in_flight in rounds.in_flight() {
+                for in_flight in &rounds.in_flight {
                     self.forget(*in_flight);
                 }
                 continue;
             };
-            self.learn(target, &attempt);
+            match &attempt {
+                Attempt::Answer(Response::NotLeader { hint, .. }) if hint.is_some() => {
+                    *self.leader.lock() = *hint;
+                }
+                Attempt::Answer(Response::NotLeader { .. })
+                | Attempt::NotDone(_)
+                | Attempt::Lost(_) => self.forget(target),
+                Attempt::Answer(_) => {}
+            }
             if let Some(answer) = rounds.take(target, attempt, Instant::now()) {
                 if let (true, Some(node)) = (leader_only, target.node) {
                     let address = target.address;
@@ -255,18 +263,6 @@ impl NodeClient {
                 }
                 return Ok(answer);
             }
-        }
-    }
-
-    fn learn(&self, target: Target, attempt: &Attempt) {
-        match attempt {
-            Attempt::Answer(Response::NotLeader { hint, .. }) if hint.is_some() => {
-                *self.leader.lock() = *hint;
-            }
-            Attempt::Answer(Response::NotLeader { .. })
-            | Attempt::NotDone(_)
-            | Attempt::Lost(_) => self.forget(target),
-            Attempt::Answer(_) => {}
         }
     }
 
@@ -399,7 +395,7 @@ pub mod deadlines {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 #[cfg(test)]
 mod eviction_tests;

@@ -57,7 +57,7 @@ pub(super) struct Rounds {
     end: Instant,
     /// The voters left in this round, as a stack.
     queue: Vec<Target>,
-    in_flight: Vec<Target>,
+    pub in_flight: Vec<Target>,
     /// The time at which the next voter is tried even though an attempt is in flight.
     turn: Instant,
     /// Voters in backoff, with its end time. Redirects to them are ignored.
@@ -143,10 +143,6 @@ impl Rounds {
         self.queue = voters;
         self.hints = HINTS_MAX;
         self.next_round = None;
-    }
-
-    pub fn in_flight(&self) -> &[Target] {
-        &self.in_flight
     }
 
     pub fn next(&mut self, now: Instant) -> Next {

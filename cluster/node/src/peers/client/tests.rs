@@ -54,12 +54,19 @@ fn target(number: u64) -> Target {
     }
 }
 
-struct Three;
+struct FixedVoters(Vec<Target>);
 
-impl VoterDirectory for Three {
+impl VoterDirectory for FixedVoters {
     fn voters(&self) -> Vec<Target> {
-        (1..=3).map(target).collect()
+        self.0.clone()
     }
+}
+
+/// Returns a client whose only voter is `service`, in this process.
+pub fn local_client(service: Arc<dyn LocalService>) -> NodeClient {
+    let link = MemoryNetwork::new(Seed(1)).link(NodeId(9), target(9).address);
+    let voters = Arc::new(FixedVoters(vec![target(1)]));
+    NodeClient::new(link, voters, Some((NodeId(1), service)), 7)
 }
 
 struct World {
@@ -84,8 +91,9 @@ impl World {
         });
         let voters = voters.collect();
         let link = network.link(NodeId(9), target(9).address);
+        let three = FixedVoters((1..=3).map(target).collect());
         Self {
-            client: NodeClient::new(link, Arc::new(Three), None, 1),
+            client: NodeClient::new(link, Arc::new(three), None, 1),
             network,
             voters,
             begin: Instant::now(),
@@ -124,21 +132,16 @@ async fn refusal_after_a_lost_attempt_has_an_unknown_outcome() {
     let scripts: [Script; 3] = [|_| follows(2), |_| objects(), |_| None];
     let world = World::new(scripts);
     let outcome = world.client.propose(Body::Tick, LONG).await;
-    let Err(CallFailure::Unknown(why)) = &outcome else {
-        panic!("{outcome:?}");
-    };
-    assert!(why.contains("entry 15, not 12"), "{why}");
+    assert_matches!(outcome, Err(CallFailure::Unknown(why)) if why.contains("entry 15, not 12"));
 
     let world = World::new(scripts);
     world.network.stop(NodeId(3));
     let outcome = world.client.propose(Body::Tick, LONG).await;
-    let refused = matches!(outcome, Err(CallFailure::Refused(Refusal::Invalid(_))));
-    assert!(refused, "{outcome:?}");
+    assert_matches!(outcome, Err(CallFailure::Refused(Refusal::Invalid(_))));
 
     let world = World::new(scripts);
     let outcome = world.client.ask_any(Request::Level, LONG).await;
-    let refused = matches!(outcome, Err(CallFailure::Refused(Refusal::Invalid(_))));
-    assert!(refused, "{outcome:?}");
+    assert_matches!(outcome, Err(CallFailure::Refused(Refusal::Invalid(_))));
 }
 
 fn cannot_tell(_: usize) -> Option<(u64, Response)> {
@@ -229,14 +232,9 @@ async fn a_slow_leader_is_asked_once() {
 /// The client honours `retry_after`, even when other voters redirect it to the leader.
 #[tokio::test(start_paused = true)]
 async fn client_backs_off_from_an_overloaded_leader() {
-    let retry_after = riftmesh_base::Millis(300);
+    const PAUSE: Duration = Duration::from_millis(300);
     let busy: Script = |asked| match asked {
-        0 => Some((
-            0,
-            Response::Overloaded {
-                retry_after: riftmesh_base::Millis(300),
-            },
-        )),
+        0 => Some((0, Response::overloaded(PAUSE))),
         _ => done(0),
     };
     let world = World::new([|_| follows(3), |_| follows(3), busy]);
@@ -244,7 +242,7 @@ async fn client_backs_off_from_an_overloaded_leader() {
     assert_eq!(reply, Ok(Reply::Done));
     let asked: Vec<_> = world.heard(3).iter().map(|(at, _)| *at).collect();
     assert_eq!(asked.len(), 2, "{asked:?}");
-    assert!(asked[1] - asked[0] >= retry_after.duration(), "{asked:?}");
+    assert!(asked[1] - asked[0] >= PAUSE, "{asked:?}");
 }
 
 /// If no voter responds, a write has an unknown outcome and a read is unavailable.

@@ -246,9 +246,7 @@ mod tests {
             log.write(diff_views(&suspect, &alive, at));
         }
         log.write(diff_views(&alive, &suspect, wall_clock()));
-
         let total = log.total_suspicions();
-
         assert_eq!((total.raised, total.refuted), (3, 2));
     }
 }

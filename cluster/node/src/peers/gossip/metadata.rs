@@ -211,33 +211,23 @@ mod tests {
     #[test]
     fn only_significant_changes_are_published() {
         let published = largest().report.unwrap();
-        let is_significant_change = |change: fn(&mut NodeReport)| {
+        let matters = |change: fn(&mut NodeReport)| {
             let mut now = published.clone();
             change(&mut now);
             is_significant_change(&published, &now)
         };
-        assert!(!is_significant_change(|_| ()));
-        assert!(!is_significant_change(|now| now.load.cpu_percent += 14));
-        assert!(is_significant_change(|now| now.load.cpu_percent += 15));
-        assert!(is_significant_change(|now| now.load.cpu_percent = 0));
-        assert!(!is_significant_change(|now| now.load.memory_used_mib += 99));
-        assert!(is_significant_change(|now| now.load.memory_used_mib -= 100));
-        assert!(is_significant_change(
-            |now| now.devices[3].busy_percent = Some(70)
-        ));
-        assert!(is_significant_change(
-            |now| now.devices[3].busy_percent = None
-        ));
-        assert!(!is_significant_change(
-            |now| now.devices[3].memory_used_mib += 1_000
-        ));
-        assert!(is_significant_change(
-            |now| now.devices[3].memory_used_mib = 0
-        ));
-        assert!(is_significant_change(
-            |now| now.devices[3].driver = "580".to_owned()
-        ));
-        assert!(is_significant_change(|now| drop(now.devices.pop())));
+        assert!(!matters(|_| ()));
+        assert!(!matters(|now| now.load.cpu_percent += 14));
+        assert!(matters(|now| now.load.cpu_percent += 15));
+        assert!(matters(|now| now.load.cpu_percent = 0));
+        assert!(!matters(|now| now.load.memory_used_mib += 99));
+        assert!(matters(|now| now.load.memory_used_mib -= 100));
+        assert!(matters(|now| now.devices[3].busy_percent = Some(70)));
+        assert!(matters(|now| now.devices[3].busy_percent = None));
+        assert!(!matters(|now| now.devices[3].memory_used_mib += 1_000));
+        assert!(matters(|now| now.devices[3].memory_used_mib = 0));
+        assert!(matters(|now| now.devices[3].driver = "580".to_owned()));
+        assert!(matters(|now| drop(now.devices.pop())));
     }
 
     #[test]

@@ -5,7 +5,6 @@
 pub mod call;
 pub mod exchange;
 pub mod files;
-
 pub mod trace;
 
 use std::collections::BTreeMap;
