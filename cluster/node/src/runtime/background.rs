@@ -201,10 +201,7 @@ impl Drop for WatchedLoop {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
     use tokio::time::advance;
-
-    use tokio::time::{Instant, sleep};
 
     use super::*;
 

@@ -115,22 +115,14 @@ mod tests {
     #[test]
     fn machine_faults_are_distinguished_from_job_errors() {
         let os = |errno: Errno| io::Error::from_raw_os_error(errno.raw_os_error());
-        for (errno, fault) in [
-            (Errno::NOSPC, Some(MachineFault::NoSpace)),
-            (Errno::DQUOT, Some(MachineFault::NoSpace)),
-            (Errno::ROFS, Some(MachineFault::NoSpace)),
-            (Errno::ACCESS, Some(MachineFault::NoSpace)),
-            (Errno::NOTDIR, Some(MachineFault::NoSpace)),
-            (Errno::IO, Some(MachineFault::NoSpace)),
-            (Errno::AGAIN, Some(MachineFault::CannotStart)),
-            (Errno::NOMEM, Some(MachineFault::CannotStart)),
-            (Errno::MFILE, Some(MachineFault::CannotStart)),
-            (Errno::NFILE, Some(MachineFault::CannotStart)),
-            (Errno::NOENT, None),
-        ] {
-            let error = anyhow::Error::from(os(errno)).context("the job's thread");
-            assert_eq!(MachineFault::of(&error), fault, "{errno}");
-        }
+        let fault = |errno| MachineFault::of(&anyhow::Error::from(os(errno)).context("a thread"));
+        let full = [Errno::NOSPC, Errno::DQUOT, Errno::ROFS];
+        let unusable = [Errno::ACCESS, Errno::NOTDIR, Errno::IO];
+        let limits = [Errno::AGAIN, Errno::NOMEM, Errno::MFILE, Errno::NFILE];
+        assert_eq!(full.map(fault), [Some(MachineFault::NoSpace); 3]);
+        assert_eq!(unusable.map(fault), [Some(MachineFault::NoSpace); 3]);
+        assert_eq!(limits.map(fault), [Some(MachineFault::CannotStart); 4]);
+        assert_eq!(fault(Errno::NOENT), None);
         let illegal = anyhow::anyhow!("an illegal move");
         assert_eq!(MachineFault::of(&illegal), None);
     }

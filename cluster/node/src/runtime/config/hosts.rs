@@ -34,9 +34,8 @@ struct Shared {
     resolver: Box<Resolver>,
     /// One result per host, in the same order.
     found: Mutex<Vec<FoundHost>>,
-    last_lookup: Mutex<Option<Instant>>,
-    /// Held during a lookup, so that a hanging resolver is not called again.
-    lookup_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The end of the last lookup. It is locked during one, so that a hanging resolver is not called again.
+    last_lookup: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
 #[derive(Clone, Default)]
@@ -84,8 +83,7 @@ impl HostList {
             found: Mutex::new(hosts.iter().map(known).collect()),
             hosts,
             resolver,
-            last_lookup: Mutex::default(),
-            lookup_lock: Arc::default(),
+            last_lookup: Arc::default(),
         }))
     }
 
@@ -112,13 +110,17 @@ impl HostList {
 
     /// Like [`HostList::addresses`], but refreshes the cache first if it is older than `age`.
     pub async fn fresh(&self, age: Duration) -> Vec<SocketAddr> {
-        if self.is_older(age)
-            && let Ok(turn) = Arc::clone(&self.0.lookup_lock).try_lock_owned()
+        if self.has_names()
+            && let Ok(mut last) = Arc::clone(&self.0.last_lookup).try_lock_owned()
+            && last.is_none_or(|last| last.elapsed() >= age)
         {
-            let hosts = self.clone();
+            let lookups = join_all((0..self.0.hosts.len()).map(|index| {
+                let hosts = self.clone();
+                spawn_blocking(move || hosts.resolve(index))
+            }));
             let look = tokio::spawn(async move {
-                hosts.look_up().await;
-                drop(turn);
+                lookups.await;
+                *last = Some(Instant::now());
             });
             if timeout(ANSWER_WITHIN, look).await.is_err() {
                 tracing::warn!(hosts = ?self, "the DNS lookup is slow");
@@ -151,20 +153,6 @@ impl HostList {
     fn has_names(&self) -> bool {
         let mut hosts = self.0.hosts.iter();
         hosts.any(|host| matches!(host, HostAddress::Name(..)))
-    }
-
-    fn is_older(&self, age: Duration) -> bool {
-        let last_lookup = *self.0.last_lookup.lock();
-        self.has_names() && last_lookup.is_none_or(|last_lookup| last_lookup.elapsed() >= age)
-    }
-
-    async fn look_up(&self) {
-        let lookups = (0..self.0.hosts.len()).map(|index| {
-            let hosts = self.clone();
-            spawn_blocking(move || hosts.resolve(index))
-        });
-        join_all(lookups).await;
-        *self.0.last_lookup.lock() = Some(Instant::now());
     }
 
     /// Resolves the host at `index` into the cache, unless it is an IP address.
@@ -206,13 +194,9 @@ mod tests {
         let names = Arc::clone(names);
         let resolver = move |host: &str, port| {
             let names = names.lock();
-            let ips = names
-                .get(host)
-                .ok_or_else(|| io::Error::other("Name not known"))?;
-            Ok(ips
-                .iter()
-                .map(|ip| SocketAddr::new(ip.parse().unwrap(), port))
-                .collect())
+            let ips = names.get(host).ok_or(io::Error::other("Name not known"))?;
+            let address = |ip: &&str| SocketAddr::new(ip.parse().unwrap(), port);
+            Ok(ips.iter().map(address).collect())
         };
         let list = list.iter().map(|host| host.parse().unwrap()).collect();
         HostList::with(list, Box::new(resolver))

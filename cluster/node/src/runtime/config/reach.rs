@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 use riftmesh_base::limits::SESSION_TTL;
@@ -45,7 +45,7 @@ impl NodeAddresses {
         let listen = match &config.listen {
             Some(HostAddress::Ip(address)) => *address,
             Some(name) => {
-                let found = resolve_all(&[name.clone()].into_iter().collect()).await;
+                let found = resolve(&HostList::from_iter([name.clone()]), |_| false).await;
                 own(name, &found.context("--listen")?).context("--listen")?
             }
             None => SocketAddr::new(source_address_for_seeds(&config.seeds).await?, NODE_PORT),
@@ -58,7 +58,8 @@ impl NodeAddresses {
             });
         }
         let advertise = config.advertise.iter().cloned().collect();
-        let mut addresses = resolve_all(&advertise).await.context("--advertise")?;
+        let addresses = resolve(&advertise, |_| false).await;
+        let mut addresses = addresses.context("--advertise")?;
         // A wildcard cannot be advertised. Without `--advertise`, use the local address that routes to a seed.
         if !listen.ip().is_unspecified() {
             addresses.retain(|address| *address != listen);
@@ -109,12 +110,15 @@ fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     })
 }
 
-async fn resolve_all(hosts: &HostList) -> anyhow::Result<Vec<SocketAddr>> {
+/// Looks the hosts up until all have addresses, or one of the addresses `is_enough`.
+async fn resolve(
+    hosts: &HostList,
+    is_enough: fn(&SocketAddr) -> bool,
+) -> anyhow::Result<Vec<SocketAddr>> {
     let end = Instant::now() + RESOLVE_TIMEOUT;
     loop {
-        let addresses = hosts.fresh(SHORT_TTL).await;
-        let missing = hosts.missing();
-        if missing.is_empty() {
+        let (addresses, missing) = (hosts.fresh(SHORT_TTL).await, hosts.missing());
+        if missing.is_empty() || addresses.iter().any(is_enough) {
             return Ok(addresses);
         }
         ensure!(Instant::now() < end, "{}", missing.join("; "));
@@ -127,24 +131,15 @@ async fn source_address_for_seeds(seeds: &HostList) -> anyhow::Result<IpAddr> {
     if seeds.hosts().is_empty() {
         return main_address();
     }
-    let end = Instant::now() + RESOLVE_TIMEOUT;
-    loop {
-        let mut addresses = seeds.fresh(SHORT_TTL).await;
-        // The machine's own name is often among the seeds, and often a loopback address.
-        addresses.sort_by_key(|seed| seed.ip().is_loopback());
-        let missing = seeds.missing();
-        let is_elsewhere = |seed: &SocketAddr| !seed.ip().is_loopback();
-        if missing.is_empty() || addresses.first().is_some_and(is_elsewhere) {
-            let mut found = addresses.iter().map(|seed| {
-                source_address(*seed).with_context(|| format!("no route to {seed}: give --listen"))
-            });
-            let first = found.next().context("there are no seeds")?;
-            return first.or_else(|error| found.find_map(Result::ok).ok_or(error));
-        }
-        let why = missing.join("; ");
-        ensure!(Instant::now() < end, "{why}; give --listen to start anyway");
-        sleep(SHORT_TTL).await;
-    }
+    // The machine's own name is often among the seeds, and often a loopback address.
+    let addresses = resolve(seeds, |seed| !seed.ip().is_loopback()).await;
+    let mut addresses = addresses.map_err(|why| anyhow!("{why}; give --listen to start anyway"))?;
+    addresses.sort_by_key(|seed| seed.ip().is_loopback());
+    let mut found = addresses.iter().map(|seed| {
+        source_address(*seed).with_context(|| format!("no route to {seed}: give --listen"))
+    });
+    let first = found.next().context("there are no seeds")?;
+    first.or_else(|error| found.find_map(Result::ok).ok_or(error))
 }
 
 /// Returns the address of the default route, or else the machine's only IPv4 address. Sends no packets.
@@ -153,7 +148,7 @@ fn main_address() -> anyhow::Result<IpAddr> {
     if let Ok(address) = source_address((Ipv4Addr::new(198, 51, 100, 1), NODE_PORT).into()) {
         return Ok(address);
     }
-    let all = nix::ifaddrs::getifaddrs()?.filter_map(|it| Some(it.address?.as_sockaddr_in()?.ip()));
+    let all = getifaddrs()?.filter_map(|it| Some(it.address?.as_sockaddr_in()?.ip()));
     match all.filter(|ip| !ip.is_loopback()).collect::<Vec<_>>()[..] {
         [only] => Ok(only.into()),
         _ => bail!(

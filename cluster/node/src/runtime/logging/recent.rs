@@ -6,11 +6,12 @@
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{self, PoisonError};
 use std::time::Duration;
 
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::diagnosis::LOG_LINES_MAX;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 
 use super::redact::redact;
@@ -24,7 +25,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// These are global because the logger and the panic hook are.
 static RING: Mutex<Ring> = Mutex::new(Ring::new());
-static FILE: Mutex<Option<RotatedFile>> = Mutex::new(None);
+static FILE: sync::Mutex<Option<RotatedFile>> = sync::Mutex::new(None);
 
 struct Ring {
     lines: VecDeque<String>,
@@ -63,13 +64,9 @@ impl Ring {
     }
 }
 
-fn ring() -> MutexGuard<'static, Ring> {
-    RING.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn remember(message: &str) {
     let message = redact(message);
-    let mut ring = ring();
+    let mut ring = RING.lock();
     message.lines().for_each(|line| ring.push(line));
 }
 
@@ -89,7 +86,7 @@ impl Write for RecentLog {
 
 /// Returns the last `count` lines, oldest first.
 pub fn last(count: u16) -> Vec<String> {
-    ring().last(count.into())
+    RING.lock().last(count.into())
 }
 
 /// Reads back the lines of earlier runs from a locked data directory, and returns the task that saves new ones.
@@ -102,7 +99,7 @@ pub fn keep_in(data: &Path) -> impl Future<Output = ()> + use<> {
     };
     match file.last_lines(BYTES_MAX as u64) {
         Ok(earlier) => {
-            let mut ring = ring();
+            let mut ring = RING.lock();
             let new = std::mem::replace(&mut *ring, Ring::new()).lines;
             earlier.iter().chain(&new).for_each(|line| ring.push(line));
             ring.unsaved = new.len();
@@ -141,10 +138,10 @@ fn save() -> io::Result<()> {
     let Ok(Some(file)) = file.as_deref() else {
         return Ok(());
     };
-    let lines = ring().take_unsaved();
+    let lines = RING.lock().take_unsaved();
     let text = String::from_iter(lines.iter().flat_map(|line| [line, "\n"]));
     file.append(text.as_bytes())
-        .inspect_err(|_| ring().unsaved += lines.len())
+        .inspect_err(|_| RING.lock().unsaved += lines.len())
 }
 
 #[cfg(test)]
