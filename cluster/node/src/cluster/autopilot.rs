@@ -71,22 +71,26 @@ impl Autopilot {
             checks.tick().await;
             let status = self.raft.status();
             silences.note(&status, Instant::now());
-            self.look(&status, &silences).await;
-        }
-    }
-
-    async fn look(&self, status: &RaftStatus, silences: &SilenceTimers) {
-        let leads = status.role == RaftRole::Leader;
-        let policy = match self.raft.read(|_, state| policy(state)) {
-            Ok(Some(policy)) => policy,
-            Ok(None) => return self.update_report(false, None, leads),
-            Err(reason) => return self.update_report(true, Some(reason), leads),
-        };
-        let facts = self.facts(status);
-        match next_step(&policy, status, &facts, silences, Instant::now()) {
-            AutopilotStep::Idle => self.update_report(true, None, leads),
-            AutopilotStep::Wait(reason) => self.update_report(true, Some(reason), leads),
-            AutopilotStep::Order(order, reason) => self.carry_out(order, reason, status).await,
+            let policy = self.raft.read(|_, state| policy(state));
+            let (enabled, leads) = (!matches!(policy, Ok(None)), status.role == RaftRole::Leader);
+            let problem = match policy {
+                Ok(Some(policy)) => {
+                    let facts = self.facts(&status);
+                    match next_step(&policy, &status, &facts, &silences, Instant::now()) {
+                        AutopilotStep::Idle => None,
+                        AutopilotStep::Wait(reason) => Some(reason),
+                        AutopilotStep::Order(order, why) => {
+                            self.carry_out(order, why, &status).await
+                        }
+                    }
+                }
+                paused => paused.err(),
+            };
+            self.report.send_modify(|report| {
+                (report.enabled, report.problem) = (enabled, problem.filter(|_| leads));
+                // The last action is kept only while this node leads.
+                report.last.take_if(|_| !leads);
+            });
         }
     }
 
@@ -120,31 +124,24 @@ impl Autopilot {
         }))
     }
 
-    async fn carry_out(&self, order: MemberOrder, reason: String, status: &RaftStatus) {
-        let seen = status.members_index;
-        let outcome = self.raft.change_members(order, seen, CHANGE_MAX).await;
-        let problem = match outcome {
+    /// Returns the problem that keeps the change from being done, if there is one.
+    async fn carry_out(&self, order: MemberOrder, why: String, at: &RaftStatus) -> Option<String> {
+        let change = self
+            .raft
+            .change_members(order, at.members_index, CHANGE_MAX);
+        match change.await {
             Ok(MemberProgress::Done(done)) => {
-                tracing::info!(reason, done, "autopilot");
-                let last = Some(format!("{reason}: {done}"));
+                tracing::info!(reason = why, done, "autopilot");
+                let last = Some(format!("{why}: {done}"));
                 self.report.send_modify(|report| report.last = last);
-                return self.update_report(true, None, true);
+                None
             }
-            Ok(MemberProgress::Waiting(waiting)) => format!("{reason}: {waiting}"),
+            Ok(MemberProgress::Waiting(waiting)) => Some(format!("{why}: {waiting}")),
             Err(error) => {
-                tracing::warn!(reason, %error, "autopilot");
-                format!("{reason}: {error}")
+                tracing::warn!(reason = why, %error, "autopilot");
+                Some(format!("{why}: {error}"))
             }
-        };
-        self.update_report(true, Some(problem), true);
-    }
-
-    /// Updates the report. The last action is kept only while this node leads.
-    fn update_report(&self, enabled: bool, problem: Option<String>, leads: bool) {
-        self.report.send_modify(|report| {
-            (report.enabled, report.problem) = (enabled, problem.filter(|_| leads));
-            report.last.take_if(|_| !leads);
-        });
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Cluster bootstrap. Voters poll the seeds until all agree on the initial voters, then one of them initializes Raft.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,6 @@ pub struct Introductions {
     node: NodeId,
     address: String,
     expect: Option<u16>,
-    seeds: BTreeSet<String>,
     hosts: HostList,
     /// The addresses that are known to reach this node.
     own_addresses: Mutex<Vec<SocketAddr>>,
@@ -42,12 +41,10 @@ impl Introductions {
         reach: &NodeAddresses,
         cluster: ClusterId,
     ) -> Self {
-        let seeds = config.seeds.hosts().iter();
         Self {
             node,
             address: reach.address.to_string(),
             expect: config.bootstrap_expect,
-            seeds: seeds.map(ToString::to_string).collect(),
             hosts: config.seeds.clone(),
             own_addresses: Mutex::new([&[reach.address], &reach.advertised[..]].concat()),
             cluster,
@@ -62,7 +59,7 @@ impl Introductions {
             node: self.node,
             address: self.address.clone(),
             expect: self.expect,
-            seeds: self.seeds.clone(),
+            seeds: self.hosts.hosts().iter().map(ToString::to_string).collect(),
             cluster: Some(self.cluster),
             voters: crate::peers::voters(&status).into_iter().collect(),
             has_data: status.initialised,
@@ -78,11 +75,6 @@ impl Introductions {
         let mut heard = self.heard.lock();
         heard.retain(|_, (at, _)| at.elapsed() < FRESH);
         heard.values().map(|(_, fact)| fact.clone()).collect()
-    }
-
-    fn note(&self, fact: SeedFact) {
-        let mut heard = self.heard.lock();
-        heard.insert(fact.node, (Instant::now(), fact));
     }
 }
 
@@ -138,7 +130,9 @@ async fn ask_all(raft: &RaftNode, link: &SharedLink, known: &Introductions) {
             {
                 known.own_addresses.lock().push(seed);
             }
-            Ok(Response::Introduction(fact)) => known.note(fact),
+            Ok(Response::Introduction(fact)) => {
+                known.heard.lock().insert(fact.node, (Instant::now(), fact));
+            }
             Ok(other) => tracing::debug!(?other, "unexpected answer to an introduction"),
             Err(error) => tracing::warn!(%error, "malformed response from a seed"),
         }

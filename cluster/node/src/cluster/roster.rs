@@ -82,12 +82,11 @@ pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_base::{BlobHash, LogIndex};
+    use riftmesh_base::BlobHash;
     use riftmesh_statemachine::data::DataVerb;
     use riftmesh_statemachine::files::{FileVerb, StoreOffer};
     use riftmesh_statemachine::job::SegmentRecord;
-    use riftmesh_statemachine::script::Script;
-    use riftmesh_statemachine::{Batch, Command};
+    use riftmesh_statemachine::script::{Script, apply_one};
 
     use super::*;
 
@@ -106,6 +105,33 @@ mod tests {
             apply(&format!("admit n{n} worker"));
         }
         script
+    }
+
+    fn at_level_9() -> State {
+        let mut script = script(16);
+        for level in 2..=9 {
+            script.line(&format!("upgrade {level} n1")).unwrap();
+        }
+        script.state().clone()
+    }
+
+    fn import(state: &mut State, hash: BlobHash, holder: NodeId) {
+        let verb = DataVerb::Import(SegmentRecord {
+            hash,
+            bytes: 100,
+            games: 2,
+            rows: 30,
+            model: None,
+            holder,
+        });
+        let configuration = "hex8_2p".parse().unwrap();
+        apply_one(
+            state,
+            Body::Data {
+                configuration,
+                verb,
+            },
+        );
     }
 
     fn forgotten(script: &Script, hours: u64) -> Vec<u64> {
@@ -132,20 +158,9 @@ mod tests {
 
     #[test]
     fn a_store_is_evicted_only_once_its_certificate_has_expired() {
-        let mut state = script(16).state().clone();
-        let advertised = vec![NodeId(1)];
-        let upgrades = (2..=9).map(|level| Body::UpgradeTo {
-            level,
-            advertised: advertised.clone(),
-        });
-        let verb = FileVerb::Offer(Some(StoreOffer::default()));
-        for body in upgrades.chain([Body::Files {
-            node: NodeId(2),
-            verb,
-        }]) {
-            let batch = Batch::new(state.now(), vec![Command { origin: None, body }]);
-            state.apply(LogIndex(state.applied().0 + 1), &batch);
-        }
+        let mut state = at_level_9();
+        let (node, verb) = (NodeId(2), FileVerb::Offer(Some(StoreOffer::default())));
+        apply_one(&mut state, Body::Files { node, verb });
         let first =
             |hours: u64| evict_absent_workers(&state, Millis::from_secs(hours * 3_600)).remove(0);
         assert_eq!(
@@ -156,29 +171,8 @@ mod tests {
 
     #[test]
     fn the_last_holder_of_a_file_is_never_evicted() {
-        let mut script = script(16);
-        for level in 2..=9 {
-            script.line(&format!("upgrade {level} n1")).unwrap();
-        }
-        let mut state = script.state().clone();
-        let verb = DataVerb::Import(SegmentRecord {
-            hash: BlobHash([1; 32]),
-            bytes: 100,
-            games: 2,
-            rows: 30,
-            model: None,
-            holder: NodeId(2),
-        });
-        let configuration = "hex8_2p".parse().unwrap();
-        let (origin, body) = (
-            None,
-            Body::Data {
-                configuration,
-                verb,
-            },
-        );
-        let batch = Batch::new(state.now(), vec![Command { origin, body }]);
-        state.apply(LogIndex(state.applied().0 + 1), &batch);
+        let mut state = at_level_9();
+        import(&mut state, BlobHash([1; 32]), NodeId(2));
         assert_eq!(
             evict_absent_workers(&state, Millis::from_secs(9 * WEEK * 3_600)),
             [3, 4, 5, 6].map(|node| Body::ForgetNode { node: NodeId(node) })
@@ -215,26 +209,11 @@ mod tests {
         let mut state = state.clone();
         for (file, holder) in [(1, 6), (1, 3), (2, 7), (2, 5)] {
             let (hash, node) = (BlobHash([file; 32]), NodeId(holder));
-            let segment = SegmentRecord {
-                hash,
-                bytes: 100,
-                games: 2,
-                rows: 30,
-                model: None,
-                holder: node,
-            };
-            let body = if state.holders(hash).is_empty() {
-                let configuration = "hex8_2p".parse().unwrap();
-                let verb = DataVerb::Import(segment);
-                Body::Data {
-                    configuration,
-                    verb,
-                }
+            if state.holders(hash).is_empty() {
+                import(&mut state, hash, node);
             } else {
-                Body::AddHolder { blob: hash, node }
-            };
-            let batch = Batch::new(left, vec![Command { origin: None, body }]);
-            state.apply(LogIndex(state.applied().0 + 1), &batch);
+                apply_one(&mut state, Body::AddHolder { blob: hash, node });
+            }
             assert!(state.holders(hash).contains(&node));
         }
         assert_eq!(

@@ -115,7 +115,14 @@ impl Scheduler {
                     tracing::info!(%term, "became leader; starting the scheduler");
                     planner = workload();
                 }
-                rest = self.round(&proposer).await;
+                if self.raft.read(|_, state| state.cluster().is_none()) {
+                    self.found(&proposer).await;
+                }
+                let bodies;
+                (bodies, rest) = self.maintenance();
+                for body in bodies {
+                    proposer.propose(body).await;
+                }
                 if let Some(planner) = &mut planner {
                     planner.round(&proposer).await;
                 }
@@ -126,17 +133,6 @@ impl Scheduler {
                 () = sleep(rest) => {}
             }
         }
-    }
-
-    async fn round(&self, proposer: &Proposer) -> Duration {
-        if self.raft.read(|_, state| state.cluster().is_none()) {
-            self.found(proposer).await;
-        }
-        let (bodies, rest) = self.maintenance();
-        for body in bodies {
-            proposer.propose(body).await;
-        }
-        rest
     }
 
     /// Raises a new cluster to the highest level that all its voters support, so that it needs no `cluster upgrade`.
@@ -218,7 +214,6 @@ mod tests {
     use riftmesh_base::{Seed, SystemClock};
     use riftmesh_raft::{RaftSettings, RaftTimings};
     use riftmesh_statemachine::job::{JobKind, JobSpec};
-
     use riftmesh_statemachine::terms::TenantShare;
     use riftmesh_transport::memory::MemoryNetwork;
 

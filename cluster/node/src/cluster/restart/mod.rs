@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use riftmesh_api::restart::{
     RestartAnswer, RestartOrder, RestartPhase, RestartReport, SignedBuild,
 };
@@ -33,11 +33,9 @@ pub struct Restarts {
     pub(crate) dir: PathBuf,
     pub(crate) blobs: Arc<BlobAccess>,
     keeper: Arc<CertificateKeeper>,
-    accepts_updates: bool,
-    is_trial: bool,
+    config: NodeConfig,
     /// Keeps the latest binary from the collector, because the state does not name it.
     offered: Mutex<Option<(BlobHash, BlobPin)>>,
-    gpus: usize,
     handover: watch::Sender<Handover>,
 }
 
@@ -53,12 +51,10 @@ impl Restarts {
         }
         Ok(Arc::new(Self {
             dir: config.dir.clone(),
-            is_trial: config.is_trial,
             offered: Mutex::new(handover.sent.map(|hash| (hash, blobs.pin(hash)))),
             blobs,
             keeper,
-            accepts_updates: config.accept_updates,
-            gpus: config.gpus.len(),
+            config: config.clone(),
             handover: watch::Sender::new(handover),
         }))
     }
@@ -69,8 +65,8 @@ impl Restarts {
             version: riftmesh_base::build::version().to_owned(),
             sent: handover.sent,
             follows_log,
-            accepts_updates: self.accepts_updates,
-            gpus: self.gpus,
+            accepts_updates: self.config.accept_updates,
+            gpus: self.config.gpus.len(),
             latest: handover.latest.clone(),
         }
     }
@@ -90,23 +86,20 @@ impl Restarts {
         let has_signed = |authority: &Vec<u8>| {
             has_signed_build(authority, build.hash, build.expires, &build.signature)
         };
-        if !self.keeper.authorities().await.iter().any(has_signed) {
-            bail!(
-                "the binary is not signed with the cluster's credential; `riftmesh rollout --binary` signs it"
-            );
-        }
-        if build.expires < wall_clock() {
-            bail!("the signature of the binary has expired, or a clock is wrong");
-        }
+        ensure!(
+            self.keeper.authorities().await.iter().any(has_signed),
+            "the binary is not signed with the cluster's credential; `riftmesh rollout --binary` signs it"
+        );
+        let why = "the signature of the binary has expired, or a clock is wrong";
+        ensure!(wall_clock() <= build.expires, why);
         Ok(())
     }
 
     /// Begins a restart in the background, unless it has begun already.
     pub(crate) async fn begin(self: &Arc<Self>, order: RestartOrder) -> anyhow::Result<()> {
         if let Some(build) = &order.build {
-            if !self.accepts_updates {
-                bail!("the node takes no binary, because it was started without --accept-updates");
-            }
+            let why = "the node takes no binary, because it was started without --accept-updates";
+            ensure!(self.config.accept_updates, why);
             self.verify(build).await?;
         }
         let mut is_busy = false;
@@ -144,7 +137,7 @@ impl Restarts {
             let download = self.blobs.borrow_blob(hash, &voters).await;
             let download = download.context("cannot fetch the binary")?;
             spawn_blocking(move || builds.store(hash, download.path())).await??;
-        } else if self.accepts_updates {
+        } else if self.config.accept_updates {
             let installed = self.handover.borrow().installed.clone();
             sent = spawn_blocking(move || builds.chosen(&installed)).await??;
         }
@@ -164,7 +157,7 @@ impl Restarts {
         let is_new = match handover.latest {
             Some(latest) => latest.phase == RestartPhase::Probation,
             // A sent binary that an installed one has replaced must not return if the earlier file is put back.
-            None => self.accepts_updates && !self.is_trial && handover.sent.is_none(),
+            None => self.config.accept_updates && !self.config.is_trial && handover.sent.is_none(),
         };
         if is_new {
             let stored =
