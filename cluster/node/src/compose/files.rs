@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{GENERATION_FILE, Parts};
-use crate::files::keeper::{FileKeeper, KeeperConfig, TableClient};
+use crate::files::keeper::{FileKeeper, TableClient};
 use crate::files::routes::FileHandler;
 use crate::files::scrub::Scrubber;
 use crate::peers::client::ClientFactory;
@@ -26,21 +26,11 @@ const DELETION_INTERVAL: Duration = Duration::from_secs(1);
 impl Parts {
     pub(super) fn start_files(&self, clients: &ClientFactory) -> Arc<FileHandler> {
         let (background, dir) = (&self.background, self.data.path().to_owned());
-        let table = || TableClient {
-            node: self.node,
-            client: clients.make(),
-        };
         let (policy, policies) = (self.file_policy.clone(), self.file_policy.subscribe());
-        let config = KeeperConfig {
-            record: self.record(),
-            dir: dir.clone(),
-            zone: self.config.zone.clone(),
-            store: self.config.files.store,
-            raft: clients.raft(),
-        };
+        let (config, blobs) = (self.config.clone(), Arc::clone(&self.blobs));
+        let keeper = FileKeeper::new(config, self.record(), clients, blobs, policy);
         // It outlives the stop signal, so that nodes which stop together still fetch each other's files.
-        self.work
-            .spawn(FileKeeper::new(config, Arc::clone(&self.blobs), table(), policy).run());
+        self.work.spawn(keeper.run());
         let scrubber = Arc::new(Scrubber::new(Arc::clone(&self.blobs), &dir));
         background.spawn(Arc::clone(&scrubber).run(policies.clone()));
         if self.config.role == Role::Voter {
@@ -62,7 +52,7 @@ impl Parts {
         Arc::new(FileHandler {
             responder: self.responder.clone(),
             blobs: Arc::clone(&self.blobs),
-            table: table(),
+            table: TableClient::new(clients),
             rights: (self.config.role == Role::Worker).then(|| self.rights(None)),
             scrubber,
         })

@@ -31,27 +31,6 @@ pub fn sweep_interval(policy: &FilePolicy) -> Duration {
     })
 }
 
-/// Returns the size of the unlisted files that no sweep could delete now: inputs in use and fresh outputs.
-/// The voters cannot see them, so they come off the budget. It blocks.
-pub fn bytes_in_use(
-    blobs: &BlobAccess,
-    inventory: &Inventory,
-    standings: &[(BlobHash, Option<FileStanding>)],
-) -> u64 {
-    let is_fresh = |blob: &BlobHash| {
-        let is_settled = blobs.remembered().is_settled(*blob, Instant::now());
-        let is_young = |at| wall_clock().since(at) < OUTPUT_AGE_MAX;
-        !is_settled && blobs.store.last_use(blob).is_ok_and(is_young)
-    };
-    let in_use = standings.iter().filter(|(blob, standing)| match standing {
-        Some(standing) => !standing.worth.is_listed() && blobs.is_pinned(*blob),
-        None => blobs.is_pinned(*blob) || is_fresh(blob),
-    });
-    let in_use = in_use.filter_map(|(blob, _)| inventory.blobs.get(blob));
-    let in_use = in_use.filter(|blob| blob.batch.is_none());
-    in_use.map(|blob| blob.bytes).sum()
-}
-
 /// Returns the bytes to free if the files take `used` of `budget`.
 pub fn excess(used: u64, budget: u64) -> u64 {
     if used > budget / 100 * FILL_HIGH {
@@ -61,107 +40,15 @@ pub fn excess(used: u64, budget: u64) -> u64 {
     }
 }
 
-#[derive(Debug, Default)]
-pub struct Collector {
-    /// The blobs that the last sweep found unnamed. Only those are deleted, so that a clock jump cannot remove a new
-    /// blob that is about to be named.
-    unnamed: BTreeSet<BlobHash>,
-}
+/// Blobs, each with what it is to this node, or `None` if the state does not name it.
+pub type Standings = Vec<(BlobHash, Option<FileStanding>)>;
 
 pub struct Sweep {
     pub policy: FilePolicy,
-    pub standings: Vec<(BlobHash, Option<FileStanding>)>,
+    pub standings: Standings,
     pub excess: u64,
     /// A moment before the standings were asked for.
     pub asked: Instant,
-}
-
-impl Collector {
-    /// Deletes unnamed files that are old or whose room is needed, and then caches. Returns the listed copies that have
-    /// to go as well, for which the log must agree first. It blocks.
-    pub fn sweep(
-        &mut self,
-        blobs: &BlobAccess,
-        inventory: &mut Inventory,
-        mut sweep: Sweep,
-    ) -> Result<BTreeMap<BlobHash, CopyWorth>, StorageError> {
-        let now = wall_clock();
-        // Another task may delete a file at any time. The next look at the disk notices that.
-        let age = |blob: &BlobHash| Some(now.since(blobs.store.last_use(blob).ok()?));
-        let (mut named, mut unnamed) = (Vec::new(), Vec::new());
-        for (blob, standing) in std::mem::take(&mut sweep.standings) {
-            let Some(age) = age(&blob) else { continue };
-            let batch = inventory.blobs.get(&blob).and_then(|local| local.batch);
-            match (standing, batch) {
-                (_, Some(number)) if number > sweep.policy.archive_trimmed => {}
-                (Some(mut standing), _) => {
-                    blobs.remembered().settle(blob);
-                    if age.duration() >= sweep_interval(&sweep.policy) / 2 {
-                        drop(blobs.store.touch(&blob));
-                    }
-                    if ApplyMutant::DropUnasked.is_planted() {
-                        standing.worth = CopyWorth::Cache;
-                    }
-                    named.push((standing, blob));
-                }
-                (None, Some(_)) => unnamed.push((Millis(u64::MAX), blob)),
-                (None, None) => unnamed.push((age, blob)),
-            }
-        }
-        let found = unnamed.iter().map(|(_, blob)| *blob).collect();
-        let before = std::mem::replace(&mut self.unnamed, found);
-        unnamed.sort_unstable();
-        let is_due = |age: Millis, excess: u64| {
-            sweep.policy.keep_unnamed.is_some_and(|keep| age >= keep)
-                || (excess > 0 && age >= OUTPUT_AGE_MAX)
-        };
-        let (mut excess, mut removed) = (sweep.excess, 0);
-        for leftover in std::mem::take(&mut inventory.leftovers) {
-            let age = file_age(&leftover.path).unwrap_or_default();
-            let is_replaced = inventory.blobs.contains_key(&leftover.hash);
-            let delete = || std::fs::remove_file(&leftover.path).is_ok();
-            if (is_replaced || is_due(age.into(), excess))
-                && blobs.unless_pinned(leftover.hash, delete) == Some(true)
-            {
-                excess = excess.saturating_sub(leftover.bytes);
-            }
-        }
-        for (age, blob) in unnamed.into_iter().rev() {
-            // An upload is pinned until it is settled, so the pin has to be looked at first.
-            let is_deleted =
-                !blobs.is_pinned(blob) && blobs.remembered().is_settled(blob, sweep.asked);
-            let may_go =
-                (is_deleted && excess > 0) || (before.contains(&blob) && is_due(age, excess));
-            if may_go && remove(blobs, blob)? {
-                excess = excess.saturating_sub(inventory.forget(blob));
-                removed += 1;
-            }
-        }
-        // The next sweep can delete the files that this one has only just found unnamed.
-        let next = self.unnamed.difference(&before);
-        let next = next.filter(|blob| age(blob).is_some_and(|age| age >= OUTPUT_AGE_MAX));
-        excess = excess.saturating_sub(next.map(|blob| inventory.size(blob)).sum());
-        named.retain(|(standing, blob)| {
-            standing.worth < CopyWorth::Needed && !blobs.is_pinned(*blob)
-        });
-        named.sort_unstable_by_key(|(standing, blob)| (standing.worth, standing.made, *blob));
-        let mut listed = BTreeMap::new();
-        for (standing, blob) in named {
-            if excess == 0 {
-                break;
-            } else if standing.worth.is_listed() {
-                excess = excess.saturating_sub(inventory.size(&blob));
-                listed.insert(blob, standing.worth);
-            } else if remove(blobs, blob)? {
-                excess = excess.saturating_sub(inventory.forget(blob));
-                removed += 1;
-            }
-        }
-        if removed > 0 {
-            tracing::info!(removed, "deleted unnamed and cached files");
-        }
-        Ok(listed)
-    }
 }
 
 /// Deletes a blob, unless a job or a download uses it.
@@ -213,6 +100,9 @@ pub struct Inventory {
     /// The size of all blobs and leftovers.
     pub bytes: u64,
     pub archive_bytes: u64,
+    /// The blobs that the last sweep found unnamed. Only those are deleted, so that a clock jump cannot remove a new
+    /// blob that is about to be named.
+    unnamed: BTreeSet<BlobHash>,
 }
 
 impl Inventory {
@@ -264,5 +154,107 @@ impl Inventory {
         let bytes = self.blobs.remove(&blob).map_or(0, |blob| blob.bytes);
         self.bytes = self.bytes.saturating_sub(bytes);
         bytes
+    }
+
+    /// Returns the size of the unlisted files that no sweep could delete now: inputs in use and fresh outputs.
+    /// The voters cannot see them, so they come off the budget. It blocks.
+    pub fn bytes_in_use(&self, blobs: &BlobAccess, standings: &Standings) -> u64 {
+        let is_fresh = |blob: &BlobHash| {
+            let is_settled = blobs.remembered().is_settled(*blob, Instant::now());
+            let is_young = |at| wall_clock().since(at) < OUTPUT_AGE_MAX;
+            !is_settled && blobs.store.last_use(blob).is_ok_and(is_young)
+        };
+        let in_use = standings.iter().filter(|(blob, standing)| match standing {
+            Some(standing) => !standing.worth.is_listed() && blobs.is_pinned(*blob),
+            None => blobs.is_pinned(*blob) || is_fresh(blob),
+        });
+        let in_use = in_use.filter_map(|(blob, _)| self.blobs.get(blob));
+        let in_use = in_use.filter(|blob| blob.batch.is_none());
+        in_use.map(|blob| blob.bytes).sum()
+    }
+
+    /// Deletes unnamed files that are old or whose room is needed, and then caches. Returns the listed copies that have
+    /// to go as well, for which the log must agree first. It blocks.
+    pub fn sweep(
+        &mut self,
+        blobs: &BlobAccess,
+        mut sweep: Sweep,
+    ) -> Result<BTreeMap<BlobHash, CopyWorth>, StorageError> {
+        let now = wall_clock();
+        // Another task may delete a file at any time. The next look at the disk notices that.
+        let age = |blob: &BlobHash| Some(now.since(blobs.store.last_use(blob).ok()?));
+        let (mut named, mut unnamed) = (Vec::new(), Vec::new());
+        for (blob, standing) in std::mem::take(&mut sweep.standings) {
+            let Some(age) = age(&blob) else { continue };
+            let batch = self.blobs.get(&blob).and_then(|local| local.batch);
+            match (standing, batch) {
+                (_, Some(number)) if number > sweep.policy.archive_trimmed => {}
+                (Some(mut standing), _) => {
+                    blobs.remembered().settle(blob);
+                    if age.duration() >= sweep_interval(&sweep.policy) / 2 {
+                        drop(blobs.store.touch(&blob));
+                    }
+                    if ApplyMutant::DropUnasked.is_planted() {
+                        standing.worth = CopyWorth::Cache;
+                    }
+                    named.push((standing, blob));
+                }
+                (None, Some(_)) => unnamed.push((Millis(u64::MAX), blob)),
+                (None, None) => unnamed.push((age, blob)),
+            }
+        }
+        let found = unnamed.iter().map(|(_, blob)| *blob).collect();
+        let before = std::mem::replace(&mut self.unnamed, found);
+        unnamed.sort_unstable();
+        let is_due = |age: Millis, excess: u64| {
+            sweep.policy.keep_unnamed.is_some_and(|keep| age >= keep)
+                || (excess > 0 && age >= OUTPUT_AGE_MAX)
+        };
+        let (mut excess, mut removed) = (sweep.excess, 0);
+        for leftover in std::mem::take(&mut self.leftovers) {
+            let age = file_age(&leftover.path).unwrap_or_default();
+            let is_replaced = self.blobs.contains_key(&leftover.hash);
+            let delete = || std::fs::remove_file(&leftover.path).is_ok();
+            if (is_replaced || is_due(age.into(), excess))
+                && blobs.unless_pinned(leftover.hash, delete) == Some(true)
+            {
+                excess = excess.saturating_sub(leftover.bytes);
+            }
+        }
+        for (age, blob) in unnamed.into_iter().rev() {
+            // An upload is pinned until it is settled, so the pin has to be looked at first.
+            let is_deleted =
+                !blobs.is_pinned(blob) && blobs.remembered().is_settled(blob, sweep.asked);
+            let may_go =
+                (is_deleted && excess > 0) || (before.contains(&blob) && is_due(age, excess));
+            if may_go && remove(blobs, blob)? {
+                excess = excess.saturating_sub(self.forget(blob));
+                removed += 1;
+            }
+        }
+        // The next sweep can delete the files that this one has only just found unnamed.
+        let next = self.unnamed.difference(&before);
+        let next = next.filter(|blob| age(blob).is_some_and(|age| age >= OUTPUT_AGE_MAX));
+        excess = excess.saturating_sub(next.map(|blob| self.size(blob)).sum());
+        named.retain(|(standing, blob)| {
+            standing.worth < CopyWorth::Needed && !blobs.is_pinned(*blob)
+        });
+        named.sort_unstable_by_key(|(standing, blob)| (standing.worth, standing.made, *blob));
+        let mut listed = BTreeMap::new();
+        for (standing, blob) in named {
+            if excess == 0 {
+                break;
+            } else if standing.worth.is_listed() {
+                excess = excess.saturating_sub(self.size(&blob));
+                listed.insert(blob, standing.worth);
+            } else if remove(blobs, blob)? {
+                excess = excess.saturating_sub(self.forget(blob));
+                removed += 1;
+            }
+        }
+        if removed > 0 {
+            tracing::info!(removed, "deleted unnamed and cached files");
+        }
+        Ok(listed)
     }
 }

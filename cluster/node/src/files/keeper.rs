@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,13 +23,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::BlobAccess;
-use super::collector::{self, Collector, Inventory, Sweep};
+use super::collector::{self, Inventory, Standings, Sweep};
 use super::copier::Copier;
-use crate::peers::client::{NodeClient, deadlines, misread};
+use crate::peers::client::{ClientFactory, NodeClient, deadlines, misread};
 use crate::peers::protocol::files::{
     CopyWorth, FilePlan, FilePolicy, FileRequest, FileResponse, FileStanding,
 };
 use crate::peers::protocol::{LOCATE_BLOBS_MAX, Request, Response};
+use crate::runtime::config::NodeConfig;
 use crate::runtime::disk::DiskSpace;
 
 /// The interval at which a store asks for orders. A stopping worker waits for it.
@@ -50,23 +50,15 @@ const DEFAULT_BUDGET_MAX: u64 = 50 << 30;
 const STOPPING_WAIT: Duration = Duration::from_secs(3);
 const HAND_OVER_INTERVAL: Duration = Duration::from_millis(200);
 
-pub struct KeeperConfig {
-    pub record: NodeRecord,
-    pub dir: PathBuf,
-    pub zone: Option<String>,
-    /// The value of `--store`, in bytes.
-    pub store: Option<u64>,
-    /// A voter's state, in which it notices uploads at once.
-    pub raft: Option<RaftNode>,
-}
-
 pub struct FileKeeper {
-    config: KeeperConfig,
+    config: NodeConfig,
+    record: NodeRecord,
+    /// A voter's state, in which it notices uploads at once.
+    raft: Option<RaftNode>,
     blobs: Arc<BlobAccess>,
     table: TableClient,
     policy: watch::Sender<Option<FilePolicy>>,
     copier: Copier,
-    collector: Collector,
     inventory: Inventory,
     /// The copies that have not been reported yet.
     copied: Vec<BlobHash>,
@@ -85,18 +77,20 @@ pub struct FileKeeper {
 
 impl FileKeeper {
     pub fn new(
-        config: KeeperConfig,
+        config: NodeConfig,
+        record: NodeRecord,
+        clients: &ClientFactory,
         blobs: Arc<BlobAccess>,
-        table: TableClient,
         policy: watch::Sender<Option<FilePolicy>>,
     ) -> Self {
         Self {
             copier: Copier::new(Arc::clone(&blobs)),
             config,
+            record,
+            raft: clients.raft(),
             blobs,
-            table,
+            table: TableClient::new(clients),
             policy,
-            collector: Collector::default(),
             inventory: Inventory::default(),
             copied: Vec::new(),
             is_awaited: false,
@@ -111,7 +105,7 @@ impl FileKeeper {
     pub async fn run(mut self) {
         let mut has_failed = false;
         loop {
-            let raft = self.config.raft.clone();
+            let raft = self.raft.clone();
             let revision = |raft: &RaftNode| raft.read(|_, state| state.uploads_revision());
             let seen = raft.as_ref().map(revision);
             let outcome = self.round().await;
@@ -154,11 +148,14 @@ impl FileKeeper {
     }
 
     fn is_store(&self) -> bool {
-        self.config.store.is_some() || self.config.record.role == Role::Voter
+        self.config.files.store.is_some() || self.config.role == Role::Voter
     }
 
     async fn round(&mut self) -> anyhow::Result<()> {
-        self.report_copies().await?;
+        // The next plan orders these copies again if their report fails.
+        let mut found = take(&mut self.copied);
+        found.retain(|file| self.blobs.local(file).is_some());
+        self.table.report(&found, &[]).await?;
         let plan = self.table.plan().await?;
         let policy = plan.policy;
         self.policy
@@ -170,8 +167,8 @@ impl FileKeeper {
             // It may have been forgotten with all its copies.
             self.swept = None;
             // A worker with slots registers when it opens a session, and a voter when it starts.
-            if self.config.store.is_some() && self.config.record.role == Role::Worker {
-                let body = Body::AdmitNode(self.config.record.clone());
+            if self.config.files.store.is_some() && self.config.role == Role::Worker {
+                let body = Body::AdmitNode(self.record.clone());
                 self.table.client.commit(body).await?;
             }
             return Ok(());
@@ -189,13 +186,6 @@ impl FileKeeper {
         Ok(())
     }
 
-    async fn report_copies(&mut self) -> anyhow::Result<()> {
-        // The next plan orders them again if this fails.
-        let mut found = take(&mut self.copied);
-        found.retain(|file| self.blobs.local(file).is_some());
-        self.table.report(&found, &[]).await
-    }
-
     /// Returns the bytes that are left of `bytes` for the files of the table. Offers and sweeps must use the same base,
     /// or old games would be copied and deleted in turns.
     fn for_table(&self, bytes: u64) -> u64 {
@@ -211,7 +201,7 @@ impl FileKeeper {
     async fn look(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
         let begin = Instant::now();
         let dir = self.config.dir.clone();
-        let looked = self.on_disk(move |blobs, inventory, _| {
+        let looked = self.on_disk(move |blobs, inventory| {
             (inventory.refresh(&blobs.store), DiskSpace::of(&dir))
         });
         let (changed, space) = looked.await?;
@@ -222,7 +212,7 @@ impl FileKeeper {
         self.changed.extend(changed?);
         self.find_archive();
         let usual = DEFAULT_BUDGET_MAX.min(space.map_or(u64::MAX, |space| space.total / 5));
-        let chosen = self.config.store.or(self.is_store().then_some(usual));
+        let chosen = self.config.files.store.or(self.is_store().then_some(usual));
         let room = space.map(|space| {
             (self.inventory.bytes + space.free).saturating_sub(space.reserve(policy.reserve_mib))
         });
@@ -233,7 +223,7 @@ impl FileKeeper {
 
     /// Tells the archive's batches from users' files that begin like them. Only a voter has an archive.
     fn find_archive(&mut self) {
-        let newest = self.config.raft.as_ref().map(|raft| {
+        let newest = self.raft.as_ref().map(|raft| {
             raft.read(|_, state| {
                 // A voter that has no state yet may have been given the blobs of another.
                 let head = state.archive_head().map_or(0, |head| head.number);
@@ -277,10 +267,7 @@ impl FileKeeper {
     }
 
     /// Reports the listed files that this node lacks, and the wanted ones that it has.
-    async fn reconcile(
-        &mut self,
-        standings: &[(BlobHash, Option<FileStanding>)],
-    ) -> anyhow::Result<()> {
+    async fn reconcile(&mut self, standings: &Standings) -> anyhow::Result<()> {
         let (mut found, mut lost, mut verified) = (Vec::new(), Vec::new(), 0);
         let mut postponed = BTreeSet::new();
         for &(file, standing) in standings {
@@ -323,20 +310,16 @@ impl FileKeeper {
         // A voter that has just started may have caught up only now.
         self.find_archive();
         self.reconcile(&standings).await?;
-        let measured = self.on_disk(|blobs, inventory, _| {
-            let bytes = collector::bytes_in_use(blobs, inventory, &standings);
-            (bytes, standings)
-        });
-        let (bytes_in_use, standings) = measured.await?;
-        self.bytes_in_use = bytes_in_use;
+        let measured = self.on_disk(|blobs, it| (it.bytes_in_use(blobs, &standings), standings));
+        let standings;
+        (self.bytes_in_use, standings) = measured.await?;
         let sweep = Sweep {
             policy,
             standings,
             excess: self.excess(),
             asked: begin,
         };
-        let listed = self.on_disk(|blobs, inventory, it| it.sweep(blobs, inventory, sweep));
-        let listed = listed.await?;
+        let listed = self.on_disk(|blobs, it| it.sweep(blobs, sweep)).await?;
         self.swept = Some((Instant::now(), begin.elapsed()));
         self.give_up(listed?).await
     }
@@ -354,7 +337,7 @@ impl FileKeeper {
                     self.changed.extend([file])
                 }
                 Some(worth) if !worth.is_listed() => {
-                    let removal = self.on_disk(move |blobs, _, _| collector::remove(blobs, file));
+                    let removal = self.on_disk(move |blobs, _| collector::remove(blobs, file));
                     if removal.await?? {
                         self.inventory.forget(file);
                         removed += 1;
@@ -371,13 +354,11 @@ impl FileKeeper {
 
     async fn on_disk<T: Send + 'static>(
         &mut self,
-        work: impl FnOnce(&BlobAccess, &mut Inventory, &mut Collector) -> T + Send + 'static,
+        work: impl FnOnce(&BlobAccess, &mut Inventory) -> T + Send + 'static,
     ) -> anyhow::Result<T> {
-        let blobs = Arc::clone(&self.blobs);
-        let mut lent = (take(&mut self.inventory), take(&mut self.collector));
+        let (blobs, mut lent) = (Arc::clone(&self.blobs), take(&mut self.inventory));
         let outcome;
-        (outcome, (self.inventory, self.collector)) =
-            spawn_blocking(move || (work(&blobs, &mut lent.0, &mut lent.1), lent)).await?;
+        (outcome, self.inventory) = spawn_blocking(move || (work(&blobs, &mut lent), lent)).await?;
         Ok(outcome)
     }
 }
@@ -389,6 +370,11 @@ pub struct TableClient {
 }
 
 impl TableClient {
+    pub fn new(clients: &ClientFactory) -> Self {
+        let (node, client) = (clients.node, clients.make());
+        Self { node, client }
+    }
+
     async fn ask(
         &self,
         request: FileRequest,
@@ -400,17 +386,14 @@ impl TableClient {
         }
     }
 
-    pub(super) async fn plan(&self) -> anyhow::Result<FilePlan> {
+    async fn plan(&self) -> anyhow::Result<FilePlan> {
         match self.ask(FileRequest::Plan, deadlines::QUERY).await? {
             FileResponse::Plan(plan) => Ok(plan),
             other => bail!("unexpected answer {other:?}"),
         }
     }
 
-    pub(super) async fn standings(
-        &self,
-        blobs: &[BlobHash],
-    ) -> anyhow::Result<Vec<(BlobHash, Option<FileStanding>)>> {
+    async fn standings(&self, blobs: &[BlobHash]) -> anyhow::Result<Standings> {
         let mut all = Vec::with_capacity(blobs.len());
         for chunk in blobs.chunks(LOCATE_BLOBS_MAX) {
             let blobs = chunk.to_vec();
@@ -423,7 +406,7 @@ impl TableClient {
         Ok(all)
     }
 
-    pub(super) async fn holdings(&self) -> anyhow::Result<Vec<BlobHash>> {
+    async fn holdings(&self) -> anyhow::Result<Vec<BlobHash>> {
         let mut all = Vec::new();
         loop {
             let after = all.last().copied();
@@ -436,18 +419,7 @@ impl TableClient {
         }
     }
 
-    /// Returns what would be lost `without` some nodes. Needs a quorum.
-    pub async fn losses(&self, without: Vec<NodeId>) -> Result<RiskAnswer, CallFailure> {
-        self.risk(FileRequest::Losses { without }, deadlines::QUERY)
-            .await
-    }
-
-    async fn own_risk(&self, deadline: Duration) -> Result<RiskAnswer, CallFailure> {
-        let without = vec![self.node];
-        self.risk(FileRequest::Risk { without }, deadline).await
-    }
-
-    async fn risk(
+    pub(super) async fn risk(
         &self,
         request: FileRequest,
         within: Duration,
@@ -458,13 +430,18 @@ impl TableClient {
         }
     }
 
-    pub(super) async fn change(&self, verb: FileVerb) -> anyhow::Result<()> {
+    async fn own_risk(&self, deadline: Duration) -> Result<RiskAnswer, CallFailure> {
+        let without = vec![self.node];
+        self.risk(FileRequest::Risk { without }, deadline).await
+    }
+
+    async fn change(&self, verb: FileVerb) -> anyhow::Result<()> {
         let node = self.node;
         Ok(self.client.commit(Body::Files { node, verb }).await?)
     }
 
     /// Proposes `verb` for two lists of any length.
-    pub(super) async fn change_lists(
+    async fn change_lists(
         &self,
         (first, second): (&[BlobHash], &[BlobHash]),
         verb: impl Fn(Vec<BlobHash>, Vec<BlobHash>) -> FileVerb,
@@ -479,7 +456,7 @@ impl TableClient {
     }
 
     /// Reports files that this node has, and listed ones that it lacks.
-    pub(super) async fn report(&self, found: &[BlobHash], lost: &[BlobHash]) -> anyhow::Result<()> {
+    async fn report(&self, found: &[BlobHash], lost: &[BlobHash]) -> anyhow::Result<()> {
         let verb = |found, lost| FileVerb::Report { found, lost };
         self.change_lists((found, lost), verb).await
     }

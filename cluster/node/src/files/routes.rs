@@ -23,7 +23,9 @@ use super::keeper::TableClient;
 use super::scrub::Scrubber;
 use super::{BlobAccess, BorrowedBlob};
 use crate::peers::answer::{invalid, unavailable};
+use crate::peers::client::deadlines;
 use crate::peers::protocol::BlobRight;
+use crate::peers::protocol::files::FileRequest;
 use crate::runtime::fault::MissingBlob;
 use crate::trust::RightsSource;
 
@@ -71,8 +73,9 @@ async fn risk(State(node): Handler, UrlQuery(query): UrlQuery<Without>) -> Answe
     let ids = query.without.iter().flat_map(|list| list.split(','));
     let ids = ids.filter(|id| !id.is_empty()).map(str::parse);
     let without = ids.collect::<Result<_, _>>().map_err(invalid)?;
-    let answer = node.table.losses(without).await.map_err(unavailable)?;
-    Ok(node.responder.linearizable(answer))
+    let request = FileRequest::Losses { without };
+    let answer = node.table.risk(request, deadlines::QUERY).await;
+    Ok(node.responder.linearizable(answer.map_err(unavailable)?))
 }
 
 async fn scrubbed(State(node): Handler) -> Json<Envelope<ScrubAnswer>> {

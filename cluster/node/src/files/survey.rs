@@ -157,9 +157,20 @@ impl FileSurvey {
         self.stores().filter(move |(node, ..)| !drains(*node))
     }
 
-    /// True if a node's copies remain `without` some nodes.
-    fn stays(&self, state: &State, without: &BTreeSet<NodeId>, node: NodeId) -> bool {
-        self.fleet.is_running(node) && !without.contains(&node) && !state.is_node_draining(node)
+    /// Returns the files that are lost `without` some nodes. A copy stays on another node if that runs, is not
+    /// draining and `counts`.
+    fn only_on(
+        &self,
+        state: &State,
+        without: &BTreeSet<NodeId>,
+        counts: impl Fn(NodeId) -> bool,
+    ) -> FileLoss {
+        let runs = |node| self.fleet.is_running(node) && !state.is_node_draining(node);
+        let stays = |node: &NodeId| !without.contains(node) && runs(*node) && counts(*node);
+        state.loss(|_, record| {
+            !record.holders.iter().any(|it| without.contains(it))
+                || record.holders.iter().any(stays)
+        })
     }
 
     /// Returns what a newer `state` would lose with the nodes `without`. If there are none, it is what is lost now.
@@ -167,23 +178,14 @@ impl FileSurvey {
         if without.is_empty() {
             return state.loss(|_, record| self.fleet.has_running_holder(record));
         }
-        state.loss(|_, record| {
-            let holders = || record.holders.iter();
-            !holders().any(|holder| without.contains(holder))
-                || holders().any(|holder| self.stays(state, without, *holder))
-        })
+        self.only_on(state, without, |_| true)
     }
 
     /// Returns [`Self::loss`], and the counts of the answer.
     pub(super) fn risk(&self, state: &State, without: &BTreeSet<NodeId>) -> (FileLoss, RiskAnswer) {
         let (fleet, table) = (&self.fleet, state.file_table());
         let (loss, mut answer) = (self.loss(state, without), RiskAnswer::default());
-        let stays = |node: &NodeId| self.stays(state, without, *node);
-        let unstored = state.loss(|_, record| {
-            let holders = || record.holders.iter();
-            !holders().any(|holder| without.contains(holder))
-                || holders().any(|holder| stays(holder) && fleet.store(*holder).is_some())
-        });
+        let unstored = self.only_on(state, without, |node| fleet.store(node).is_some());
         let held = self.stores().map(|(store, bytes, _)| (store, bytes));
         let held = held.collect();
         let is_copied = |file: &&BlobHash| {

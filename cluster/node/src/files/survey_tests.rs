@@ -3,28 +3,29 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
+use riftmesh_api::files::RiskAnswer;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, NodeId, Role, Seed, SessionId};
-use riftmesh_statemachine::archive::ArchiveBatch;
+use riftmesh_base::{BlobHash, JobId, Millis, NodeId, Role, Seed, SessionId};
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
-use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
+use riftmesh_statemachine::files::{FileClass, FileLoss, FileVerb, StoreOffer};
 use riftmesh_statemachine::job::{JobKind, JobSpec, ModelRecord, SegmentRecord};
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::script::apply_one;
 use riftmesh_statemachine::terms::Offer;
-use riftmesh_statemachine::{Batch, Body, Command, State};
+use riftmesh_statemachine::{Body, State};
 use riftmesh_storage::BlobStore;
 use riftmesh_transport::memory::MemoryNetwork;
 use tokio::time::Instant;
 
 use super::BlobAccess;
-use super::collector::Inventory;
-use super::collector::{Collector, Sweep};
+use super::collector::{Inventory, Sweep};
 use super::placement::{Store, StoreFleet};
 use super::survey::FileSurvey;
+use super::tests::batch;
 use crate::peers::protocol::files::{CopyWorth, FilePolicy, FileStanding};
 
 const RENTAL: NodeId = NodeId(99);
@@ -38,12 +39,9 @@ struct World {
 impl World {
     /// Each store is a zone, a budget, and whether it votes.
     fn new(stores: &[(&str, u64, bool)]) -> Self {
-        let fleet = StoreFleet {
-            ..StoreFleet::default()
-        };
         let mut world = Self {
             state: State::new(),
-            fleet,
+            fleet: StoreFleet::default(),
             files: Vec::new(),
         };
         world.admit(RENTAL, false);
@@ -61,27 +59,39 @@ impl World {
             });
         }
         let stores: Vec<_> = world.fleet.stores.iter().map(|store| store.node).collect();
-        (2..=9).for_each(|level| {
-            world.apply(Body::UpgradeTo {
-                level,
-                advertised: stores.clone(),
-            })
-        });
+        for level in 2..=9 {
+            let advertised = stores.clone();
+            world.apply(Body::UpgradeTo { level, advertised });
+        }
         for node in stores {
-            world.apply(Body::Files {
-                node,
-                verb: FileVerb::Offer(Some(StoreOffer::default())),
-            });
+            world.report(node, FileVerb::Offer(Some(StoreOffer::default())));
         }
         world
     }
 
     fn apply(&mut self, body: Body) {
-        let index = self.state.applied().0 + 1;
-        self.state.apply(
-            LogIndex(index),
-            &Batch::new(Millis(index), vec![Command { origin: None, body }]),
-        );
+        apply_one(&mut self.state, body);
+    }
+
+    fn report(&mut self, node: NodeId, verb: FileVerb) {
+        self.apply(Body::Files { node, verb });
+    }
+
+    fn change_data(&mut self, verb: DataVerb) {
+        self.apply(Body::Data {
+            configuration: "hex8_2p".parse().unwrap(),
+            verb,
+        });
+    }
+
+    fn risk(&self, without: &[NodeId]) -> (FileLoss, RiskAnswer) {
+        let without = without.iter().copied().collect();
+        self.survey().risk(&self.state, &without)
+    }
+
+    /// Returns the stores of each file.
+    fn places(&self) -> impl Iterator<Item = Vec<u64>> {
+        self.files.iter().map(|file| self.stores_of(*file))
     }
 
     fn admit(&mut self, id: NodeId, is_voter: bool) {
@@ -107,10 +117,7 @@ impl World {
                 model: None,
                 holder: RENTAL,
             });
-            self.apply(Body::Data {
-                configuration: "hex8_2p".parse().unwrap(),
-                verb,
-            });
+            self.change_data(verb);
             self.files.push(hash);
         }
     }
@@ -147,41 +154,27 @@ impl World {
         while let Some((node, orders)) = self.survey().orders.pop_first() {
             copied += orders.len();
             let found = orders.into_iter().map(|order| order.file).collect();
-            self.apply(Body::Files {
-                node,
-                verb: FileVerb::Report {
-                    found,
-                    lost: Vec::new(),
-                },
-            });
+            let lost = Vec::new();
+            self.report(node, FileVerb::Report { found, lost });
         }
         copied
     }
 
     fn stores_of(&self, file: BlobHash) -> Vec<u64> {
-        let mut stores: Vec<_> = self
-            .state
-            .holders(file)
-            .into_iter()
-            .filter(|node| *node != RENTAL)
-            .map(|node| node.0)
-            .collect();
+        let stores = self.state.holders(file).into_iter();
+        let mut stores = Vec::from_iter(stores.filter(|it| *it != RENTAL).map(|it| it.0));
         stores.sort_unstable();
         stores
     }
 
     fn held_by(&self, store: u64) -> usize {
-        self.files
-            .iter()
-            .filter(|file| self.stores_of(**file).contains(&store))
-            .count()
+        self.places().filter(|it| it.contains(&store)).count()
     }
 
     fn worth(&self, node: NodeId, file: BlobHash) -> CopyWorth {
         let survey = self.survey();
-        survey
-            .fleet
-            .worth(node, file, survey.table.get(file).unwrap(), &survey.used)
+        let record = survey.table.get(file).unwrap();
+        survey.fleet.worth(node, file, record, &survey.used)
     }
 }
 
@@ -196,12 +189,7 @@ fn files_get_two_zones_and_a_voter_and_large_stores_get_more() {
     world.play(400);
     assert_eq!(world.worth(RENTAL, world.files[0]), CopyWorth::Needed);
     assert_eq!(world.settle(), 800);
-    assert!(
-        world
-            .files
-            .iter()
-            .all(|file| matches!(world.stores_of(*file)[..], [1 | 2, 3 | 4]))
-    );
+    assert!(world.places().all(|it| matches!(it[..], [1 | 2, 3 | 4])));
     assert!((150..250).contains(&world.held_by(1)) && (20..80).contains(&world.held_by(3)));
     assert_eq!(world.worth(RENTAL, world.files[0]), CopyWorth::Spare);
     assert!(world.at_risk().is_empty());
@@ -250,12 +238,7 @@ fn a_store_is_replaced_only_once_it_is_given_up_or_drained() {
     assert_eq!(world.settle(), world.held_by(1));
     world.fleet.stores[1].is_draining = true;
     assert_eq!(world.settle(), world.held_by(2));
-    assert!(
-        world
-            .files
-            .iter()
-            .all(|file| world.stores_of(*file).ends_with(&[3, 4]))
-    );
+    assert!(world.places().all(|it| it.ends_with(&[3, 4])));
 }
 
 #[test]
@@ -264,11 +247,7 @@ fn the_window_comes_before_old_games_and_a_lack_of_room_is_named() {
     world.play(20);
     world.start_window_at(16);
     world.settle();
-    let copied: Vec<_> = world
-        .files
-        .iter()
-        .map(|file| world.stores_of(*file).len())
-        .collect();
+    let copied = Vec::from_iter(world.places().map(|stores| stores.len()));
     assert_eq!(copied, [vec![0; 11], vec![1; 4], vec![2; 5]].concat());
     assert_eq!(world.at_risk(), [FileClass::OldGames]);
     assert_eq!(world.worth(NodeId(1), world.files[13]), CopyWorth::Needed);
@@ -278,11 +257,8 @@ fn the_window_comes_before_old_games_and_a_lack_of_room_is_named() {
     world.settle();
     assert_eq!(world.at_risk(), [FileClass::Games, FileClass::OldGames]);
     assert!(world.survey().lacks_room && world.survey().is_full());
-    assert_eq!(
-        world.survey().room(FileClass::Task),
-        100,
-        "users still have room"
-    );
+    let room = world.survey().room(FileClass::Task);
+    assert_eq!(room, 100, "users still have room");
 }
 
 #[test]
@@ -319,10 +295,7 @@ fn a_store_that_old_games_have_filled_still_takes_merged_files() {
         bytes: 90,
         holder: RENTAL,
     });
-    world.apply(Body::Data {
-        configuration: "hex8_2p".parse().unwrap(),
-        verb,
-    });
+    world.change_data(verb);
     world.settle();
     assert_eq!((world.stores_of(hash), world.held_by(1)), (vec![1, 2], 6));
     assert_eq!(world.worth(NodeId(1), hash), CopyWorth::Old);
@@ -335,24 +308,16 @@ fn the_risk_counts_sole_copies_until_a_store_has_them() {
     let mut world = World::new(&[("a", 1 << 20, true); 2]);
     world.play(3);
     let risk = |world: &World, without: &[NodeId]| {
-        let (lost, answer) = world
-            .survey()
-            .risk(&world.state, &without.iter().copied().collect());
+        let (lost, answer) = world.risk(without);
         (lost.files.len(), answer.sole_copies, answer.copying)
     };
-    assert_eq!(
-        (risk(&world, &[]), risk(&world, &[RENTAL])),
-        ((0, 0, 0), (3, 3, 3))
-    );
+    assert_eq!(risk(&world, &[]), (0, 0, 0));
+    assert_eq!(risk(&world, &[RENTAL]), (3, 3, 3));
     world.settle();
     assert_eq!(risk(&world, &[RENTAL, NodeId(1)]), (0, 0, 0));
-    let stores = [NodeId(1), NodeId(2)].into();
-    let (_, answer) = world.survey().risk(&world.state, &stores);
-    assert_eq!(
-        (answer.sole_copies, answer.needed_copies),
-        (0, 3),
-        "a rental's copies are no safety"
-    );
+    // A rental's copies are no safety.
+    let (_, answer) = world.risk(&[NodeId(1), NodeId(2)]);
+    assert_eq!((answer.sole_copies, answer.needed_copies), (0, 3));
     assert_eq!(risk(&world, &[RENTAL, NodeId(1), NodeId(2)]), (3, 3, 0));
 }
 
@@ -362,11 +327,7 @@ fn a_drain_waits_for_files_whose_other_holder_is_drained_too() {
     world.play(1);
     world.settle();
     let holders = world.stores_of(world.files[0]);
-    let copying = |world: &World| {
-        let without = [NodeId(holders[0])].into();
-        let (_, answer) = world.survey().risk(&world.state, &without);
-        answer.copying
-    };
+    let copying = |world: &World| world.risk(&[NodeId(holders[0])]).1.copying;
     for (holder, expected) in holders.iter().zip([0, 1]) {
         world.drain(*holder);
         assert_eq!(copying(&world), expected);
@@ -432,15 +393,8 @@ fn a_checkpoint_that_is_gone_puts_the_earlier_one_at_risk() {
     world.settle();
     save(&mut world, 2);
     let (found, lost) = (Vec::new(), vec![BlobHash([1; 32])]);
-    world.apply(Body::Files {
-        node: RENTAL,
-        verb: FileVerb::Report { found, lost },
-    });
-    let without_stores = |world: &World| {
-        let stores = [NodeId(1), NodeId(2)].into();
-        let (_, answer) = world.survey().risk(&world.state, &stores);
-        answer.checkpoints
-    };
+    world.report(RENTAL, FileVerb::Report { found, lost });
+    let without_stores = |world: &World| world.risk(&[NodeId(1), NodeId(2)]).1.checkpoints;
     assert_eq!(without_stores(&world), 0, "the rental has the latest");
     world.fleet.running.remove(&RENTAL);
     assert_eq!(without_stores(&world), 1);
@@ -454,25 +408,10 @@ fn room_is_made_from_the_least_valuable_files() {
     let blobs = BlobAccess::new(Arc::clone(&store), link, RENTAL);
     let put = |bytes: &[u8], hours: u64| {
         let hash = store.put(bytes).unwrap();
-        let at = UNIX_EPOCH
-            + wall_clock()
-                .since(Millis::from_secs(hours * 3_600))
-                .duration();
-        File::open(store.path(&hash))
-            .unwrap()
-            .set_modified(at)
-            .unwrap();
+        let at = UNIX_EPOCH + wall_clock().duration() - Duration::from_hours(hours);
+        let file = File::open(store.path(&hash)).unwrap();
+        file.set_modified(at).unwrap();
         hash
-    };
-    let batch = |number| {
-        ArchiveBatch {
-            number,
-            previous: None,
-            cluster: None,
-            closed: Millis(0),
-            jobs: Vec::new(),
-        }
-        .to_bytes(9)
     };
     let (trimmed, archived) = (put(&batch(1), 0), put(&batch(2), 30));
     let [expired, unnamed, output] =
@@ -497,7 +436,7 @@ fn room_is_made_from_the_least_valuable_files() {
         reserve_mib: None,
         archive_trimmed: 1,
     };
-    let (mut collector, mut inventory) = (Collector::default(), Inventory::default());
+    let mut inventory = Inventory::default();
     let mut sweep = |excess| {
         inventory.refresh(&store).unwrap();
         let before: BTreeSet<_> = inventory.blobs.keys().copied().collect();
@@ -509,48 +448,28 @@ fn room_is_made_from_the_least_valuable_files() {
                 made: Millis(0),
             })
         };
-        let standings = before.iter().map(|hash| (*hash, standing(*hash))).collect();
-        let listed = collector
-            .sweep(
-                &blobs,
-                &mut inventory,
-                Sweep {
-                    policy,
-                    standings,
-                    excess,
-                    asked: Instant::now(),
-                },
-            )
-            .unwrap();
-        let deleted: BTreeSet<_> = before
-            .into_iter()
-            .filter(|hash| !store.contains(hash))
-            .collect();
+        let sweep = Sweep {
+            policy,
+            standings: before.iter().map(|hash| (*hash, standing(*hash))).collect(),
+            excess,
+            asked: Instant::now(),
+        };
+        let listed = inventory.sweep(&blobs, sweep).unwrap();
+        let deleted = BTreeSet::from_iter(before.into_iter().filter(|it| !store.contains(it)));
         (deleted, BTreeSet::from_iter(listed.into_keys()))
     };
-    assert_eq!(
-        sweep(0),
-        ([].into(), [].into()),
-        "nothing goes at first sight"
-    );
+    // Nothing goes at first sight.
+    assert_eq!(sweep(0), ([].into(), [].into()));
     assert_eq!(sweep(0), ([trimmed, expired].into(), [].into()));
     assert_eq!(sweep(100), ([unnamed].into(), [].into()));
     let deleted = put(&[4; 100], 0);
     blobs.remembered().settle(deleted);
-    assert_eq!(
-        sweep(100),
-        ([deleted].into(), [].into()),
-        "a file of a deleted job is no fresh output"
-    );
+    // A file of a deleted job is no fresh output.
+    assert_eq!(sweep(100), ([deleted].into(), [].into()));
     assert_eq!(sweep(200), ([cache].into(), [spare].into()));
     assert_eq!(sweep(u64::MAX), ([].into(), [spare, old].into()));
-    assert!(
-        [archived, output, pinned, needed]
-            .iter()
-            .all(|hash| store.contains(hash))
-    );
-    assert!(
-        wall_clock().since(store.last_use(&needed).unwrap()) < Millis::from_secs(3_600),
-        "named files are touched"
-    );
+    let kept = [archived, output, pinned, needed];
+    assert!(kept.iter().all(|hash| store.contains(hash)));
+    let age = wall_clock().since(store.last_use(&needed).unwrap());
+    assert!(age < Millis::from_secs(3_600), "named files are touched");
 }

@@ -15,7 +15,7 @@ use riftmesh_transport::memory::MemoryNetwork;
 use super::*;
 use crate::peers::protocol::files::CopyOrder;
 
-struct BlobServer(Arc<BlobStore>);
+pub struct BlobServer(pub Arc<BlobStore>);
 
 impl Handler for BlobServer {
     fn call(&self, _: Peer, _: Lane, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
@@ -39,14 +39,28 @@ fn two_nodes(
     // Dropping it would stop the server.
     std::mem::forget(server);
     let blobs = BlobAccess::new(ours, network.link(NodeId(2), address(2)), NodeId(2));
-    (
-        theirs,
-        [Holder {
-            node: NodeId(1),
-            address: address(1),
-        }],
-        Arc::new(blobs),
-    )
+    let (node, address) = (NodeId(1), address(1));
+    (theirs, [Holder { node, address }], Arc::new(blobs))
+}
+
+pub fn batch(number: u64) -> Vec<u8> {
+    let batch = ArchiveBatch {
+        number,
+        previous: None,
+        cluster: None,
+        closed: Millis(0),
+        jobs: Vec::new(),
+    };
+    batch.to_bytes(9)
+}
+
+fn order(file: BlobHash, bytes: u64, holders: Vec<Holder>) -> CopyOrder {
+    CopyOrder {
+        file,
+        bytes,
+        class: FileClass::Games,
+        holders,
+    }
 }
 
 #[tokio::test]
@@ -62,31 +76,17 @@ async fn wrong_bytes_of_another_holder_do_not_fail_a_download() {
 async fn a_store_takes_a_file_with_any_contents_but_none_with_a_false_size() {
     let (folder, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(Seed(1)));
     let (theirs, holders, blobs) = two_nodes(&network, folder.path());
-    let batch = ArchiveBatch {
-        number: 9,
-        previous: None,
-        cluster: None,
-        closed: Millis(0),
-        jobs: Vec::new(),
-    };
     let mut copier = copier::Copier::new(Arc::clone(&blobs));
     for (content, bytes, is_taken) in [
         (vec![1; 9], 9, true),
         (vec![2; 9], 1 << 20, false),
-        (batch.to_bytes(9), 0, true),
+        (batch(9), 0, true),
     ] {
         let (file, holders) = (theirs.put(&content).unwrap(), holders.to_vec());
-        copier.plan(vec![CopyOrder {
-            file,
-            bytes,
-            class: FileClass::Games,
-            holders,
-        }]);
+        copier.plan(vec![order(file, bytes, holders)]);
         copier.begin(u64::MAX);
-        assert_eq!(
-            (copier.next().await.is_some(), blobs.local(&file).is_some()),
-            (is_taken, is_taken)
-        );
+        assert_eq!(copier.next().await.is_some(), is_taken);
+        assert_eq!(blobs.local(&file).is_some(), is_taken);
     }
 }
 
@@ -97,12 +97,7 @@ async fn a_broken_download_needs_room_only_for_its_rest() {
     let (file, holders) = (theirs.put(&[7; 1_000]).unwrap(), holders.to_vec());
     std::fs::write(BlobFetch::partial_path(&blobs.store.path(&file)), [7; 600]).unwrap();
     let mut copier = copier::Copier::new(blobs);
-    copier.plan(vec![CopyOrder {
-        file,
-        bytes: 1_000,
-        class: FileClass::Games,
-        holders,
-    }]);
+    copier.plan(vec![order(file, 1_000, holders)]);
     copier.begin(400);
     assert_eq!(copier.bytes_running(), 400);
     assert_eq!(copier.next().await, Some(file));
@@ -119,21 +114,14 @@ async fn downloads_are_bounded_shared_and_not_kept_for_readers() {
         let silent = &mut BTreeSet::new();
         blobs.fetch_from(large, &holders, bytes_max, silent).await
     };
-    let refused = fetch(999).await.unwrap_err();
-    assert!(
-        refused.to_string().contains("exceeds the limit"),
-        "{refused:#}"
-    );
+    let refused = fetch(999).await.unwrap_err().to_string();
+    assert!(refused.contains("exceeds the limit"), "{refused}");
 
     let borrowed = blobs.borrow_blob(large, &holders).await.unwrap();
     assert_eq!(std::fs::read(borrowed.path()).unwrap(), [7; 1_000]);
     drop(borrowed);
-    assert_eq!(
-        std::fs::read_dir(ours.path(&large).parent().unwrap())
-            .unwrap()
-            .count(),
-        0
-    );
+    let left = std::fs::read_dir(ours.path(&large).parent().unwrap());
+    assert_eq!(left.unwrap().count(), 0);
 
     // Both would otherwise append to one partial file.
     let (first, second) = tokio::join!(fetch(1_000), fetch(1_000));
