@@ -1,9 +1,9 @@
 //! Lets a supervisor announce that a node's process has exited. It sends a goodbye with the node's own key, so peers
 //! need not wait for failure detection.
 
+use std::future::ready;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -15,7 +15,7 @@ use riftmesh_storage::DataDir;
 use riftmesh_transport::link::{Lane, Link, Target};
 use riftmesh_transport::{NodeCredential, QuicLink, QuicSettings};
 use tokio::runtime::Builder;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::{GENERATION_FILE, PEERS_FILE};
 use crate::trust;
@@ -49,45 +49,32 @@ impl SupervisedNode {
         runtime.block_on(send_goodbyes(&credential, members, generation))
     }
 
-    /// Returns the members to notify: known peers with all their addresses, then the remaining seeds.
-    fn members(&self, dir: &Path, own: NodeId) -> Vec<Member> {
-        let mut members: Vec<Member> = Vec::new();
+    /// Returns the members to notify, each with one target or more: known peers, then the remaining seeds.
+    fn members(&self, dir: &Path, own: NodeId) -> Vec<Vec<Target>> {
+        let mut members: Vec<Vec<Target>> = Vec::new();
         for peer in PeerFile::new(dir.join(PEERS_FILE)).read() {
-            match members.iter_mut().find(|member| member.node == peer.node) {
-                Some(member) => member.addresses.push(peer.address),
-                None => members.push(peer.into()),
+            let known = members.iter_mut().find(|it| it[0].node == peer.node);
+            match known {
+                Some(member) => member.push(peer),
+                None => members.push(vec![peer]),
             }
         }
         for seed in &self.seeds {
-            if !members.iter().any(|member| member.addresses.contains(seed)) {
-                members.push(Target::any_node_at(*seed).into());
+            if !members.iter().flatten().any(|it| it.address == *seed) {
+                members.push(vec![Target::any_node_at(*seed)]);
             }
         }
-        members.retain(|member| member.node != Some(own));
+        members.retain(|member| member[0].node != Some(own));
         members
-    }
-}
-
-struct Member {
-    node: Option<NodeId>,
-    /// Never empty.
-    addresses: Vec<SocketAddr>,
-}
-
-impl From<Target> for Member {
-    fn from(Target { node, address }: Target) -> Self {
-        let addresses = vec![address];
-        Self { node, addresses }
     }
 }
 
 async fn send_goodbyes(
     credential: &NodeCredential,
-    members: Vec<Member>,
+    members: Vec<Vec<Target>>,
     generation: u64,
 ) -> anyhow::Result<usize> {
-    let mut addresses = members.iter().flat_map(|member| &member.addresses);
-    let any = if addresses.any(SocketAddr::is_ipv6) {
+    let any = if members.iter().flatten().any(|it| it.address.is_ipv6()) {
         // An IPv6 socket also reaches IPv4 addresses.
         Ipv6Addr::UNSPECIFIED.into()
     } else {
@@ -96,30 +83,19 @@ async fn send_goodbyes(
     let listen = SocketAddr::new(any, 0);
     let link = QuicLink::bind(listen, credential, QuicSettings::default())
         .context("cannot open a socket to announce the exit")?;
-    let calls = members.into_iter().map(|Member { node, addresses }| {
-        let link = Arc::clone(&link);
-        async move {
-            let address = addresses[0];
-            if let Some(node) = node {
-                link.set_addresses(node, addresses);
-            }
-            let (member, goodbye) = (Target { node, address }, goodbye(generation));
-            let response = link.call(member, Lane::Mesh, goodbye, TIMEOUT).await;
-            let log = |error| tracing::debug!(%error, "a member did not ack the exit announcement");
-            response.map_err(log)
+    let calls = members.iter().map(async |member| {
+        if let Some(node) = member[0].node {
+            link.set_addresses(node, member.iter().map(|it| it.address).collect());
         }
+        let response = link.call(member[0], Lane::Mesh, goodbye(generation), TIMEOUT);
+        let log = |error| tracing::debug!(%error, "a member did not ack the exit announcement");
+        response.await.map_err(log)
     });
-    let mut calls = stream::iter(calls).buffer_unordered(CONCURRENCY);
-    let mut acks = 0;
-    let enough = async {
-        while acks < ACKS_NEEDED
-            && let Some(response) = calls.next().await
-        {
-            acks += usize::from(response.is_ok());
-        }
-    };
+    let answers = stream::iter(calls).buffer_unordered(CONCURRENCY);
+    let acks = answers.filter(|answer| ready(answer.is_ok()));
     // On timeout, return the acks received so far.
-    timeout(TIMEOUT, enough).await.ok();
+    let acks = acks.take(ACKS_NEEDED).take_until(sleep(TIMEOUT));
+    let acks = acks.count().await;
     link.close().await;
     Ok(acks)
 }
@@ -136,16 +112,15 @@ mod tests {
             credential: None,
             seeds: Vec::new(),
         };
-        let refused = || supervision.testify().unwrap_err().to_string();
-        assert!(refused().contains("no node has run"), "{}", refused());
+        let assert_refused = |why| {
+            let error = supervision.testify().unwrap_err().to_string();
+            assert!(error.contains(why), "{error}");
+        };
+        assert_refused("no node has run");
         let living = DataDir::open(folder.path(), || NodeId(1)).unwrap();
         std::fs::write(folder.path().join(GENERATION_FILE), "7\n").unwrap();
-        assert!(
-            refused().contains("another riftmesh process"),
-            "{}",
-            refused()
-        );
+        assert_refused("another riftmesh process");
         drop(living);
-        assert!(refused().contains("certificate"), "{}", refused());
+        assert_refused("certificate");
     }
 }

@@ -62,16 +62,15 @@ use crate::runtime::executable;
 use crate::runtime::logging::recent as recent_log;
 use crate::runtime::settings::SettingRegistry;
 use crate::trust::{
-    self, AuthorityRing, CertificateKeeper, Issuer, RightsSource, poll_authorities,
-    poll_revocations,
+    self, CertificateKeeper, Issuer, RightsSource, poll_authorities, poll_revocations,
 };
 use crate::worker::executor::ProcessExecutor;
 use crate::worker::{AgentConfig, WorkerAgent, WorkerDevices};
 use crate::workload::{NodeServices, Workload};
 
 /// The file in the data directory that holds the restart counter.
-pub(super) const GENERATION_FILE: &str = "generation";
-pub(super) const PEERS_FILE: &str = "peers";
+const GENERATION_FILE: &str = "generation";
+const PEERS_FILE: &str = "peers";
 
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -87,36 +86,34 @@ pub struct Node {
     parts: Parts,
 }
 
-pub(super) struct Parts {
-    pub config: NodeConfig,
-    pub reach: NodeAddresses,
-    pub node: NodeId,
-    pub responder: Responder,
-    pub cluster: ClusterId,
-    pub link: SharedLink,
-    pub quic: Arc<QuicLink>,
+struct Parts {
+    config: NodeConfig,
+    reach: NodeAddresses,
+    node: NodeId,
+    responder: Responder,
+    cluster: ClusterId,
+    link: SharedLink,
+    quic: Arc<QuicLink>,
     /// Makes clients that always use the network, also to ask this node.
-    pub remote_clients: ClientFactory,
-    /// The certificate authority, if this node has the credential.
-    pub authority: Option<AuthorityRing>,
-    pub keeper: Arc<CertificateKeeper>,
-    pub membership: Membership,
-    pub mesh: SharedMesh,
-    pub mesh_handler: Arc<MeshHandler>,
-    pub inspector: Arc<Inspector>,
-    pub blobs: Arc<BlobAccess>,
-    pub devices: Arc<WorkerDevices>,
+    remote_clients: ClientFactory,
+    keeper: Arc<CertificateKeeper>,
+    membership: Membership,
+    mesh: SharedMesh,
+    mesh_handler: Arc<MeshHandler>,
+    inspector: Arc<Inspector>,
+    blobs: Arc<BlobAccess>,
+    devices: Arc<WorkerDevices>,
     /// The cluster's settings for files, once the keeper has fetched them.
-    pub file_policy: watch::Sender<Option<FilePolicy>>,
-    pub progress: LiveProgress,
+    file_policy: watch::Sender<Option<FilePolicy>>,
+    progress: LiveProgress,
     /// Runs only Raft, because a leader whose threads are busy with other work loses leadership.
-    pub consensus: Handle,
+    consensus: Handle,
     /// Runs request handlers and the worker agent.
-    pub work: Handle,
-    pub background: Background,
-    pub workload: Arc<dyn Workload>,
-    pub settings: SettingRegistry,
-    pub data: DataDir,
+    work: Handle,
+    background: Background,
+    workload: Arc<dyn Workload>,
+    settings: SettingRegistry,
+    data: DataDir,
 }
 
 /// Starts a node. Must be called on the network runtime, where gossip and the QUIC endpoint will run.
@@ -146,7 +143,7 @@ pub async fn start(
     let identity = trust::obtain(&config, &mut data).await?;
     work.spawn(recent_log::keep_in(data.path()));
     config.dial_out = dial_back::needs_relay(&config, &reach, &identity.credential).await?;
-    let (node, authority) = (data.node(), identity.authority.clone());
+    let node = data.node();
     let settings = QuicSettings {
         upload_limit: config.files.upload_limit,
         download_limit: config.files.download_limit,
@@ -167,8 +164,9 @@ pub async fn start(
         membership: membership.clone(),
         link: Arc::clone(&quic),
     });
-    let blobs =
-        Arc::new(BlobAccess::new(store, Arc::clone(&link), node).with_mesh(Arc::clone(&mesh)));
+    let mut blobs = BlobAccess::new(store, Arc::clone(&link), node);
+    blobs.mesh = Some(Arc::clone(&mesh));
+    let blobs = Arc::new(blobs);
     let mesh_log = MeshLog::default();
     let name = config.name.clone();
     let responder = Responder { node, name };
@@ -190,13 +188,12 @@ pub async fn start(
         seeds: config.seeds.clone(),
         own: None,
     };
-    let (name, client) = (config.name.clone(), Arc::new(clients.make()));
+    let (name, client) = (config.name.clone(), clients.make());
     let keeper = CertificateKeeper::new(name, identity, Arc::clone(&quic), client);
     let keeper = Arc::new(keeper);
     background.spawn(Arc::clone(&keeper).run());
     let cluster = data.cluster().context("the directory has no cluster")?;
     tracing::info!(%node, name = config.name, %cluster, listen = %reach.listen, http = %config.http, "starting the node");
-    let devices = gpus.devices;
     let metrics = NodeMetrics {
         node,
         dir: data.path().to_owned(),
@@ -204,18 +201,15 @@ pub async fn start(
         mesh: Arc::clone(&mesh),
         mesh_log,
         link: Arc::clone(&quic),
-        devices: Arc::clone(&devices),
+        devices: Arc::clone(&gpus.devices),
         http: HttpMetrics::default(),
     };
     let restarts = Restarts::new(&config, Arc::clone(&keeper), Arc::clone(&blobs))?;
+    let (options, own) = (workload.options(), config.clone());
+    let inspector = Inspector::new(own, options, metrics, Arc::clone(&restarts));
     let parts = Parts {
         responder,
-        inspector: Arc::new(Inspector::new(
-            config.clone(),
-            workload.options(),
-            metrics,
-            Arc::clone(&restarts),
-        )),
+        inspector: Arc::new(inspector),
         config,
         reach,
         node,
@@ -223,13 +217,12 @@ pub async fn start(
         link,
         quic,
         remote_clients: clients,
-        authority,
         keeper,
         membership: membership.clone(),
         mesh,
         mesh_handler,
         blobs,
-        devices,
+        devices: gpus.devices,
         file_policy: watch::Sender::new(None),
         progress: LiveProgress::default(),
         consensus: consensus.clone(),
@@ -358,7 +351,7 @@ impl Parts {
         })
     }
 
-    pub(super) fn serve(
+    fn serve(
         &self,
         raft: Option<RaftNode>,
         service: Arc<dyn LocalService>,
@@ -378,7 +371,7 @@ impl Parts {
         self.link.serve(Arc::new(handler));
     }
 
-    pub(super) fn services(
+    fn services(
         &self,
         http: SocketAddr,
         voter: Option<(VoterServices, Arc<QueryHandler>)>,
@@ -415,7 +408,7 @@ impl Parts {
         }
     }
 
-    pub(super) fn record(&self) -> NodeRecord {
+    fn record(&self) -> NodeRecord {
         let address = if self.config.dial_out {
             relayed::nowhere(self.node)
         } else {

@@ -7,6 +7,7 @@ use axum::Router;
 use axum::middleware::from_fn_with_state;
 use riftmesh_base::Role;
 use riftmesh_httpd::guard::Guard;
+use riftmesh_httpd::keys::ring::KeyRing;
 use riftmesh_httpd::listener::OwnedListener;
 use riftmesh_httpd::route::{self, Route};
 use riftmesh_httpd::tls::{ServerTls, local_names};
@@ -17,9 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::Parts;
 use crate::files::routes::FileHandler;
 use crate::monitoring::health::webhook_routes;
-use crate::peers::client::ClientFactory;
 use crate::runtime::config::NodeConfig;
-use crate::trust::KeySource;
 use crate::trust::keys::{self, KeyHandler};
 use crate::workload::NodeServices;
 use crate::{files, http, monitoring};
@@ -38,7 +37,7 @@ impl Parts {
         routes.extend(self.workload.start(services));
         routes.extend(webhook_routes::routes(
             self.responder.clone(),
-            self.authority.clone(),
+            self.keeper.ring.clone(),
             Arc::clone(&self.inspector),
         ));
         routes.extend(files::routes::routes(files));
@@ -52,11 +51,15 @@ impl Parts {
             background: self.background.clone(),
         };
         routes.extend(http::probes::start(probed, self.config.health, &self.work).await?);
-        let (guard, key_routes) = self.guard(&services.clients);
-        routes.extend(key_routes);
+        let keys = Arc::new(KeyHandler {
+            responder: self.responder.clone(),
+            client: services.clients.make(),
+            keeper: Arc::clone(&self.keeper),
+        });
+        routes.extend(keys::routes(&keys));
         // Last, so that it describes all routes.
         let routes = openapi::described("riftmesh", self.workload.configurations(), routes);
-        Ok((routes, guard))
+        Ok((routes, self.guard(keys)))
     }
 
     /// Serves the routes on the `--http` listener, and on the `--api` listener if there is one.
@@ -84,26 +87,16 @@ impl Parts {
         departure
     }
 
-    /// Returns the guard that the node's listeners share, and the routes about keys.
-    pub(super) fn guard(&self, clients: &ClientFactory) -> (Guard, Vec<Route>) {
-        let _on_work = self.work.enter();
-        let source = KeySource(Arc::new(clients.make()));
-        let ring = source.clone().ring(self.config.api.is_some());
-        let mut guard = Guard::counting_in(ring, self.keeper.refusals());
-        if clients.own.is_none() {
-            let source = source.clone();
-            guard = guard.with_worker_rights(move || {
-                let source = source.clone();
-                let needs_key = async move { matches!(source.current().await, Ok((_, true))) };
-                Box::pin(needs_key)
-            });
+    fn guard(&self, keys: Arc<KeyHandler>) -> Guard {
+        let (_on_work, source) = (self.work.enter(), Arc::clone(&keys));
+        // Without `--api`, the ring fetches the keys only when a request shows one.
+        let polls = self.config.api.is_some();
+        let ring = KeyRing::follow(polls, move || Arc::clone(&source).fetch());
+        let guard = Guard::counting_in(ring, Arc::clone(&self.keeper.refusals));
+        match self.config.role {
+            Role::Voter => guard,
+            Role::Worker => guard.with_worker_rights(move || Box::pin(keys.clone().needs_key())),
         }
-        let handler = Arc::new(KeyHandler {
-            responder: self.responder.clone(),
-            source,
-            keeper: Arc::clone(&self.keeper),
-        });
-        (guard, keys::routes(&handler))
     }
 
     pub(super) fn serve_api(&self, mut api: BoundApi, router: Router) {
@@ -113,7 +106,7 @@ impl Parts {
             .extend(advertised.map(|address| address.ip().to_string()));
         let issued = || ServerTls::from_certifier(Arc::clone(&self.keeper), api.names);
         if let Some(own) = &api.own_certificate {
-            self.keeper.watch_api_certificate(own);
+            self.keeper.api.get_or_init(|| own.clone());
             self.inspector.metrics.http.watch_certificate(own);
         }
         let tls = api.own_certificate.unwrap_or_else(issued);

@@ -21,7 +21,7 @@ use crate::jobs::archive::ArchiveKeeper;
 use crate::jobs::pager;
 use crate::monitoring::event_history::recorder::{self, KeyUses};
 use crate::monitoring::event_history::store::EventStore;
-use crate::monitoring::health::{HealthDriver, HealthMonitor, Notifier};
+use crate::monitoring::health::{HealthDriver, Notifier};
 use crate::monitoring::inspector::InspectedVoter;
 use crate::monitoring::metrics::cluster::VoterMetrics;
 use crate::monitoring::workload_view::VoterServices;
@@ -40,7 +40,7 @@ const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 const ADMIT_PAUSE: Duration = Duration::from_secs(1);
 
 impl Parts {
-    pub(crate) async fn voter(&self, http: SocketAddr) -> anyhow::Result<NodeServices> {
+    pub(super) async fn voter(&self, http: SocketAddr) -> anyhow::Result<NodeServices> {
         let settings = RaftSettings {
             node: self.node,
             store: RaftStore::on_disk(&self.data.raft(), self.config.log_engine)?,
@@ -84,25 +84,24 @@ impl Parts {
         let local = self.with_vitals(service.clone(), Some(raft.clone()));
         let mut clients = self.remote_clients.clone();
         clients.own = Some((Arc::clone(&local), raft.clone()));
-        self.keeper.set_rotation_client(clients.make());
+        self.keeper.orders.get_or_init(|| clients.make());
         answers.client.get_or_init(|| Arc::new(clients.make()));
-        if let Some(ring) = self.authority.clone() {
+        if let Some(ring) = self.keeper.ring.clone() {
             let issuer = Issuer {
                 ring,
                 raft: raft.clone(),
                 client: Arc::new(clients.make()),
-                refusals: self.keeper.refusals(),
+                refusals: Arc::clone(&self.keeper.refusals),
             };
             service.issuer.get_or_init(|| Arc::new(issuer));
         }
         self.serve(Some(raft.clone()), local, service.issuer.get().cloned());
         self.watch_consensus(&raft, &known);
         self.start_voter_tasks(&voter, &service, &clients);
-        self.watch_health(Arc::clone(&answers.health), &clients);
         let mesh = Arc::clone(&self.mesh);
         let autopilot = Autopilot { raft, mesh, report };
         self.background.spawn(autopilot.run());
-        self.start_monitoring(&answers, service.key_uses.clone());
+        self.start_monitoring(&answers, &clients, service.key_uses.clone());
         Ok(self.services(http, Some((voter, answers)), clients))
     }
 
@@ -121,15 +120,12 @@ impl Parts {
         background.spawn(Arc::clone(service).raise_old_level());
         background.spawn(after_raise(raft.clone(), sessions));
         let (workload, planned) = (Arc::clone(&self.workload), voter.clone());
-        let mut settings = Vec::new();
-        if let Some(name) = &self.config.found {
-            settings.extend([first_value(NAME_SETTING, name), grow_to_three()]);
-        }
+        let first = |name: &String| vec![first_value(NAME_SETTING, name), grow_to_three()];
         let scheduler = Scheduler {
             raft: raft.clone(),
             cluster: self.cluster,
             client: clients.make(),
-            first_settings: settings,
+            first_settings: self.config.found.as_ref().map_or_default(first),
         };
         let scheduling = scheduler.run(watchdog, move || workload.planner(&planned));
         background.spawn(after_raise(raft.clone(), scheduling));
@@ -146,24 +142,16 @@ impl Parts {
         background.spawn(admit(clients.make(), self.record()));
     }
 
-    fn watch_health(&self, monitor: Arc<HealthMonitor>, clients: &ClientFactory) {
-        let (name, ring) = (self.config.name.clone(), self.authority.clone());
-        let (client, dir) = (clients.make(), self.data.path());
-        let notifier = Notifier::new(name, Arc::clone(&monitor), clients.make(), ring, dir);
-        HealthDriver { monitor, client }.start(notifier, &self.background);
-    }
-
     /// Spawns the loops that bootstrap the cluster, keep Raft up to date and report a fatal Raft error.
     fn watch_consensus(&self, raft: &RaftNode, known: &Arc<Introductions>) {
         let death = raft.death();
         self.background
             .fail_on(async move { format!("consensus has died: {}", death.await) });
         // These serve Raft until it has handed over its leadership, which is after the stop signal.
-        self.work
-            .spawn(set_addresses(raft.clone(), self.membership.clone()));
-        self.work.spawn(stay_confirmed(raft.clone()));
-        self.work
-            .spawn(crate::peers::protocol::trace::log_applied(raft.clone()));
+        let work = &self.work;
+        work.spawn(set_addresses(raft.clone(), self.membership.clone()));
+        work.spawn(stay_confirmed(raft.clone()));
+        work.spawn(crate::peers::protocol::trace::log_applied(raft.clone()));
         let (background, raft) = (self.background.clone(), raft.clone());
         let (link, known) = (Arc::clone(&self.link), Arc::clone(known));
         self.background.spawn(async move {
@@ -173,9 +161,13 @@ impl Parts {
         });
     }
 
-    /// The recorder writes its last batch when the node stops.
-    pub(super) fn start_monitoring(&self, queries: &QueryHandler, key_uses: KeyUses) {
+    /// Starts the health checks, the sampling and the recorder, which writes its last batch when the node stops.
+    fn start_monitoring(&self, queries: &QueryHandler, clients: &ClientFactory, key_uses: KeyUses) {
         let (raft, health) = (&queries.voter.raft, &queries.health);
+        let (name, ring) = (self.config.name.clone(), self.keeper.ring.clone());
+        let (monitor, client, dir) = (Arc::clone(health), clients.make(), self.data.path());
+        let notifier = Notifier::new(name, Arc::clone(health), clients.make(), ring, dir);
+        HealthDriver { monitor, client }.start(notifier, &self.background);
         let voter = self.inspector.voter.get_or_init(|| InspectedVoter {
             raft: raft.clone(),
             metrics: Arc::new(VoterMetrics::new(raft.clone(), Arc::clone(health))),

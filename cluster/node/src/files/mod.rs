@@ -15,7 +15,7 @@ pub mod survey;
 mod survey_tests;
 pub mod surveyor;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,8 +57,8 @@ pub struct BlobAccess {
     store: Arc<BlobStore>,
     link: SharedLink,
     node: NodeId,
-
-    mesh: Option<SharedMesh>,
+    /// Tells which nodes run. Without it, only this one counts.
+    pub(crate) mesh: Option<SharedMesh>,
     pins: Mutex<Pins>,
     remembered: Mutex<Remembered>,
     borrowed: Arc<Semaphore>,
@@ -75,13 +75,6 @@ impl BlobAccess {
             remembered: Mutex::default(),
             borrowed: Arc::new(Semaphore::new(BORROWED_MAX)),
         }
-    }
-
-    /// Lets it tell which nodes run.
-    #[must_use]
-    pub fn with_mesh(self, mesh: SharedMesh) -> Self {
-        let mesh = Some(mesh);
-        Self { mesh, ..self }
     }
 
     pub(crate) fn pin(&self, hash: BlobHash) -> BlobPin {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, Millis, NodeId, Role};
+use riftmesh_base::{BlobHash, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
@@ -77,10 +77,11 @@ impl Issuer {
             let credential = present.to_pem().into();
             return Ok(JoinReply::Entrusted { credential });
         }
-        let (certificate, authority) = self.certify(&key, request.node, Role::Worker, at)?;
+        let present = self.ring.present();
+        let issued = present.certify(&key, request.node, Role::Worker, CERTIFICATE_LIFETIME, at);
         Ok(JoinReply::Certified {
-            certificate,
-            authority,
+            certificate: issued.map_err(later)?,
+            authority: present.certificate().to_vec(),
         })
     }
 
@@ -93,10 +94,12 @@ impl Issuer {
             self.judge(|state| state.check_renewal(node, key)).await?;
             let renewal = TrustVerb::RenewCertificate { node, key, at };
             self.commit(renewal).await?;
-            self.certify(&request, node, from.role, at)
+            let present = self.ring.present();
+            let issued = present.certify(&request, node, from.role, CERTIFICATE_LIFETIME, at);
+            issued.map_err(later)
         };
         match renewed.await {
-            Ok((certificate, _)) => Response::Renewed { certificate },
+            Ok(certificate) => Response::Renewed { certificate },
             Err(NotIssued::Rejected(word, reason)) => {
                 self.refusals.note(word);
                 tracing::warn!(%node, reason, "a certificate was not renewed");
@@ -118,7 +121,7 @@ impl Issuer {
             return Ok(());
         }
         if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
-            return Err(NotIssued::RetryLater("there is no quorum now".to_owned()));
+            return Err(later("there is no quorum now"));
         }
         Ok(self.raft.read(|_, state| judge(state))?)
     }
@@ -130,23 +133,8 @@ impl Issuer {
             Err(CallFailure::Refused(other)) => {
                 Err(NotIssued::Rejected("refused", other.to_string()))
             }
-            Err(error) => Err(NotIssued::RetryLater(error.to_string())),
+            Err(error) => Err(later(error)),
         }
-    }
-
-    /// Returns a certificate and that of its authority, as DER.
-    fn certify(
-        &self,
-        key: &KeyRequest,
-        node: NodeId,
-        role: Role,
-        at: Millis,
-    ) -> Result<(Vec<u8>, Vec<u8>), NotIssued> {
-        let authority = self.ring.present();
-        let certificate = authority
-            .certify(key, node, role, CERTIFICATE_LIFETIME, at)
-            .map_err(|error| NotIssued::RetryLater(error.to_string()))?;
-        Ok((certificate, authority.certificate().to_vec()))
     }
 
     /// Returns an authority's private key. The caller must already be authorized as a voter.
@@ -186,6 +174,10 @@ impl Issuer {
             }
         }
     }
+}
+
+fn later(why: impl ToString) -> NotIssued {
+    NotIssued::RetryLater(why.to_string())
 }
 
 fn read_key(request: &[u8]) -> Result<KeyRequest, NotIssued> {

@@ -15,6 +15,7 @@ use riftmesh_storage::DataDir;
 use riftmesh_transport::{
     CallError, ClusterAuthority, CredentialError, JoinToken, NodeCredential, NodeKey, request_join,
 };
+use riftmesh_userio::path::if_present;
 use tokio::time::{Instant, sleep};
 
 use super::keeper::fingerprints;
@@ -273,10 +274,8 @@ async fn join(
 
 fn remove_pending_key(data: &DataDir) -> anyhow::Result<()> {
     let pending = data.path().join(KEY_FILE);
-    if pending.exists() {
-        std::fs::remove_file(&pending)
-            .with_context(|| format!("cannot remove {}", pending.display()))?;
-    }
+    let removed = if_present(std::fs::remove_file(&pending));
+    removed.with_context(|| format!("cannot remove {}", pending.display()))?;
     Ok(())
 }
 

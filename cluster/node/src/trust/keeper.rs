@@ -66,9 +66,11 @@ pub struct CertificateKeeper {
     name: String,
     pub(super) link: Arc<QuicLink>,
     pub(super) file: PathBuf,
-    pub(super) renewal: Renewal,
+    /// The certificate authority, if this node has the credential. Otherwise `voters` renew its certificate.
+    pub ring: Option<AuthorityRing>,
+    voters: NodeClient,
     /// A voter's client for rotation commands. Set after construction, because the client depends on this keeper.
-    pub(super) orders: OnceLock<NodeClient>,
+    pub orders: OnceLock<NodeClient>,
     /// The current credential. The lock also serializes renewals.
     pub(super) credential: Mutex<NodeCredential>,
     pub(super) expires: watch::Sender<Expiries>,
@@ -76,37 +78,20 @@ pub struct CertificateKeeper {
     pub(super) reported: Mutex<Option<(BlobHash, RotationPhase)>>,
     /// Held while an operator's request starts a rotation.
     pub(super) beginning: Mutex<()>,
-    refusals: Arc<RejectedPeers>,
+    pub refusals: Arc<RejectedPeers>,
     /// The certificate from `--api-cert`, which only the operator can renew.
-    api: OnceLock<ServerTls>,
-    wall: WallClock,
-}
-
-type WallClock = Box<dyn Fn() -> Millis + Send + Sync>;
-
-pub(super) enum Renewal {
-    /// The node itself, which holds the authority.
-    Own(AuthorityRing),
-    /// A voter, reached through this client.
-    Voters(Arc<NodeClient>),
+    pub api: OnceLock<ServerTls>,
+    wall: Box<dyn Fn() -> Millis + Send + Sync>,
 }
 
 impl CertificateKeeper {
-    pub fn new(
-        name: String,
-        identity: Identity,
-        link: Arc<QuicLink>,
-        client: Arc<NodeClient>,
-    ) -> Self {
-        let renewal = match identity.authority {
-            Some(ring) => Renewal::Own(ring),
-            None => Renewal::Voters(client),
-        };
+    pub fn new(name: String, identity: Identity, link: Arc<QuicLink>, voters: NodeClient) -> Self {
         Self {
             name,
             link,
             file: identity.file,
-            renewal,
+            ring: identity.authority,
+            voters,
             orders: OnceLock::new(),
             reported: Mutex::default(),
             beginning: Mutex::default(),
@@ -118,22 +103,8 @@ impl CertificateKeeper {
         }
     }
 
-    /// Sets the client for rotation commands. Later calls have no effect.
-    pub fn set_rotation_client(&self, client: NodeClient) {
-        self.orders.get_or_init(|| client);
-    }
-
-    /// Reports on the certificate from `--api-cert` too. Later calls have no effect.
-    pub fn watch_api_certificate(&self, certificate: &ServerTls) {
-        self.api.get_or_init(|| certificate.clone());
-    }
-
     pub fn api_certificate(&self) -> Option<ChainValidity> {
         self.api.get()?.validity()
-    }
-
-    pub fn refusals(&self) -> Arc<RejectedPeers> {
-        Arc::clone(&self.refusals)
     }
 
     pub async fn authorities(&self) -> Vec<Vec<u8>> {
@@ -187,26 +158,31 @@ impl CertificateKeeper {
     pub(crate) async fn renew(&self) -> anyhow::Result<()> {
         let mut credential = self.credential.lock().await;
         let now = (self.wall)();
-        let renewed = match &self.renewal {
-            Renewal::Own(ring) => {
+        let renewed = match &self.ring {
+            Some(ring) => {
                 let (node, role) = (credential.node(), credential.facts().role);
                 let authority = ring.present();
                 let issued = authority.issue(node, role, CERTIFICATE_LIFETIME, now)?;
                 issued.trusting(&credential.authorities())?
             }
-            Renewal::Voters(client) => {
+            None => {
                 let request = credential.renewal_request()?;
-                let request = Request::Renew { request };
-                match client.ask_any(request, RENEWAL_MAX).await? {
-                    Response::Renewed { certificate } => credential.renewed(&certificate, now)?,
-                    other => bail!("unexpected answer {other:?}"),
-                }
+                let certificate = self.ask(Request::Renew { request }, RENEWAL_MAX).await?;
+                credential.renewed(&certificate, now)?
             }
         };
         let lasts = renewed.expires().since((self.wall)());
         self.install(&mut credential, renewed)?;
         tracing::info!(%lasts, "the certificate was renewed");
         Ok(())
+    }
+
+    /// Asks the voters for a certificate.
+    async fn ask(&self, request: Request, within: Duration) -> anyhow::Result<Vec<u8>> {
+        match self.voters.ask_any(request, within).await? {
+            Response::Renewed { certificate } => Ok(certificate),
+            other => bail!("unexpected answer {other:?}"),
+        }
     }
 
     /// Returns the number of rejected connections and requests since startup, by reason.
@@ -233,16 +209,12 @@ impl CertificateKeeper {
             expires: facts.expires,
             expires_in_ms: facts.expires.since(now).0,
             authority_expires: Some(self.expires.borrow().authority),
-            holds_authority: matches!(self.renewal, Renewal::Own(_)),
+            holds_authority: self.ring.is_some(),
             refused: self.refused(),
             api_expires: self.api_certificate().map(|validity| validity.expires),
         };
         let (node, mode) = (facts.name.node, ReadMode::Stale);
         to_json(&Envelope::without_state(node, &self.name, mode, answer))
-    }
-
-    pub async fn authorities_pem(&self) -> String {
-        self.credential.lock().await.authorities_pem()
     }
 }
 
@@ -267,15 +239,11 @@ impl Issuer {
 impl ServerCertifier for CertificateKeeper {
     /// `names` count only on a node that holds the authority. Others ask a voter.
     async fn certify(&self, request: Vec<u8>, names: &[String]) -> anyhow::Result<Vec<u8>> {
-        let client = match &self.renewal {
-            Renewal::Own(ring) => return Ok(certify_server(&ring.present(), &request, names)?),
-            Renewal::Voters(client) => client,
-        };
-        let request = Request::ServerCertificate { request };
-        match client.ask_any(request, deadlines::QUERY).await? {
-            Response::Renewed { certificate } => Ok(certificate),
-            other => bail!("unexpected answer {other:?}"),
+        if let Some(ring) = &self.ring {
+            return Ok(certify_server(&ring.present(), &request, names)?);
         }
+        let request = Request::ServerCertificate { request };
+        self.ask(request, deadlines::QUERY).await
     }
 
     /// Returns a value that changes whenever the node's certificate is renewed or its authorities change.
@@ -292,7 +260,7 @@ mod tests {
     use std::sync::Mutex as StdMutex;
 
     use riftmesh_base::{ClusterId, NodeId, Role};
-    use riftmesh_transport::link::{Link, SharedLink, Target};
+    use riftmesh_transport::link::{Link, Target};
     use riftmesh_transport::{ClusterAuthority, QuicSettings};
     use tokio::time::Instant;
 
@@ -314,7 +282,6 @@ mod tests {
 
     struct World {
         folder: tempfile::TempDir,
-        link: Arc<QuicLink>,
         keeper: Arc<CertificateKeeper>,
         asked: NoVoters,
         began: Instant,
@@ -328,9 +295,8 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let (began, wall) = (Instant::now(), wall_clock());
             let authority = ClusterAuthority::create(ClusterId([1; 16]), wall).unwrap();
-            let credential = authority
-                .issue(NODE, Role::Worker, CERTIFICATE_LIFETIME, wall)
-                .unwrap();
+            let credential = authority.issue(NODE, Role::Worker, CERTIFICATE_LIFETIME, wall);
+            let credential = credential.unwrap();
             let listen: SocketAddr = (Ipv4Addr::LOCALHOST, 0).into();
             let link = QuicLink::bind(listen, &credential, QuicSettings::default()).unwrap();
             let ring = AuthorityRing::open(authority, folder.path(), None).unwrap();
@@ -340,15 +306,13 @@ mod tests {
                 file: folder.path().join("node.credential"),
             };
             let asked = NoVoters::default();
-            let shared: SharedLink = Arc::clone(&link) as SharedLink;
-            let client = NodeClient::new(shared, Arc::new(asked.clone()), None, 1);
+            let client = NodeClient::new(link.clone(), Arc::new(asked.clone()), None, 1);
             let clock = Box::new(move || wall + Millis::from(began.elapsed()));
-            let (name, client) = ("n".to_owned(), Arc::new(client));
-            let mut keeper = CertificateKeeper::new(name, identity, Arc::clone(&link), client);
+            let name = "n".to_owned();
+            let mut keeper = CertificateKeeper::new(name, identity, link, client);
             keeper.wall = clock;
             Self {
                 folder,
-                link,
                 keeper: Arc::new(keeper),
                 asked,
                 began,
@@ -357,12 +321,8 @@ mod tests {
         }
 
         async fn due(&self) -> Millis {
-            self.keeper
-                .credential
-                .lock()
-                .await
-                .renewal()
-                .since(self.wall)
+            let credential = self.keeper.credential.lock().await;
+            credential.renewal().since(self.wall)
         }
     }
 
@@ -376,10 +336,7 @@ mod tests {
             expires.changed().await.unwrap();
             let now = Millis::from(world.began.elapsed());
             assert!(now >= due, "{now} is before {due}");
-            assert!(
-                now < due + Millis::from_secs(2),
-                "{now} is long after {due}"
-            );
+            assert!(now < due + Millis(2_000), "{now} is long after {due}");
             let gained = expires.borrow().certificate.since(before);
             assert!(
                 Millis(3 * gained.0) > CERTIFICATE_LIFETIME,
@@ -389,7 +346,7 @@ mod tests {
             let kept = NodeCredential::read(&file, world.wall + now).unwrap();
             assert_eq!(Expiries::of(&kept), *expires.borrow());
         }
-        world.link.close().await;
+        world.keeper.link.close().await;
     }
 
     #[tokio::test(start_paused = true)]
@@ -403,7 +360,7 @@ mod tests {
         let warning = expiries.authority_warning(begin + Millis(1_001)).unwrap();
         assert!(warning.contains("rotate-ca"), "{warning}");
         assert!(expiries.authority_warning(expiries.authority).is_some());
-        world.link.close().await;
+        world.keeper.link.close().await;
     }
 
     /// Retries become more frequent as the expiry approaches.
@@ -415,10 +372,7 @@ mod tests {
         tokio::time::sleep((CERTIFICATE_LIFETIME + Millis::from_secs(60)).duration()).await;
         running.abort();
         let asked = world.asked.0.lock().unwrap();
-        let asked: Vec<_> = asked
-            .iter()
-            .map(|at| Millis::from(*at - world.began))
-            .collect();
+        let asked = Vec::from_iter(asked.iter().map(|at| Millis::from(*at - world.began)));
         assert!(asked[0] >= due && asked[0] < due + Millis::from_secs(2));
         let hour = Millis::from(RETRY_MAX);
         let early = asked.iter().filter(|at| **at < due + Millis(5 * hour.0));

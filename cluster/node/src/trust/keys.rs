@@ -11,7 +11,7 @@ use riftmesh_api::keys::KeyList;
 use riftmesh_base::{NodeId, Scope};
 use riftmesh_httpd::answer::{Answer, Responder};
 use riftmesh_httpd::guard::whoami_route;
-use riftmesh_httpd::keys::ring::{Fetched, KeyRing};
+use riftmesh_httpd::keys::ring::Fetched;
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::trust::keys::KeyRecord;
@@ -31,35 +31,31 @@ pub fn keys_response(state: &State, node: NodeId) -> Response {
     }
 }
 
-#[derive(Clone)]
-pub struct KeySource(pub Arc<NodeClient>);
+pub struct KeyHandler {
+    pub responder: Responder,
+    pub client: NodeClient,
+    pub keeper: Arc<CertificateKeeper>,
+}
 
-impl KeySource {
+impl KeyHandler {
     /// Returns the current keys, and whether this node needs one to give orders. Needs a quorum.
-    pub async fn current(&self) -> Result<(KeyList, bool), CallFailure> {
-        match self.0.ask_any(Request::Keys, READ_TIMEOUT).await? {
+    async fn current(&self) -> Result<(KeyList, bool), CallFailure> {
+        match self.client.ask_any(Request::Keys, READ_TIMEOUT).await? {
             Response::Keys { list, needs_key } => Ok((list, needs_key)),
             other => Err(misread(&other)),
         }
     }
 
-    /// Starts a ring. Unless it `polls`, it fetches the keys only when a request shows one.
-    pub fn ring(self, polls: bool) -> KeyRing {
-        KeyRing::follow(polls, move || self.clone().fetch())
+    pub async fn needs_key(self: Arc<Self>) -> bool {
+        matches!(self.current().await, Ok((_, true)))
     }
 
-    async fn fetch(self) -> Fetched {
+    pub async fn fetch(self: Arc<Self>) -> Fetched {
         match self.current().await {
             Ok((list, _)) => Fetched::Current(list),
             Err(error) => Fetched::Failed(error.to_string()),
         }
     }
-}
-
-pub struct KeyHandler {
-    pub responder: Responder,
-    pub source: KeySource,
-    pub keeper: Arc<CertificateKeeper>,
 }
 
 type Handler = Extract<Arc<KeyHandler>>;
@@ -81,17 +77,17 @@ pub fn routes(handler: &Arc<KeyHandler>) -> Vec<Route> {
 }
 
 async fn list(Extract(handler): Handler) -> Answer<Vec<KeyRecord>> {
-    let (list, _) = handler.source.current().await?;
+    let (list, _) = handler.current().await?;
     Ok(handler.responder.linearizable(list.keys))
 }
 
 async fn hashes(Extract(handler): Handler) -> Answer<KeyList> {
-    let (mut list, _) = handler.source.current().await?;
+    let (mut list, _) = handler.current().await?;
     list.keys.iter_mut().for_each(|key| key.name.clear());
     Ok(handler.responder.linearizable(list))
 }
 
 async fn authorities(Extract(handler): Handler) -> Json<Envelope<String>> {
-    let pem = handler.keeper.authorities_pem().await;
+    let pem = handler.keeper.credential.lock().await.authorities_pem();
     handler.responder.linearizable(pem)
 }

@@ -14,14 +14,15 @@ pub(crate) use issuer::Issuer;
 pub use join::CREDENTIAL_FILE;
 pub(crate) use join::{obtain, present};
 pub(crate) use keeper::{CertificateKeeper, Expiries};
-pub(crate) use keys::{KeySource, keys_response};
+pub(crate) use keys::keys_response;
 pub(crate) use node_rights::{RightsSource, blob_right};
 pub(crate) use permits::permit;
 pub(crate) use rights::{is_order, permit_key, permit_token_worker};
 pub(crate) use ring::AuthorityRing;
 pub use rotation::authority_state;
-pub(crate) use rotation::{poll_authorities, watch_authorities};
-pub(crate) use rotation::{poll_revocations, watch_revocations};
+pub(crate) use rotation::{
+    poll_authorities, poll_revocations, watch_authorities, watch_revocations,
+};
 
 /// The files of a data directory that may hold the cluster's present credential.
 pub const CREDENTIAL_FILES: [&str; 3] = [

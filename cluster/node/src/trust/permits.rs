@@ -2,9 +2,10 @@
 //! forward orders about jobs and models, but not manage nodes or certificates. `rights` narrows this further.
 
 use riftmesh_base::{NodeId, Role, SessionId};
-use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::Output;
 use riftmesh_statemachine::rotation::RotationVerb;
+use riftmesh_statemachine::setting::SettingWrite;
 use riftmesh_statemachine::trust::TrustVerb;
 
 use crate::peers::client::Caller;
@@ -18,17 +19,16 @@ pub fn permit(
     owner: impl Fn(SessionId) -> Option<NodeId>,
 ) -> Result<(), String> {
     let worker = match caller {
-        Caller::Own => return Ok(()),
-        Caller::Peer(peer) => match peer.role {
-            Role::Voter => return Ok(()),
-            Role::Worker => peer.node,
-        },
+        Caller::Peer(peer) if peer.role != Role::Voter => peer.node,
+        Caller::Peer(_) | Caller::Own => return Ok(()),
     };
+    // The state machine refuses unknown sessions.
+    let is_own = |session| owner(session).is_none_or(|node| node == worker);
     let allowed = match request {
-        Request::Propose(command) => may_propose(worker, &command.body, &owner),
-        Request::KeepAlive { session, .. } => is_own(worker, *session, &owner),
+        Request::Propose(command) => may_propose(worker, &command.body, is_own),
+        Request::KeepAlive { session, .. } => is_own(*session),
         // The voter checks each of its commands.
-        Request::Exchange(exchange) => is_own(worker, exchange.session, &owner),
+        Request::Exchange(exchange) => is_own(exchange.session),
         Request::SelfplayModel { .. }
         | Request::Locate { .. }
         | Request::Files(_)
@@ -55,41 +55,23 @@ pub fn permit(
     if allowed {
         return Ok(());
     }
-    Err(match request {
-        Request::Propose(Command {
-            body: Body::WriteSetting(write),
-            ..
-        }) => format!(
-            "worker {worker} may not order `set {}`: that setting affects other nodes; ask a voter's machine, or give an admin key",
-            write.key
-        ),
-        Request::Propose(command) => format!(
-            "worker {worker} may not order `{}`; ask a voter's machine, or give an admin key",
-            command.body
-        ),
-        Request::AuthorityKey { .. } => {
-            format!("worker {worker} may not hold the cluster's authority")
-        }
-        Request::Members { .. } => {
-            format!(
-                "worker {worker} may not change the voters; ask a voter's machine, or give an admin key"
-            )
-        }
-        _ => format!("worker {worker} may not act for another node"),
-    })
-}
-
-/// True unless the session belongs to another node. The state machine refuses unknown sessions.
-fn is_own(
-    worker: NodeId,
-    session: SessionId,
-    owner: &impl Fn(SessionId) -> Option<NodeId>,
-) -> bool {
-    owner(session).is_none_or(|node| node == worker)
+    let advice = "ask a voter's machine, or give an admin key";
+    let what = match request {
+        Request::Propose(command) => match &command.body {
+            Body::WriteSetting(SettingWrite { key, .. }) => {
+                format!("order `set {key}`: that setting affects other nodes; {advice}")
+            }
+            body => format!("order `{body}`; {advice}"),
+        },
+        Request::AuthorityKey { .. } => "hold the cluster's authority".to_owned(),
+        Request::Members { .. } => format!("change the voters; {advice}"),
+        _ => "act for another node".to_owned(),
+    };
+    Err(format!("worker {worker} may not {what}"))
 }
 
 /// True if a worker may propose `body`. The match is exhaustive, so that a new command is not allowed by accident.
-fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option<NodeId>) -> bool {
+fn may_propose(worker: NodeId, body: &Body, is_own: impl Fn(SessionId) -> bool) -> bool {
     match body {
         Body::AdmitNode(record) => record.id == worker && record.role == Role::Worker,
         Body::OpenSession { node, .. }
@@ -101,7 +83,7 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         Body::WriteSetting(write) => !controls_the_cluster(&write.key),
         Body::ExpireSession { session, .. }
         | Body::Claim { session, .. }
-        | Body::ReportTime { session, .. } => is_own(worker, *session, owner),
+        | Body::ReportTime { session, .. } => is_own(*session),
         // A worker may report only its own progress in an authority rotation.
         Body::Trust(TrustVerb::Rotate(RotationVerb::Adopt { node, .. })) => *node == worker,
         // The fencing token authorizes these, but not the claim that another node has a file.
@@ -151,22 +133,26 @@ mod tests {
     use riftmesh_statemachine::preemption::JobCheckpoint;
     use riftmesh_statemachine::roster::NodeRecord;
     use riftmesh_statemachine::rotation::RotationPhase;
-    use riftmesh_statemachine::setting::{Expected, SettingWrite};
+    use riftmesh_statemachine::setting::Expected;
     use riftmesh_statemachine::trust::NewToken;
     use riftmesh_transport::Peer;
 
     use super::*;
+    use crate::runtime::settings::setting_write;
 
     const WORKER: NodeId = NodeId(5);
 
     fn asked_by(role: Role, body: Body) -> Result<(), String> {
+        sent_by(role, Request::repeatable(body))
+    }
+
+    fn sent_by(role: Role, request: Request) -> Result<(), String> {
         let caller = Caller::Peer(Peer {
             node: WORKER,
             role,
             has_token: false,
             address: ([10, 0, 0, 5], 7700).into(),
         });
-        let request = Request::Propose(Command { origin: None, body });
         permit(&caller, &request, |session| Some(NodeId(session.0)))
     }
 
@@ -212,16 +198,8 @@ mod tests {
 
     #[test]
     fn workers_never_get_the_authority() {
-        let asked = |role| {
-            let caller = Caller::Peer(Peer {
-                node: WORKER,
-                role,
-                has_token: false,
-                address: ([10, 0, 0, 5], 7700).into(),
-            });
-            let authority = BlobHash([1; 32]);
-            permit(&caller, &Request::AuthorityKey { authority }, |_| None)
-        };
+        let authority = BlobHash([1; 32]);
+        let asked = |role| sent_by(role, Request::AuthorityKey { authority });
         let refused = asked(Role::Worker).unwrap_err();
         assert!(refused.contains("may not hold"), "{refused}");
         assert_eq!(asked(Role::Voter), Ok(()));
@@ -310,13 +288,7 @@ mod tests {
     #[test]
     fn workers_cannot_write_voter_only_settings() {
         let set = |key: &str, value: Option<&str>| {
-            Body::WriteSetting(SettingWrite {
-                key: key.to_owned(),
-                value: value.map(str::to_owned),
-                expected: Expected::Any,
-                author: String::new(),
-                guard: None,
-            })
+            setting_write("", key.to_owned(), value.map(str::to_owned), Expected::Any)
         };
         for body in [
             set("autopilot.voters", Some("1")),

@@ -89,10 +89,8 @@ pub fn permit_token_worker(worker: NodeId, body: &Body, state: &State) -> Result
             "worker {worker} may not order this without a key: give --key, or ask a voter's machine; `riftmesh key create` there makes a key"
         ));
     }
-    if published_by(body)
-        .into_iter()
-        .any(|file| state.is_private(file))
-    {
+    let published = published_by(body);
+    if published.into_iter().any(|file| state.is_private(file)) {
         return Err(format!("worker {worker} may not publish a tenant's file"));
     }
     let Some((job, token)) = report_of(body) else {
@@ -114,45 +112,37 @@ pub fn permit_key(
     state: &State,
 ) -> Result<(), String> {
     let tenant = key.tenant.as_deref().unwrap_or_default();
-    let body = match request {
-        KeyedRequest::Propose(command) => Some(&mut command.body),
-        KeyedRequest::Members { .. } => None,
+    let denied = || {
+        let (id, scope) = (&key.id, key.scope);
+        Err(format!(
+            "key {id} has the scope {scope}, which does not allow this order; use an admin key"
+        ))
     };
-    match (key.scope, body) {
-        (Scope::Admin, _) => Ok(()),
-        (Scope::Submit, Some(Body::Submit(submission))) => {
-            let mut jobs = submission.jobs.iter_mut();
-            jobs.try_for_each(|job| {
-                check_kind(Some(job.request.spec.kind))?;
-                assign_tenant(&mut job.request, tenant)
-            })
+    let body = match (key.scope, request) {
+        (Scope::Admin, _) => return Ok(()),
+        (Scope::Submit, KeyedRequest::Propose(command)) => &mut command.body,
+        _ => return denied(),
+    };
+    match body {
+        Body::Submit(submission) => submission.jobs.iter_mut().try_for_each(|job| {
+            check_kind(Some(job.request.spec.kind))?;
+            assign_tenant(&mut job.request, tenant)
+        }),
+        Body::SubmitTasks { jobs, .. } => {
+            jobs.iter().try_for_each(|it| check_task(it, tenant, state))
         }
-        (Scope::Submit, Some(Body::SubmitTasks { jobs, .. })) => jobs
-            .iter()
-            .try_for_each(|job| check_task(job, tenant, state)),
-        (
-            Scope::Submit,
-            Some(Body::Task(TaskVerb::Upload {
-                by: Uploader::Tenant(by),
-                ..
-            })),
-        ) if by == tenant => Ok(()),
-        (Scope::Submit, Some(Body::Requeue { job, .. })) => {
+        Body::Task(TaskVerb::Upload {
+            by: Uploader::Tenant(by),
+            ..
+        }) if by == tenant => Ok(()),
+        Body::Requeue { job, .. } => {
             check_owner(*job, tenant, state)?;
             check_kind(state.job_record(*job).and_then(|job| job.spec.kind()))
         }
-        (
-            Scope::Submit,
-            Some(
-                Body::Cancel { job, .. }
-                | Body::TakeBack { job, .. }
-                | Body::Task(TaskVerb::Delete { job }),
-            ),
-        ) => check_owner(*job, tenant, state),
-        (scope, _) => Err(format!(
-            "key {} has the scope {scope}, which does not allow this order; use an admin key",
-            key.id
-        )),
+        Body::Cancel { job, .. }
+        | Body::TakeBack { job, .. }
+        | Body::Task(TaskVerb::Delete { job }) => check_owner(*job, tenant, state),
+        _ => denied(),
     }
 }
 
@@ -170,10 +160,8 @@ fn check_task(job: &NewTask, tenant: &str, state: &State) -> Result<(), String> 
     check_kind(job.spec.kind())?;
     if job.terms.tenant != tenant || job.terms.scope != KeyScope::Tenant || job.spec.setup.is_none()
     {
-        return Err(format!(
-            "this key submits tasks only for {}",
-            describe(tenant)
-        ));
+        let tenant = describe(tenant);
+        return Err(format!("this key submits tasks only for {tenant}"));
     }
     if job.spec.task.name() == Some(PYTHON_TASK) && !MAY_RUN_PYTHON.read(state).unwrap_or(false) {
         let why = "only admin keys may use the task `python`; `riftmesh config set keys.python true` lets others";
@@ -204,10 +192,8 @@ fn assign_tenant(job: &mut JobRequest, tenant: &str) -> Result<(), String> {
 fn check_owner(job: JobId, tenant: &str, state: &State) -> Result<(), String> {
     let record = state.job_record(job);
     let Some(record) = record.filter(|record| record.terms.tenant == tenant) else {
-        return Err(format!(
-            "this key is for {}, which has no job {job}",
-            describe(tenant)
-        ));
+        let tenant = describe(tenant);
+        return Err(format!("this key is for {tenant}, which has no job {job}"));
     };
     let is_planned = match record.spec.kind() {
         None => record.is_planned(),
@@ -316,10 +302,8 @@ mod tests {
         let held = state.job_record(job).unwrap().state.lease().unwrap().token;
         assert!(may_report(6, held));
         assert!(!may_report(5, held));
-        assert!(!may_report(
-            5,
-            FencingToken::new(LogIndex(state.applied().0 + 1), 0)
-        ));
+        let next = FencingToken::new(LogIndex(state.applied().0 + 1), 0);
+        assert!(!may_report(5, next));
         assert!(
             may_report(5, FencingToken(1)),
             "a former holder must hear that it is fenced"
@@ -396,10 +380,7 @@ mod tests {
             script.line(&format!("upgrade {level} n1")).unwrap();
         }
         assert_eq!(check_owner(JobId(3), "", script.state()), Ok(()));
-        assert!(
-            check_owner(JobId(4), "", script.state())
-                .unwrap_err()
-                .contains("learning loop")
-        );
+        let refusal = check_owner(JobId(4), "", script.state()).unwrap_err();
+        assert!(refusal.contains("learning loop"), "{refusal}");
     }
 }

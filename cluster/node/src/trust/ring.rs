@@ -28,12 +28,8 @@ struct Shared {
     folder: PathBuf,
     /// The fingerprint of the authority in `--credential`.
     given: BlobHash,
-    keys: Mutex<Keys>,
-}
-
-struct Keys {
-    present: Arc<ClusterAuthority>,
-    others: Vec<Arc<ClusterAuthority>>,
+    /// The signing authority, and then the others.
+    keys: Mutex<Vec<Arc<ClusterAuthority>>>,
 }
 
 impl AuthorityRing {
@@ -60,24 +56,21 @@ impl AuthorityRing {
         let present = all.remove(last.filter(|_| !is_new).unwrap_or(0));
         all.retain(|other| other.fingerprint() != present.fingerprint());
         all.dedup_by_key(|other| other.fingerprint());
-        let keys = Keys {
-            present,
-            others: all,
-        };
+        all.insert(0, present);
         Ok(Self(Arc::new(Shared {
             folder: folder.to_owned(),
             given: fingerprint,
-            keys: Mutex::new(keys),
+            keys: Mutex::new(all),
         })))
     }
 
     pub fn present(&self) -> Arc<ClusterAuthority> {
-        Arc::clone(&self.0.keys.lock().present)
+        Arc::clone(&self.0.keys.lock()[0])
     }
 
     pub fn get(&self, fingerprint: BlobHash) -> Option<Arc<ClusterAuthority>> {
         let keys = self.0.keys.lock();
-        let mut all = std::iter::once(&keys.present).chain(&keys.others);
+        let mut all = keys.iter();
         all.find(|it| it.fingerprint() == fingerprint).cloned()
     }
 
@@ -112,22 +105,15 @@ impl AuthorityRing {
 
     fn add(&self, next: ClusterAuthority) -> Arc<ClusterAuthority> {
         let next = Arc::new(next);
-        self.0.keys.lock().others.push(Arc::clone(&next));
+        self.0.keys.lock().push(Arc::clone(&next));
         next
     }
 
     /// Makes this authority the signing one. Returns false if the node does not hold its key.
     pub fn switch(&self, fingerprint: BlobHash) -> bool {
-        let keys = &mut *self.0.keys.lock();
-        if keys.present.fingerprint() == fingerprint {
-            return true;
-        }
-        let mut others = keys.others.iter();
-        let Some(at) = others.position(|other| other.fingerprint() == fingerprint) else {
-            return false;
-        };
-        std::mem::swap(&mut keys.present, &mut keys.others[at]);
-        true
+        let mut keys = self.0.keys.lock();
+        let at = keys.iter().position(|it| it.fingerprint() == fingerprint);
+        at.map(|at| keys.swap(0, at)).is_some()
     }
 
     /// Drops all but the signing authority, after a completed or aborted rotation. Returns false if there was nothing
@@ -136,14 +122,14 @@ impl AuthorityRing {
         let keys = &mut *self.0.keys.lock();
         let [present, next, outdated] =
             [PRESENT_FILE, NEXT_FILE, OUTDATED_FILE].map(|name| self.0.folder.join(name));
-        if keys.others.is_empty() && !next.exists() {
+        if keys.len() == 1 && !next.exists() {
             return Ok(false);
         }
         let failed = |path: &Path| format!("cannot change {}", path.display());
         fs::write(&outdated, self.0.given.to_string()).with_context(|| failed(&outdated))?;
-        keys.present.write(&present)?;
+        keys[0].write(&present)?;
         if_present(fs::remove_file(&next)).with_context(|| failed(&next))?;
-        keys.others.clear();
+        keys.truncate(1);
         Ok(true)
     }
 }

@@ -18,7 +18,7 @@ use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_transport::{NodeCredential, QuicLink};
 use tokio::time::sleep;
 
-use super::keeper::{CertificateKeeper, Expiries, Renewal, fingerprints};
+use super::keeper::{CertificateKeeper, Expiries, fingerprints};
 use crate::peers::answer::invalid;
 use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::{AuthorityState, Request, Response};
@@ -121,10 +121,22 @@ impl CertificateKeeper {
         if self.credential.lock().await.authority() != wanted {
             self.renew_under(wanted, client).await?;
         }
-        match state.rotation {
-            Some((next, phase)) => self.report(next, phase, client).await,
-            None => self.forget_rotation().await,
+        let Some((authority, step)) = state.rotation else {
+            return self.forget_rotation().await;
+        };
+        // Each phase is reported once.
+        let node = self.credential.lock().await.node();
+        let mut reported = self.reported.lock().await;
+        if *reported != state.rotation {
+            let adopted = TrustVerb::Rotate(RotationVerb::Adopt {
+                node,
+                authority,
+                step,
+            });
+            client.commit(Body::Trust(adopted)).await?;
+            *reported = state.rotation;
         }
+        Ok(())
     }
 
     /// Sets the trust store to `authorities` plus the issuer of the node's own certificate.
@@ -141,7 +153,7 @@ impl CertificateKeeper {
 
     /// Fetches the next authority's key from another voter, if this node issues certificates.
     async fn get_key(&self, next: BlobHash, client: &NodeClient) -> anyhow::Result<()> {
-        let Renewal::Own(ring) = &self.renewal else {
+        let Some(ring) = &self.ring else {
             return Ok(());
         };
         let role = self.credential.lock().await.facts().role;
@@ -162,7 +174,7 @@ impl CertificateKeeper {
     }
 
     async fn renew_under(&self, wanted: BlobHash, client: &NodeClient) -> anyhow::Result<()> {
-        if let Renewal::Own(ring) = &self.renewal
+        if let Some(ring) = &self.ring
             && !ring.switch(wanted)
         {
             self.get_key(wanted, client).await?;
@@ -181,32 +193,9 @@ impl CertificateKeeper {
         Ok(())
     }
 
-    /// Reports, once, that this node has completed `phase`.
-    async fn report(
-        &self,
-        next: BlobHash,
-        phase: RotationPhase,
-        client: &NodeClient,
-    ) -> anyhow::Result<()> {
-        let node = self.credential.lock().await.node();
-        let mut reported = self.reported.lock().await;
-        if *reported == Some((next, phase)) {
-            return Ok(());
-        }
-        let adopted = RotationVerb::Adopt {
-            node,
-            authority: next,
-            step: phase,
-        };
-        let body = Body::Trust(TrustVerb::Rotate(adopted));
-        client.commit(body).await?;
-        *reported = Some((next, phase));
-        Ok(())
-    }
-
     async fn forget_rotation(&self) -> anyhow::Result<()> {
         *self.reported.lock().await = None;
-        let Renewal::Own(ring) = &self.renewal else {
+        let Some(ring) = &self.ring else {
             return Ok(());
         };
         // Keep the next key if a command that starts a rotation is in flight.
@@ -249,7 +238,7 @@ impl CertificateKeeper {
 
     /// Issues the certificates to present to joining nodes whose tokens pin another trusted authority.
     fn others(&self, credential: &NodeCredential) -> anyhow::Result<Vec<NodeCredential>> {
-        let Renewal::Own(ring) = &self.renewal else {
+        let Some(ring) = &self.ring else {
             return Ok(Vec::new());
         };
         let (facts, now) = (credential.facts(), wall_clock());
@@ -263,7 +252,7 @@ impl CertificateKeeper {
     /// Starts an authority rotation, unless it is already in progress. Only a voter with the authority's key can.
     pub(crate) async fn rotate(&self) -> Result<(), AnswerError> {
         let trusted = fingerprints(&*self.credential.lock().await);
-        let (Renewal::Own(ring), Some(client)) = (&self.renewal, self.orders.get()) else {
+        let (Some(ring), Some(client)) = (&self.ring, self.orders.get()) else {
             let reason = "this node is no voter with the cluster's authority; ask a voter's machine (--addr)";
             return Err(AnswerError::Invalid(reason.to_owned()));
         };
