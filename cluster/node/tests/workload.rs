@@ -14,8 +14,7 @@ use riftmesh_api::client::ApiClient;
 use riftmesh_base::{JobId, Millis, Role};
 use riftmesh_node::cluster::scheduler::{Planner, Proposer};
 use riftmesh_node::monitoring::workload_view::VoterServices;
-use riftmesh_node::runtime::config::FileConfig;
-use riftmesh_node::runtime::config::NodeConfig;
+use riftmesh_node::runtime::config::{FileConfig, NodeConfig};
 use riftmesh_node::worker::JobProgram;
 use riftmesh_node::worker::handler::{JobHandler, ProgramTask};
 use riftmesh_node::workload::Workload;
@@ -51,10 +50,8 @@ struct SubmitOnce(RaftNode);
 impl Planner for SubmitOnce {
     fn round<'a>(&'a mut self, proposer: &'a Proposer) -> BoxFuture<'a, ()> {
         let job = |number: u64| TaskSpec::plain(Task::Named("log".into()), number.to_string());
-        let (owner, jobs) = (
-            JobOwner::Planner,
-            (0..JOBS).map(|number| job(number).into()).collect(),
-        );
+        let jobs = (0..JOBS).map(|number| job(number).into()).collect();
+        let owner = JobOwner::Planner;
         Box::pin(async move {
             if self.0.read(|_, state| state.job_record(JobId(1)).is_none()) {
                 proposer.propose(Body::SubmitTasks { owner, jobs }).await;
@@ -70,13 +67,8 @@ struct Place {
     voters: Vec<SocketAddr>,
 }
 
-fn config(
-    Place {
-        number,
-        http,
-        voters,
-    }: Place,
-) -> NodeConfig {
+fn config(place: Place) -> NodeConfig {
+    let (number, voters) = (place.number, place.voters);
     NodeConfig {
         dir: PathBuf::from(number.to_string()),
         name: number.to_string(),
@@ -84,7 +76,7 @@ fn config(
         advertise: Vec::new(),
         dial_out: false,
         pause_tolerance: Millis::from_secs(16),
-        http,
+        http: place.http,
         http_open: false,
         health: None,
         api: None,
@@ -165,24 +157,18 @@ fn jobs_of_another_workload_survive_the_leader() {
     let http = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let http = http.map(|socket| socket.local_addr().unwrap());
     let mut nodes = [0, 1, 2].map(|number| {
-        let (http, voters) = (http[number], voters.to_vec());
-        start(
-            folder,
-            &Place {
-                number,
-                http,
-                voters,
-            },
-        )
+        let place = Place {
+            number,
+            http: http[number],
+            voters: voters.to_vec(),
+        };
+        start(folder, &place)
     });
     let cluster = ApiClient::new(&http.map(|address| address.to_string()));
     await_metric(&http, r#"riftmesh_queue_jobs{kind="task",state="ready"} 6"#);
     await_metric(&http, r#"tenant_ready_jobs{kind="task",tenant=""} 6"#);
-    let leader = status_when(&cluster, |status| status.jobs.running == 3)
-        .leader
-        .name
-        .unwrap();
-    let leader = &mut nodes[leader.parse::<usize>().unwrap()];
+    let leader = status_when(&cluster, |status| status.jobs.running == 3).leader;
+    let leader = &mut nodes[leader.name.unwrap().parse::<usize>().unwrap()];
     leader.kill().unwrap();
     leader.wait().unwrap();
     status_when(&cluster, |status| status.sessions == 2);
@@ -191,10 +177,8 @@ fn jobs_of_another_workload_survive_the_leader() {
     status_when(&cluster, |status| status.jobs.done == JOBS);
     let log = std::fs::read_to_string(folder.join("log")).unwrap();
     let payload = |line| {
-        serde_json::from_str::<serde_json::Value>(line).unwrap()["payload"]
-            .as_str()?
-            .parse()
-            .ok()
+        let job: serde_json::Value = serde_json::from_str(line).unwrap();
+        job["payload"].as_str()?.parse().ok()
     };
     let mut numbers: Vec<u64> = log.lines().filter_map(payload).collect();
     numbers.sort_unstable();

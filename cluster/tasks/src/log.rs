@@ -1,10 +1,11 @@
 //! What a job prints, in bounded memory: the start, which shows how it began, and the end, which shows how it failed.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::JobId;
+use riftmesh_base::mutex::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -95,7 +96,7 @@ impl RunningLogs {
     /// Starts a job's log, in place of that of an earlier attempt.
     pub fn open(&self, job: JobId) -> OpenLog {
         let (log, reader) = watch::channel(TaskLog::default());
-        self.logs().insert(job, reader);
+        self.0.lock().insert(job, reader);
         let all = self.clone();
         OpenLog { job, log, all }
     }
@@ -103,14 +104,10 @@ impl RunningLogs {
     /// Returns a job's log from the offset `from` on, and waits up to `wait` for there to be some. Returns `None` if
     /// the job does not run here, or ends without printing more.
     pub async fn read(&self, job: JobId, from: u64, wait: Duration) -> Option<LogPart> {
-        let mut log = self.logs().get(&job)?.clone();
+        let mut log = self.0.lock().get(&job)?.clone();
         let grown = async { log.wait_for(|log| log.end > from).await.is_ok() };
         let is_running = tokio::time::timeout(wait, grown).await.unwrap_or(true);
         is_running.then(|| log.borrow().read(from))
-    }
-
-    fn logs(&self) -> MutexGuard<'_, BTreeMap<JobId, watch::Receiver<TaskLog>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -127,7 +124,7 @@ impl OpenLog {
 
 impl Drop for OpenLog {
     fn drop(&mut self) {
-        let mut logs = self.all.logs();
+        let mut logs = self.all.0.lock();
         let own = self.log.subscribe();
         if logs.get(&self.job).is_some_and(|it| it.same_channel(&own)) {
             logs.remove(&self.job);

@@ -25,7 +25,8 @@ struct TaskRuns {
 #[derive(Default)]
 pub struct Lookahead {
     tasks: BTreeMap<String, TaskRuns>,
-    waiting: VecDeque<(GrantedJob, Instant)>,
+    /// The jobs, each with the time of its grant.
+    pub waiting: VecDeque<(GrantedJob, Instant)>,
 }
 
 impl Lookahead {
@@ -80,14 +81,6 @@ impl Lookahead {
         let (mut next, _) = self.waiting.remove(next)?;
         next.grant.spec.needs.slots = 1;
         Some(next)
-    }
-
-    pub fn push(&mut self, granted: GrantedJob) {
-        self.waiting.push_back((granted, Instant::now()));
-    }
-
-    pub fn jobs(&self) -> impl Iterator<Item = &GrantedJob> {
-        self.waiting.iter().map(|(granted, _)| granted)
     }
 
     /// Removes the jobs that have waited too long, and those that `is_unwanted`.

@@ -41,7 +41,7 @@ pub struct WorkerDevices {
     pub(super) sharing: GpuSharing,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct DeviceState {
     name: String,
     /// `None` for the CPU.
@@ -83,7 +83,8 @@ pub struct BoundDevice {
     devices: Arc<WorkerDevices>,
     index: usize,
     token: FencingToken,
-    name: String,
+    /// The name given to `riftmesh node run --gpu`, or `cpu`.
+    pub name: String,
     since: Instant,
 }
 
@@ -114,13 +115,9 @@ impl WorkerDevices {
     /// Uses the GPUs of these runners, or the CPU if there are none.
     pub fn new(gpus: &[Arc<WarmRunner>]) -> Self {
         let state = |runner: Option<&Arc<WarmRunner>>| DeviceState {
-            name: runner.map_or("cpu", |runner| runner.name()).to_owned(),
+            name: runner.map_or("cpu", |runner| &runner.name).to_owned(),
             runner: runner.cloned(),
-            jobs: BTreeMap::new(),
-            cooldown: None,
-            has_preempted: false,
-            is_disk_short: false,
-            last_used: None,
+            ..DeviceState::default()
         };
         Self {
             states: Mutex::new(match gpus {
@@ -195,7 +192,7 @@ impl WorkerDevices {
     pub fn totals(&self) -> Vec<(String, DeviceTotals)> {
         let states = self.states.lock();
         let runners = states.iter().filter_map(|state| state.runner.as_ref());
-        Vec::from_iter(runners.map(|runner| (runner.name().to_owned(), runner.totals())))
+        Vec::from_iter(runners.map(|runner| (runner.name.clone(), runner.totals())))
     }
 
     /// Describes the current cooldowns for operators, or returns `None` if there are none.
@@ -276,11 +273,6 @@ impl DeviceState {
 }
 
 impl BoundDevice {
-    /// Returns the name given to `riftmesh node run --gpu`, or `cpu`.
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
     /// Returns the runner of the job's GPU, or `None` for the CPU.
     pub fn runner(&self) -> Option<Arc<WarmRunner>> {
         self.devices.states.lock()[self.index].runner.clone()
@@ -357,6 +349,12 @@ mod tests {
         spec
     }
 
+    /// Binds a planned job of a kind that needs a GPU.
+    fn planned(devices: &Arc<WorkerDevices>, token: u64, kind: JobKind) -> BoundDevice {
+        let spec = spec(kind, DeviceNeed::Cuda);
+        devices.bind(FencingToken(token), &spec, true, Instant::now())
+    }
+
     fn needs(device: DeviceNeed) -> TaskSpec {
         spec(JobKind::Evaluate, device)
     }
@@ -374,14 +372,7 @@ mod tests {
     #[test]
     fn a_full_gpu_claims_every_kind_after_a_preemption() {
         let (devices, now) = (gpus(&["cuda:0"]), Instant::now());
-        let bind = |token, kind| {
-            devices.bind(
-                FencingToken(token),
-                &spec(kind, DeviceNeed::Cuda),
-                true,
-                now,
-            )
-        };
+        let bind = |token, kind| planned(&devices, token, kind);
         let kinds = || devices.kinds_with_room(&JobKind::ALL, now);
         let (_games, training) = (bind(1, JobKind::Selfplay), bind(2, JobKind::Train));
         assert_eq!(kinds(), [JobKind::Evaluate]);
@@ -398,36 +389,28 @@ mod tests {
         let job = needs(DeviceNeed::Cuda);
         let bind = |token, is_planned| devices.bind(FencingToken(token), &job, is_planned, now);
         let rest = bind(1, true).fail(MachineFault::NoDevice, "lost", now);
-        let (first, planned, second) = (bind(2, false), bind(3, true), bind(4, false));
+        let (first, shared, second) = (bind(2, false), bind(3, true), bind(4, false));
         assert_eq!(
-            [first.name(), planned.name(), second.name()],
+            [&first.name, &shared.name, &second.name],
             ["cuda:1", "cuda:2", "cuda:2"]
         );
         assert!(!devices.any_available(now));
         assert!(devices.any_available(now + rest));
         drop(second);
         assert!(devices.any_available(now));
-        let training = spec(JobKind::Train, DeviceNeed::Cuda);
-        let _training = devices.bind(FencingToken(5), &training, true, now);
+        let _training = planned(&devices, 5, JobKind::Train);
         assert_eq!(devices.kinds_with_room(&[JobKind::Train], now), []);
     }
 
     #[test]
     fn a_job_goes_to_a_gpu_with_room_for_its_kind() {
         let (devices, now) = (two(), Instant::now());
-        let bind = |token, kind| {
-            devices.bind(
-                FencingToken(token),
-                &spec(kind, DeviceNeed::Cuda),
-                true,
-                now,
-            )
-        };
+        let bind = |token, kind| planned(&devices, token, kind);
         let first = bind(1, JobKind::Train);
         let busier = bind(2, JobKind::Selfplay);
         let second = bind(3, JobKind::Train);
-        assert_ne!(first.name(), second.name());
-        assert_eq!(busier.name(), second.name());
+        assert_ne!(first.name, second.name);
+        assert_eq!(busier.name, second.name);
         assert_eq!(devices.kinds_with_room(&[JobKind::Train], now), []);
     }
 
@@ -436,23 +419,19 @@ mod tests {
         let (devices, now) = (two(), Instant::now());
         let bind = |job, device| devices.bind(FencingToken(job), &needs(device), true, now);
         let any: Vec<_> = (0..4).map(|job| bind(job, DeviceNeed::Any)).collect();
-        let names: Vec<_> = any.iter().map(BoundDevice::name).collect();
+        let names: Vec<_> = any.iter().map(|it| &it.name).collect();
         assert_eq!(names, ["cuda:0", "cuda:1", "cuda:0", "cuda:1"]);
         drop(any);
         let cuda = bind(4, DeviceNeed::Cuda);
         let others = [5, 6].map(|job| bind(job, DeviceNeed::Any));
-        assert_eq!(cuda.name(), "cuda:0");
-        assert!(others.iter().all(|other| other.name() == "cuda:1"));
+        assert_eq!(cuda.name, "cuda:0");
+        assert!(others.iter().all(|other| other.name == "cuda:1"));
         let expected = [("cuda:0".to_owned(), 1), ("cuda:1".to_owned(), 2)];
         assert_eq!(devices.jobs(), expected);
         drop((cuda, others));
         assert!(devices.jobs().iter().all(|(_, jobs)| *jobs == 0));
         let cpu = Arc::new(WorkerDevices::new(&[]));
-        assert_eq!(
-            cpu.bind(FencingToken(1), &needs(DeviceNeed::Any), true, now)
-                .name(),
-            "cpu"
-        );
+        assert_eq!(planned(&cpu, 1, JobKind::Train).name, "cpu");
     }
 
     /// The cooldown doubles with each fault and resets after a success.
@@ -469,7 +448,7 @@ mod tests {
         let text = "cuda:0: the device is unavailable: gone";
         assert_eq!(devices.cooldown_reason(now).as_deref(), Some(text));
         let second = bind(now);
-        assert_eq!(second.name(), "cuda:1");
+        assert_eq!(second.name, "cuda:1");
         assert!(devices.any_available(now));
         fail(&second, now);
         drop(second);
@@ -480,7 +459,7 @@ mod tests {
         assert!(devices.any_available(later));
         assert_eq!(devices.cooldown_reason(later), None);
         let again = bind(later);
-        assert_eq!((again.name(), fail(&again, later)), ("cuda:0", 2 * FIRST));
+        assert_eq!((&*again.name, fail(&again, later)), ("cuda:0", 2 * FIRST));
         again.worked();
         assert_eq!(fail(&again, later), FIRST);
     }
@@ -490,14 +469,12 @@ mod tests {
     fn success_of_an_older_job_keeps_the_cooldown() {
         let (devices, now) = (Arc::new(WorkerDevices::new(&[])), Instant::now());
         let later = now + Duration::from_secs(1);
-        let older = devices.bind(FencingToken(1), &needs(DeviceNeed::Any), true, now);
-        let newer = devices.bind(FencingToken(2), &needs(DeviceNeed::Any), true, later);
+        let bind = |token, at| devices.bind(FencingToken(token), &needs(DeviceNeed::Any), true, at);
+        let (older, newer) = (bind(1, now), bind(2, later));
         newer.fail(MachineFault::CannotStart, "too many processes", later);
         older.worked();
         assert!(!devices.any_available(later));
-        devices
-            .bind(FencingToken(3), &needs(DeviceNeed::Any), true, later)
-            .worked();
+        bind(3, later).worked();
         assert!(devices.any_available(later));
     }
 

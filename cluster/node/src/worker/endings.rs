@@ -87,12 +87,8 @@ impl Endings {
                 continue;
             }
             let retry = !matches!(refusal, Refusal::Invalid(_) | Refusal::Conflict(_));
-            let body = failure(
-                job,
-                token,
-                format!("the outcome was refused: {refusal}"),
-                retry,
-            );
+            let why = format!("the outcome was refused: {refusal}");
+            let body = failure(job, token, why, retry);
             self.queue.push_back(Ending {
                 body,
                 is_substitute: true,
@@ -143,15 +139,7 @@ mod tests {
         endings.send();
         endings.answered(vec![(0, Refusal::Fenced { job: JobId(0) }), (2, invalid())]);
         let sent = endings.send();
-        let is_failure = matches!(
-            sent[..],
-            [Body::Fail {
-                job: JobId(2),
-                retry: false,
-                ..
-            }]
-        );
-        assert!(is_failure, "{sent:?}");
+        assert_matches!(sent[..], [Body::Fail { job, retry: false, .. }] if job == JobId(2));
         endings.answered(vec![(0, invalid())]);
         assert!(endings.is_empty());
     }

@@ -3,18 +3,20 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use anyhow::Context;
 use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{DeviceNeed, GrantedJob};
 use riftmesh_statemachine::roster::abilities::Abilities;
+use riftmesh_tasks::process::Workspace;
 use riftmesh_transport::link::BoxFuture;
 use tokio::sync::watch;
 use tracing::Instrument;
 use tracing::field::display;
 
 use super::devices::BoundDevice;
-use super::grant::{GrantRunner, GrantSignal, WORK_DIR, clear_work_dir};
+use super::grant::{GrantRunner, GrantSignal, WORK_DIR};
 use super::handler::JobHandler;
 use super::programs::Programs;
 use crate::files::BlobAccess;
@@ -76,7 +78,13 @@ pub(crate) struct ProcessExecutor {
 
 impl JobExecutor for ProcessExecutor {
     fn start(&self) -> anyhow::Result<()> {
-        clear_work_dir(&self.dir.join(WORK_DIR))
+        // Files from an earlier run belong to expired grants.
+        let dir = self.dir.join(WORK_DIR);
+        let failed = |verb| format!("cannot {verb} {}", dir.display());
+        if dir.exists() {
+            Workspace::remove_tree(&dir).with_context(|| failed("empty"))?;
+        }
+        std::fs::create_dir_all(&dir).with_context(|| failed("make"))
     }
 
     fn offer(&self, abilities: &mut Abilities) {
@@ -88,16 +96,16 @@ impl JobExecutor for ProcessExecutor {
 
     fn release_idle(&self) {
         if let Some(programs) = &self.programs {
-            programs.pool.end_expired();
+            programs.end_expired();
         }
     }
 
     fn run(&self, job: StartedJob) -> BoxFuture<'static, Body> {
-        let (grant, device) = (&job.granted.grant, job.device.name());
+        let (grant, device) = (&job.granted.grant, &job.device.name);
         let (kind, task) = (grant.spec.kind().map(display), grant.spec.task.name());
         if let Some(programs) = &self.programs {
             if grant.spec.needs.device == DeviceNeed::Cuda {
-                programs.pool.clear_gpu(device, &grant.spec);
+                programs.clear_gpu(device, &grant.spec);
             }
             if grant.spec.setup.is_some() {
                 tracing::debug!(job = %grant.job, task, "granted");

@@ -12,15 +12,13 @@ use riftmesh_base::{BlobHash, FencingToken, JobId};
 use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::preemption::JobCheckpoint;
-use riftmesh_tasks::process::Workspace;
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::executor::{ProcessExecutor, StartedJob};
 use super::handler::{CompletedJob, InvalidJob, LocalJob, PreparedJob};
 use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
-use super::supervisor::{CHECK_INTERVAL, JobLimits, JobPace, JobTurn, SAVE_MAX, Supervisor};
+use super::supervisor::{CHECK_INTERVAL, JobPace, JobTurn, SAVE_MAX, Supervisor};
 use super::wire::{ChildLine, Saved};
 use crate::files::BlobPin;
 use crate::peers::protocol::files::{FileRequest, FileResponse};
@@ -88,15 +86,23 @@ impl GrantRunner {
             blobs: &self.worker.blobs,
             dir: &self.worker.dir,
             scratch,
-            device: self.job.device.name(),
+            device: &self.job.device.name,
             cores: self.job.device.cores(),
         };
         let prepared = tokio::select! {
             prepared = self.prepare(job) => prepared?,
             _ = signal.changed() => return Ok(self.stopped()),
         };
+        // The job goes to its GPU's warm runner, or to a new process on the CPU.
+        let start = async {
+            let runner = match self.job.device.runner() {
+                Some(warm) => warm.process().await?,
+                None => RunnerProcess::start(&self.worker.handler.program(), RunnerUse::OneJob)?,
+            };
+            runner.run(job.grant.token, &prepared.assignment).await
+        };
         let started = tokio::select! {
-            started = self.start(job.grant.token, &prepared.assignment) => started,
+            started = start => started,
             _ = signal.changed() => return Ok(self.stopped()),
         };
         let mut child = match started {
@@ -105,7 +111,7 @@ impl GrantRunner {
                 return Ok(self.cannot_run(MachineFault::CannotStart, &format!("{error:#}")));
             }
         };
-        let pid = child.runner().pid;
+        let pid = child.runner.pid;
         tracing::info!(job = %job.grant.job, pid, "job process started");
         let is_over =
             |signal: &GrantSignal| matches!(signal, GrantSignal::Over | GrantSignal::Leaving(_));
@@ -123,7 +129,7 @@ impl GrantRunner {
         let is_hung = matches!(ending, Body::Release { reason, .. } if reason == Loss::Stalled);
         // SIGKILL also ends a process that was suspended with SIGSTOP.
         if is_hung || is_leaving(&signal.borrow()) {
-            child.runner().kill().await;
+            child.runner.kill().await;
         } else {
             child.abandon(STOP_WAIT).await;
         }
@@ -153,15 +159,6 @@ impl GrantRunner {
         }
     }
 
-    /// Gives the job to its GPU's warm runner, or to a new process on the CPU.
-    async fn start(&self, token: FencingToken, assignment: &Value) -> anyhow::Result<RunningJob> {
-        let runner = match self.job.device.runner() {
-            Some(warm) => warm.process().await?,
-            None => RunnerProcess::start(&self.worker.handler.program(), RunnerUse::OneJob)?,
-        };
-        runner.run(token, assignment).await
-    }
-
     /// Continues with the way in which the job has ended, or breaks with the ending of a job that still runs.
     async fn supervise(
         &self,
@@ -170,8 +167,7 @@ impl GrantRunner {
     ) -> ControlFlow<Body, ChildEnd> {
         let ((job, token), mut checkpoints) = (self.lease(), [None; 2]);
         let (silence, time) = (Some(self.worker.silence), self.job.granted.time_limit);
-        let limits = JobLimits { silence, time };
-        let mut supervisor = Supervisor::new(&mut signal, limits, CHECK_INTERVAL.duration());
+        let mut supervisor = Supervisor::new(&mut signal, silence, time, CHECK_INTERVAL.duration());
         loop {
             match supervisor.next(child.next_line()).await {
                 JobTurn::News(Some(ChildLine::Progress { done, total })) => {
@@ -185,7 +181,7 @@ impl GrantRunner {
                 },
                 JobTurn::News(last) => return Continue(child.end(last).await),
                 JobTurn::Signal(signal @ (GrantSignal::Save | GrantSignal::Preempt))
-                    if !supervisor.is_stopping() =>
+                    if !supervisor.is_stopping =>
                 {
                     child.ask_to_save().await;
                     // An agent that stops has its own deadline.
@@ -256,7 +252,7 @@ impl GrantRunner {
                 }
             }
             ChildEnd::Machine(fault, error) => self.cannot_run(fault, &error),
-            ChildEnd::Lost { reason } => self.release(Loss::Process, &reason),
+            ChildEnd::Lost(reason) => self.release(Loss::Process, &reason),
             // This reason counts against the job but not the node, which six faults at once could get drained.
             ChildEnd::LostWithOthers(reason) => self.release(Loss::Died, &reason),
         })
@@ -306,7 +302,7 @@ impl GrantRunner {
     /// Starts a cooldown and releases the job, so that another machine can take it.
     fn cannot_run(&self, fault: MachineFault, why: &str) -> Body {
         let cooldown = self.job.device.fail(fault, why, Instant::now().into_std());
-        let device = self.job.device.name();
+        let device = &self.job.device.name;
         tracing::error!(
             device,
             ?cooldown,
@@ -368,12 +364,4 @@ async fn fetch_checkpoint(
             None
         }
     }
-}
-
-/// Empties the scratch directory, because files from an earlier run belong to expired grants.
-pub fn clear_work_dir(dir: &Path) -> anyhow::Result<()> {
-    if dir.exists() {
-        Workspace::remove_tree(dir).with_context(|| format!("cannot empty {}", dir.display()))?;
-    }
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))
 }

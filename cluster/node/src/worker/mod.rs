@@ -41,6 +41,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 pub use self::devices::{BoundJob, GpuSharing, WorkerDevices};
+use self::endings::Endings;
 use self::executor::JobExecutor;
 pub use self::process::JobProgram;
 use self::session::{Beat, Session};
@@ -213,7 +214,7 @@ impl WorkerAgent {
                     let room = self.room(&session);
                     let open = exchange.insert(self.exchange(&mut session, room));
                     // Exchanges that get no answer must not put off the keep-alive for ever.
-                    if open.keep_alive.is_some() && session.unacknowledged_for() < open.answer_max {
+                    if open.keep_alive.is_some() && session.acked.elapsed() < open.answer_max {
                         beat.reset_after(open.answer_max);
                     }
                 }
@@ -228,7 +229,7 @@ impl WorkerAgent {
                     saving = Some(Instant::now() + self.config.save_within);
                 }
                 () = sleep_until(saving.unwrap_or_else(Instant::now)), if saving.is_some() => {
-                    tracing::warn!(jobs = session.running(), "some jobs have not saved their work in time");
+                    tracing::warn!(jobs = session.jobs.len(), "some jobs have not saved their work in time");
                     break Loss::Left;
                 }
                 _ = cleanup.tick() => {
@@ -308,12 +309,13 @@ impl WorkerAgent {
                 }
                 match self.exchange(&mut session, None).answer.await {
                     Ok(answer) => drop(session.exchanged(answer)),
-                    Err(_) => session.drop_endings(),
+                    // The end of the session returns the jobs whose endings no leader takes.
+                    Err(_) => session.endings = Endings::default(),
                 }
             }
         };
         if timeout_at(deadline, reported).await.is_err() {
-            session.abort().await;
+            session.jobs.shutdown().await;
         }
     }
 
@@ -332,7 +334,7 @@ impl WorkerAgent {
             kinds,
             slots,
             cuda: config.cuda,
-            ahead: session.ahead(slots),
+            ahead: session.ahead.wanted(slots),
         })
     }
 
@@ -361,7 +363,7 @@ impl WorkerAgent {
 impl OpenExchange {
     /// Returns a backoff in place of an exchange. The endings of the failed one go with the next.
     fn pause(session: &mut Session) -> Self {
-        session.exchange_failed();
+        session.endings.keep();
         let pause = async {
             sleep(EXCHANGE_PAUSE).await;
             Ok(Exchanged::default())

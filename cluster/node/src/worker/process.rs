@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -75,11 +75,9 @@ pub enum ChildEnd {
     Machine(MachineFault, String),
     /// The job stopped on request, possibly with a checkpoint.
     Stopped(Option<Saved>),
-    /// The process was killed, or a warm runner has ended. Neither is known to be the job's fault.
-    Lost {
-        /// A message that names the signal or the exit code.
-        reason: String,
-    },
+    /// The process was killed, or a warm runner has ended. Neither is known to be the job's fault. The message names
+    /// the signal or the exit code.
+    Lost(String),
     /// A warm runner has ended, and another job is more likely to be the cause. Holds the message.
     LostWithOthers(String),
 }
@@ -115,7 +113,7 @@ pub struct RunnerProcess {
     is_warm: bool,
     // Open for as long as the child may live: its end of file tells the child that the node is gone.
     stdin: tokio::sync::Mutex<ChildStdin>,
-    output: Arc<RunnerOutput>,
+    output: Arc<Mutex<RunnerOutput>>,
     exit: tokio::sync::Mutex<Exit>,
 }
 
@@ -150,11 +148,20 @@ impl RunnerProcess {
         let stdin = process.stdin.take().context("the child has no stdin")?;
         let stdout = process.stdout.take().context("the child has no stdout")?;
         let stderr = process.stderr.take().context("the child has no stderr")?;
+        let output = Arc::new(Mutex::<RunnerOutput>::default());
+        let shared = Arc::clone(&output);
+        tokio::spawn(async move {
+            let passed = pass_lines(&shared, stdout, is_warm).await;
+            let mut output = shared.lock();
+            output.fault = passed.err().or(output.fault.take());
+            output.suspect = output.jobs.keys().next_back().copied();
+            output.close();
+        });
         Ok(Arc::new(Self {
             pid: process.id(),
             is_warm,
             stdin: stdin.into(),
-            output: RunnerOutput::read(stdout, is_warm),
+            output,
             exit: tokio::sync::Mutex::new(Exit {
                 process,
                 errors: tokio::spawn(tail(stderr)),
@@ -163,8 +170,8 @@ impl RunnerProcess {
         }))
     }
 
-    pub fn output(&self) -> &RunnerOutput {
-        &self.output
+    pub fn output(&self) -> MutexGuard<'_, RunnerOutput> {
+        self.output.lock()
     }
 
     /// Gives the runner a job. If the process has died, the job ends at once with the reason.
@@ -175,9 +182,12 @@ impl RunnerProcess {
     ) -> anyhow::Result<RunningJob> {
         let (grant, line) = (Some(token.0), assignment);
         let line = serde_json::to_string(&Addressed { grant, line })?;
+        // The job's lines end with its last one, or when the output does.
+        let (sender, lines) = mpsc::channel(LINES_MAX);
+        self.output().listen(token, sender);
         // It exists before the write, so that half a line costs the process if this future is dropped.
         let job = RunningJob {
-            lines: self.output.listen(token),
+            lines,
             runner: self,
             token,
             is_over: false,
@@ -205,15 +215,15 @@ impl RunnerProcess {
 
     /// Kills the process, even if it is suspended, and waits for it.
     pub async fn kill(&self) {
-        self.output.close();
+        self.output().close();
         self.exit.lock().await.kill().await;
     }
 
     /// Waits for the process once its output has ended. Returns the outcome for the jobs that got no last line.
     pub async fn ended(&self) -> ChildEnd {
         let mut exit = self.exit.lock().await;
-        let has_spoken = self.output.0.lock().has_spoken;
-        let fault = self.output.0.lock().fault.clone();
+        let has_spoken = self.output().has_spoken;
+        let fault = self.output().fault.clone();
         let end = match (exit.end.clone(), fault) {
             (Some(end), _) => end,
             (None, Some(end)) => {
@@ -254,21 +264,20 @@ impl Exit {
             let error = "the job process closed its output and did not exit".to_owned();
             return if is_warm {
                 // A driver can be slow to let go, and no job is to blame for that.
-                ChildEnd::Lost { reason: error }
+                ChildEnd::Lost(error)
             } else {
                 ChildEnd::Failed { error, retry: true }
             };
         };
         if let Some(signal) = status.signal().filter(|_| !is_warm) {
-            let reason = format!("its process was ended by signal {signal}");
-            return ChildEnd::Lost { reason };
+            return ChildEnd::Lost(format!("its process was ended by signal {signal}"));
         }
         // Use a timeout, because a grandchild may keep stderr open.
         let errors = timeout(EXIT_WAIT, &mut self.errors).await;
         let errors = errors.ok().and_then(Result::ok).unwrap_or_default();
         let error = format!("the job process left with {status}: {}", errors.trim());
         match (has_spoken, is_warm) {
-            (true, true) => ChildEnd::Lost { reason: error },
+            (true, true) => ChildEnd::Lost(error),
             (true, false) => ChildEnd::Failed { error, retry: true },
             // A warm runner says nothing until its GPU has passed the self-test.
             (false, true) => ChildEnd::Machine(MachineFault::NoDevice, error),
@@ -280,17 +289,13 @@ impl Exit {
 
 /// A job in a runner. Dropping it before the job has ended kills the process, because nothing else stops a thread.
 pub struct RunningJob {
-    runner: Arc<RunnerProcess>,
+    pub runner: Arc<RunnerProcess>,
     token: FencingToken,
     lines: mpsc::Receiver<ChildLine>,
     is_over: bool,
 }
 
 impl RunningJob {
-    pub fn runner(&self) -> &RunnerProcess {
-        &self.runner
-    }
-
     /// Asks the job to write a checkpoint and stop. A job that is already ending may miss the request.
     pub async fn ask_to_save(&mut self) {
         let line = format!("{SAVE_LINE} {}", self.token.0);
@@ -309,14 +314,14 @@ impl RunningJob {
     /// Returns the outcome that the job's `last` line means. If the runner ends with the job, waits for it to exit.
     pub async fn end(&mut self, last: Option<ChildLine>) -> ChildEnd {
         let Some(end) = last.and_then(ChildEnd::of) else {
-            let suspect = self.runner.output.0.lock().suspect;
+            let suspect = self.runner.output().suspect;
             let is_blameless = self.runner.is_warm && suspect != Some(self.token.0);
             return match self.runner.ended().await {
-                ChildEnd::Lost { reason } if is_blameless => ChildEnd::LostWithOthers(reason),
+                ChildEnd::Lost(reason) if is_blameless => ChildEnd::LostWithOthers(reason),
                 end => end,
             };
         };
-        let ends_runner = !self.runner.is_warm || self.runner.output.is_closed();
+        let ends_runner = !self.runner.is_warm || self.runner.output().is_closed;
         if ends_runner && self.runner.exit.lock().await.status().await.is_none() {
             tracing::warn!("a job process did not exit after its last line; it was killed");
         }
@@ -330,7 +335,8 @@ impl RunningJob {
             self.ask_to_save().await;
             loop {
                 let stopped = async { while !self.is_over && self.next_line().await.is_some() {} };
-                if timeout(patience, stopped).await.is_ok() || !self.runner.output.is_compiling() {
+                if timeout(patience, stopped).await.is_ok() || !self.runner.output().is_compiling()
+                {
                     break;
                 }
             }
@@ -346,7 +352,7 @@ impl Drop for RunningJob {
         if self.is_over {
             return;
         }
-        self.runner.output.close();
+        self.runner.output().close();
         // If the lock is held, another task is already ending the process.
         if let Ok(mut exit) = self.runner.exit.try_lock()
             && let Err(error) = exit.process.start_kill()
@@ -367,111 +373,60 @@ async fn tail(mut stderr: tokio::process::ChildStderr) -> String {
     String::from_utf8_lossy_owned(kept)
 }
 
-/// Reads a runner's stdout, and passes each line to the job that it is about.
+/// What a runner has said on its stdout, and the jobs to which its lines go.
 #[derive(Debug, Default)]
-pub struct RunnerOutput(Mutex<Heard>);
-
-#[derive(Debug, Default)]
-struct Heard {
+pub struct RunnerOutput {
     jobs: BTreeMap<u64, mpsc::Sender<ChildLine>>,
     has_spoken: bool,
-    is_closed: bool,
+    /// True if the runner can take no more jobs.
+    pub is_closed: bool,
     /// The outcome for all jobs, if the runner gave one or broke the protocol.
     fault: Option<ChildEnd>,
     /// The newest job at the time at which the runner ended by itself, and so the likeliest cause.
     suspect: Option<u64>,
     /// The GPU's PCI address, once it has passed the self-test.
-    ready: Option<Option<String>>,
+    pub ready: Option<Option<String>>,
     compiled: Option<Instant>,
-    totals: DeviceTotals,
+    pub totals: DeviceTotals,
+}
+
+/// Passes the lines of `stdout` to `output`, until it closes or breaks the protocol.
+async fn pass_lines(
+    output: &Mutex<RunnerOutput>,
+    stdout: ChildStdout,
+    is_warm: bool,
+) -> Result<(), ChildEnd> {
+    let mut stdout = BufReader::new(stdout);
+    loop {
+        let mut line = Vec::new();
+        let mut limited = (&mut stdout).take(LINE_BYTES_MAX);
+        let read = limited.read_until(b'\n', &mut line).await;
+        read.map_err(|error| ChildEnd::Failed {
+            error: format!("cannot read from the job process: {error}"),
+            retry: true,
+        })?;
+        match serde_json::from_slice(&line) {
+            Ok(line) => output.lock().pass(line),
+            // A line truncated by the child's death counts as end of output.
+            Err(_) if !line.ends_with(b"\n") && (line.len() as u64) < LINE_BYTES_MAX => {
+                return Ok(());
+            }
+            // The libraries of a GPU may print whatever they like.
+            Err(_) if is_warm => {
+                let text = String::from_utf8_lossy(line.trim_ascii());
+                if !text.is_empty() {
+                    tracing::debug!(%text, "the runner printed a line that is not for its node");
+                }
+            }
+            Err(error) => {
+                let (error, retry) = (format!("the job process spoke out of turn: {error}"), false);
+                return Err(ChildEnd::Failed { error, retry });
+            }
+        }
+    }
 }
 
 impl RunnerOutput {
-    /// Reads `stdout` in a task, until it closes.
-    pub fn read(stdout: ChildStdout, is_warm: bool) -> Arc<Self> {
-        let output = Arc::new(Self::default());
-        let shared = Arc::clone(&output);
-        tokio::spawn(async move {
-            if let Err(end) = shared.pass_lines(BufReader::new(stdout), is_warm).await {
-                shared.0.lock().fault = Some(end);
-            }
-            let mut heard = shared.0.lock();
-            heard.suspect = heard.jobs.keys().next_back().copied();
-            heard.close();
-        });
-        output
-    }
-
-    async fn pass_lines(
-        &self,
-        mut stdout: BufReader<ChildStdout>,
-        is_warm: bool,
-    ) -> Result<(), ChildEnd> {
-        loop {
-            let mut line = Vec::new();
-            let mut limited = (&mut stdout).take(LINE_BYTES_MAX);
-            let read = limited.read_until(b'\n', &mut line).await;
-            read.map_err(|error| ChildEnd::Failed {
-                error: format!("cannot read from the job process: {error}"),
-                retry: true,
-            })?;
-            match serde_json::from_slice(&line) {
-                Ok(line) => self.0.lock().pass(line),
-                // A line truncated by the child's death counts as end of output.
-                Err(_) if !line.ends_with(b"\n") && (line.len() as u64) < LINE_BYTES_MAX => {
-                    return Ok(());
-                }
-                // The libraries of a GPU may print whatever they like.
-                Err(_) if is_warm => {
-                    let text = String::from_utf8_lossy(line.trim_ascii());
-                    if !text.is_empty() {
-                        tracing::debug!(%text, "the runner printed a line that is not for its node");
-                    }
-                }
-                Err(error) => {
-                    let (error, retry) =
-                        (format!("the job process spoke out of turn: {error}"), false);
-                    return Err(ChildEnd::Failed { error, retry });
-                }
-            }
-        }
-    }
-
-    /// Returns the lines about a job. They end with its last line, or when the output does.
-    pub fn listen(&self, token: FencingToken) -> mpsc::Receiver<ChildLine> {
-        let (sender, lines) = mpsc::channel(LINES_MAX);
-        let mut heard = self.0.lock();
-        if !heard.is_closed {
-            heard.jobs.insert(token.0, sender);
-        }
-        lines
-    }
-
-    pub fn close(&self) {
-        self.0.lock().close();
-    }
-
-    /// True if the runner can take no more jobs.
-    pub fn is_closed(&self) -> bool {
-        self.0.lock().is_closed
-    }
-
-    /// Returns `Some` once the GPU has passed the self-test, with its PCI address if that is known.
-    pub fn ready(&self) -> Option<Option<String>> {
-        self.0.lock().ready.clone()
-    }
-
-    /// True if the runner has recently finished a kernel, and so may be working on the next.
-    pub fn is_compiling(&self) -> bool {
-        self.0.lock().is_compiling()
-    }
-
-    pub fn totals(&self) -> DeviceTotals {
-        self.0.lock().totals
-    }
-}
-
-impl Heard {
     fn pass(&mut self, Addressed { grant, line }: Addressed<ChildLine>) {
         self.has_spoken = true;
         match (grant, line) {
@@ -508,12 +463,19 @@ impl Heard {
         }
     }
 
+    fn listen(&mut self, token: FencingToken, job: mpsc::Sender<ChildLine>) {
+        if !self.is_closed {
+            self.jobs.insert(token.0, job);
+        }
+    }
+
     fn close(&mut self) {
         self.is_closed = true;
         self.jobs.clear();
     }
 
-    fn is_compiling(&self) -> bool {
+    /// True if the runner has recently finished a kernel, and so may be working on the next.
+    pub fn is_compiling(&self) -> bool {
         self.compiled
             .is_some_and(|at| at.elapsed() < KERNEL_TIME_MAX)
     }

@@ -58,17 +58,17 @@ pub struct Session {
     pub id: SessionId,
     ttl: Duration,
     /// When the last acknowledged keep-alive was *sent*.
-    acked: Instant,
+    pub acked: Instant,
     /// The newest grant so far.
     seen: FencingToken,
     extra_wait: Millis,
     /// Keyed by token, because a job that was taken back may be granted here again before it has stopped.
     running: BTreeMap<FencingToken, Running>,
-    jobs: JoinSet<(FencingToken, Option<Body>)>,
-    ahead: Lookahead,
+    pub jobs: JoinSet<(FencingToken, Option<Body>)>,
+    pub ahead: Lookahead,
     /// The group of each job that ended without a successor since the last exchange was sent.
     vacated: Vec<SlotGroup>,
-    endings: Endings,
+    pub endings: Endings,
     /// True once the worker is stopping, and starts nothing new.
     is_closing: bool,
 }
@@ -89,10 +89,6 @@ impl Session {
             endings: Endings::default(),
             is_closing: false,
         }
-    }
-
-    pub fn running(&self) -> usize {
-        self.running.len()
     }
 
     pub fn used_slots(&self) -> u16 {
@@ -120,11 +116,6 @@ impl Session {
         self.acked = self.acked.max(sent);
     }
 
-    /// Returns the time since the last acknowledged keep-alive was sent.
-    pub fn unacknowledged_for(&self) -> Duration {
-        self.acked.elapsed()
-    }
-
     pub fn has_expired(&self) -> bool {
         self.acked.elapsed() >= self.ttl
     }
@@ -138,10 +129,6 @@ impl Session {
     /// others soon.
     pub fn may_claim(&self) -> bool {
         !self.is_closing && self.acked.elapsed() < self.ttl * 6 / 10
-    }
-
-    pub fn ahead(&self, slots: u16) -> BTreeMap<String, u16> {
-        self.ahead.wanted(slots)
     }
 
     pub fn start(&mut self, granted: GrantedJob, device: BoundDevice, executor: &dyn JobExecutor) {
@@ -228,10 +215,6 @@ impl Session {
         }
     }
 
-    pub fn exchange_failed(&mut self) {
-        self.endings.keep();
-    }
-
     /// Takes the answer to the last exchange, and returns the jobs to start now.
     pub fn exchanged(&mut self, answer: Exchanged) -> Vec<GrantedJob> {
         self.endings.answered(answer.refused);
@@ -242,7 +225,7 @@ impl Session {
             if self.is_closing {
                 self.give_back(&granted);
             } else if granted.grant.spec.is_ahead() {
-                self.ahead.push(granted);
+                self.ahead.waiting.push_back((granted, Instant::now()));
             } else {
                 starting.push(granted);
             }
@@ -287,19 +270,11 @@ impl Session {
         self.give_back_waiting(|_| true);
     }
 
-    /// Forgets the endings that no leader takes. The end of the session returns their jobs.
-    pub fn drop_endings(&mut self) {
-        self.endings = Endings::default();
-    }
-
-    pub async fn abort(mut self) {
-        self.jobs.shutdown().await;
-    }
-
     /// Returns the jobs for a keep-alive. Only a job's newest grant is named, because the answer names no tokens.
     fn held(&self) -> Vec<(JobId, FencingToken)> {
         let running = self.running.iter().map(|(token, one)| (one.job, *token));
-        let waiting = self.ahead.jobs().map(|it| (it.grant.job, it.grant.token));
+        let waiting = self.ahead.waiting.iter();
+        let waiting = waiting.map(|(it, _)| (it.grant.job, it.grant.token));
         let newest: BTreeMap<_, _> = running.chain(waiting).collect();
         newest.into_iter().collect()
     }
@@ -365,12 +340,13 @@ mod tests {
     use std::assert_matches;
 
     use riftmesh_statemachine::bounds::FAULTS_BEFORE_COOLDOWN;
-    use riftmesh_statemachine::job::{Grant, JobKind, JobOwner, Task, TaskSpec};
+    use riftmesh_statemachine::job::{JobKind, Task, TaskSpec};
     use riftmesh_statemachine::roster::abilities::Abilities;
     use riftmesh_statemachine::task::{ArrayMember, TaskSetup};
     use riftmesh_transport::link::BoxFuture;
 
     use super::*;
+    use crate::worker::tests::granted;
     use crate::worker::warm::WarmRunner;
     use crate::worker::{JobProgram, WorkerDevices};
 
@@ -388,20 +364,8 @@ mod tests {
         }
     }
 
-    fn granted(token: FencingToken, spec: TaskSpec) -> GrantedJob {
-        GrantedJob {
-            grant: Grant {
-                job: JobId(token.0),
-                token,
-                attempt: 1,
-                losses: 0,
-                spec,
-            },
-            owner: JobOwner::User,
-            from: None,
-            time_limit: None,
-            trace: None,
-        }
+    fn session() -> Session {
+        Session::new(SessionId(1), Duration::MAX, Instant::now())
     }
 
     fn member(index: u32, slots: u16) -> GrantedJob {
@@ -430,17 +394,15 @@ mod tests {
     }
 
     fn answer(jobs: &[GrantedJob]) -> Exchanged {
-        let (refused, jobs) = (Vec::new(), jobs.to_vec());
         Exchanged {
-            refused,
-            jobs,
+            jobs: jobs.to_vec(),
             ..Exchanged::default()
         }
     }
 
     #[tokio::test]
     async fn a_slot_is_inherited_until_its_ending_is_sent() {
-        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        let mut session = session();
         run_member(&mut session, GrantSignal::Save).await;
         session.exchange(None);
         run_member(&mut session, GrantSignal::Save).await;
@@ -450,20 +412,18 @@ mod tests {
 
     #[tokio::test]
     async fn a_slot_is_inherited_only_within_its_task_and_tenant() {
-        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        let mut session = session();
         let (mut other_task, mut other_tenant) = (member(2, 0), member(3, 0));
         other_task.grant.spec.task = Task::Named("other".into());
         other_tenant.grant.spec.setup.as_mut().unwrap().tenant = "other".to_owned();
         session.exchanged(answer(&[other_task, other_tenant, member(4, 0)]));
-        assert_eq!(
-            run_member(&mut session, GrantSignal::Save).await,
-            [member(4, 1)]
-        );
+        let next = run_member(&mut session, GrantSignal::Save).await;
+        assert_eq!(next, [member(4, 1)]);
     }
 
     #[tokio::test]
     async fn a_task_that_keeps_failing_gives_its_waiting_jobs_back() {
-        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        let mut session = session();
         session.ahead.record_success("t", Duration::ZERO);
         let waiting = Vec::from_iter((2..=20).map(|index| member(index, 0)));
         session.exchanged(answer(&waiting));
@@ -478,12 +438,12 @@ mod tests {
         }
         assert_eq!(started, FAULTS_BEFORE_COOLDOWN);
         assert_eq!(session.exchange(None).endings.len(), 20);
-        assert!(session.ahead(1).is_empty());
+        assert!(session.ahead.wanted(1).is_empty());
     }
 
     #[tokio::test]
     async fn large_endings_go_in_several_exchanges_of_which_the_last_claims() {
-        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        let mut session = session();
         for number in 0..100 {
             let (job, token) = (JobId(number), FencingToken(number));
             let ending = TaskResult::Done("1".repeat(4_096)).into();
@@ -506,7 +466,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_slot_of_a_preempted_member_is_not_inherited() {
-        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        let mut session = session();
         session.exchanged(answer(&[member(2, 0)]));
         assert_eq!(run_member(&mut session, GrantSignal::Preempt).await, []);
         let endings = session.exchange(None).endings;
@@ -525,7 +485,7 @@ mod tests {
         let spec = TaskSpec::plain(Task::BuiltIn(JobKind::Train, "test".parse().unwrap()), "{}");
         let _training = devices.bind(FencingToken(1), &spec, true, now.into_std());
         let device = devices.bind(token, &spec, false, now.into_std());
-        let mut session = Session::new(SessionId(1), Duration::MAX, now);
+        let mut session = session();
         session.start(granted(token, spec), device, &UntilSignalled);
         let claimed = || devices.kinds_with_room(&[JobKind::Train], now.into_std());
         assert_eq!(claimed(), []);

@@ -35,14 +35,15 @@ pub struct Supervisor<'a> {
     pace: ProgressWatch,
     checks: Interval,
     deadline: Option<Instant>,
-    is_stopping: bool,
-    is_overdue: bool,
+    pub is_stopping: bool,
+    pub is_overdue: bool,
 }
 
 impl<'a> Supervisor<'a> {
     pub fn new(
         signal: &'a mut watch::Receiver<GrantSignal>,
-        limits: JobLimits,
+        silence: Option<Millis>,
+        time_limit: Option<Millis>,
         check_every: Duration,
     ) -> Self {
         let began = Instant::now();
@@ -54,7 +55,11 @@ impl<'a> Supervisor<'a> {
         Self {
             signal,
             began,
-            pace: ProgressWatch::new(limits, Millis(0)),
+            pace: ProgressWatch {
+                silence,
+                time_limit,
+                ..ProgressWatch::default()
+            },
             checks,
             deadline: None,
             is_stopping: false,
@@ -98,21 +103,6 @@ impl<'a> Supervisor<'a> {
         self.deadline = self.deadline.into_iter().chain(deadline).min();
         self.is_stopping = true;
     }
-
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping
-    }
-
-    pub fn is_overdue(&self) -> bool {
-        self.is_overdue
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct JobLimits {
-    /// The minimum time without output before the job counts as hung. `None` lets it be silent.
-    pub silence: Option<Millis>,
-    pub time: Option<Millis>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,9 +117,11 @@ pub enum JobPace {
 }
 
 /// Detects hung jobs and exceeded time limits. It does no I/O and takes the time as an argument.
-#[derive(Debug)]
-pub struct ProgressWatch {
-    limits: JobLimits,
+#[derive(Debug, Default)]
+struct ProgressWatch {
+    /// The minimum time without output before the job counts as hung. `None` lets it be silent.
+    silence: Option<Millis>,
+    time_limit: Option<Millis>,
     updated: Millis,
     /// The running time, excluding suspensions.
     worked: Millis,
@@ -139,17 +131,6 @@ pub struct ProgressWatch {
 }
 
 impl ProgressWatch {
-    /// Starts watching a job. `now` may come from any monotonic clock.
-    pub fn new(limits: JobLimits, now: Millis) -> Self {
-        Self {
-            limits,
-            updated: now,
-            worked: Millis(0),
-            last_heartbeat: Millis(0),
-            heartbeats: 0,
-        }
-    }
-
     /// Records a heartbeat. Any output counts as one.
     pub fn heartbeat(&mut self, now: Millis) {
         self.pass(now);
@@ -160,13 +141,13 @@ impl ProgressWatch {
     /// Checks the limits. Call this at least every [`CHECK_INTERVAL`].
     pub fn check(&mut self, now: Millis) -> JobPace {
         self.pass(now);
-        if self.limits.time.is_some_and(|limit| self.worked >= limit) {
+        if self.time_limit.is_some_and(|limit| self.worked >= limit) {
             return JobPace::OverTime;
         }
         let usual = u64::checked_div(self.last_heartbeat.0, self.heartbeats).map(Millis);
         let steps = usual.map_or(Millis(0), |usual| Millis(usual.0.saturating_mul(STEPS_MAX)));
         let silent = self.worked.since(self.last_heartbeat);
-        match self.limits.silence {
+        match self.silence {
             Some(silence) if silent >= silence.max(steps) => JobPace::Stalled { silent, usual },
             _ => JobPace::Working,
         }
@@ -193,11 +174,11 @@ mod tests {
 
     impl Watched {
         fn new(limit: Option<u64>) -> Self {
-            let limits = JobLimits {
+            let watch = ProgressWatch {
                 silence: Some(Millis::from_secs(15 * MINUTE)),
-                time: limit.map(Millis::from_secs),
+                time_limit: limit.map(Millis::from_secs),
+                ..ProgressWatch::default()
             };
-            let watch = ProgressWatch::new(limits, Millis(0));
             Self { watch, now: 0 }
         }
 

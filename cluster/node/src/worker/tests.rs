@@ -4,17 +4,16 @@ use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
-use bytes::Bytes;
 use riftmesh_base::limits::SESSION_TTL;
 use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, NodeId, Seed};
-use riftmesh_statemachine::job::{Grant, JobSpec, MatchRecord, Output, Player};
+use riftmesh_statemachine::job::{Grant, JobSpec, MatchRecord, Output, Player, TaskSpec};
 use riftmesh_statemachine::roster::Role;
 use riftmesh_storage::BlobStore;
 use riftmesh_transport::MemoryNetwork;
-use riftmesh_transport::link::{BoxFuture, Handler, Lane, Link as _, Peer, Refused, Target};
+use riftmesh_transport::link::{BoxFuture, Link as _};
 use rustix::process::{Pid, test_kill_process};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -25,11 +24,12 @@ use super::grant::GrantSignal;
 use super::handler::{CompletedJob, JobHandler, LocalJob, PreparedJob};
 use super::*;
 use crate::files::BlobAccess;
-use crate::peers::client::{Caller, LocalService, VoterDirectory};
+use crate::files::tests::BlobServer;
+use crate::peers::client::tests::local_client;
+use crate::peers::client::{Caller, LocalService};
 use crate::peers::protocol::{Holder, Located, Request, Response};
 use crate::runtime::fault::MachineFault;
 
-const LEADER: NodeId = NodeId(1);
 const WORKER: NodeId = NodeId(2);
 const GIVER: NodeId = NodeId(3);
 /// A node that is gone for good.
@@ -56,8 +56,7 @@ struct Leader {
 
 impl Leader {
     fn proposed(&self) -> Vec<Body> {
-        let proposed = self.proposed.lock().unwrap_or_else(PoisonError::into_inner);
-        proposed.clone()
+        self.proposed.lock().unwrap().clone()
     }
 
     fn answer(&self, body: Body) -> Reply {
@@ -117,27 +116,6 @@ impl LocalService for Leader {
     }
 }
 
-struct Only;
-
-impl VoterDirectory for Only {
-    fn voters(&self) -> Vec<Target> {
-        let node = Some(LEADER);
-        let address = address(LEADER);
-        vec![Target { node, address }]
-    }
-}
-
-struct BlobServer(BlobStore);
-
-impl Handler for BlobServer {
-    fn call(&self, _: Peer, _: Lane, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
-        Box::pin(async { Err(Refused("it gives blobs and nothing else".to_owned())) })
-    }
-    fn blob(&self, _: Peer, hash: BlobHash) -> Option<PathBuf> {
-        self.0.contains(&hash).then(|| self.0.path(&hash))
-    }
-}
-
 struct Fixture {
     folder: tempfile::TempDir,
     network: MemoryNetwork,
@@ -150,6 +128,23 @@ struct Fixture {
 fn task(program: JobProgram) -> super::handler::ProgramTask {
     let name = "test".to_owned();
     super::handler::ProgramTask { name, program }
+}
+
+/// Returns the grant of the job that has the number of its token.
+pub fn granted(token: FencingToken, spec: TaskSpec) -> GrantedJob {
+    GrantedJob {
+        grant: Grant {
+            job: JobId(token.0),
+            token,
+            attempt: 1,
+            losses: 0,
+            spec,
+        },
+        owner: JobOwner::User,
+        from: None,
+        time_limit: None,
+        trace: None,
+    }
 }
 
 impl Fixture {
@@ -169,9 +164,7 @@ impl Fixture {
     }
 
     fn client(&self) -> NodeClient {
-        let link = self.network.link(NodeId(9), address(NodeId(9)));
-        let leader = Arc::clone(&self.leader) as Arc<dyn LocalService>;
-        NodeClient::new(link, Arc::new(Only), Some((LEADER, leader)), 1)
+        local_client(self.leader.clone())
     }
 
     /// Runs a job with `script` as its process. Returns the command that ends it.
@@ -186,17 +179,8 @@ impl Fixture {
         let now = Instant::now().into_std();
         let device = Arc::new(self.devices.bind(token, &spec, false, now));
         let granted = GrantedJob {
-            owner: riftmesh_statemachine::job::JobOwner::User,
-            grant: Grant {
-                job: JobId(7),
-                token,
-                attempt: 1,
-                losses: 0,
-                spec,
-            },
-            from: None,
             time_limit,
-            trace: None,
+            ..granted(token, spec)
         };
         let job = StartedJob {
             granted,
@@ -224,42 +208,12 @@ impl Fixture {
     }
 }
 
-/// A workload whose jobs read `inputs` and report wins and losses.
-struct Matches {
-    program: JobProgram,
-    inputs: Vec<BlobHash>,
-}
-
-impl Matches {
-    fn new(script: &str, inputs: &[BlobHash]) -> Self {
-        Self {
-            program: JobProgram::new("/bin/sh", ["-c", script]),
-            inputs: inputs.to_vec(),
-        }
-    }
-}
+/// A workload whose jobs report wins and losses.
+struct Matches(&'static str);
 
 impl JobHandler for Matches {
     fn program(&self) -> JobProgram {
-        self.program.clone()
-    }
-
-    fn prepare<'a>(
-        &'a self,
-        job: LocalJob<'a>,
-        _: Option<PathBuf>,
-    ) -> BoxFuture<'a, anyhow::Result<PreparedJob>> {
-        Box::pin(async move {
-            let obtained = job
-                .blobs
-                .obtain(job.client, job.grant.spec.configuration(), &self.inputs)
-                .await?;
-            Ok(PreparedJob {
-                assignment: json!({}),
-                pins: obtained.pins,
-                replaceable: Vec::new(),
-            })
-        })
+        JobProgram::new("/bin/sh", ["-c", self.0])
     }
 
     fn finish<'a>(
@@ -270,23 +224,27 @@ impl JobHandler for Matches {
     ) -> BoxFuture<'a, anyhow::Result<CompletedJob>> {
         Box::pin(async move {
             let (wins, losses) = serde_json::from_value(json!([made["wins"], made["losses"]]))?;
-            let (candidate, opponent) = (Player::Heuristic, Player::Random);
-            let outputs = vec![Output::Match(MatchRecord {
-                candidate,
-                opponent,
-                wins,
-                losses,
-                openings: Default::default(),
-            })];
-            let processor = None;
+            let (outputs, processor) = (won(wins, losses), None);
             Ok(CompletedJob { outputs, processor })
         })
     }
 }
 
-/// True if the command releases the job for `fault`, which does not use up an attempt.
-fn is_released(proposed: &Body, fault: MachineFault) -> bool {
-    matches!(proposed, Body::Release { job: JobId(7), reason, .. } if *reason == fault.loss())
+/// Checks that the command releases the job for `fault`, which does not use up an attempt.
+#[track_caller]
+fn assert_released(proposed: Body, fault: MachineFault) {
+    let (job, token, reason) = (JobId(3), FencingToken(3), fault.loss());
+    assert_eq!(proposed, Body::Release { job, token, reason });
+}
+
+fn won(wins: u32, losses: u32) -> Vec<Output> {
+    vec![Output::Match(MatchRecord {
+        candidate: Player::Heuristic,
+        opponent: Player::Random,
+        wins,
+        losses,
+        openings: Default::default(),
+    })]
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -296,17 +254,8 @@ async fn job_output_is_reported() {
         read job
         echo '{"say":"progress","done":1,"total":4}'
         echo '{"say":"done","made":{"made":"match","wins":3,"losses":1}}'"#;
-    let proposed = fixture.run_with(Matches::new(script, &[]), None).await;
-    let made = MatchRecord {
-        candidate: Player::Heuristic,
-        opponent: Player::Random,
-        wins: 3,
-        losses: 1,
-        openings: Default::default(),
-    };
-    let outputs = vec![Output::Match(made)];
-    let (job, token) = (JobId(7), FencingToken(3));
-    let done = Body::complete(job, token, outputs);
+    let proposed = fixture.run_with(Matches(script), None).await;
+    let done = Body::complete(JobId(3), FencingToken(3), won(3, 1));
     assert_eq!(proposed, done);
     assert!(!fixture.is_in_cooldown());
 }
@@ -317,26 +266,14 @@ async fn a_process_that_cannot_start_costs_no_attempt() {
     let fixture = Fixture::new(Leader::default());
     let gone = JobProgram::new(fixture.folder.path().join("deleted"), []);
     let proposed = fixture.run_with(task(gone), None).await;
-    assert!(
-        is_released(&proposed, MachineFault::CannotStart),
-        "{proposed:?}"
-    );
+    assert_released(proposed, MachineFault::CannotStart);
     assert!(fixture.is_in_cooldown());
-    let cooldown_reason = fixture
-        .devices
-        .cooldown_reason(Instant::now().into_std())
-        .unwrap();
-    assert!(
-        cooldown_reason.contains("No such file"),
-        "{cooldown_reason}"
-    );
+    let why = fixture.devices.cooldown_reason(Instant::now().into_std());
+    assert_matches!(why, Some(why) if why.contains("No such file"));
     // The dynamic loader exits like this when a library is missing.
     let fixture = Fixture::new(Leader::default());
     let proposed = fixture.run("exit 127").await;
-    assert!(
-        is_released(&proposed, MachineFault::CannotStart),
-        "{proposed:?}"
-    );
+    assert_released(proposed, MachineFault::CannotStart);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -344,17 +281,12 @@ async fn a_job_that_fails_uses_an_attempt() {
     let fixture = Fixture::new(Leader::default());
     let script = r#"read job; echo '{"say":"failed","error":"an illegal move","retry":true}'"#;
     let proposed = fixture.run(script).await;
-    let failed =
-        matches!(&proposed, Body::Fail { error, retry: true, .. } if error == "an illegal move");
-    assert!(failed, "{proposed:?}");
+    assert_matches!(&proposed, Body::Fail { error, retry: true, .. } if error == "an illegal move");
     assert!(!fixture.is_in_cooldown());
     let full =
         r#"read job; echo '{"say":"failed","error":"full","retry":true,"machine":"no-space"}'"#;
     let proposed = fixture.run(full).await;
-    assert!(
-        is_released(&proposed, MachineFault::NoSpace),
-        "{proposed:?}"
-    );
+    assert_released(proposed, MachineFault::NoSpace);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -386,10 +318,7 @@ async fn hung_process_is_killed_and_its_job_released() {
     let pid = fixture.folder.path().join("pid");
     let script = format!("read job; echo $$ > {}; kill -STOP $$", pid.display());
     let proposed = fixture.run(&script).await;
-    assert!(
-        is_released(&proposed, MachineFault::Stalled),
-        "{proposed:?}"
-    );
+    assert_released(proposed, MachineFault::Stalled);
     assert!(fixture.is_in_cooldown());
     assert!(!is_running(&pid));
 }
@@ -410,10 +339,7 @@ async fn a_job_that_was_asked_to_save_can_still_count_as_hung() {
         proposed = fixture.run(&script) => proposed,
         never = preempt => never,
     };
-    assert!(
-        is_released(&proposed, MachineFault::Stalled),
-        "{proposed:?}"
-    );
+    assert_released(proposed, MachineFault::Stalled);
 }
 
 fn is_running(pid: &Path) -> bool {
@@ -429,7 +355,7 @@ async fn a_job_ends_at_its_time_limit() {
     let shell = JobProgram::new("/bin/sh", ["-c", busy]);
     let limit = Millis::from_secs(2);
     let proposed = fixture.run_with(task(shell), Some(limit)).await;
-    let (job, token) = (JobId(7), FencingToken(3));
+    let (job, token) = (JobId(3), FencingToken(3));
     assert_eq!(proposed, Body::TimedOut { job, token });
     assert!(!fixture.is_in_cooldown());
 }
@@ -447,16 +373,12 @@ async fn gather_reports_missing_segments() {
     };
     let fixture = Fixture::new(leader);
     let server = fixture.network.link(GIVER, address(GIVER));
-    server.serve(Arc::new(BlobServer(store)));
+    server.serve(Arc::new(BlobServer(Arc::new(store))));
     let (client, configuration) = (fixture.client(), "hex8_2p".parse().unwrap());
-    let gather = |needed: Vec<BlobHash>, spare: Vec<BlobHash>| {
-        let (fixture, client, configuration) = (&fixture, &client, &configuration);
-        async move {
-            let blobs = &fixture.blobs;
-            blobs
-                .gather(client, Some(configuration), &needed, &spare)
-                .await
-        }
+    let gather = async |needed: Vec<BlobHash>, spare: Vec<BlobHash>| {
+        let blobs = &fixture.blobs;
+        let gathered = blobs.gather(&client, Some(&configuration), &needed, &spare);
+        gathered.await
     };
     let begin = Instant::now();
     let obtained = gather(Vec::new(), vec![kept, lost]).await.unwrap();

@@ -17,7 +17,8 @@ const TEST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The runner of one GPU. If its process has ended, the next job starts another.
 #[derive(Debug)]
 pub struct WarmRunner {
-    name: String,
+    /// The GPU's name, such as `cuda:0`.
+    pub(super) name: String,
     program: JobProgram,
     /// Held while a process is replaced.
     starting: tokio::sync::Mutex<()>,
@@ -45,18 +46,13 @@ impl WarmRunner {
         })
     }
 
-    /// The GPU's name, such as `cuda:0`.
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
     /// Returns the living process, or starts one as [`RunnerProcess::start`] does. It accepts jobs at once, and begins
     /// them after its self-test.
     pub(super) async fn process(&self) -> anyhow::Result<Arc<RunnerProcess>> {
         let _starting = self.starting.lock().await;
         let known = self.state.lock().process.clone();
         match known {
-            Some(process) if !process.output().is_closed() => return Ok(process),
+            Some(process) if !process.output().is_closed => return Ok(process),
             // Its memory on the GPU is free only once it has exited.
             Some(process) => process.kill().await,
             None => {}
@@ -77,10 +73,10 @@ impl WarmRunner {
     /// GPU's PCI address, if the driver reports it.
     pub async fn test(&self, silence: Duration) -> anyhow::Result<Option<String>> {
         let (process, begin) = (self.process().await?, Instant::now());
-        let (output, device) = (process.output(), &self.name);
+        let device = &self.name;
         loop {
-            let is_closed = output.is_closed();
-            if let Some(address) = output.ready() {
+            let is_closed = process.output().is_closed;
+            if let Some(address) = process.output().ready.clone() {
                 tracing::info!(device, took = ?begin.elapsed(), "the GPU has passed its self-test");
                 return Ok(address);
             }
@@ -88,13 +84,13 @@ impl WarmRunner {
                 match process.ended().await {
                     ChildEnd::Machine(_, why)
                     | ChildEnd::Failed { error: why, .. }
-                    | ChildEnd::Lost { reason: why } => bail!(why),
+                    | ChildEnd::Lost(why) => bail!(why),
                     other => {
                         bail!("the runner of {device} reported a job without having one: {other:?}")
                     }
                 }
             }
-            if begin.elapsed() > silence && !output.is_compiling() {
+            if begin.elapsed() > silence && !process.output().is_compiling() {
                 process.kill().await;
                 bail!(
                     "{device} did not finish its self-test in time; check its driver, or raise --job-silence"
@@ -112,7 +108,7 @@ impl WarmRunner {
 
 impl WarmState {
     fn totals(&self) -> DeviceTotals {
-        let own = self.process.as_ref().map(|it| it.output().totals());
+        let own = self.process.as_ref().map(|it| it.output().totals);
         self.earlier.plus(own.unwrap_or_default())
     }
 }

@@ -100,7 +100,7 @@ async fn a_job_that_does_not_stop_costs_the_process_and_the_next_job_starts_anot
     let ended = end(&mut two).await;
     assert_matches!(ended, ChildEnd::LostWithOthers(_));
     let mut three = start(&runner, 3).await;
-    assert_ne!(three.runner().pid, two.runner().pid);
+    assert_ne!(three.runner.pid, two.runner.pid);
     drop((one, two));
     assert_eq!(three.next_line().await, Some(ChildLine::Working));
     assert_eq!(runner.totals().batches, 4);
@@ -111,8 +111,7 @@ async fn a_crash_is_put_down_to_the_newest_job() {
     let runner = runner("read one; read two; kill -KILL $$");
     let (mut one, mut two) = (start(&runner, 1).await, start(&runner, 2).await);
     let ends = (end(&mut one).await, end(&mut two).await);
-    let is_fair = matches!(ends, (ChildEnd::LostWithOthers(_), ChildEnd::Lost { .. }));
-    assert!(is_fair, "{ends:?}");
+    assert_matches!(ends, (ChildEnd::LostWithOthers(_), ChildEnd::Lost(_)));
 }
 
 #[tokio::test]
@@ -124,7 +123,7 @@ async fn a_job_may_wait_for_the_compiler_before_it_stops() {
     let mut job = start(&runner, 1).await;
     assert_eq!(job.next_line().await, Some(ChildLine::Working));
     job.abandon(Duration::from_millis(10)).await;
-    assert!(!job.runner().output().is_closed());
+    assert!(!job.runner.output().is_closed);
 }
 
 #[tokio::test]
@@ -134,8 +133,7 @@ async fn a_failed_gpu_returns_all_jobs_with_the_drivers_message() {
     );
     for mut job in [start(&runner, 1).await, start(&runner, 2).await] {
         let end = end(&mut job).await;
-        let is_returned = matches!(&end, ChildEnd::Machine(MachineFault::NoDevice, why) if why == "out of memory");
-        assert!(is_returned, "{end:?}");
+        assert_matches!(end, ChildEnd::Machine(MachineFault::NoDevice, why) if why == "out of memory");
     }
 }
 

@@ -71,12 +71,16 @@ impl FolderLayout {
     /// Adds the folders and links of another part of the same folder.
     pub(super) fn add(&mut self, other: &Self) -> Result<(), FolderError> {
         self.folders.extend(other.folders.iter().cloned());
-        for (name, target) in &other.links {
-            if self.links.insert(name.clone(), target.clone()).is_some() {
-                return invalid(format!("two links are called {name:?}"));
-            }
+        let mut links = other.links.iter();
+        links.try_for_each(|(name, target)| self.add_link(name, target.clone()))
+    }
+
+    pub(super) fn add_link(&mut self, name: &str, target: String) -> Result<(), FolderError> {
+        link_target(name, &target)?;
+        match self.links.insert(name.to_owned(), target) {
+            Some(_) => invalid(format!("two links are called {name:?}")),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Checks it against the folder's files, which are sorted by name.

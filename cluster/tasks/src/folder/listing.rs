@@ -48,14 +48,6 @@ impl FolderListing {
         Ok(listing)
     }
 
-    fn add_link(&mut self, name: &str, target: String) -> Result<(), FolderError> {
-        link_target(name, &target)?;
-        match self.layout.links.insert(name.to_owned(), target) {
-            Some(_) => invalid(format!("two links are called {name:?}")),
-            None => Ok(()),
-        }
-    }
-
     fn count(&self) -> usize {
         let named = self.files.len() + self.layout.folders.len() + self.layout.links.len();
         named + self.notes.len() + self.losses.len()
@@ -131,13 +123,13 @@ impl FolderListing {
         let own = below(name, top.0).unwrap_or(name);
         let written = fs::read_link(path).map_err(failed("read", name))?;
         if let Some(target) = written.to_str().filter(|it| link_target(own, it).is_ok()) {
-            return self.add_link(name, target.to_owned());
+            return self.layout.add_link(name, target.to_owned());
         }
         let real = path
             .canonicalize()
             .map_err(failed("follow the link", name))?;
         if let Ok(inner) = real.strip_prefix(top.1) {
-            return self.add_link(name, way(own, inner));
+            return self.layout.add_link(name, way(own, inner));
         }
         // The node can read more than its task, so it must not follow wherever that points.
         if self.workspace.iter().any(|own| !real.starts_with(own)) {

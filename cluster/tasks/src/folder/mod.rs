@@ -323,6 +323,23 @@ impl FolderManifest {
         Self::new(pieces, files)?.with_layout(layout)
     }
 
+    /// Returns a folder with only the result's file `name`, and one with all others.
+    ///
+    /// It returns `None` if there is no such file, or if that has at most `inline_max` bytes and so needed none.
+    pub fn split_result(
+        &self,
+        name: &str,
+        inline_max: usize,
+    ) -> Result<Option<(Self, Self)>, FolderError> {
+        let Some(result) = self.file(name).filter(|it| it.bytes > inline_max as u64) else {
+            return Ok(None);
+        };
+        let others = self.files.iter().filter(|file| *file != result).cloned();
+        let only = self.select(name, name)?;
+        let others = self.with_only(others.collect())?;
+        Ok(Some((only, others.with_layout(self.layout.clone())?)))
+    }
+
     /// Describes some of this folder's files over just the pieces that they need.
     fn with_only(&self, mut files: Vec<FolderFile>) -> Result<Self, FolderError> {
         let span = |file: &FolderFile| self.pieces_over(file.offset..file.offset + file.bytes);
@@ -403,23 +420,4 @@ fn check_files(files: &[FolderFile], stream: u64) -> Result<(), FolderError> {
         return invalid("the files are larger than the folder's pieces".to_owned());
     }
     Ok(())
-}
-
-impl FolderManifest {
-    /// Returns a folder with only the result's file `name`, and one with all others.
-    ///
-    /// It returns `None` if there is no such file, or if that has at most `inline_max` bytes and so needed none.
-    pub fn split_result(
-        &self,
-        name: &str,
-        inline_max: usize,
-    ) -> Result<Option<(Self, Self)>, FolderError> {
-        let Some(result) = self.file(name).filter(|it| it.bytes > inline_max as u64) else {
-            return Ok(None);
-        };
-        let others = self.files.iter().filter(|file| *file != result).cloned();
-        let only = self.select(name, name)?;
-        let others = self.with_only(others.collect())?;
-        Ok(Some((only, others.with_layout(self.layout.clone())?)))
-    }
 }

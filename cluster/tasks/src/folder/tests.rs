@@ -55,11 +55,8 @@ fn golden_bytes() {
 #[test]
 fn a_folder_survives_packing_and_damage_is_refused() {
     let scratch = tempfile::tempdir().unwrap();
-    let (store, from, to) = (
-        scratch.path(),
-        scratch.path().join("from"),
-        scratch.path().join("to"),
-    );
+    let store = scratch.path();
+    let (from, to) = (store.join("from"), store.join("to"));
     fs::create_dir_all(from.join("deep")).unwrap();
     let large = b"0123456".repeat(PIECE_BYTES_MAX as usize / 7 + 9);
     fs::write(from.join("deep/large"), &large).unwrap();
@@ -129,12 +126,8 @@ fn a_selection_follows_links_and_keeps_those_inside_it() {
     assert_eq!(part.file("x/l").unwrap().name, "x/run");
     assert!(part.has_folder("x/logs") && whole.select("b/logs", "x").unwrap().has_folder("x"));
     assert!(whole.select("loop", "x").is_err());
-    assert!(
-        with_links(&[("b/up", "../a")])
-            .unwrap()
-            .select("b", "b")
-            .is_err()
-    );
+    let leaving = with_links(&[("b/up", "../a")]).unwrap();
+    assert!(leaving.select("b", "b").is_err());
 }
 
 #[test]

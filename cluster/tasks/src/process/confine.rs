@@ -50,13 +50,6 @@ pub(super) fn unenforced() -> Option<&'static str> {
 pub(super) struct Confinement(RulesetCreated);
 
 impl Confinement {
-    /// Prepares the rules for a program that may also use all of `workspace`.
-    pub(super) fn new(allowed: &AllowedPaths, workspace: &Path) -> io::Result<Self> {
-        rules(allowed, workspace)
-            .map(Self)
-            .map_err(io::Error::other)
-    }
-
     /// Runs `start` on a confined thread, whose children inherit that. The reaper itself stays out of their reach.
     pub(super) fn run<T: Send>(&self, start: impl FnOnce() -> T + Send) -> io::Result<T> {
         let rules = self.0.try_clone()?;
@@ -78,24 +71,25 @@ impl Confinement {
             ended.map_err(|_| io::Error::other("the thread that starts it has panicked"))?
         })
     }
-}
 
-fn rules(allowed: &AllowedPaths, workspace: &Path) -> Result<RulesetCreated, RulesetError> {
-    let all = AccessFs::from_all(FILES_ABI);
-    // A device file of its own would open the whole disk to a task of root.
-    let write = all & !(AccessFs::MakeBlock | AccessFs::MakeChar);
-    let read = AccessFs::from_read(FILES_ABI);
-    let connect = BitFlags::from(AccessFs::ResolveUnix);
-    let mut rules = Ruleset::default()
-        .handle_access(all)?
-        .scope(Scope::Signal | Scope::AbstractUnixSocket)?
-        .create()?
-        .add_rules(path_beneath_rules(&allowed.list, AccessFs::ReadDir))?
-        .add_rules(path_beneath_rules(&allowed.read, read))?
-        .add_rules(path_beneath_rules(&allowed.write, write))?
-        .add_rules(path_beneath_rules([workspace], write))?;
-    if required().handle_access(connect).is_ok() {
-        rules = rules.add_rules(path_beneath_rules(&allowed.connect, connect))?;
+    /// Prepares the rules for a program that may also use all of `workspace`.
+    pub(super) fn new(allowed: &AllowedPaths, workspace: &Path) -> Result<Self, RulesetError> {
+        let all = AccessFs::from_all(FILES_ABI);
+        // A device file of its own would open the whole disk to a task of root.
+        let write = all & !(AccessFs::MakeBlock | AccessFs::MakeChar);
+        let read = AccessFs::from_read(FILES_ABI);
+        let connect = BitFlags::from(AccessFs::ResolveUnix);
+        let mut rules = Ruleset::default()
+            .handle_access(all)?
+            .scope(Scope::Signal | Scope::AbstractUnixSocket)?
+            .create()?
+            .add_rules(path_beneath_rules(&allowed.list, AccessFs::ReadDir))?
+            .add_rules(path_beneath_rules(&allowed.read, read))?
+            .add_rules(path_beneath_rules(&allowed.write, write))?
+            .add_rules(path_beneath_rules([workspace], write))?;
+        if required().handle_access(connect).is_ok() {
+            rules = rules.add_rules(path_beneath_rules(&allowed.connect, connect))?;
+        }
+        Ok(Self(rules))
     }
-    Ok(rules)
 }

@@ -86,7 +86,7 @@ fn parse_message(line: &[u8]) -> Result<Option<ProgramEvent>, String> {
 #[derive(Debug)]
 pub struct ProgramSlot {
     reaper: Option<Child>,
-    workspace: Workspace,
+    pub workspace: Workspace,
     is_warm: bool,
     orders: OwnedWriteHalf,
     reports: Lines<BufReader<OwnedReadHalf>>,
@@ -100,7 +100,8 @@ pub struct ProgramSlot {
     named: Option<ProgramEnd>,
     is_running: bool,
     is_signalled: bool,
-    has_crashed: bool,
+    /// True if the program has died of another signal than SIGTERM, or lost its reaper.
+    pub has_crashed: bool,
     /// True if it must get no further job.
     is_spent: bool,
 }
@@ -143,15 +144,6 @@ impl ProgramSlot {
             has_crashed: false,
             is_spent: false,
         })
-    }
-
-    pub fn workspace(&self) -> &Workspace {
-        &self.workspace
-    }
-
-    /// True if the program has died of another signal than SIGTERM, or lost its reaper.
-    pub fn has_crashed(&self) -> bool {
-        self.has_crashed
     }
 
     /// True if it can take another job. A warm program that has ended, or spoken while it had no job, cannot.
@@ -326,7 +318,7 @@ impl Drop for ProgramSlot {
                         kill_session(pid);
                     }
                     // The node's next start removes what is left.
-                    workspace.remove().ok();
+                    Workspace::remove_tree(workspace.folder()).ok();
                 });
             });
         }

@@ -71,10 +71,6 @@ impl Workspace {
             .try_for_each(|part| fs::create_dir(self.part(part)))
     }
 
-    pub fn remove(&self) -> io::Result<()> {
-        Self::remove_tree(&self.0)
-    }
-
     /// Removes a file or a folder, also if a program has made folders in it read-only.
     pub fn remove_tree(path: &Path) -> io::Result<()> {
         if !path.symlink_metadata()?.is_dir() {

@@ -118,7 +118,8 @@ impl Stamps {
 /// What a task needs of this machine, at one moment. Its functions block.
 #[derive(Debug, Default)]
 pub struct TaskSurvey {
-    allowed: AllowedPaths,
+    /// The list. It is empty for a task that is not confined.
+    pub allowed: AllowedPaths,
     /// The end of the list's life, if the task is confined.
     expires: Option<Instant>,
     /// The inode behind each allowed path.
@@ -247,11 +248,6 @@ impl TaskSurvey {
                 self.open(&entry, right, closed);
             }
         }
-    }
-
-    /// Returns the list. It is empty for a task that is not confined.
-    pub fn allowed(&self) -> &AllowedPaths {
-        &self.allowed
     }
 
     /// True if the program, or code that it may have loaded, is no longer what it was.

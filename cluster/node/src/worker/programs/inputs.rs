@@ -127,7 +127,7 @@ impl Programs {
     async fn load(&self, items: BlobHash) -> anyhow::Result<ArrayItems> {
         let (manifest, mut lines) = (self.manifest(items).await?, None);
         if manifest.file(ITEMS_FILE).is_some() {
-            let work = self.pool.config.dir.join(WORK_DIR);
+            let work = self.config.dir.join(WORK_DIR);
             let only = manifest.select(ITEMS_FILE, ITEMS_FILE)?;
             let read = self.read(only, move |only, open| {
                 let mut file = tempfile::tempfile_in(&work)?;

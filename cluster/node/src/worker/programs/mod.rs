@@ -4,29 +4,29 @@ mod inputs;
 mod outputs;
 mod pool;
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use riftmesh_base::mutex::Mutex;
 use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::GrantedJob;
 use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::task::{TaskEnding, TaskResult, TaskVerb};
 use riftmesh_tasks::log::{OpenLog, RunningLogs};
-use riftmesh_tasks::process::{
-    ProgramEnd, ProgramEvent, ProgramSlot, Workspace, can_confine, unenforced,
-};
+use riftmesh_tasks::process::{ProgramEnd, ProgramEvent, Workspace, can_confine, unenforced};
 use riftmesh_tasks::settings::TaskOffers;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use self::inputs::{ARRAYS_KEPT, ArrayItems, ITEMS_LIFE};
-use self::pool::{PooledSlot, SlotPool};
-use super::executor::{ProgressCell, StartedJob};
+use self::pool::PooledSlot;
+use super::executor::StartedJob;
 use super::grant::GrantSignal;
-use super::supervisor::{JobLimits, JobPace, JobTurn, SAVE_MAX, Supervisor};
+use super::supervisor::{JobPace, JobTurn, SAVE_MAX, Supervisor};
 use crate::files::{BlobAccess, RecentFiles};
 use crate::peers::client::NodeClient;
 use crate::peers::protocol::files::FilePolicy;
@@ -47,7 +47,11 @@ pub struct ProgramConfig {
 }
 
 pub struct Programs {
-    pub(super) pool: SlotPool,
+    config: ProgramConfig,
+    /// The reapers that have no job, by task.
+    idle: Mutex<BTreeMap<String, Vec<PooledSlot>>>,
+    /// The number of reapers that were started.
+    opened: AtomicU64,
     arrays: RecentFiles<ArrayItems>,
     blobs: Arc<BlobAccess>,
     logs: RunningLogs,
@@ -74,7 +78,9 @@ impl Programs {
         }
         Self {
             arrays: RecentFiles::new(ARRAYS_KEPT, ITEMS_LIFE),
-            pool: SlotPool::new(config),
+            config,
+            idle: Mutex::default(),
+            opened: AtomicU64::new(0),
             blobs,
             logs,
             client,
@@ -82,7 +88,7 @@ impl Programs {
     }
 
     pub(super) fn offer(&self, abilities: &mut Abilities) {
-        for (name, task) in self.pool.config.offers.tasks() {
+        for (name, task) in self.config.offers.tasks() {
             abilities.tasks.insert(name.clone());
             let limit = task.slots.map(|slots| (name.clone(), slots.get()));
             abilities.task_slots.extend(limit);
@@ -90,10 +96,10 @@ impl Programs {
     }
 
     /// Runs a grant, and returns the command that ends it. On return no process of a cold program is left.
-    pub(super) async fn run(self: Arc<Self>, mut started: StartedJob) -> Body {
+    pub(super) async fn run(self: Arc<Self>, started: StartedJob) -> Body {
         let (job, token) = (started.granted.grant.job, started.granted.grant.token);
         let log = self.logs.open(job);
-        let ending = match self.attempt(&mut started, &log).await {
+        let ending = match self.attempt(&started, &log).await {
             Ok(ending) => ending,
             Err(error) => match MachineFault::of(&error) {
                 Some(fault) => {
@@ -114,35 +120,23 @@ impl Programs {
         }
     }
 
-    async fn attempt(&self, job: &mut StartedJob, log: &OpenLog) -> anyhow::Result<TaskEnding> {
-        let (granted, signal) = (&job.granted, &mut job.signal);
-        let grant = &granted.grant;
-        let mut slot = self.pool.take(grant, job.device.name()).await?;
-        let workspace = slot.program.workspace().clone();
+    async fn attempt(&self, job: &StartedJob, log: &OpenLog) -> anyhow::Result<TaskEnding> {
+        let (grant, signal) = (&job.granted.grant, &mut job.signal.clone());
+        let mut slot = self.take_slot(grant, &job.device.name).await?;
+        let workspace = slot.program.workspace.clone();
         let prepared = tokio::select! {
             biased;
             prepared = self.prepare(grant, &workspace) => prepared?,
             _ = signal.changed() => return Ok(TaskResult::Cancelled.into()),
         };
         slot.program.begin(prepared.job).await?;
-        let attempt = ProgramAttempt {
-            granted,
-            progress: &job.progress,
-            config: &self.pool.config,
-            disk_limit: slot.disk_limit,
-            is_confined: slot.is_confined,
-            log,
-        };
-        let (result, saves) = attempt.supervise(&mut slot.program, signal).await;
+        let (result, saves) = self.supervise(job, &mut slot, log, signal).await;
         for (path, outcome) in slot.modes.restore() {
             let (job, path) = (grant.job, path.display());
+            let change = format!("the mode of {path} changed during the job");
             match outcome {
-                Ok(()) => {
-                    tracing::warn!(%job, "the mode of {path} changed during the job, and was restored")
-                }
-                Err(error) => {
-                    tracing::error!(%job, "the mode of {path} changed during the job: {error}")
-                }
+                Ok(()) => tracing::warn!(%job, "{change}, and was restored"),
+                Err(error) => tracing::error!(%job, "{change}: {error}"),
             }
         }
         let is_done = matches!(result, TaskResult::Done(_));
@@ -160,23 +154,8 @@ impl Programs {
         let (result, folders) = (checked(result), [output, state]);
         let ending = self.publish(grant, result, log, &workspace, folders, signal);
         let ending = ending.await;
-        self.put_back(slot, workspace, has_used_files).await;
+        self.put_back(slot, has_used_files).await;
         Ok(ending)
-    }
-
-    /// Makes the slot ready for another job. The folder of a warm program is looked at only if it may have changed.
-    async fn put_back(&self, mut slot: PooledSlot, workspace: Workspace, has_used_files: bool) {
-        let may_be_dirty = has_used_files || !slot.is_warm || workspace.has_files("state");
-        if !slot.program.is_usable() {
-            return;
-        }
-        if may_be_dirty && !workspace.is_clean() {
-            let reset = spawn_blocking(move || workspace.reset()).await;
-            if !matches!(reset, Ok(Ok(()))) {
-                return;
-            }
-        }
-        self.pool.put_back(slot);
     }
 }
 
@@ -222,138 +201,109 @@ const HINTS: [(&[&str], &str); 2] = [
     (&["Operation not permitted"], "confine = false"),
 ];
 
-/// Runs a program under its supervisor: reports its progress, limits its files, and stops it with signals.
-pub struct ProgramAttempt<'a> {
-    pub granted: &'a GrantedJob,
-    pub progress: &'a ProgressCell,
-    pub config: &'a ProgramConfig,
-    pub disk_limit: Option<u64>,
-    pub is_confined: bool,
-    pub log: &'a OpenLog,
-}
-
-struct Stop {
-    result: TaskResult,
-    grace: Duration,
-}
-
-impl Stop {
-    fn for_signal(signal: GrantSignal) -> Option<Self> {
-        let grace = match signal {
-            GrantSignal::Continue => return None,
-            GrantSignal::Save | GrantSignal::Preempt => SAVE_MAX,
-            GrantSignal::Over => STOP_GRACE,
-            GrantSignal::Leaving(_) => Duration::ZERO,
-        };
-        let result = TaskResult::Cancelled;
-        Some(Self { result, grace })
-    }
-}
-
-impl ProgramAttempt<'_> {
+impl Programs {
+    /// Runs a program under its supervisor: reports its progress, limits its files, and stops it with signals.
+    ///
     /// Returns the job's outcome, and true if it has stopped in time to go on from its `state` folder.
-    pub async fn supervise(
+    async fn supervise(
         &self,
-        program: &mut ProgramSlot,
+        job: &StartedJob,
+        slot: &mut PooledSlot,
+        log: &OpenLog,
         signal: &mut watch::Receiver<GrantSignal>,
     ) -> (TaskResult, bool) {
-        let (silence, time) = (None, self.granted.time_limit);
-        let mut supervisor = Supervisor::new(signal, JobLimits { silence, time }, CHECK_INTERVAL);
+        let (program, settings) = (&mut slot.program, &slot.settings);
+        let mut supervisor = Supervisor::new(signal, None, job.granted.time_limit, CHECK_INTERVAL);
+        let cancelled = |grace| Some((TaskResult::Cancelled, grace));
         let (mut first_stop, mut measure) = (None, Instant::now());
         let end = loop {
-            let stop = match supervisor.next(program.next(self.log)).await {
+            let stop = match supervisor.next(program.next(log)).await {
                 JobTurn::News(ProgramEvent::Ended(end)) => break end,
                 JobTurn::News(ProgramEvent::Progress(done, total)) => {
-                    self.progress.set(done, total);
+                    job.progress.set(done, total);
                     None
                 }
-                JobTurn::Signal(signal) => Stop::for_signal(signal),
-                JobTurn::Checked(JobPace::OverTime) => Some(Stop {
-                    result: TaskResult::TimedOut,
-                    grace: STOP_GRACE,
-                }),
-                JobTurn::Checked(_) if supervisor.is_stopping() => None,
-                JobTurn::Checked(_) => self.check_disk(&mut measure, program.workspace()).await,
+                JobTurn::Signal(GrantSignal::Continue) => None,
+                JobTurn::Signal(GrantSignal::Save | GrantSignal::Preempt) => cancelled(SAVE_MAX),
+                JobTurn::Signal(GrantSignal::Over) => cancelled(STOP_GRACE),
+                JobTurn::Signal(GrantSignal::Leaving(_)) => cancelled(Duration::ZERO),
+                JobTurn::Checked(JobPace::OverTime) => Some((TaskResult::TimedOut, STOP_GRACE)),
+                JobTurn::Checked(_) if supervisor.is_stopping || Instant::now() < measure => None,
+                JobTurn::Checked(_) => {
+                    let began = Instant::now();
+                    let trouble = self
+                        .check_disk(&program.workspace, settings.disk_limit)
+                        .await;
+                    measure = began + began.elapsed() * REST_FACTOR;
+                    trouble.map(|why| (TaskResult::failed(why, true), Duration::ZERO))
+                }
                 JobTurn::Overdue => {
                     program.kill().await;
                     None
                 }
             };
-            let Some(stop) = stop else { continue };
-            if !supervisor.is_stopping() {
+            let Some((result, grace)) = stop else {
+                continue;
+            };
+            if !supervisor.is_stopping {
                 program.terminate().await;
             }
-            supervisor.stop_within(Some(stop.grace));
-            first_stop.get_or_insert(stop);
+            supervisor.stop_within(Some(grace));
+            first_stop.get_or_insert((result, grace));
         };
-        let Some(stop) = first_stop else {
-            return (self.result(end), false);
+        let Some((result, grace)) = first_stop else {
+            let task = job.granted.grant.spec.task.name().unwrap_or_default();
+            return (
+                result_of(end, log, settings.is_confined().then_some(task)),
+                false,
+            );
         };
-        let may_save = stop.grace == SAVE_MAX;
+        let may_save = grace == SAVE_MAX;
         match end {
             ProgramEnd::Done(json) if may_save => (TaskResult::Done(json), false),
             // A program that failed, crashed or had to be killed may have left its state half written.
-            ProgramEnd::Failed { .. } => (stop.result, false),
-            _ if supervisor.is_overdue() || program.has_crashed() => (stop.result, false),
-            _ => (stop.result, may_save),
+            ProgramEnd::Failed { .. } => (result, false),
+            _ if supervisor.is_overdue || program.has_crashed => (result, false),
+            _ => (result, may_save),
         }
     }
 
-    /// Measures the job's files, unless it is before the time `measure`.
-    async fn check_disk(&self, measure: &mut Instant, workspace: &Workspace) -> Option<Stop> {
-        let now = Instant::now();
-        if now < *measure {
-            return None;
-        }
-        let (workspace, dir, limit) = (workspace.clone(), self.config.dir.clone(), self.disk_limit);
+    /// Says why a job must not write any more. The node stops claiming at its reserve, and stops jobs at half of it.
+    async fn check_disk(&self, workspace: &Workspace, limit: Option<u64>) -> Option<String> {
+        let (workspace, dir) = (workspace.clone(), self.config.dir.clone());
         let reserve = self.config.policy.borrow().and_then(|it| it.reserve_mib);
-        let why = spawn_blocking(move || disk_trouble(&workspace, &dir, limit, reserve)).await;
-        *measure = now + now.elapsed() * REST_FACTOR;
-        Some(Stop {
-            result: TaskResult::failed(why.ok()??, true),
-            grace: Duration::ZERO,
-        })
-    }
-
-    fn result(&self, end: ProgramEnd) -> TaskResult {
-        let tail = || {
-            let log = self.log.copy();
-            let tail = log.read(log.end().saturating_sub(QUOTED_BYTES)).bytes;
-            String::from_utf8_lossy(&tail).trim_end().to_owned()
-        };
-        let (error, retry) = match end {
-            ProgramEnd::Done(json) => return TaskResult::Done(json),
-            ProgramEnd::Failed { error, retry } => (error, retry),
-            ProgramEnd::Crashed(how) => {
-                (format!("{}\n{how}", tail()).trim_start().to_owned(), true)
+        let look = move || {
+            let is_full = DiskSpace::of(&dir).is_some_and(|it| it.free < it.reserve(reserve) / 2);
+            let bytes = (is_full || limit.is_some()).then(|| workspace.bytes())?;
+            if let Some(mib) = limit.filter(|limit| bytes > *limit).map(|it| it >> 20) {
+                return Some(format!("its files passed the disk-limit of {mib} MiB"));
             }
+            let mib = bytes >> 20;
+            (is_full && bytes > BLAMELESS_BYTES)
+                .then(|| format!("the node's disk is nearly full, and the job has {mib} MiB on it"))
         };
-        let shows = |sign: &&str| error.contains(sign) || tail().contains(sign);
-        let mut hints = HINTS.iter().filter(|_| self.is_confined);
-        let Some((_, keys)) = hints.find(|(signs, _)| signs.iter().any(shows)) else {
-            return TaskResult::failed(error, retry);
-        };
-        // Lists show only the last line of an error, so the hint shares it with the cause.
-        let task = self.granted.grant.spec.task.name().unwrap_or_default();
-        let hint = format!("the task is confined; see {keys} in [task.{task}]");
-        TaskResult::failed(format!("{} ({hint})", error.trim_end()), retry)
+        spawn_blocking(look).await.ok()?
     }
 }
 
-/// Says why a job must not write any more. The node stops claiming at its reserve, and stops jobs at half of it.
-fn disk_trouble(
-    workspace: &Workspace,
-    dir: &Path,
-    limit: Option<u64>,
-    reserve_mib: Option<u64>,
-) -> Option<String> {
-    let is_full =
-        DiskSpace::of(dir).is_some_and(|space| space.free < space.reserve(reserve_mib) / 2);
-    let bytes = (is_full || limit.is_some()).then(|| workspace.bytes())?;
-    if let Some(mib) = limit.filter(|limit| bytes > *limit).map(|it| it >> 20) {
-        return Some(format!("its files passed the disk-limit of {mib} MiB"));
-    }
-    let mib = bytes >> 20;
-    (is_full && bytes > BLAMELESS_BYTES)
-        .then(|| format!("the node's disk is nearly full, and the job has {mib} MiB on it"))
+/// Returns the outcome of a program that has ended by itself. `confined` names its task, if that is confined.
+fn result_of(end: ProgramEnd, log: &OpenLog, confined: Option<&str>) -> TaskResult {
+    let tail = || {
+        let log = log.copy();
+        let tail = log.read(log.end().saturating_sub(QUOTED_BYTES)).bytes;
+        String::from_utf8_lossy(&tail).trim_end().to_owned()
+    };
+    let (error, retry) = match end {
+        ProgramEnd::Done(json) => return TaskResult::Done(json),
+        ProgramEnd::Failed { error, retry } => (error, retry),
+        ProgramEnd::Crashed(how) => (format!("{}\n{how}", tail()).trim_start().to_owned(), true),
+    };
+    let shows = |sign: &&str| error.contains(sign) || tail().contains(sign);
+    let hint = |task| Some((task, HINTS.iter().find(|it| it.0.iter().any(shows))?));
+    let Some((task, (_, keys))) = confined.and_then(hint) else {
+        return TaskResult::failed(error, retry);
+    };
+    // Lists show only the last line of an error, so the hint shares it with the cause.
+    let hint = format!("the task is confined; see {keys} in [task.{task}]");
+    TaskResult::failed(format!("{} ({hint})", error.trim_end()), retry)
 }

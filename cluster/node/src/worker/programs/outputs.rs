@@ -24,43 +24,39 @@ const COPY_PATIENCE: Duration = Duration::from_secs(300);
 /// The pause between two tries to store the files of a job that is done.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Packs the folders of one attempt, and tells its log what they cannot keep as it is.
-struct OutputPacker {
-    workspace: Workspace,
-    /// False below level 10, where some nodes read only manifests of plain files.
-    keeps_layout: bool,
-    log: TaskLog,
-}
-
 /// A stored folder, and the first thing that is missing in it.
 struct StoredFolder {
     manifest: BlobHash,
     loss: Option<String>,
 }
 
-impl OutputPacker {
-    fn store(&mut self, files: &mut NewFiles, folder: &Path) -> anyhow::Result<StoredFolder> {
-        let mut packer = FolderPacker::new(|piece: &[u8]| files.add(piece, None));
-        let mut rest = packer.add_job_folder(self.workspace.folder(), folder)?;
-        if !self.keeps_layout {
-            let FolderLayout { folders, links } = std::mem::take(&mut rest.layout);
-            let needs = |name: String| {
-                format!("{name:?} can be kept only after `riftmesh cluster upgrade`")
-            };
-            rest.notes.extend(folders.into_iter().map(needs));
-            rest.losses.extend(links.into_keys().map(needs));
-        }
-        let manifest = packer.finish()?.with_layout(rest.layout)?;
-        let part = folder.file_name().unwrap_or_default().display();
-        for remark in rest.notes.iter().chain(&rest.losses) {
-            self.log
-                .append(format!("riftmesh: in {part}/, {remark}\n").as_bytes());
-        }
-        Ok(StoredFolder {
-            manifest: files.add_manifest(&manifest)?,
-            loss: rest.losses.into_iter().next(),
-        })
+/// Packs a folder of an attempt, and tells its `log` what it cannot keep as it is.
+fn store_folder(
+    files: &mut NewFiles,
+    workspace: &Workspace,
+    folder: &Path,
+    level: u32,
+    log: &mut TaskLog,
+) -> anyhow::Result<StoredFolder> {
+    let mut packer = FolderPacker::new(|piece: &[u8]| files.add(piece, None));
+    let mut rest = packer.add_job_folder(workspace.folder(), folder)?;
+    // Below level 10, some nodes read only manifests of plain files.
+    if level < 10 {
+        let FolderLayout { folders, links } = std::mem::take(&mut rest.layout);
+        let needs =
+            |name: String| format!("{name:?} can be kept only after `riftmesh cluster upgrade`");
+        rest.notes.extend(folders.into_iter().map(needs));
+        rest.losses.extend(links.into_keys().map(needs));
     }
+    let manifest = packer.finish()?.with_layout(rest.layout)?;
+    let part = folder.file_name().unwrap_or_default().display();
+    for remark in rest.notes.iter().chain(&rest.losses) {
+        log.append(format!("riftmesh: in {part}/, {remark}\n").as_bytes());
+    }
+    Ok(StoredFolder {
+        manifest: files.add_manifest(&manifest)?,
+        loss: rest.losses.into_iter().next(),
+    })
 }
 
 /// Returns as much of the end of a log as an ending can hold itself.
@@ -173,18 +169,15 @@ impl Programs {
             log.append(format!("riftmesh: {text}\n").as_bytes());
         };
         let level = persist(is_done, tell, || self.client.level(10, COPY_PATIENCE)).await?;
-        let mut packer = OutputPacker {
-            workspace,
-            keeps_layout: level >= 10,
-            log: log.copy(),
-        };
+        let mut printed = log.copy();
         let stored = self.blobs.new_files(move |files| {
-            let [output, state] =
-                folders.map(|folder| folder.map(|path| packer.store(files, &path)).transpose());
-            let log = if is_long(&packer.log) {
-                Some(EndingLog::File(files.add(&packer.log.encode(), None)?))
+            let mut store =
+                |path: PathBuf| store_folder(files, &workspace, &path, level, &mut printed);
+            let [output, state] = folders.map(|folder| folder.map(&mut store).transpose());
+            let log = if is_long(&printed) {
+                Some(EndingLog::File(files.add(&printed.encode(), None)?))
             } else {
-                tail_of(&packer.log)
+                tail_of(&printed)
             };
             Ok(([output?, state?], log))
         });

@@ -1,13 +1,11 @@
 //! The idle reapers of a node, with their warm programs.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_base::LogIndex;
-use riftmesh_base::mutex::Mutex;
 use riftmesh_statemachine::job::{TaskGrant, TaskSpec};
 use riftmesh_tasks::process::{Launch, ProgramSlot, reaper};
 use riftmesh_tasks::settings::TaskSettings;
@@ -16,7 +14,7 @@ use tokio::process::Command;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::ProgramConfig;
+use super::Programs;
 use crate::worker::grant::WORK_DIR;
 
 /// The time for which a warm program is not replaced again for new files beside it, unless they are code or a job
@@ -29,9 +27,7 @@ const SURVEY_REST_FACTOR: u32 = 20;
 /// A reaper for one task, tenant and device.
 pub struct PooledSlot {
     pub program: ProgramSlot,
-    pub is_warm: bool,
-    pub is_confined: bool,
-    pub disk_limit: Option<u64>,
+    pub settings: TaskSettings,
     /// What the program may use, and the code that it has started with.
     pub survey: Arc<TaskSurvey>,
     /// The modes of the node's secrets at the last look at the files.
@@ -50,24 +46,13 @@ pub struct PooledSlot {
     jobs_left: u64,
 }
 
-/// Starts reapers, and keeps them between jobs.
-pub struct SlotPool {
-    pub config: ProgramConfig,
-    idle: Mutex<BTreeMap<String, Vec<PooledSlot>>>,
-    opened: AtomicU64,
-}
-
-impl SlotPool {
-    pub fn new(config: ProgramConfig) -> Self {
-        Self {
-            config,
-            idle: Mutex::default(),
-            opened: AtomicU64::new(0),
-        }
-    }
-
+impl Programs {
     /// Returns an idle slot that suits the job and whose files are unchanged, or else a new one in its place.
-    pub async fn take(&self, grant: &TaskGrant, device: &str) -> anyhow::Result<PooledSlot> {
+    pub(super) async fn take_slot(
+        &self,
+        grant: &TaskGrant,
+        device: &str,
+    ) -> anyhow::Result<PooledSlot> {
         let (spec, entry) = (&grant.spec, grant.token.index());
         let task = spec.task.name().unwrap_or_default();
         let settings = self.config.offers.tasks().get(task);
@@ -123,9 +108,7 @@ impl SlotPool {
         let program = ProgramSlot::open(reaper, &launch, settings.warm).await;
         Ok(PooledSlot {
             program: program.context("cannot prepare the program's process")?,
-            is_warm: settings.warm,
-            is_confined: settings.is_confined(),
-            disk_limit: settings.disk_limit,
+            settings: settings.clone(),
             modes: survey.secret_modes(),
             checked_for: entry,
             survey,
@@ -144,8 +127,20 @@ impl SlotPool {
         Ok(spawn_blocking(move || Arc::new(TaskSurvey::of(&settings, &data, &secrets))).await?)
     }
 
-    /// Keeps a slot whose job has ended, unless it has run its number of jobs.
-    pub fn put_back(&self, mut slot: PooledSlot) {
+    /// Keeps a slot for another job, unless it has run its number of jobs. The folder of a warm program is looked at
+    /// only if it may have changed.
+    pub(super) async fn put_back(&self, mut slot: PooledSlot, has_used_files: bool) {
+        let workspace = &slot.program.workspace;
+        let may_be_dirty = has_used_files || !slot.settings.warm || workspace.has_files("state");
+        if !slot.program.is_usable() {
+            return;
+        }
+        if may_be_dirty && !slot.program.workspace.is_clean() {
+            let workspace = slot.program.workspace.clone();
+            let Ok(Ok(())) = spawn_blocking(move || workspace.reset()).await else {
+                return;
+            };
+        }
         slot.jobs_left -= 1;
         slot.expires = Instant::now() + IDLE_MAX;
         if slot.jobs_left > 0 {
@@ -197,7 +192,7 @@ impl SlotPool {
             command: settings.command.clone(),
             env,
             folder: config.dir.join(WORK_DIR).join(format!("program-{number}")),
-            allowed: settings.is_confined().then(|| survey.allowed().clone()),
+            allowed: settings.is_confined().then(|| survey.allowed.clone()),
         }
     }
 }
