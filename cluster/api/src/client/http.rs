@@ -3,22 +3,20 @@
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use riftmesh_base::TraceId;
-use riftmesh_userio::path::parse_path;
+use riftmesh_base::mutex::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use ureq::RequestBuilder;
 use ureq::http::StatusCode;
 
-use super::access::from_variable;
 use super::address::{is_private, url};
 use super::failures::Failures;
 use super::policy::{HttpFailure, direct_agent};
-use super::{
-    CA_VARIABLE, CallFailure, KEY_VARIABLE, RatePatience, TrustRoots, parse_addresses, read_key,
-};
+use super::{CallFailure, RatePatience, TrustRoots, parse_addresses};
 use crate::answers::Envelope;
 use crate::keys::ApiKey;
 use crate::orders::{Order, OrderAnswer, OrderId, OrderMark, OrderRequest};
@@ -41,17 +39,22 @@ type HttpResponse = ureq::http::Response<ureq::Body>;
 type HttpResult = Result<HttpResponse, ureq::Error>;
 
 /// One request, in the form in which it is sent to each node in turn.
-struct Call<'a, T> {
-    path: &'a str,
-    /// True for a write, which a node may have applied even if its response was lost.
-    changes: bool,
-    /// The time for all nodes together. Without it, `send` sets its own limits.
-    deadline: Option<Duration>,
-    /// Sends the request through a client to a URL, within the time that is left.
-    send: &'a dyn Fn(&ApiClient, &str, Duration) -> HttpResult,
-    /// Reads a successful response.
-    read: &'a dyn Fn(HttpResponse) -> Result<T, ureq::Error>,
+#[derive(Clone, Copy)]
+enum Call<'a> {
+    /// A read with a deadline for all nodes together.
+    Get(Duration),
+    /// A write of a JSON body, with such a deadline.
+    Post(&'a [u8], Duration),
+    /// A write of a binary body, with such a deadline.
+    Upload(&'a [u8], Duration),
+    /// A read of a file, perhaps from an offset on. Each node has [`FILE_DEADLINE`].
+    Download(Option<u64>),
+    /// A read without a deadline.
+    Stream,
 }
+
+/// Reads a successful response.
+type Reader<'a, T> = &'a dyn Fn(HttpResponse) -> Result<T, ureq::Error>;
 
 /// A client of the HTTP API that every node serves. Queries and orders return or fail within two seconds, unless the
 /// client [waits at rate limits](ApiClient::with_patience). Without a key of its own, it shows a node of this machine
@@ -82,18 +85,6 @@ impl ApiClient {
             patience: None,
             prefers_tasks: false,
         }
-    }
-
-    /// Like [`Self::new`], with the key in `RIFTMESH_KEY` and the authorities in the file `RIFTMESH_CA`, where set.
-    ///
-    /// # Errors
-    /// Names the variable whose value is invalid.
-    pub fn from_env(addresses: &[String]) -> Result<Self, String> {
-        let mut client = Self::new(addresses);
-        client.key = from_variable(KEY_VARIABLE, read_key)?;
-        let read_roots = |path: &str| TrustRoots::read(&parse_path(path)?);
-        client.agent = direct_agent(from_variable(CA_VARIABLE, read_roots)?.as_ref());
-        Ok(client)
     }
 
     /// Sends `key` with every request. Calls are then refused unless each address is `https://` or loopback.
@@ -131,26 +122,22 @@ impl ApiClient {
         self.trace
     }
 
-    fn with_headers<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
+    /// Adds the headers and the deadline, if there is one, to a request.
+    fn prepare<B>(&self, request: RequestBuilder<B>, left: Option<Duration>) -> RequestBuilder<B> {
+        let connect = match request.uri_ref().and_then(|uri| uri.scheme_str()) {
+            // The TLS handshake takes a second round trip.
+            Some("https") => 2 * CONNECT_TIMEOUT,
+            _ => CONNECT_TIMEOUT,
+        };
+        let connect = left.map_or(connect, |left| left.min(connect));
         let mut request = request.header("traceparent", traceparent(self.trace));
         if self.prefers_tasks {
             request = request.header("prefer", "tasks");
         }
-        match &self.key {
-            Some(key) => request.header("authorization", format!("Bearer {}", key.to_text())),
-            None => request,
+        if let Some(key) = &self.key {
+            request = request.header("authorization", format!("Bearer {}", key.to_text()));
         }
-    }
-
-    /// Adds the headers and the deadline to a request.
-    fn prepare<B>(
-        &self,
-        request: ureq::RequestBuilder<B>,
-        left: Duration,
-    ) -> ureq::RequestBuilder<B> {
-        let connect = connect_timeout(&request).min(left);
-        let config = self.with_headers(request).config();
-        let config = config.timeout_global(Some(left));
+        let config = request.config().timeout_global(left);
         config.timeout_connect(Some(connect)).build()
     }
 
@@ -177,21 +164,7 @@ impl ApiClient {
         path: &str,
         deadline: Duration,
     ) -> Result<Envelope<T>, AskError> {
-        Ok(self.query(path, deadline)?.0)
-    }
-
-    fn query<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        deadline: Duration,
-    ) -> Result<(Envelope<T>, &str), AskError> {
-        self.call(&Call {
-            path,
-            changes: false,
-            deadline: Some(deadline),
-            send: &|client, url, left| client.prepare(client.agent.get(url), left).call(),
-            read: &read_answer,
-        })
+        Ok(self.call(path, Call::Get(deadline), &read_answer)?.0)
     }
 
     /// Like [`ApiClient::get`], but also returns a client that talks only to the node that responded.
@@ -199,7 +172,7 @@ impl ApiClient {
         &self,
         path: &str,
     ) -> Result<(Envelope<T>, Self), AskError> {
-        let (envelope, address) = self.query(path, DEADLINE)?;
+        let (envelope, address) = self.call(path, Call::Get(DEADLINE), &read_answer)?;
         let pinned = Self {
             addresses: Ok(vec![address.to_owned()]),
             ..self.clone()
@@ -224,14 +197,10 @@ impl ApiClient {
         body: &impl Serialize,
         deadline: Duration,
     ) -> Result<Envelope<T>, AskError> {
-        let call = Call {
-            path,
-            changes: true,
-            deadline: Some(deadline),
-            send: &|client, url, left| client.prepare(client.agent.post(url), left).send_json(body),
-            read: &read_answer,
-        };
-        Ok(self.call(&call)?.0)
+        let json = serde_json::to_vec_pretty(body);
+        let json = json.map_err(|error| CallFailure::Refused(error.to_string()))?;
+        let call = Call::Post(&json, deadline);
+        Ok(self.call(path, call, &read_answer)?.0)
     }
 
     /// Returns an id for a new order. If a node responds quickly, the id includes an [`OrderMark`], which prevents a
@@ -260,20 +229,8 @@ impl ApiClient {
         bytes: &[u8],
         deadline: Duration,
     ) -> Result<Envelope<T>, AskError> {
-        let call = Call {
-            path,
-            changes: true,
-            deadline: Some(deadline),
-            send: &|client, url, left| {
-                let request = client.agent.post(url);
-                let request = request.content_type("application/octet-stream");
-                // A node that refuses the key hangs up without reading the body, and its answer would be lost.
-                let request = request.header("expect", "100-continue");
-                client.prepare(request, left).send(bytes)
-            },
-            read: &read_answer,
-        };
-        Ok(self.call(&call)?.0)
+        let call = Call::Upload(bytes, deadline);
+        Ok(self.call(path, call, &read_answer)?.0)
     }
 
     /// Sends an order. Retries with the same id are deduplicated.
@@ -289,14 +246,8 @@ impl ApiClient {
 
     /// Downloads `path`, at most `max` bytes, from the first node that serves it.
     pub fn download(&self, path: &str, max: u64) -> Result<Vec<u8>, AskError> {
-        let call = Call {
-            path,
-            changes: false,
-            deadline: None,
-            send: &|client, url, _| client.prepare(client.agent.get(url), FILE_DEADLINE).call(),
-            read: &|mut response| response.body_mut().with_config().limit(max).read_to_vec(),
-        };
-        Ok(self.call(&call)?.0)
+        let read = |mut it: HttpResponse| it.body_mut().with_config().limit(max).read_to_vec();
+        Ok(self.call(path, Call::Download(None), &read)?.0)
     }
 
     /// Opens a file from `offset` on. Reading fails after the deadline of a download, and the caller then goes on.
@@ -305,22 +256,12 @@ impl ApiClient {
         path: &str,
         offset: u64,
     ) -> Result<impl Read + use<>, AskError> {
-        let call = Call {
-            path,
-            changes: false,
-            deadline: None,
-            send: &|client, url, _| {
-                let range = format!("bytes={offset}-");
-                let request = client.agent.get(url).header("range", range);
-                client.prepare(request, FILE_DEADLINE).call()
-            },
-            read: &|response| match response.status() {
-                // A proxy that ignores the range would send the file's beginning.
-                StatusCode::OK if offset > 0 => Err(ureq::Error::StatusCode(200)),
-                _ => Ok(response.into_body().into_reader()),
-            },
+        let read = |response: HttpResponse| match response.status() {
+            // A proxy that ignores the range would send the file's beginning.
+            StatusCode::OK if offset > 0 => Err(ureq::Error::StatusCode(200)),
+            _ => Ok(response.into_body().into_reader()),
         };
-        Ok(self.call(&call)?.0)
+        Ok(self.call(path, Call::Download(Some(offset)), &read)?.0)
     }
 
     pub(super) fn address_count(&self) -> usize {
@@ -339,27 +280,16 @@ impl ApiClient {
 
     /// Opens a streaming response from the first node that accepts the request. Reading has no deadline.
     pub fn stream(&self, path: &str) -> Result<impl BufRead + use<>, AskError> {
-        let call = Call {
-            path,
-            changes: false,
-            deadline: None,
-            send: &|client, url, _| {
-                let request = client.agent.get(url);
-                let connect = connect_timeout(&request);
-                let config = client.with_headers(request).config();
-                config.timeout_connect(Some(connect)).build().call()
-            },
-            read: &|response| Ok(BufReader::new(response.into_body().into_reader())),
-        };
-        Ok(self.call(&call)?.0)
+        let read = |response: HttpResponse| Ok(BufReader::new(response.into_body().into_reader()));
+        Ok(self.call(path, Call::Stream, &read)?.0)
     }
 
     /// Returns the first successful response and the address that gave it, after waiting at rate limits.
-    fn call<T>(&self, call: &Call<'_, T>) -> Result<(T, &str), AskError> {
+    fn call<T>(&self, path: &str, call: Call, read: Reader<T>) -> Result<(T, &str), AskError> {
         let mut waited = Duration::ZERO;
         loop {
             let mut failures = Failures::default();
-            if let Some(answer) = self.try_nodes(call, &mut failures)? {
+            if let Some(answer) = self.try_nodes(path, call, read, &mut failures)? {
                 self.patience.iter().for_each(RatePatience::note_answer);
                 return Ok(answer);
             }
@@ -373,15 +303,34 @@ impl ApiClient {
         }
     }
 
+    /// Sends a request to a URL. `left` is the rest of its deadline.
+    fn send_to(&self, url: &str, call: Call, left: Duration) -> HttpResult {
+        let get = |left| self.prepare(self.agent.get(url), left);
+        let post = |kind| self.prepare(self.agent.post(url).content_type(kind), Some(left));
+        match call {
+            Call::Get(_) => get(Some(left)).call(),
+            Call::Post(json, _) => post("application/json; charset=utf-8").send(json),
+            // A node that refuses the key hangs up without reading the body, and its answer would be lost.
+            Call::Upload(bytes, _) => post("application/octet-stream")
+                .header("expect", "100-continue")
+                .send(bytes),
+            Call::Download(None) => get(Some(FILE_DEADLINE)).call(),
+            Call::Download(Some(offset)) => get(Some(FILE_DEADLINE))
+                .header("range", format!("bytes={offset}-"))
+                .call(),
+            Call::Stream => get(None).call(),
+        }
+    }
+
     /// Sends a request to one node, with its owner's key unless this client has a key.
-    fn send<T>(&self, call: &Call<'_, T>, address: &str, left: Duration) -> HttpResult {
+    fn send(&self, address: &str, path: &str, call: Call, left: Duration) -> HttpResult {
         let find = || OwnerKey::find(address).filter(|_| self.key.is_none());
         let send_with = |owner: &Option<OwnerKey>, left| match owner {
             Some(owner) => {
-                let url = url(&owner.address.to_string(), call.path);
-                (call.send)(&self.as_owner(owner), &url, left)
+                let url = url(&owner.address.to_string(), path);
+                self.as_owner(owner).send_to(&url, call, left)
             }
-            None => (call.send)(self, &url(address, call.path), left),
+            None => self.send_to(&url(address, path), call, left),
         };
         let (began, owner) = (Instant::now(), find());
         let response = send_with(&owner, left)?;
@@ -398,8 +347,7 @@ impl ApiClient {
     /// A connection that is older than the key may lead to another account, which had the port while the node was
     /// down. So each key gets connections of its own.
     fn as_owner(&self, owner: &OwnerKey) -> Self {
-        let agents = self.owner_agents.lock();
-        let mut agents = agents.unwrap_or_else(PoisonError::into_inner);
+        let mut agents = self.owner_agents.lock();
         let fresh = || (owner.key.clone(), direct_agent(None));
         let known = agents.entry(owner.address).or_insert_with(fresh);
         if known.0 != owner.key {
@@ -415,12 +363,20 @@ impl ApiClient {
     /// Tries each node once, until one succeeds or refuses for good.
     fn try_nodes<T>(
         &self,
-        call: &Call<'_, T>,
+        path: &str,
+        call: Call,
+        read: Reader<T>,
         failures: &mut Failures,
     ) -> Result<Option<(T, &str)>, AskError> {
+        // A node may have applied a write even if its response was lost.
+        let (changes, deadline) = match call {
+            Call::Get(deadline) => (false, Some(deadline)),
+            Call::Post(_, deadline) | Call::Upload(_, deadline) => (true, Some(deadline)),
+            Call::Download(_) | Call::Stream => (false, None),
+        };
         let (addresses, began) = (self.addresses()?, Instant::now());
         for address in addresses {
-            let left = call.deadline.map_or(Duration::MAX, |deadline| {
+            let left = deadline.map_or(Duration::MAX, |deadline| {
                 let left = deadline.saturating_sub(began.elapsed());
                 match addresses.len() {
                     1 => left,
@@ -432,21 +388,21 @@ impl ApiClient {
                 failures.note(address, &"not asked, no time left");
                 continue;
             }
-            let mut response = match self.send(call, address, left) {
+            let mut response = match self.send(address, path, call, left) {
                 Ok(response) => response,
                 Err(error) => {
                     let failure = HttpFailure::from(error);
-                    failures.maybe_applied |= call.changes && failure.may_have_arrived();
+                    failures.maybe_applied |= changes && failure.may_have_arrived();
                     failures.no_response(address, &failure);
                     continue;
                 }
             };
             let status = response.status();
             if status.is_success() {
-                match (call.read)(response) {
+                match read(response) {
                     Ok(answer) => return Ok(Some((answer, address))),
                     Err(error) => {
-                        failures.maybe_applied |= call.changes;
+                        failures.maybe_applied |= changes;
                         failures.unreadable(address, &error.into());
                     }
                 }
@@ -467,9 +423,8 @@ impl ApiClient {
                 }));
             }
             // Of a server's errors, only 503 guarantees that nothing was done.
-            failures.maybe_applied |= call.changes
-                && status != StatusCode::SERVICE_UNAVAILABLE
-                && !status.is_client_error();
+            failures.maybe_applied |=
+                changes && status != StatusCode::SERVICE_UNAVAILABLE && !status.is_client_error();
             failures.error_status(address, &response, text);
         }
         Ok(None)
@@ -485,14 +440,6 @@ fn is_refusal(status: StatusCode) -> bool {
 fn read_answer<T: DeserializeOwned>(mut response: HttpResponse) -> Result<T, ureq::Error> {
     let body = response.body_mut().with_config().limit(u64::MAX);
     Ok(serde_json::from_slice(&body.read_to_vec()?)?)
-}
-
-fn connect_timeout<B>(request: &ureq::RequestBuilder<B>) -> Duration {
-    match request.uri_ref().and_then(|uri| uri.scheme_str()) {
-        // The TLS handshake takes a second round trip.
-        Some("https") => 2 * CONNECT_TIMEOUT,
-        _ => CONNECT_TIMEOUT,
-    }
 }
 
 #[cfg(test)]

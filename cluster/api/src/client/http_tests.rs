@@ -57,33 +57,20 @@ fn unknown_outcome_outlasts_later_refusals() {
     assert_eq!(asked(&[node(NOT_KNOWN), node(INVALID)]), "refused");
 }
 
-/// A node that responds with 503 is running, so the error must not send the user looking for dead processes.
+/// "Is the cluster running?" sends the user looking for dead processes, so it is only asked if nothing has responded.
 #[test]
-fn missing_leader_is_not_reported_as_dead_cluster() {
-    let error_of = |nodes: &[String]| {
-        let asked = ApiClient::new(nodes).get::<Value>("/v1/queue");
-        asked.unwrap_err().to_string()
-    };
-    let unavailable = error_of(&[closed_port(), node(Some("503 Service Unavailable"))]);
-    assert!(unavailable.contains("`riftmesh quorum`"), "{unavailable}");
-    assert!(!unavailable.contains("running?"), "{unavailable}");
-    let silent = error_of(&[closed_port()]);
-    assert!(silent.contains("is the cluster running?"), "{silent}");
-}
-
-/// "No node answered" suggests dead processes, so it is only used if there was no response at all.
-#[test]
-fn unreadable_response_is_not_reported_as_no_response() {
-    let garbage = node(Some("200 OK"));
-    let error = ApiClient::new(&[garbage])
-        .get::<Value>("/v1/status")
-        .unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .starts_with("nodes gave unexpected answers"),
-        "{error}"
-    );
+fn the_error_says_whether_any_node_has_responded() {
+    let no_leader = node(Some("503 Service Unavailable"));
+    for (nodes, expected) in [
+        (vec![closed_port(), no_leader], "`riftmesh quorum`"),
+        (vec![node(Some("200 OK"))], "nodes gave unexpected answers"),
+        (vec![closed_port()], "is the cluster running?"),
+    ] {
+        let asked = ApiClient::new(&nodes).get::<Value>("/v1/queue");
+        let error = asked.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(error.contains("running?"), expected.contains("running?"));
+    }
 }
 
 /// An invalid address fails the first call, before any node is contacted.
@@ -109,19 +96,11 @@ fn a_rate_limit_is_final_only_when_patience_has_run_out() {
     const LIMITED: Option<&str> = Some("429 Too Many Requests\r\nretry-after: 600");
     let patience = RatePatience::new(Duration::from_secs(5), Duration::MAX, |_| ());
     let post = |nodes: &[String], patience: Option<&RatePatience>| {
-        outcome(
-            ApiClient::new(nodes)
-                .with_patience(patience.cloned())
-                .post("/v1/orders", &()),
-        )
+        let client = ApiClient::new(nodes).with_patience(patience.cloned());
+        outcome(client.post("/v1/orders", &()))
     };
     assert_eq!(post(&[node(LIMITED)], None), "unavailable");
-    assert_eq!(
-        post(&[closed_port(), node(LIMITED)], Some(&patience)),
-        "refused"
-    );
-    assert_eq!(
-        post(&[node(None), node(LIMITED)], Some(&patience)),
-        "unknown"
-    );
+    for (first, expected) in [(closed_port(), "refused"), (node(None), "unknown")] {
+        assert_eq!(post(&[first, node(LIMITED)], Some(&patience)), expected);
+    }
 }

@@ -23,7 +23,7 @@ type Connection = Box<dyn Transport>;
 
 /// The usual name lookup, with errors that are marked as such.
 #[derive(Debug)]
-pub(super) struct PolicyResolver;
+struct PolicyResolver;
 
 impl Resolver for PolicyResolver {
     fn resolve(
@@ -32,34 +32,29 @@ impl Resolver for PolicyResolver {
         config: &Config,
         timeout: NextTimeout,
     ) -> Result<ResolvedSocketAddrs, Error> {
-        DefaultResolver::default()
-            .resolve(uri, config, timeout)
-            .map_err(|error| {
-                let cause = match error {
-                    Error::Timeout(_) => HttpCause::Timeout,
-                    _ => HttpCause::UnknownHost,
-                };
-                HttpFailure::unsent(cause).wrapped()
-            })
+        let resolved = DefaultResolver::default().resolve(uri, config, timeout);
+        resolved.map_err(|error| match error {
+            Error::Timeout(_) => HttpFailure::unsent(HttpCause::Timeout).wrapped(),
+            _ => HttpFailure::unsent(HttpCause::UnknownHost).wrapped(),
+        })
     }
 }
 
 /// Connects directly or through a proxy, and adds TLS.
 #[derive(Debug)]
-pub(super) struct PolicyConnector {
+struct PolicyConnector {
     roots: Option<TrustRoots>,
     /// It is loaded for the first HTTPS request, because most commands make none.
     trust: OnceLock<Result<ClientTrust, rustls::Error>>,
 }
 
-impl PolicyConnector {
-    pub fn new(roots: Option<TrustRoots>) -> Self {
-        Self {
-            roots,
-            trust: OnceLock::new(),
-        }
-    }
+/// Returns an agent that trusts `roots`, or else the system's authorities and Mozilla's.
+pub(super) fn agent(config: Config, roots: Option<TrustRoots>) -> ureq::Agent {
+    let trust = OnceLock::new();
+    ureq::Agent::with_parts(config, PolicyConnector { roots, trust }, PolicyResolver)
+}
 
+impl PolicyConnector {
     fn open(&self, details: &ConnectionDetails<'_>) -> Result<Connection, HttpFailure> {
         let plain = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
         let plain = Connector::<()>::connect(&plain, details, None)

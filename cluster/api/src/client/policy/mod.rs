@@ -20,7 +20,6 @@ use ureq::config::ConfigBuilder;
 use ureq::http::{Response, StatusCode, Uri, header};
 use ureq::typestate::AgentScope;
 
-use self::connector::{PolicyConnector, PolicyResolver};
 pub use self::failure::{HttpCause, HttpFailure};
 use self::proxy::ChosenProxy;
 pub use self::proxy::is_loopback_host;
@@ -47,8 +46,7 @@ fn config() -> ConfigBuilder<AgentScope> {
 
 /// Returns an agent for requests to nodes.
 pub(super) fn direct_agent(roots: Option<&TrustRoots>) -> ureq::Agent {
-    let connector = PolicyConnector::new(roots.cloned());
-    ureq::Agent::with_parts(config().build(), connector, PolicyResolver)
+    connector::agent(config().build(), roots.cloned())
 }
 
 /// Posts `body` to a server outside the cluster, without following redirects. A user and password in `url` are sent as
@@ -68,7 +66,7 @@ pub fn post(
         .timeout_global(Some(deadline))
         .max_redirects(0)
         .proxy(proxy.map(|proxy| proxy.server));
-    let agent = ureq::Agent::with_parts(config.build(), PolicyConnector::new(None), PolicyResolver);
+    let agent = connector::agent(config.build(), None);
     let path = url.path_and_query().map_or("/", |path| path.as_str());
     let path = path.trim_prefix('/');
     let scheme = url.scheme_str().unwrap_or("http");

@@ -25,26 +25,19 @@ fn chosen(url: &str, variables: &str) -> String {
 
 #[test]
 fn the_proxy_is_chosen_by_scheme() {
+    let (http, https) = ("http://a.test", "https://a.test");
     for (url, variables, expected) in [
+        (http, "https_proxy=p:1;http_proxy=p:2", "http_proxy 2"),
+        (http, "HTTP_PROXY=p:1;HTTPS_PROXY=p:2", "direct"),
+        (https, "http_proxy=p:1;HTTP_PROXY=p:2", "direct"),
+        (https, "HTTPS_PROXY=p:1;https_proxy=p:2", "https_proxy 2"),
         (
-            "http://a.test",
-            "https_proxy=p:1;http_proxy=p:2",
-            "http_proxy 2",
-        ),
-        ("http://a.test", "HTTP_PROXY=p:1;HTTPS_PROXY=p:2", "direct"),
-        ("https://a.test", "http_proxy=p:1;HTTP_PROXY=p:2", "direct"),
-        (
-            "https://a.test",
-            "HTTPS_PROXY=p:1;https_proxy=p:2",
-            "https_proxy 2",
-        ),
-        (
-            "https://a.test",
+            https,
             "https_proxy=;ALL_PROXY=http://u:s@p/",
             "ALL_PROXY 1080",
         ),
         (
-            "https://a.test",
+            https,
             "ALL_PROXY=socks5://p;HTTPS_PROXY=p:1",
             "HTTPS_PROXY 1",
         ),
@@ -65,23 +58,10 @@ fn no_proxy_takes_spaces_domains_and_ranges() {
     let list =
         "all_proxy=p:1;NO_PROXY=one.test, Two.test .three.test,10.0.0.0/8,,fd00::/8,192.0.2.1,2.2";
     let is_direct = |host: &str| chosen(&format!("https://{host}/"), list) == "direct";
-    for host in [
-        "two.test",
-        "a.TWO.test.",
-        "three.test:8",
-        "10.1.2.3",
-        "[fd00::1]",
-        "192.0.2.1",
-    ] {
+    for host in "two.test a.TWO.test. three.test:8 10.1.2.3 [fd00::1] 192.0.2.1".split(' ') {
         assert!(is_direct(host), "{host}");
     }
-    for host in [
-        "none.test",
-        "two.test.other",
-        "11.0.0.1",
-        "192.0.2.2",
-        "[fe00::1]",
-    ] {
+    for host in "none.test two.test.other 11.0.0.1 192.0.2.2 [fe00::1]".split(' ') {
         assert!(!is_direct(host), "{host}");
     }
     assert_eq!(
@@ -93,12 +73,8 @@ fn no_proxy_takes_spaces_domains_and_ranges() {
 #[test]
 fn retry_after_holds_seconds_or_a_date() {
     let read = |text: &str| {
-        retry_after(
-            &Response::builder()
-                .header("retry-after", text)
-                .body(())
-                .unwrap(),
-        )
+        let response = Response::builder().header("retry-after", text);
+        retry_after(&response.body(()).unwrap())
     };
     assert_eq!(read("120"), Some(Duration::from_secs(120)));
     assert_eq!(read("0.5"), Some(Duration::from_millis(500)));
@@ -134,13 +110,9 @@ fn visit((certificate, key): &Identity, trusted: &Identity) -> Result<(), HttpCa
     let key = PrivatePkcs8KeyDer::from(key.serialize_der());
     let client = super::trust::ClientTrust::load(None).unwrap().config;
     let config = ServerConfig::builder_with_provider(Arc::clone(client.crypto_provider()));
-    let config = config
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth();
-    let config = config
-        .with_single_cert(vec![certificate.clone()], key.into())
-        .unwrap();
+    let config = config.with_safe_default_protocol_versions().unwrap();
+    let (config, chain) = (config.with_no_client_auth(), vec![certificate.clone()]);
+    let config = config.with_single_cert(chain, key.into()).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}/", listener.local_addr().unwrap());
     std::thread::spawn(move || {

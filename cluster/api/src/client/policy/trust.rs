@@ -75,11 +75,9 @@ pub(super) fn certificate_detail(error: &CertificateError) -> Option<&webpki::Er
 
 /// The library reports these two only after it has checked the dates. A test holds it to that order.
 fn lacks_only_an_issuer(error: &CertificateError) -> bool {
+    let detail = certificate_detail(error);
     *error == CertificateError::UnknownIssuer
-        || matches!(
-            certificate_detail(error),
-            Some(webpki::Error::CaUsedAsEndEntity)
-        )
+        || matches!(detail, Some(webpki::Error::CaUsedAsEndEntity))
 }
 
 impl ServerCertVerifier for Verifier {
@@ -92,18 +90,16 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(own)?;
-        let is_listed = || {
-            self.listed
-                .iter()
-                .any(|known| known.as_ref() == own.as_ref())
-        };
-        match verify_server_cert_signed_by_trust_anchor(
+        let is_listed = || self.listed.iter().any(|it| it.as_ref() == own.as_ref());
+        let (roots, algorithms) = (&self.roots, self.algorithms.all);
+        let chain = verify_server_cert_signed_by_trust_anchor(
             &parsed,
-            &self.roots,
+            roots,
             intermediates,
             now,
-            self.algorithms.all,
-        ) {
+            algorithms,
+        );
+        match chain {
             Err(Error::InvalidCertificate(error))
                 if lacks_only_an_issuer(&error) && is_listed() => {}
             chain => chain?,

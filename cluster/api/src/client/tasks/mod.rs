@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use super::patience::sleep;
 use super::{ApiClient, AskError, CallFailure};
 use crate::tasks::{
-    ChecksumWriter, EndedTasks, FileInfo, FolderKind, JsonText, LogPage, OfferedTask, ResultPage,
-    TaskEventFilter, TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskStatus, TaskText,
-    WAIT_MAX, WaitRequest, WhyAnswer,
+    Checksum, FileInfo, FolderKind, JsonText, LogPage, OfferedTask, ResultPage, TaskEventFilter,
+    TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskStatus, TaskText, WAIT_MAX,
+    WhyAnswer,
 };
 
 /// The time for which a request is repeated while the cluster fails over.
@@ -93,18 +93,6 @@ impl TaskClient {
         self.get("/v1/tasks", json!(filter), Duration::ZERO)
     }
 
-    /// Waits until one of the jobs has ended.
-    pub fn wait_any(&self, ids: &[JobId], wait: Duration) -> Result<EndedTasks, AskError> {
-        let request = WaitRequest {
-            ids: ids.to_vec(),
-            wait: Some(wait.min(WAIT_MAX)),
-        };
-        let mut answer: EndedTasks = self.post("/v1/tasks/wait", &request, wait)?;
-        let ended = answer.ended.into_iter().map(|job| self.with_result(job));
-        answer.ended = ended.collect::<Result<_, _>>()?;
-        Ok(answer)
-    }
-
     /// Returns an array's results from `cursor` on, which is 0 at first, and waits for at least one.
     pub fn results(&self, id: JobId, cursor: u64, wait: Duration) -> Result<ResultPage, AskError> {
         let path = format!("/v1/tasks/{id}/results");
@@ -117,18 +105,6 @@ impl TaskClient {
             }
         }
         Ok(page)
-    }
-
-    /// Cancels a job or an array.
-    pub fn cancel(&self, id: JobId) -> Result<TaskJob, AskError> {
-        let path = format!("/v1/tasks/{id}/cancel");
-        self.post(&path, &json!({}), Duration::ZERO)
-    }
-
-    /// Runs a failed job again, or the failed members of an array.
-    pub fn retry(&self, id: JobId) -> Result<TaskJob, AskError> {
-        let once = json!({"client": rand::random::<u64>()});
-        self.post(&format!("/v1/tasks/{id}/retry"), &once, Duration::ZERO)
     }
 
     /// Deletes a job or an array that has ended, with its results and files.
@@ -237,31 +213,7 @@ impl TaskClient {
             sleep(FAILOVER_PAUSE);
         }
     }
-}
 
-/// The first of several nodes gets five sixths of a deadline.
-fn deadline(wait: Duration) -> Duration {
-    (wait.min(WAIT_MAX) + ANSWER_WITHIN) * 6 / 5
-}
-
-/// Appends the wait and the fields of `query` that are not null.
-fn url(path: &str, mut query: Value, wait: Duration) -> String {
-    if !wait.is_zero() {
-        query["wait"] = format!("{}ms", wait.min(WAIT_MAX).as_millis()).into();
-    }
-    let fields = query.as_object().into_iter().flatten();
-    let pairs = fields.filter_map(|(name, value)| match value {
-        Value::Null => None,
-        Value::String(text) => Some(format!(
-            "{name}={}",
-            utf8_percent_encode(text, NON_ALPHANUMERIC)
-        )),
-        other => Some(format!("{name}={other}")),
-    });
-    format!("{path}?{}", pairs.collect::<Vec<_>>().join("&"))
-}
-
-impl TaskClient {
     /// Downloads the result of a job that has `result_in_file`.
     pub fn with_result(&self, mut job: TaskJob) -> Result<TaskJob, AskError> {
         if std::mem::take(&mut job.result_in_file) {
@@ -294,16 +246,36 @@ impl TaskClient {
         let (kind, mut bytes) = (FolderKind::Result, Vec::new());
         let file = self.files(job, kind)?.pop();
         let file = file.ok_or_else(|| CallFailure::Refused(format!("{job} has no result")))?;
-        let mut digest = ChecksumWriter::default();
         self.receive(job, kind, &file, 0, &mut |chunk| {
             bytes.extend(chunk);
-            digest.update(chunk);
             Ok(())
         })?;
-        if digest.finish() != file.sha256 {
+        if Checksum::of(&bytes) != file.sha256 {
             let why = format!("the result of {job} has a wrong SHA-256 digest; ask again");
             return Err(CallFailure::Refused(why));
         }
         Ok(bytes)
     }
+}
+
+/// The first of several nodes gets five sixths of a deadline.
+fn deadline(wait: Duration) -> Duration {
+    (wait.min(WAIT_MAX) + ANSWER_WITHIN) * 6 / 5
+}
+
+/// Appends the wait and the fields of `query` that are not null.
+fn url(path: &str, mut query: Value, wait: Duration) -> String {
+    if !wait.is_zero() {
+        query["wait"] = format!("{}ms", wait.min(WAIT_MAX).as_millis()).into();
+    }
+    let fields = query.as_object().into_iter().flatten();
+    let pairs = fields.filter_map(|(name, value)| match value {
+        Value::Null => None,
+        Value::String(text) => Some(format!(
+            "{name}={}",
+            utf8_percent_encode(text, NON_ALPHANUMERIC)
+        )),
+        other => Some(format!("{name}={other}")),
+    });
+    format!("{path}?{}", pairs.collect::<Vec<_>>().join("&"))
 }
