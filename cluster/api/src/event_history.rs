@@ -41,38 +41,15 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// All kinds.
-    pub const ALL: [Self; 12] = [
-        Self::Job,
-        Self::Node,
-        Self::Mesh,
-        Self::Leader,
-        Self::Model,
-        Self::Data,
-        Self::Setting,
-        Self::Lock,
-        Self::Trust,
-        Self::Problem,
-        Self::Cluster,
-        Self::Gap,
+    /// The names of the variants, in their order.
+    const NAMES: [&str; 12] = [
+        "job", "node", "mesh", "leader", "model", "data", "setting", "lock", "trust", "problem",
+        "cluster", "gap",
     ];
 
     /// Returns the name used in JSON and filters.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Job => "job",
-            Self::Node => "node",
-            Self::Mesh => "mesh",
-            Self::Leader => "leader",
-            Self::Model => "model",
-            Self::Data => "data",
-            Self::Setting => "setting",
-            Self::Lock => "lock",
-            Self::Trust => "trust",
-            Self::Problem => "problem",
-            Self::Cluster => "cluster",
-            Self::Gap => "gap",
-        }
+        Self::NAMES[self as usize]
     }
 }
 
@@ -80,9 +57,13 @@ impl FromStr for EventKind {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = Self::ALL.into_iter().find(|it| it.name() == text.trim());
-        let names = || Self::ALL.map(Self::name).join(", ");
-        known.ok_or_else(|| format!("{text:?} is not a kind of event: {}", names()))
+        let known = serde_json::from_value(text.trim().into());
+        known.map_err(|_| {
+            format!(
+                "{text:?} is not a kind of event: {}",
+                Self::NAMES.join(", ")
+            )
+        })
     }
 }
 
@@ -167,4 +148,17 @@ pub struct StoredEventPage {
     pub kept_since: Option<Millis>,
     /// The bytes that this page skipped, because they were damaged or already deleted.
     pub lost_bytes: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_has_its_own_name() {
+        for name in EventKind::NAMES {
+            assert_eq!(name.parse().map(EventKind::name), Ok(name));
+        }
+        assert_eq!(EventKind::Gap as usize + 1, EventKind::NAMES.len());
+    }
 }

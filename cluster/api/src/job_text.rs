@@ -170,15 +170,6 @@ fn example() -> Value {
 impl JobText {
     /// Builds the job. Its delay counts from the cluster time `now`.
     fn job(self, now: Millis) -> Result<NewJob, String> {
-        let limit = self.time_limit.map(Millis::from);
-        Ok(NewJob {
-            options: limit.map(JobOption::TimeLimit).into_iter().collect(),
-            request: self.request(now)?,
-            purpose: None,
-        })
-    }
-
-    fn request(self, now: Millis) -> Result<JobRequest, String> {
         let missing = |field| format!("`{field}` is missing");
         let payload = self.payload.ok_or_else(|| missing("payload"))?;
         let configuration = self.configuration.ok_or_else(|| missing("configuration"))?;
@@ -211,7 +202,12 @@ impl JobText {
             scope: self.scope.unwrap_or_default(),
             every: self.every.map(Into::into),
         };
-        Ok(JobRequest { spec, terms })
+        let limit = self.time_limit.map(|it| JobOption::TimeLimit(it.into()));
+        Ok(NewJob {
+            options: Vec::from_iter(limit),
+            request: JobRequest { spec, terms },
+            purpose: None,
+        })
     }
 }
 

@@ -78,14 +78,11 @@ impl FromStr for ApiKey {
     /// Ignores a byte order mark and surrounding whitespace.
     fn from_str(text: &str) -> Result<Self, ParseKeyError> {
         let text = text.trim_start_matches('\u{feff}').trim();
-        let parsed = text.strip_prefix(KEY_PREFIX).and_then(|rest| {
-            let (id, secret) = rest.split_once('_')?;
-            Some(Self {
-                id: id.parse().ok()?,
-                secret: secret.parse::<BlobHash>().ok()?.0,
-            })
-        });
-        parsed.ok_or(ParseKeyError)
+        let rest = text.strip_prefix(KEY_PREFIX).ok_or(ParseKeyError)?;
+        let (id, secret) = rest.split_once('_').ok_or(ParseKeyError)?;
+        let id = id.parse().map_err(|_| ParseKeyError)?;
+        let BlobHash(secret) = secret.parse().map_err(|_| ParseKeyError)?;
+        Ok(Self { id, secret })
     }
 }
 

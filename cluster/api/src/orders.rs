@@ -56,6 +56,17 @@ impl OrderRequest {
         let client = id.number;
         Self { client, order }
     }
+
+    /// Returns the command that executes the order. Its origin is derived from the order's id, so retries are
+    /// deduplicated.
+    pub fn command(self, mark: OrderMark, levels: &Levels) -> Command {
+        let (client, body) = (self.client, self.order.body(levels));
+        let origin = Some(match mark.after {
+            Some(after) => Sequence::new(client, after).advance(),
+            None => Origin { client, seq: 1 },
+        });
+        Command { origin, body }
+    }
 }
 
 /// The idempotency key of an order. An order is executed once, and a retry with the same id on any node gets the
@@ -79,12 +90,10 @@ pub struct ParseOrderIdError;
 impl OrderId {
     /// Creates an id for `order`. `number` must be random.
     pub fn new(number: u64, order: &Order) -> Self {
-        let check = order.check();
-        let mark = OrderMark::default();
         Self {
             number,
-            check,
-            mark,
+            check: order.check(),
+            mark: OrderMark::default(),
         }
     }
 
@@ -96,8 +105,7 @@ impl OrderId {
 
     /// The mark as a query string.
     pub(crate) fn mark(self) -> String {
-        let after = self.mark.after;
-        after.map_or_else(String::new, |after| format!("?after={after}"))
+        self.mark.after.map_or_default(|it| format!("?after={it}"))
     }
 
     /// True if this id's checksum matches `order`.
@@ -109,10 +117,7 @@ impl OrderId {
 impl Display for OrderId {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}{:04x}", self.number, self.check)?;
-        match self.mark.after {
-            Some(after) => write!(f, "{:x}", after.0),
-            None => Ok(()),
-        }
+        self.mark.after.map_or(Ok(()), |it| write!(f, "{:x}", it.0))
     }
 }
 
@@ -272,22 +277,6 @@ pub struct Levels {
     pub at: u32,
     /// The highest level that each voter's build supports.
     pub known: Vec<(NodeId, u32)>,
-}
-
-impl OrderRequest {
-    /// Returns the command that executes the order. Its origin is derived from the order's id, so retries are
-    /// deduplicated.
-    pub fn command(self, mark: OrderMark, levels: &Levels) -> Command {
-        let client = self.client;
-        let origin = match mark.after {
-            Some(after) => Sequence::new(client, after).advance(),
-            None => Origin { client, seq: 1 },
-        };
-        Command {
-            origin: Some(origin),
-            body: self.order.body(levels),
-        }
-    }
 }
 
 impl Levels {

@@ -148,11 +148,9 @@ impl Payload {
     /// # Errors
     /// Names the invalid field, its value and the allowed range.
     pub fn check(&self) -> Result<(), String> {
-        let within = |field: &str, found: u64, least: u64, most: u64| match found {
-            found if (least..=most).contains(&found) => Ok(()),
-            found => Err(format!(
-                "`{field}` is {found}: {least} to {most} are possible"
-            )),
+        let within = |field: &str, found: u64, least: u64, most: u64| {
+            let is_within = (least..=most).contains(&found);
+            is_within.ok_or_else(|| format!("`{field}` is {found}: {least} to {most} are possible"))
         };
         match self {
             Self::Selfplay {
@@ -181,9 +179,7 @@ impl Payload {
                     ));
                 }
                 if order.segments.is_empty() && order.list.is_none() {
-                    return Err(
-                        "`segments` is empty: training needs at least one segment".to_owned()
-                    );
+                    return Err("`segments` is empty: training needs at least one segment".into());
                 }
                 within("steps", order.steps, 1, STEPS_MAX)?;
                 within("batch", order.batch.into(), 1, BATCH_MAX)
@@ -270,67 +266,43 @@ mod tests {
         assert_eq!(Payload::from_json(&json).unwrap().to_json(), json);
     }
 
+    const SELFPLAY: &str =
+        r#"{"do":"selfplay","seed":7,"games":16,"simulations":8,"shape":"tiny","engine":"gumbel"}"#;
+    const TRAIN: &str = r#"{"do":"train","seed":7,"shape":"tiny","parent":null,"segments":[],"steps":1,"batch":1,"rows":0}"#;
+    const MATCH: &str = r#"{"do":"evaluate","seed":7,"shape":"tiny","candidate":"random","opponent":WHO,"games":2}"#;
+
+    fn check(json: &str, from: &str, to: &str) -> Result<(), String> {
+        assert!(json.contains(from), "{from}");
+        let payload = Payload::from_json(&json.replace(from, to));
+        payload.map_err(|error| error.to_string())?.check()
+    }
+
     /// An invalid job is rejected on submission, with the field and its allowed values.
     #[test]
     fn impossible_numbers_and_names_are_refused() {
-        let selfplay = |change: &str, to: &str| {
-            let json = r#"{"do":"selfplay","seed":7,"games":16,"simulations":16,"shape":"tiny","engine":"gumbel"}"#;
-            assert!(json.contains(change), "{change}");
-            json.replace(change, to)
-        };
-        let refusal = |json: &str| {
-            let payload = Payload::from_json(json).map_err(|error| error.to_string());
-            payload.and_then(|payload| payload.check()).unwrap_err()
-        };
-        for (json, named) in [
+        let (recipe, unsearched) = (r#"7,"recipe":{"root_visits":0}"#, r#"7,"full_percent":0"#);
+        let costly = r#"{"untrained":{"simulations":4000000}}"#;
+        for (json, from, to, named) in [
             (
-                selfplay("tiny", "tinyy"),
+                SELFPLAY,
+                "tiny",
+                "tinyy",
                 "unknown variant `tinyy`, expected one of `tiny`",
             ),
-            (
-                selfplay("7", r#"7,"recipe":{"root_visits":0}"#),
-                "`root_visits` is 0: 1 to",
-            ),
-            (selfplay("gumbel", "gumbal"), "`gumbal` names no engine"),
-            (
-                selfplay(r#""games":16"#, r#""games":0"#),
-                "`games` is 0: 1 to",
-            ),
-            (
-                selfplay(r#""simulations":16"#, r#""simulations":0"#),
-                "`simulations` is 0: 1 to",
-            ),
-            (
-                selfplay(r#""seed":7"#, r#""seed":7,"full_percent":0"#),
-                "`full_percent` is 0",
-            ),
+            (SELFPLAY, "7", recipe, "`root_visits` is 0: 1 to"),
+            (SELFPLAY, "gumbel", "gumbal", "`gumbal` names no engine"),
+            (SELFPLAY, "16", "0", "`games` is 0: 1 to"),
+            (SELFPLAY, "8", "0", "`simulations` is 0: 1 to"),
+            (SELFPLAY, "7", unsearched, "`full_percent` is 0"),
+            (TRAIN, "", "", "`segments` is empty"),
+            (MATCH, "WHO", costly, "`opponent.simulations` is 4000000"),
+            (MATCH, "WHO", r#""random""#, "against itself"),
         ] {
-            let message = refusal(&json);
-            assert!(message.contains(named), "{json}: {message}");
+            let message = check(json, from, to).unwrap_err();
+            assert!(message.contains(named), "{to}: {message}");
         }
-        let random =
-            selfplay("gumbel", "random").replace(r#""simulations":16"#, r#""simulations":0"#);
-        assert_eq!(
-            Payload::from_json(&random).unwrap().check(),
-            Ok(()),
-            "random play does not search"
-        );
-        let train = r#"{"do":"train","seed":7,"shape":"tiny","parent":null,"segments":[],"steps":1,"batch":1,"rows":0}"#;
-        assert!(refusal(train).contains("`segments` is empty"));
-        let evaluate = r#"{"do":"evaluate","seed":7,"shape":"tiny","candidate":"random","opponent":{"untrained":{"simulations":4000000}},"games":2}"#;
-        assert!(refusal(evaluate).contains("`opponent.simulations` is 4000000"));
-        let bare = evaluate.replace("4000000", "0");
-        assert_eq!(
-            Payload::from_json(&bare).unwrap().check(),
-            Ok(()),
-            "the bare policy plays"
-        );
-    }
-
-    #[test]
-    fn match_against_itself_is_refused() {
-        let json = r#"{"do":"evaluate","seed":7,"shape":"tiny","candidate":"random","opponent":"random","games":2}"#;
-        let error = Payload::from_json(json).unwrap().check().unwrap_err();
-        assert!(error.contains("against itself"), "{error}");
+        // Random play and the bare policy need no simulations.
+        check(&SELFPLAY.replace("gumbel", "random"), "8", "0").unwrap();
+        check(MATCH, "WHO", &costly.replace("4000000", "0")).unwrap();
     }
 }

@@ -266,11 +266,8 @@ impl NodeReport {
             return Err(format!("{} GPUs in one report", self.devices.len()));
         }
         let texts = self.devices.iter().flat_map(|it| [&it.model, &it.driver]);
-        match texts.map(String::len).max() {
-            Some(bytes) if bytes > DeviceReport::TEXT_BYTES_MAX => {
-                Err(format!("a text of {bytes} bytes in a report"))
-            }
-            Some(_) | None => Ok(()),
-        }
+        let bytes = texts.map(String::len).max().unwrap_or(0);
+        (bytes <= DeviceReport::TEXT_BYTES_MAX)
+            .ok_or_else(|| format!("a text of {bytes} bytes in a report"))
     }
 }

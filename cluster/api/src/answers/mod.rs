@@ -156,12 +156,7 @@ pub enum ReadMode {
 
 impl std::fmt::Display for ReadMode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Linearizable => "linearizable",
-            Self::Stale => "stale",
-            Self::Bounded => "bounded",
-            Self::Gossip => "gossip",
-        })
+        self.serialize(f)
     }
 }
 
@@ -268,7 +263,7 @@ pub struct QuorumAnswer {
 }
 
 /// One voter as the answering node sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VoterAnswer {
     /// The voter's node id.
     pub node: NodeId,

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use riftmesh_base::{JobId, Millis};
 use riftmesh_statemachine::job::JobPhase;
 use schemars::JsonSchema;
+use serde::de::value::{Error as DecodeError, StrDeserializer};
 use serde::{Deserialize, Serialize};
 
 use super::{JsonText, TASKS_NAMED_MAX};
@@ -100,12 +101,7 @@ impl From<JobPhase> for TaskStatus {
 
 impl Display for TaskStatus {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Queued => "queued",
-            Self::Processing => "processing",
-            Self::Completed => "completed",
-            Self::Error => "error",
-        })
+        self.serialize(f)
     }
 }
 
@@ -113,11 +109,9 @@ impl FromStr for TaskStatus {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut all = [Self::Queued, Self::Processing, Self::Completed, Self::Error].into_iter();
-        all.find(|status| status.to_string() == text)
-            .ok_or_else(|| {
-                format!("`{text:.80}` is not a status; use queued, processing, completed or error")
-            })
+        Self::deserialize(StrDeserializer::<DecodeError>::new(text)).map_err(|_| {
+            format!("`{text:.80}` is not a status; use queued, processing, completed or error")
+        })
     }
 }
 

@@ -46,42 +46,30 @@ pub struct TaskText {
     /// The tenant that owns the job. A key that is not an admin's has only its own.
     pub tenant: Option<String>,
     /// The time after which an attempt fails, such as `45m`.
-    #[serde(default, with = "typed_duration")]
+    #[serde(default, with = "duration")]
     #[schemars(with = "Option<String>")]
     pub time_limit: Option<Duration>,
     /// The number of failed attempts after which the job is dead. The default is 3.
     #[schemars(range(min = 1))]
     pub attempts: Option<u32>,
     /// The delay before the first retry, which doubles for each further one. The default is `1s`.
-    #[serde(default, with = "typed_duration")]
+    #[serde(default, with = "duration")]
     #[schemars(with = "Option<String>")]
     pub backoff: Option<Duration>,
     /// The longest delay between retries. The default is `1m`.
-    #[serde(
-        default,
-        with = "typed_duration",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, with = "duration", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub backoff_max: Option<Duration>,
     /// The time to wait before starting, such as `10m`.
-    #[serde(
-        default,
-        with = "typed_duration",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, with = "duration", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub delay: Option<Duration>,
     /// Repeats a single job at this interval, until one of the series is cancelled. Only the first has the name.
-    #[serde(
-        default,
-        with = "typed_duration",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, with = "duration", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub every: Option<Duration>,
     /// The time for which results, files and logs stay after the end, such as `7d`.
-    #[serde(default, with = "typed_duration")]
+    #[serde(default, with = "duration")]
     #[schemars(with = "Option<String>")]
     pub keep: Option<Duration>,
     /// True if more urgent jobs may preempt it.
@@ -129,13 +117,13 @@ pub struct WaitRequest {
     #[schemars(length(max = TASKS_NAMED_MAX))]
     pub ids: Vec<JobId>,
     /// The longest time to wait, such as `30s`.
-    #[serde(default, with = "typed_duration")]
+    #[serde(default, with = "duration")]
     #[schemars(with = "Option<String>")]
     pub wait: Option<Duration>,
 }
 
 /// Durations as people type them.
-mod typed_duration {
+mod duration {
     use riftmesh_base::duration::parse_duration_or_zero;
     use serde::de::Error;
     use serde::{Deserializer, Serializer};
