@@ -55,6 +55,8 @@ pub fn from_json<'a, T: Deserialize<'a>>(json: &'a str) -> Result<Envelope<T>, A
         .map_err(|error| AnswerError::Unavailable(format!("malformed answer: {error}")))
 }
 
+/// The answer of a handler that makes its response itself.
+pub type RawAnswer = Result<Response, AnswerError>;
 pub type Answer<T> = Result<Json<Envelope<T>>, AnswerError>;
 
 /// The node that answers. It puts its id and name on the answers that were not read from the replicated state.

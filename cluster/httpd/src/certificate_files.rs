@@ -176,18 +176,13 @@ mod tests {
         let key = NodeKey::generate().unwrap();
         let names = ["localhost".to_owned()];
         let der = certify_server(&authority, &key.request().unwrap(), &names).unwrap();
-        let (leaf, root) = (
-            pem("CERTIFICATE", &der),
-            pem("CERTIFICATE", authority.certificate()),
-        );
+        let leaf = pem("CERTIFICATE", &der);
+        let root = pem("CERTIFICATE", authority.certificate());
         let key_der = key.to_der().secret_der().to_vec();
         let key = pem("PRIVATE KEY", &key_der);
         let validity = load(&[&leaf[..], &root].concat(), &key).unwrap().validity;
-        assert_eq!(
-            validity.warning(validity.begins),
-            None,
-            "the root has expired"
-        );
+        // The root has expired.
+        assert_eq!(validity.warning(validity.begins), None);
 
         let units = leaf.iter().flat_map(|byte| [*byte, 0]);
         let wide = Vec::from_iter([0xff, 0xfe].into_iter().chain(units));
@@ -196,22 +191,16 @@ mod tests {
         let mut old = der.clone();
         let version = old.windows(5).position(|at| at == [0xa0, 3, 2, 1, 2]);
         old[version.unwrap() + 4] = 0;
+        let reversed = [&root[..], &leaf].concat();
+        let pkcs12 = vec![0x30, 0x82, 4, 0, 2, 1, 3, 0x30];
         for (chain, key, cure) in [
             (&pem("CERTIFICATE", &old), &key, "subjectAltName"),
             (&leaf, &pem("PRIVATE KEY", &key_der[..40]), "P-256 or P-384"),
-            (
-                &[&root[..], &leaf].concat(),
-                &key,
-                "number 2; put that one first",
-            ),
+            (&reversed, &key, "number 2; put that one first"),
             (&root, &key, "belongs to no certificate"),
             (&der, &key, "openssl x509 -inform der"),
             (&leaf, &key_der, "openssl pkey -inform der"),
-            (
-                &vec![0x30, 0x82, 4, 0, 2, 1, 3, 0x30],
-                &key,
-                "openssl pkcs12",
-            ),
+            (&pkcs12, &key, "openssl pkcs12"),
         ] {
             let error = load(chain, key).err().unwrap().to_string();
             assert!(error.contains(cure), "{cure}: {error}");

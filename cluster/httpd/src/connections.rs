@@ -5,7 +5,7 @@ mod unread_body;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind::{self, ConnectionAborted, ConnectionRefused, ConnectionReset};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -41,6 +41,9 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 /// The backoff after an accept error that is likely to recur.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The accept errors that concern only one connection.
+const CONNECTION_ERRORS: [ErrorKind; 3] = [ConnectionAborted, ConnectionReset, ConnectionRefused];
+
 /// Returns the connection limit. Most file descriptors are reserved for storage.
 pub fn limit() -> usize {
     let most = open_files::limit().map_or(CONNECTIONS_MAX, |files| files / 4);
@@ -66,7 +69,7 @@ async fn accept(listener: TcpListener, router: Router, max: usize, tls: Option<S
                 connections.make_room(max);
                 connections.add(stream, from.ip(), router.clone(), tls.clone());
             }
-            Err(error) if is_connection_error(&error) => {}
+            Err(error) if CONNECTION_ERRORS.contains(&error.kind()) => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot accept an HTTP connection");
                 // Close a connection, because the process may be out of file descriptors.
@@ -75,13 +78,6 @@ async fn accept(listener: TcpListener, router: Router, max: usize, tls: Option<S
             }
         }
     }
-}
-
-fn is_connection_error(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset | ErrorKind::ConnectionRefused
-    )
 }
 
 #[derive(Default)]
@@ -97,6 +93,7 @@ struct Connection {
     task: AbortHandle,
 }
 
+#[derive(Default)]
 struct Usage {
     clock: Arc<AtomicU64>,
     last: AtomicU64,
@@ -139,18 +136,14 @@ impl Connections {
         }
         let usage = Arc::new(Usage {
             clock: Arc::clone(&self.clock),
-            last: AtomicU64::new(0),
-            is_answering: AtomicBool::new(false),
+            ..Usage::default()
         });
         usage.touch();
+        let (peer, own) = (stream.peer_addr().ok(), Arc::clone(&usage));
         let task = match tls {
-            Some(tls) => tokio::spawn(serve_encrypted(stream, tls, router, Arc::clone(&usage))),
-            None => {
-                let peer = stream.peer_addr().ok();
-                tokio::spawn(serve_connection(stream, peer, router, Arc::clone(&usage)))
-            }
+            Some(tls) => tokio::spawn(serve_encrypted(stream, tls, router, own)).abort_handle(),
+            None => tokio::spawn(serve_connection(stream, peer, router, own)).abort_handle(),
         };
-        let task = task.abort_handle();
         self.all.push(Connection { from, usage, task });
     }
 }

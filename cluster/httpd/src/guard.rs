@@ -90,10 +90,8 @@ impl Guard {
         self,
         needs_key: impl Fn() -> BoxFuture<'static, bool> + Send + Sync + 'static,
     ) -> Self {
-        Self {
-            needs_key: Some(Arc::new(needs_key)),
-            ..self
-        }
+        let needs_key: Option<NeedsKey> = Some(Arc::new(needs_key));
+        Self { needs_key, ..self }
     }
 
     /// Returns the guard of the machine's own listener. It answers moves and a few reads without a key, and takes
@@ -114,9 +112,9 @@ impl Guard {
     /// Puts the checks in front of a route's handler, which can then extract `Extension<WhoAmI>`.
     pub fn wrap(&self, spec: &RouteSpec, handler: MethodRouter) -> MethodRouter {
         let mut guard = self.clone();
-        guard.needs_key = guard
-            .needs_key
-            .filter(|_| CLUSTER_RIGHTS.contains(&spec.path));
+        if !CLUSTER_RIGHTS.contains(&spec.path) {
+            guard.needs_key = None;
+        }
         let is_open_read = spec.method.is_safe() && OPEN_READS.contains(&spec.path);
         let (guard, access) = (Arc::new(guard), spec.access);
         handler.route_layer(middleware::from_fn(move |request: Request, next: Next| {
@@ -248,14 +246,9 @@ impl Guard {
         self.refusals.note(error.code);
         // Not a warning, because strangers could fill the log.
         tracing::debug!(%error, "refused an HTTP request");
-        let mut response = error.into_response();
-        if response.status() == StatusCode::UNAUTHORIZED {
-            let challenge = HeaderValue::from_static("Bearer realm=\"riftmesh\"");
-            response
-                .headers_mut()
-                .insert(header::WWW_AUTHENTICATE, challenge);
-        }
-        response
+        let challenge = [(header::WWW_AUTHENTICATE, "Bearer realm=\"riftmesh\"")];
+        let challenge = (error.status == StatusCode::UNAUTHORIZED).then_some(challenge);
+        (challenge, error).into_response()
     }
 }
 

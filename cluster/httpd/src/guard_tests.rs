@@ -51,10 +51,8 @@ impl Server {
         let request = axum::http::Request::post(path)
             .header(header::AUTHORIZATION, format!("Bearer {}", key.to_text()));
         let request: Request = request.body(body.into()).unwrap();
-        TowerToHyperService::new(self.router.clone())
-            .call(request)
-            .await
-            .unwrap()
+        let service = TowerToHyperService::new(self.router.clone());
+        service.call(request).await.unwrap()
     }
 
     async fn status(&self, key: &ApiKey, body: impl Into<Body>) -> StatusCode {
@@ -65,11 +63,12 @@ impl Server {
 #[tokio::test(start_paused = true)]
 async fn a_key_over_its_rate_gets_a_retry_time() {
     let server = Server::new();
-    server.source.send_modify(|list| {
+    let limit = |list: &mut KeyList| {
         list.keys
             .iter_mut()
-            .for_each(|key| key.rate = "3/m".parse().ok())
-    });
+            .for_each(|it| it.rate = "3/m".parse().ok())
+    };
+    server.source.send_modify(limit);
     for (allowed, pause) in [(3, 20), (1, 600), (3, 0)] {
         for _ in 0..allowed {
             assert_eq!(server.status(&server.offender, ()).await, 200);
@@ -100,16 +99,12 @@ async fn open_streams_count_as_parallel_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_large_body_is_refused() {
     let server = Server::new();
+    let (offender, other) = (&server.offender, &server.other);
     assert_eq!(
-        server
-            .status(&server.offender, vec![0; BODY_BYTES_MAX + 1])
-            .await,
+        server.status(offender, vec![0; BODY_BYTES_MAX + 1]).await,
         413
     );
-    assert_eq!(
-        server.status(&server.other, vec![0; BODY_BYTES_MAX]).await,
-        200
-    );
+    assert_eq!(server.status(other, vec![0; BODY_BYTES_MAX]).await, 200);
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,10 +118,8 @@ async fn a_trickling_body_is_refused_and_a_steady_one_is_not() {
     };
     let slow = server.status(&server.offender, for_a_minute(1));
     let steady = server.status(&server.other, for_a_minute(8 << 10));
-    assert_eq!(
-        tokio::join!(slow, steady),
-        (StatusCode::REQUEST_TIMEOUT, StatusCode::OK)
-    );
+    let (slow, steady) = tokio::join!(slow, steady);
+    assert_eq!([slow, steady], [408, 200]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -134,23 +127,13 @@ async fn a_stream_ends_with_its_key() {
     let server = Server::new();
     let revoked = server.post(&server.offender, "/stream", ()).await;
     let kept = server.post(&server.other, "/stream", ()).await;
-    server
-        .source
-        .send_modify(|list| list.keys[0].revoked = true);
+    server.source.send_modify(|it| it.keys[0].revoked = true);
     let read = |response: Response| {
-        timeout(
-            Duration::from_secs(15),
-            axum::body::to_bytes(response.into_body(), 1),
-        )
+        let body = axum::body::to_bytes(response.into_body(), 1);
+        timeout(Duration::from_secs(15), body)
     };
-    assert!(
-        read(revoked)
-            .await
-            .unwrap()
-            .unwrap_err()
-            .to_string()
-            .contains("revoked")
-    );
+    let error = read(revoked).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("revoked"));
     read(kept).await.expect_err("the other stream stays open");
 }
 
@@ -181,27 +164,19 @@ fn damaged_keys_and_rates_are_rejected_or_read_as_written() {
         for _ in 0..random.random_range(0..3) {
             chars.remove(random.random_range(0..chars.len()));
         }
-        chars.insert(
-            random.random_range(0..=chars.len()),
-            alphabet[random.random_range(0..alphabet.len())],
-        );
+        let at = random.random_range(0..=chars.len());
+        chars.insert(at, alphabet[random.random_range(0..alphabet.len())]);
         String::from_iter(chars)
     };
     for _ in 0..5_000 {
         let text = damage(&format!("rmk_{}_{}", "1b".repeat(8), "c7".repeat(32)));
-        assert!(
-            text.parse::<ApiKey>()
-                .ok()
-                .is_none_or(|key| key.to_text() == text),
-            "{text}"
-        );
+        if let Ok(key) = text.parse::<ApiKey>() {
+            assert_eq!(key.to_text(), text);
+        }
         let text = damage("120/m");
-        assert!(
-            text.parse::<RequestRate>()
-                .ok()
-                .is_none_or(|rate| rate.to_string() == text.trim_start_matches('0')),
-            "{text}"
-        );
+        if let Ok(rate) = text.parse::<RequestRate>() {
+            assert_eq!(rate.to_string(), text.trim_start_matches('0'));
+        }
     }
 }
 
@@ -209,10 +184,8 @@ fn damaged_keys_and_rates_are_rejected_or_read_as_written() {
 async fn a_domain_in_host_opens_nothing_unless_the_listener_is_open() {
     let scope = |is_open, host: &str| {
         let guard = Guard::new(KeyRing::empty()).for_this_machine(None, is_open);
-        guard.scope_without_key(&HeaderMap::from_iter([(
-            header::HOST,
-            host.parse().unwrap(),
-        )]))
+        let header = (header::HOST, host.parse().unwrap());
+        guard.scope_without_key(&HeaderMap::from_iter([header]))
     };
     for host in ["a.example", "localhost.example:1", "a.notlocalhost", "a b"] {
         assert_eq!(scope(false, host), None, "{host}");

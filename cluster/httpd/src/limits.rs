@@ -1,11 +1,12 @@
 //! Limits each key's request rate and parallel requests.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use riftmesh_base::ApiKeyId;
+use riftmesh_base::mutex::Mutex;
 use riftmesh_statemachine::trust::keys::{KEYS_MAX, KeyRecord};
 use riftmesh_statemachine::trust::rate::RequestRate;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -47,7 +48,7 @@ impl KeyLimits {
     /// gets 429 with `Retry-After`.
     pub fn admit(&self, key: &KeyRecord, now: Instant) -> Result<OwnedSemaphorePermit, ApiError> {
         let id = key.id;
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if all.len() > KEYS_MAX && !all.contains_key(&id) {
             all.retain(|_, usage| !usage.is_idle(now));
         }

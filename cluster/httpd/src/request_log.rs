@@ -1,7 +1,7 @@
 //! Gives every HTTP request a trace id and a line in the log.
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, Method};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::MethodRouter;
@@ -32,12 +32,8 @@ async fn log(
         let response = next.run(request).await;
         let (status, ms) = (response.status().as_u16(), Millis::from(began.elapsed()).0);
         // Callers without the right to make changes must not be able to fill the log.
-        let turned_away = [
-            StatusCode::UNAUTHORIZED,
-            StatusCode::FORBIDDEN,
-            StatusCode::TOO_MANY_REQUESTS,
-        ];
-        if is_change && !turned_away.contains(&response.status()) {
+        let turned_away = [401, 403, 429];
+        if is_change && !turned_away.contains(&status) {
             tracing::info!(%method, route, status, ms, "answered");
         } else {
             tracing::debug!(%method, route, status, ms, "answered");

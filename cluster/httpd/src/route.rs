@@ -32,21 +32,8 @@ impl From<Scope> for Access {
 
 pub type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 
-#[derive(Debug, Clone, Copy)]
-pub struct BodySpec {
-    pub content_type: &'static str,
-    /// The schema of a JSON body, or of each item of a stream.
-    pub schema: Option<SchemaFn>,
-}
-
-impl BodySpec {
-    fn json<T: JsonSchema>() -> Self {
-        Self {
-            content_type: JSON,
-            schema: Some(SchemaGenerator::subschema_for::<T>),
-        }
-    }
-}
+/// A content type, with the schema of a JSON body or of each item of a stream.
+pub type BodySpec = (&'static str, Option<SchemaFn>);
 
 #[derive(Debug, Clone)]
 pub struct RouteSpec {
@@ -97,15 +84,12 @@ impl Route {
     }
 
     pub fn body<B: JsonSchema>(mut self) -> Self {
-        self.spec.body = Some(BodySpec::json::<B>());
+        self.spec.body = Some((JSON, Some(SchemaGenerator::subschema_for::<B>)));
         self
     }
 
     pub fn body_with(mut self, content_type: &'static str) -> Self {
-        self.spec.body = Some(BodySpec {
-            content_type,
-            schema: None,
-        });
+        self.spec.body = Some((content_type, None));
         self
     }
 
@@ -115,9 +99,8 @@ impl Route {
         self
     }
 
-    pub fn answers<A: JsonSchema>(mut self) -> Self {
-        self.spec.answers.push(BodySpec::json::<A>());
-        self
+    pub fn answers<A: JsonSchema>(self) -> Self {
+        self.streams::<A>(JSON)
     }
 
     /// Declares that the handler's errors are an `E`, for a route whose form another program dictates.
@@ -127,18 +110,13 @@ impl Route {
     }
 
     pub fn streams<A: JsonSchema>(mut self, content_type: &'static str) -> Self {
-        self.spec.answers.push(BodySpec {
-            content_type,
-            ..BodySpec::json::<A>()
-        });
+        let schema: SchemaFn = SchemaGenerator::subschema_for::<A>;
+        self.spec.answers.push((content_type, Some(schema)));
         self
     }
 
     pub fn answers_with(mut self, content_type: &'static str) -> Self {
-        self.spec.answers.push(BodySpec {
-            content_type,
-            schema: None,
-        });
+        self.spec.answers.push((content_type, None));
         self
     }
 }

@@ -45,12 +45,9 @@ fn with_deadline(body: Body, is_late: Arc<AtomicBool>) -> Body {
     Body::from_stream(stream::try_unfold(
         (body.into_data_stream(), deadline, is_late),
         |(mut chunks, deadline, is_late)| async move {
-            let next = timeout_at(deadline, chunks.next())
-                .await
-                .map_err(|elapsed| {
-                    is_late.store(true, Ordering::Relaxed);
-                    axum::Error::new(elapsed)
-                })?;
+            let next = timeout_at(deadline, chunks.next()).await;
+            is_late.fetch_or(next.is_err(), Ordering::Relaxed);
+            let next = next.map_err(axum::Error::new)?;
             Ok::<_, axum::Error>(next.transpose()?.map(|chunk| {
                 let earned = Duration::from_secs(chunk.len() as u64) / BYTES_PER_SECOND_MIN;
                 let deadline = (deadline + earned).min(Instant::now() + BODY_GRACE);

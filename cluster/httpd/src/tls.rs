@@ -75,7 +75,7 @@ impl ServerTls {
                 }
                 let key = NodeKey::generate()?;
                 let certificate = certifier.certify(key.request()?, &names).await?;
-                load(version, vec![certificate.into()], key.to_der())
+                load(version, vec![certificate.into()], key.to_der(), None)
             }
         })
     }
@@ -129,9 +129,7 @@ fn load_files(certificate: &Path, key: &Path, current: Option<BlobHash>) -> Relo
         return Ok(None);
     }
     let files = ServerChain::parse((certificate, &chain_pem), (key, &key_pem))?;
-    let validity = Some(files.validity);
-    let loaded = load(version, files.chain, files.key)?;
-    Ok(loaded.map(|loaded| Loaded { validity, ..loaded }))
+    load(version, files.chain, files.key, Some(files.validity))
 }
 
 /// Logs a warning if the certificate is of no use now or soon. `warned` is its version and the time of the last one.
@@ -151,6 +149,7 @@ fn load(
     version: BlobHash,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
+    validity: Option<ChainValidity>,
 ) -> Reload {
     let provider = riftmesh_transport::crypto_provider();
     let config = ServerConfig::builder_with_provider(provider)
@@ -161,7 +160,7 @@ fn load(
     Ok(Some(Loaded {
         version,
         acceptor,
-        validity: None,
+        validity,
     }))
 }
 
@@ -226,24 +225,16 @@ mod tests {
     fn write_certificate(path: &Path) -> (NodeKey, TrustRoots) {
         let write = |path: &Path, der: &[u8]| {
             let base64 = data_encoding::BASE64_MIME.encode(der);
-            std::fs::write(
-                path,
-                format!(
-                    "\u{feff}-----BEGIN CERTIFICATE-----\r\n{base64}-----END CERTIFICATE-----\r\n"
-                ),
-            )
-            .unwrap();
+            let pem =
+                format!("-----BEGIN CERTIFICATE-----\r\n{base64}-----END CERTIFICATE-----\r\n");
+            std::fs::write(path, format!("\u{feff}{pem}")).unwrap();
         };
         let authority = ClusterAuthority::create(ClusterId([1; 16]), wall_clock()).unwrap();
-        let (key, names) = (
-            NodeKey::generate().unwrap(),
-            local_names(Ipv4Addr::LOCALHOST.into()),
-        );
+        let key = NodeKey::generate().unwrap();
+        let names = local_names(Ipv4Addr::LOCALHOST.into());
         let certificate = certify_server(&authority, &key.request().unwrap(), &names).unwrap();
-        assert!(
-            riftmesh_transport::CertificateFacts::read(&certificate).is_err(),
-            "it must not pass for a node's"
-        );
+        let as_node = riftmesh_transport::CertificateFacts::read(&certificate);
+        assert!(as_node.is_err(), "it must not pass for a node's");
         write(path, &certificate);
         write(&path.with_extension("ca"), authority.certificate());
         (key, TrustRoots::read(&path.with_extension("ca")).unwrap())
@@ -258,12 +249,8 @@ mod tests {
         let mut tls = ServerTls::from_files(&chain_file, &key_file).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = ApiClient::new(&[format!("https://{}", listener.local_addr().unwrap())]);
-        tokio::spawn(serve_tls(
-            listener,
-            Router::new().fallback(|| async { "hi" }),
-            8,
-            tls.clone(),
-        ));
+        let router = Router::new().fallback(|| async { "hi" });
+        tokio::spawn(serve_tls(listener, router, 8, tls.clone()));
         let get = async |roots: &TrustRoots| {
             let client = client.clone().with_roots(roots);
             spawn_blocking(move || client.download("/", 9))
@@ -277,10 +264,8 @@ mod tests {
         assert_eq!(get(&old).await.unwrap(), b"hi");
 
         key.write(&key_file).unwrap();
-        tokio::time::timeout(60 * CHECK_INTERVAL, tls.0.changed())
-            .await
-            .unwrap()
-            .unwrap();
+        let changed = tokio::time::timeout(60 * CHECK_INTERVAL, tls.0.changed());
+        changed.await.unwrap().unwrap();
         assert_eq!(get(&new).await.unwrap(), b"hi");
         let untrusted = get(&old).await.unwrap_err();
         assert_matches!(&untrusted, CallFailure::Unavailable(why) if why.contains("--ca"),

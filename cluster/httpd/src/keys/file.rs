@@ -20,14 +20,11 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<KeyRecord>> {
     // A server reads the file again and again, so `-` is a name like any other here.
     let file = Path::new(".").join(path);
     let file = if path == Path::new("-") { &file } else { path };
+    let name = path.display();
+    let foreign = || format!("{name} was not written by `riftmesh key create --file`");
     match read_text(file, FILE_BYTES_MAX)?.trim_end() {
         "" => Ok(Vec::new()),
-        text => json::parse(text).with_context(|| {
-            format!(
-                "{} was not written by `riftmesh key create --file`",
-                path.display()
-            )
-        }),
+        text => json::parse(text).with_context(foreign),
     }
 }
 

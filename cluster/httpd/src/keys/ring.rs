@@ -186,19 +186,15 @@ mod tests {
         for polls in [true, false] {
             let (ring, source) = ring(polls, Vec::new());
             let (key, record) = key(Scope::Read);
-            assert_eq!(
-                ring.verify(&key).await,
-                Err(KeyRefusal::Fault(KeyFault::Unknown(key.id())))
-            );
+            let refused = |fault| Err(KeyRefusal::Fault(fault));
+            let id = key.id();
+            assert_eq!(ring.verify(&key).await, refused(KeyFault::Unknown(id)));
             source.send_modify(|list| list.keys.push(record.clone()));
             sleep(Duration::from_millis(1)).await;
             assert_eq!(ring.verify(&key).await, Ok(record));
             source.send_modify(|list| list.keys[0].revoked = true);
             sleep(PROMISED).await;
-            assert_eq!(
-                ring.verify(&key).await,
-                Err(KeyRefusal::Fault(KeyFault::Revoked(key.id())))
-            );
+            assert_eq!(ring.verify(&key).await, refused(KeyFault::Revoked(id)));
         }
     }
 
@@ -216,13 +212,8 @@ mod tests {
     fn a_source_that_denies_the_server_takes_its_keys_away() {
         let (key, record) = key(Scope::Play);
         let mut held = Held::default();
-        held.take(
-            Fetched::Current(KeyList {
-                keys: vec![record],
-                strict: true,
-            }),
-            Instant::now(),
-        );
+        let (keys, strict) = (vec![record], true);
+        held.take(Fetched::Current(KeyList { keys, strict }), Instant::now());
         held.take(Fetched::Denied(String::new()), Instant::now());
         assert_eq!(held.verify(&key), Err(KeyRefusal::Unconfirmed));
     }

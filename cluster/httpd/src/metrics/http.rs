@@ -1,13 +1,14 @@
 //! Counts and times HTTP requests. Labels come from the route table, so that clients cannot create series.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::routing::MethodRouter;
 use riftmesh_base::histogram::DurationHistogram;
+use riftmesh_base::mutex::Mutex;
 
 use super::exposition::{Exposition, LATENCIES};
 use crate::route::RouteSpec;
@@ -47,11 +48,11 @@ impl HttpMetrics {
 
     /// Exports the expiry of the server's `--api-cert` from now on.
     pub fn watch_certificate(&self, certificate: &ServerTls) {
-        self.counts().certificate = Some(certificate.clone());
+        self.0.lock().certificate = Some(certificate.clone());
     }
 
     pub fn write(&self, out: &mut Exposition) {
-        let counts = self.counts().clone();
+        let counts = self.0.lock().clone();
         if let Some(validity) = counts.certificate.as_ref().and_then(ServerTls::validity) {
             out.gauge(
                 "riftmesh_api_certificate_expiry_timestamp_seconds",
@@ -82,10 +83,6 @@ impl HttpMetrics {
             family.sample(&[("method", &*method), ("route", route)], &durations);
         }
     }
-
-    fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Records a request when dropped, because the server drops a handler whose client has left.
@@ -98,7 +95,7 @@ struct OpenRequest {
 
 impl OpenRequest {
     fn begin(metrics: HttpMetrics, route: RouteKey) -> Self {
-        metrics.counts().in_flight += 1;
+        metrics.0.lock().in_flight += 1;
         Self {
             metrics,
             route,
@@ -114,7 +111,7 @@ impl OpenRequest {
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        let mut counts = self.metrics.counts();
+        let mut counts = self.metrics.0.lock();
         counts.in_flight -= 1;
         let key = (self.route.clone(), self.status);
         *counts.requests.entry(key).or_default() += 1;

@@ -19,45 +19,23 @@ use super::error::ErrorBody;
 use super::route::{Access, BodySpec, EVENT_STREAM, JSON, Route, RouteMaker, RouteSpec};
 
 /// The tags that group operations, each with the words that its paths start with. Any other word is its own tag.
-const TAGS: [(&str, &[&str]); 7] = [
-    ("jobs", &["history", "queue", "matches"]),
+const TAGS: [(&str, &str); 7] = [
+    ("jobs", "history queue matches"),
     (
         "cluster",
-        &[
-            "status", "leader", "quorum", "members", "locks", "settings", "orders", "raft", "mesh",
-        ],
+        "status leader quorum members locks settings orders raft mesh",
     ),
-    (
-        "learning",
-        &["progress", "models", "data", "ratings", "curves"],
-    ),
+    ("learning", "progress models data ratings curves"),
     (
         "access",
-        &[
-            "whoami",
-            "keys",
-            "tokens",
-            "certificate",
-            "certificates",
-            "authority",
-        ],
+        "whoami keys tokens certificate certificates authority",
     ),
     (
         "monitoring",
-        &[
-            "metrics",
-            "nodes",
-            "events",
-            "webhook",
-            "internal",
-            "health",
-            "healthz",
-            "readyz",
-            "openapi.json",
-        ],
+        "metrics nodes events webhook internal health healthz readyz openapi.json",
     ),
-    ("moves", &["move", "predict", "board", "players"]),
-    ("pages", &["", "play", "assets"]),
+    ("moves", "move predict board players"),
+    ("pages", "index play assets"),
 ];
 
 /// Adds `/v1/openapi.json`, which describes `routes` and itself. `names` are the configurations that the server knows.
@@ -68,19 +46,14 @@ pub fn described(
 ) -> Vec<Route> {
     debug_assert!(routes.iter().all(|route| !route.spec.summary.is_empty()));
     let mut specs = Vec::from_iter(routes.iter().map(|route| route.spec.clone()));
-    specs.push(description_route(title, Vec::new(), Vec::new()).spec);
-    routes.push(description_route(title, names, specs));
+    specs.push(description_route(Value::default).spec);
+    routes.push(description_route(move || document(title, &names, &specs)));
     routes
 }
 
-fn description_route(
-    title: &'static str,
-    names: Vec<ConfigurationName>,
-    specs: Vec<RouteSpec>,
-) -> Route {
-    let text = Arc::new(LazyLock::new(move || {
-        Bytes::from(document(title, &names, &specs).to_string())
-    }));
+/// The route calls `describe` for its first request.
+fn description_route(describe: impl FnOnce() -> Value + Send + 'static) -> Route {
+    let text = Arc::new(LazyLock::new(|| Bytes::from(describe().to_string())));
     let handler = move || async move { ([(header::CONTENT_TYPE, JSON)], Bytes::clone(&text)) };
     RouteMaker(())
         .get("/v1/openapi.json", Access::Public, handler)
@@ -107,6 +80,12 @@ fn document(title: &str, names: &[ConfigurationName], specs: &[RouteSpec]) -> Va
     let key = "A key from `riftmesh key create` that allows the operation's `x-scope`. Loopback needs none.";
     let tags: BTreeSet<_> = specs.iter().map(tag).collect();
     let tags: Vec<_> = tags.iter().map(|name| json!({"name": name})).collect();
+    let mut schemas = generator.take_definitions(true);
+    // The type's own crate does not know which configurations there are.
+    if let Some(schema) = schemas.get_mut("ConfigurationName") {
+        *schema = json!({"description": "A board and a number of players.", "type": "string", "enum": names});
+    }
+    variants::name_variants(&mut schemas);
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {"title": title, "version": env!("CARGO_PKG_VERSION")},
@@ -114,7 +93,7 @@ fn document(title: &str, names: &[ConfigurationName], specs: &[RouteSpec]) -> Va
         "tags": tags,
         "paths": paths,
         "components": {
-            "schemas": schemas(&mut generator, names),
+            "schemas": schemas,
             "responses": {"Error": error},
             "securitySchemes": {"key": {"type": "http", "scheme": "bearer", "description": key}},
         },
@@ -130,20 +109,11 @@ fn drop_unusable_default(schema: &mut Schema) {
     }
 }
 
-fn schemas(generator: &mut SchemaGenerator, names: &[ConfigurationName]) -> Map<String, Value> {
-    let mut schemas = generator.take_definitions(true);
-    // The type's own crate does not know which configurations there are.
-    if let Some(schema) = schemas.get_mut("ConfigurationName") {
-        *schema = json!({"description": "A board and a number of players.", "type": "string", "enum": names});
-    }
-    variants::name_variants(&mut schemas);
-    schemas
-}
-
 fn tag(spec: &RouteSpec) -> &'static str {
-    let path = spec.path.trim_prefix("/v1");
-    let word = path.split('/').nth(1).unwrap_or_default();
-    let listed = TAGS.iter().find(|(_, words)| words.contains(&word));
+    let mut parts = spec.path.trim_prefix("/v1").split('/');
+    let word = parts.find(|part| !part.is_empty()).unwrap_or("index");
+    let is_among = |words: &str| words.split(' ').any(|listed| listed == word);
+    let listed = TAGS.iter().find(|(_, words)| is_among(words));
     listed.map_or(word, |(tag, _)| tag)
 }
 
@@ -230,8 +200,7 @@ fn parameters(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Vec<Value> {
             parameters.push(parameter);
         }
     }
-    let is_stream = |answer: &BodySpec| answer.content_type == EVENT_STREAM;
-    if spec.answers.iter().any(is_stream) {
+    if spec.answers.iter().any(|(kind, _)| *kind == EVENT_STREAM) {
         parameters.push(json!({"name": "Last-Event-ID", "in": "header", "schema": text}));
     }
     parameters
@@ -250,18 +219,16 @@ fn without_null(schema: &Value) -> Value {
 }
 
 fn content(bodies: &[BodySpec], generator: &mut SchemaGenerator) -> Map<String, Value> {
-    let describe = |body: &BodySpec| {
-        let media = match body.schema.map(|schema| schema(generator)) {
+    let describe = |&(content_type, schema): &BodySpec| {
+        let media = match schema.map(|schema| schema(generator)) {
             // Client generators reject the schema `true`, so it is written as `{}`.
-            Some(mut schema) if body.content_type == JSON => {
-                json!({"schema": schema.ensure_object().clone()})
-            }
+            Some(mut schema) if content_type == JSON => json!({"schema": schema.ensure_object()}),
             // OpenAPI 3.1 has no keyword for the items of a stream.
             Some(item) => json!({"schema": {"type": "string"}, "x-item-schema": item}),
-            None if body.content_type.starts_with("text/") => json!({"schema": {"type": "string"}}),
+            None if content_type.starts_with("text/") => json!({"schema": {"type": "string"}}),
             None => json!({"schema": {"type": "string", "format": "binary"}}),
         };
-        (body.content_type.to_owned(), media)
+        (content_type.to_owned(), media)
     };
     bodies.iter().map(describe).collect()
 }
