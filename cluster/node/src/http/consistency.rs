@@ -5,11 +5,11 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, Query as UrlQuery};
 use axum::http::Uri;
 use axum::http::request::Parts;
-use axum::response::Response;
 use riftmesh_api::answers::{Query, ReadConsistency};
-use riftmesh_httpd::answer::{AnswerError, json};
+use riftmesh_httpd::answer::{AnswerError, RawAnswer, json};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::HttpHandlers;
 use crate::jobs::lookup::Viewer;
@@ -30,7 +30,7 @@ impl Reader {
         self.queries.answer_to(viewer, query, consistency).await
     }
 
-    pub async fn respond(&self, query: Query) -> Result<Response, AnswerError> {
+    pub async fn respond(&self, query: Query) -> RawAnswer {
         self.answer(query).await.map(json)
     }
 }
@@ -55,28 +55,28 @@ impl FromRequestParts<HttpHandlers> for Reader {
 }
 
 fn take_consistency(uri: &mut Uri) -> Result<ReadConsistency, String> {
-    let Some(alone) = take_parameter(uri, "read")? else {
-        return Ok(ReadConsistency::default());
-    };
-    // It is percent-decoded, because some clients escape the colon.
-    let UrlQuery(ReadParameter { read }) =
-        UrlQuery::try_from_uri(&alone).map_err(|error| format!("{alone}: {error}"))?;
-    read.parse()
+    let given = take_parameter::<ReadParameter>(uri, "read")?;
+    given.map_or(Ok(ReadConsistency::default()), |it| it.read.parse())
 }
 
-/// Removes a parameter from `uri`, and returns an address that has only that one.
-pub(super) fn take_parameter(uri: &mut Uri, name: &str) -> Result<Option<Uri>, String> {
+/// Removes a parameter from `uri`, and returns the struct that has it as its only field. The value is percent-decoded,
+/// because some clients escape a colon.
+pub(super) fn take_parameter<T: DeserializeOwned>(
+    uri: &mut Uri,
+    name: &str,
+) -> Result<Option<T>, String> {
     let pairs = uri.query().into_iter().flat_map(|query| query.split('&'));
     let is_named = |pair: &&str| pair.split_once('=').is_some_and(|(key, _)| key == name);
     let (named, rest): (Vec<_>, Vec<_>) = pairs.partition(is_named);
     let parse = |text: String| text.parse().map_err(|error| format!("{text}: {error}"));
-    let alone = match named[..] {
+    let alone: Uri = match named[..] {
         [] => return Ok(None),
         [pair] => parse(format!("/?{pair}"))?,
         [..] => return Err(format!("`{name}` is given more than once")),
     };
     *uri = parse(format!("{}?{}", uri.path(), rest.join("&")))?;
-    Ok(Some(alone))
+    let UrlQuery(given) = UrlQuery::try_from_uri(&alone).map_err(|it| format!("{alone}: {it}"))?;
+    Ok(Some(given))
 }
 
 /// The query parameter that [`Reader`] takes.
@@ -97,28 +97,18 @@ mod tests {
     /// The parameter may be at any position, and the other parameters are kept.
     #[test]
     fn read_parameter_is_removed_from_the_uri() {
+        use ReadConsistency::{Bounded, Newest, Stale};
+        let bounded = Bounded(Millis(500));
         for (asked, consistency, left) in [
-            ("/v1/jobs", ReadConsistency::Newest, "/v1/jobs"),
-            (
-                "/v1/jobs?limit=3",
-                ReadConsistency::Newest,
-                "/v1/jobs?limit=3",
-            ),
-            ("/v1/jobs?read=stale", ReadConsistency::Stale, "/v1/jobs?"),
-            (
-                "/v1/jobs?state=done&read=bounded%3A500&limit=3",
-                ReadConsistency::Bounded(Millis(500)),
-                "/v1/jobs?state=done&limit=3",
-            ),
-            (
-                "/v1/jobs?read=bounded%3a500",
-                ReadConsistency::Bounded(Millis(500)),
-                "/v1/jobs?",
-            ),
+            ("", Newest, ""),
+            ("?limit=3", Newest, "?limit=3"),
+            ("?read=stale", Stale, "?"),
+            ("?a=b&read=bounded%3A500&limit=3", bounded, "?a=b&limit=3"),
+            ("?read=bounded%3a500", bounded, "?"),
         ] {
-            let mut uri: Uri = asked.parse().unwrap();
+            let mut uri: Uri = format!("/v1/jobs{asked}").parse().unwrap();
             assert_eq!(take_consistency(&mut uri), Ok(consistency), "{asked}");
-            assert_eq!(uri.to_string(), left);
+            assert_eq!(uri.to_string(), format!("/v1/jobs{left}"));
         }
     }
 

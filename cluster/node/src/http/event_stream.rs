@@ -8,19 +8,18 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::HeaderMap;
-use axum::response::Response;
 use bytes::Bytes;
 use futures::Stream;
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, StreamExt};
 use riftmesh_api::answers::{EventLine, Query, ReadConsistency};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::events::{EventId, EventPage, EventPageQuery, JobStatus, StreamEvent};
 use riftmesh_api::filter::ListFilter;
 use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, Scope};
-use riftmesh_httpd::answer::{AnswerError, LINES, from_json, live_stream};
+use riftmesh_httpd::answer::{AnswerError, LINES, RawAnswer, from_json, live_stream};
 use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::{EVENT_STREAM, Route, RouteMaker};
-use riftmesh_raft::{Change, RaftNode};
+use riftmesh_raft::Change;
 use riftmesh_statemachine::job::{JobKind, JobPhase};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -90,7 +89,7 @@ async fn cluster_events(
     State((node, watchers, line_streams)): Streams,
     headers: HeaderMap,
     UrlQuery(given): UrlQuery<StreamParameters>,
-) -> Result<Response, AnswerError> {
+) -> RawAnswer {
     let (after, state, since) = (given.after, given.state, given.since);
     let filter = ListFilter {
         kind: given.kind,
@@ -103,23 +102,20 @@ async fn cluster_events(
     let needs_pages =
         filter != ListFilter::default() || after.is_some_and(|after| after.effects.is_some());
     if !needs_pages && !accepts(&headers, EVENT_STREAM) {
-        let lines =
-            line_streams.watch(node.commands.own_raft()?, after.map(|after| after.index))?;
-        return Ok(live_stream(LINES, Body::from_stream(lines)));
+        let (raft, place) = (node.commands.own_raft()?, line_streams.admit()?);
+        let watching = (raft.subscribe(after.map(|after| after.index)), place);
+        let changes = stream::unfold(watching, |(mut watch, place)| async move {
+            Some((watch.next().await?, (watch, place)))
+        });
+        return Ok(live_stream(LINES, Body::from_stream(lines(changes))));
     }
     if let Some(state @ (JobPhase::Waiting | JobPhase::Delayed)) = state {
         let why = format!("no event announces that a job is {state}; ask /v1/jobs?state={state}");
         return Err(invalid(why));
     }
-    let oldest = since.map(|_| riftmesh_base::LogIndex(0).into());
+    let oldest = since.map(|_| LogIndex(0).into());
     let after = last_event_id(&headers)?.or(after).or(oldest);
-    let query = EventPageQuery {
-        after,
-        filter,
-        job: None,
-        with_jobs: true,
-    };
-    open(node.queries, query, watchers.admit()?).await
+    open(node.queries, after, filter, None, &watchers).await
 }
 
 async fn job_events(
@@ -127,14 +123,10 @@ async fn job_events(
     Path(id): Path<String>,
     headers: HeaderMap,
     UrlQuery(given): UrlQuery<JobStreamParameters>,
-) -> Result<Response, AnswerError> {
-    let query = EventPageQuery {
-        after: last_event_id(&headers)?.or(given.after),
-        filter: ListFilter::default(),
-        job: Some(id.parse().map_err(invalid)?),
-        with_jobs: true,
-    };
-    open(node.queries, query, watchers.admit()?).await
+) -> RawAnswer {
+    let after = last_event_id(&headers)?.or(given.after);
+    let job = Some(id.parse().map_err(invalid)?);
+    open(node.queries, after, ListFilter::default(), job, &watchers).await
 }
 
 fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, AnswerError> {
@@ -147,14 +139,22 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, AnswerError> {
 /// Starts a stream. A missing quorum is an event and not an error, because browsers give up after an error status.
 async fn open(
     queries: Arc<QueryService>,
-    query: EventPageQuery,
-    permit: OwnedSemaphorePermit,
-) -> Result<Response, AnswerError> {
+    after: Option<EventId>,
+    filter: ListFilter,
+    job: Option<JobId>,
+    watchers: &Watchers,
+) -> RawAnswer {
+    let query = EventPageQuery {
+        after,
+        filter,
+        job,
+        with_jobs: true,
+    };
     let mut poller = Poller {
         queries,
         position: Position::new(query),
         jobs_read: Instant::now(),
-        _permit: permit,
+        _permit: watchers.admit()?,
     };
     let first = poller.poll().await?;
     let rest = stream::unfold(poller, |mut poller| async move {
@@ -234,6 +234,7 @@ fn encode(id: Option<EventId>, event: &StreamEvent) -> serde_json::Result<String
 type Events = Vec<(Option<EventId>, StreamEvent)>;
 
 /// A stream's cursor, which records the events already sent.
+#[derive(Default)]
 struct Position {
     query: EventPageQuery,
     jobs: BTreeMap<JobId, JobStatus>,
@@ -247,10 +248,7 @@ impl Position {
     fn new(query: EventPageQuery) -> Self {
         Self {
             query,
-            jobs: BTreeMap::new(),
-            is_live: None,
-            has_more: false,
-            has_ended: false,
+            ..Self::default()
         }
     }
 
@@ -295,10 +293,7 @@ impl Position {
     }
 }
 
-/// A stream of newline-terminated JSON values.
-pub type Lines = BoxStream<'static, Result<Bytes, !>>;
-
-/// Limits the number of open streams, and streams the changes of a voter's state as JSON lines.
+/// Limits the number of open streams.
 #[derive(Clone)]
 pub struct Watchers(Arc<Semaphore>);
 
@@ -316,21 +311,9 @@ impl Watchers {
             .try_acquire_owned()
             .map_err(|_| unavailable(full))
     }
-
-    /// Streams state changes from now, or from after the entry `after`, until the node stops.
-    pub fn watch(&self, raft: &RaftNode, after: Option<LogIndex>) -> Result<Lines, AnswerError> {
-        let place = self.admit()?;
-        let watching = (raft.subscribe(after), place);
-        let changes = stream::unfold(watching, |(mut watch, place)| async move {
-            Some((watch.next().await?, (watch, place)))
-        });
-        Ok(lines(changes).boxed())
-    }
 }
 
-fn lines(
-    changes: impl Stream<Item = Change> + Send,
-) -> impl Stream<Item = Result<Bytes, !>> + Send {
+fn lines(changes: impl Stream<Item = Change>) -> impl Stream<Item = Result<Bytes, !>> {
     changes.filter_map(|change| async move {
         let line = match change {
             Change::Applied {
@@ -388,22 +371,14 @@ mod tests {
             events.extend(position.advance(page(state, done)).unwrap());
         }
         assert!(position.has_ended);
-        let text: String = events
-            .iter()
-            .map(|(id, event)| encode(*id, event).unwrap())
-            .collect();
+        let text = String::from_iter(events.iter().flat_map(|(id, event)| encode(*id, event)));
         assert!(
             text.starts_with("id: 9\nevent: live\ndata: {}\n\n"),
             "{text}"
         );
-        let names: Vec<_> = text
-            .lines()
-            .filter_map(|line| line.strip_prefix("event: "))
-            .collect();
-        assert_eq!(
-            names,
-            ["live", "progress", "unavailable", "live", "progress", "end"]
-        );
+        let names = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("event: ")));
+        let expected = "live progress unavailable live progress end";
+        assert_eq!(names.join(" "), expected);
     }
 
     #[tokio::test]

@@ -1,13 +1,12 @@
 //! The lists of jobs, with their filters and cursors.
 
 use axum::extract::Query as UrlQuery;
-use axum::response::Response;
 use riftmesh_api::answers::{Envelope, JobAnswer, Query};
 use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::history::{HistoryAnswer, HistoryPlace, HistoryQuery};
 use riftmesh_base::Scope::Read;
 use riftmesh_base::{ConfigurationName, JobId, Millis};
-use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::{AnswerError, RawAnswer};
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_statemachine::job::{JobKind, JobPhase};
 use riftmesh_userio::time::parse_query_time;
@@ -73,10 +72,7 @@ struct JobParameters {
     limit: Option<u32>,
 }
 
-async fn jobs(
-    reader: Reader,
-    UrlQuery(given): UrlQuery<JobParameters>,
-) -> Result<Response, AnswerError> {
+async fn jobs(reader: Reader, UrlQuery(given): UrlQuery<JobParameters>) -> RawAnswer {
     let (before, limit) = (given.before, given.limit.unwrap_or(JOBS_LISTED));
     if limit > JOBS_LISTED_MAX {
         let reason = format!("limit={limit}: one answer lists at most {JOBS_LISTED_MAX} jobs");
@@ -121,10 +117,7 @@ struct HistoryParameters {
     limit: Option<u32>,
 }
 
-async fn history(
-    reader: Reader,
-    UrlQuery(given): UrlQuery<HistoryParameters>,
-) -> Result<Response, AnswerError> {
+async fn history(reader: Reader, UrlQuery(given): UrlQuery<HistoryParameters>) -> RawAnswer {
     let query = HistoryQuery {
         kind: given.kind,
         state: given.state,

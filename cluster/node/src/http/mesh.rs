@@ -8,13 +8,12 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Query, State};
 use axum::http::HeaderMap;
-use axum::response::Response;
 use futures::stream::{self, StreamExt};
 use riftmesh_api::answers::{Envelope, MeshLine, PingAnswer, PingRequest, ReadMode, TimingAnswer};
 use riftmesh_base::Scope::{Admin, Read};
 use riftmesh_base::limits::{SESSION_GRACE, SESSION_TTL};
 use riftmesh_base::{Millis, NodeId};
-use riftmesh_httpd::answer::{Answer, AnswerError, LINES, Responder, live_stream};
+use riftmesh_httpd::answer::{Answer, AnswerError, LINES, RawAnswer, Responder, live_stream};
 use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_membership::MembershipSettings;
@@ -121,7 +120,7 @@ async fn events(
     State(node): Handler,
     Query(Following { follow }): Query<Following>,
     headers: HeaderMap,
-) -> Result<Response, AnswerError> {
+) -> RawAnswer {
     let mut reader = node.log.read();
     let mut lines = stream::iter(reader.unread()).boxed();
     if follow {

@@ -8,7 +8,7 @@ use anyhow::Context;
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{MethodRouter, get};
+use axum::routing::get;
 use riftmesh_api::answers::{Query, ReadConsistency};
 use riftmesh_base::Millis;
 use riftmesh_httpd::connections;
@@ -105,10 +105,10 @@ pub(crate) async fn start(
         let listener = work.spawn(TcpListener::bind(address)).await?.with_context(|| {
             format!("cannot serve health checks at {address}; stop what uses it or give another --health")
         })?;
-        let router = health_router(
-            get(healthz).with_state(Arc::clone(&probes)),
-            get(readyz).with_state(Arc::clone(&probes)),
-        );
+        // Every other path is the health check, because platforms differ in the path that they ask for.
+        let router = Router::new().route("/readyz", get(readyz));
+        let router = router.fallback_service(get(healthz).with_state(Arc::clone(&probes)));
+        let router = with_json_errors(router.with_state(Arc::clone(&probes)));
         work.spawn(connections::serve(listener, router, CONNECTIONS_MAX));
     }
     let api = RouteMaker(probes);
@@ -119,13 +119,6 @@ pub(crate) async fn start(
             .summary("Checks that the node reaches a quorum."),
     ];
     Ok(routes.map(|route| route.answers_with("text/plain")).into())
-}
-
-/// Returns the router of a `--health` listener. Every path but `/readyz` is the health check, because platforms differ
-/// in the path that they ask for.
-pub fn health_router(healthz: MethodRouter, readyz: MethodRouter) -> Router {
-    let router = Router::new().route("/readyz", readyz);
-    with_json_errors(router.fallback_service(healthz))
 }
 
 fn failure(code: &'static str, reason: impl Into<String>) -> ApiError {
@@ -158,19 +151,11 @@ mod tests {
     async fn a_stuck_loop_is_named_until_it_responds_again() {
         let recent = Recent::default();
         let stuck = Err("gossip has not responded for 2s".to_owned());
+        let answering = |is_running| responds("gossip", ready(is_running));
         assert_eq!(recent.or_check(responds("gossip", pending())).await, stuck);
-        assert_eq!(
-            recent.or_check(responds("gossip", ready(true))).await,
-            stuck
-        );
+        assert_eq!(recent.or_check(answering(true)).await, stuck);
         tokio::time::sleep(REUSE_FOR).await;
-        assert_eq!(
-            recent.or_check(responds("gossip", ready(true))).await,
-            Ok(())
-        );
-        assert_eq!(
-            responds("gossip", ready(false)).await,
-            Err("gossip has stopped".to_owned())
-        );
+        assert_eq!(recent.or_check(answering(true)).await, Ok(()));
+        assert_eq!(answering(false).await, Err("gossip has stopped".to_owned()));
     }
 }

@@ -10,13 +10,13 @@ use riftmesh_api::answers::Envelope;
 use riftmesh_api::restart::{BUILD_BYTES_MAX, RestartAnswer, RestartOrder, SignedBuild};
 use riftmesh_base::BlobHash;
 use riftmesh_base::Scope::Admin;
-use riftmesh_httpd::answer::{AnswerError, FILE, json};
+use riftmesh_httpd::answer::{AnswerError, FILE, RawAnswer, json};
 use riftmesh_httpd::route::{Route, RouteMaker};
 use tempfile::NamedTempFile;
 use tokio::io::AsyncWriteExt;
 
 use crate::monitoring::inspector::Inspector;
-use crate::monitoring::routes::{Answer, Node};
+use crate::monitoring::routes::Node;
 use crate::peers::answer::refused;
 use crate::peers::protocol::Inspection;
 
@@ -38,7 +38,7 @@ pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
     ]
 }
 
-async fn latest(State(node): Node, Path(name): Path<String>) -> Answer {
+async fn latest(State(node): Node, Path(name): Path<String>) -> RawAnswer {
     Ok(json(node.member(&name, Inspection::Restart(None)).await?))
 }
 
@@ -46,7 +46,7 @@ async fn begin(
     State(node): Node,
     Path(name): Path<String>,
     Json(order): Json<RestartOrder>,
-) -> Answer {
+) -> RawAnswer {
     let restart = Inspection::Restart(Some(order));
     Ok(json(node.member(&name, restart).await?))
 }
@@ -55,7 +55,7 @@ fn not_stored(error: impl std::fmt::Display) -> AnswerError {
     AnswerError::Unavailable(format!("cannot store the binary: {error:#}"))
 }
 
-async fn upload(State(node): Node, Query(build): Query<SignedBuild>, body: Body) -> Answer {
+async fn upload(State(node): Node, Query(build): Query<SignedBuild>, body: Body) -> RawAnswer {
     node.require_voter("pass a binary on")?;
     let restarts = &node.restarts;
     restarts.verify(&build).await.map_err(refused)?;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Query as UrlQuery, State};
-use axum::response::Response;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope, LeaderAnswer, LockAnswer,
     MemberAnswer, MemberChangeAnswer, MemberRequest, Query, QuorumAnswer, RaftAnswer,
@@ -13,7 +12,7 @@ use riftmesh_api::answers::{
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::Scope::{self, Admin, Read, Submit};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
-use riftmesh_httpd::answer::{Answer, AnswerError, FILE, file, json};
+use riftmesh_httpd::answer::{Answer, AnswerError, FILE, RawAnswer, file, json};
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_raft::MemberProgress;
 use riftmesh_statemachine::query::QueueView;
@@ -23,7 +22,7 @@ use serde::Deserialize;
 
 use super::commands::{DEADLINE, failure};
 use super::consistency::{ReadParameter, Reader};
-use super::{HttpHandlers, submit};
+use super::{HttpHandlers, event_stream, lists, mesh, submit};
 use crate::peers::answer::unavailable;
 use crate::peers::protocol::{self, Request};
 
@@ -38,11 +37,11 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let groups = [
         cluster_routes,
         raft_routes,
-        super::mesh::routes,
+        mesh::routes,
         trust_routes,
-        super::lists::routes,
+        lists::routes,
         submit::routes,
-        super::event_stream::routes,
+        event_stream::routes,
     ];
     groups.iter().flat_map(|group| group(node)).collect()
 }
@@ -121,10 +120,7 @@ struct ChangesOf {
     key: Option<String>,
 }
 
-async fn setting_changes(
-    reader: Reader,
-    UrlQuery(of): UrlQuery<ChangesOf>,
-) -> Result<Response, AnswerError> {
+async fn setting_changes(reader: Reader, UrlQuery(of): UrlQuery<ChangesOf>) -> RawAnswer {
     reader.respond(Query::SettingChanges(of.key)).await
 }
 
@@ -136,18 +132,18 @@ async fn order(
     node.commands.order(request, mark).await.map(Json)
 }
 
-async fn own_certificate(State(node): Node) -> Result<Response, AnswerError> {
+async fn own_certificate(State(node): Node) -> RawAnswer {
     Ok(json(node.certificates.answer().await?))
 }
 
 /// Requires a JSON body as CSRF protection.
-async fn renew_certificate(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
+async fn renew_certificate(State(node): Node, Json(()): Json<()>) -> RawAnswer {
     node.certificates.renew().await.map_err(unavailable)?;
     own_certificate(State(node)).await
 }
 
 /// Requires a JSON body as CSRF protection.
-async fn rotate_authority(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
+async fn rotate_authority(State(node): Node, Json(()): Json<()>) -> RawAnswer {
     node.certificates.rotate().await?;
     own_certificate(State(node)).await
 }
@@ -204,7 +200,7 @@ async fn snapshot(State(node): Node, Json(()): Json<()>) -> Answer<SnapshotAnswe
 }
 
 /// The snapshot has everything that was acknowledged before, unless the caller accepts a stale one.
-async fn saved_snapshot(State(node): Node, reader: Reader) -> Result<Response, AnswerError> {
+async fn saved_snapshot(State(node): Node, reader: Reader) -> RawAnswer {
     let raft = node.commands.own_raft()?;
     if reader.consistency != ReadConsistency::Stale && raft.linearizable(DEADLINE).await.is_err() {
         return Err(AnswerError::Unavailable(format!(

@@ -13,7 +13,7 @@ use riftmesh_api::event_history::{StoredEventPage, StoredEventQuery};
 use riftmesh_api::filter::meets;
 use riftmesh_base::Role;
 use riftmesh_base::Scope::{Admin, Read};
-use riftmesh_httpd::answer::{AnswerError, json};
+use riftmesh_httpd::answer::{AnswerError, RawAnswer, json};
 use riftmesh_httpd::metrics::exposition::CONTENT_TYPE;
 use riftmesh_httpd::route::{Route, RouteMaker};
 use schemars::JsonSchema;
@@ -27,7 +27,6 @@ use crate::peers::protocol::Inspection;
 const DEFAULT_LINES: u16 = 100;
 
 pub(crate) type Node = State<Arc<Inspector>>;
-pub(crate) type Answer = Result<Response, AnswerError>;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -88,11 +87,11 @@ fn exposition(text: String) -> Response {
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response()
 }
 
-async fn own_metrics(State(node): Node) -> Answer {
+async fn own_metrics(State(node): Node) -> RawAnswer {
     node.local(Inspection::Metrics).await.map(exposition)
 }
 
-async fn metrics(State(node): Node, Path(name): Path<String>) -> Answer {
+async fn metrics(State(node): Node, Path(name): Path<String>) -> RawAnswer {
     Ok(exposition(node.member(&name, Inspection::Metrics).await?))
 }
 
@@ -100,7 +99,7 @@ async fn logs(
     State(node): Node,
     Path(name): Path<String>,
     Query(length): Query<LogLength>,
-) -> Answer {
+) -> RawAnswer {
     let lines = length.lines.unwrap_or(DEFAULT_LINES);
     if lines > LOG_LINES_MAX {
         return Err(invalid(format!("`lines` is at most {LOG_LINES_MAX}")));
@@ -108,16 +107,16 @@ async fn logs(
     Ok(json(node.member(&name, Inspection::Logs { lines }).await?))
 }
 
-async fn diagnosis(State(node): Node, Path(name): Path<String>) -> Answer {
+async fn diagnosis(State(node): Node, Path(name): Path<String>) -> RawAnswer {
     Ok(json(node.member(&name, Inspection::Diagnosis).await?))
 }
 
-async fn events(State(node): Node, Query(query): Query<StoredEventQuery>) -> Answer {
+async fn events(State(node): Node, Query(query): Query<StoredEventQuery>) -> RawAnswer {
     let search = query.try_into().map_err(AnswerError::Invalid)?;
     Ok(json(node.events(move |store| store.page(&search)).await?))
 }
 
-async fn recent_events(State(node): Node, Query(query): Query<StoredEventQuery>) -> Answer {
+async fn recent_events(State(node): Node, Query(query): Query<StoredEventQuery>) -> RawAnswer {
     let search = query.try_into().map_err(AnswerError::Invalid)?;
     Ok(json(node.events(move |store| store.recent(&search)).await?))
 }

@@ -67,6 +67,8 @@ struct TaskChange {
 
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(handler));
+    let cancel = |node, viewer, id, body| change(node, viewer, id, body, Order::CancelJob);
+    let retry = |node, viewer, id, body| change(node, viewer, id, body, Order::RetryJob);
     vec![
         api.get("/v1/tasks", Read, list)
             .summary("Lists tasks and arrays, newest first.")
@@ -112,15 +114,17 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     ]
 }
 
+fn page_limit(limit: usize, max: usize) -> Result<usize, AnswerError> {
+    let valid = (1..=max).contains(&limit).then_some(limit);
+    valid.ok_or_else(|| invalid(format!("`limit` is 1 to {max}")))
+}
+
 async fn list(
     Extract(node): Handler,
     viewer: Viewer,
     Query(given): Query<TaskFilter>,
 ) -> Answer<TaskList> {
-    let limit = given.limit.unwrap_or(LISTED_DEFAULT);
-    if !(1..=TASKS_NAMED_MAX).contains(&limit) {
-        return Err(invalid(format!("`limit` is 1 to {TASKS_NAMED_MAX}")));
-    }
+    let limit = page_limit(given.limit.unwrap_or(LISTED_DEFAULT), TASKS_NAMED_MAX)?;
     let since = given.since.as_deref().map(parse_query_time);
     let filter = ListFilter {
         state: given.state,
@@ -262,31 +266,14 @@ async fn why(
     Ok(node.responder.linearizable(task_view::why(&state, job)))
 }
 
-async fn cancel(
-    node: Handler,
-    viewer: Viewer,
-    Path(id): Path<JobId>,
-    Json(body): Json<TaskChange>,
-) -> Answer<TaskJob> {
-    order(node, &viewer, id, Order::CancelJob(id), body).await
-}
-
-async fn retry(
-    node: Handler,
-    viewer: Viewer,
-    Path(id): Path<JobId>,
-    Json(body): Json<TaskChange>,
-) -> Answer<TaskJob> {
-    order(node, &viewer, id, Order::RetryJob(id), body).await
-}
-
-async fn order(
+async fn change(
     Extract(node): Handler,
-    viewer: &Viewer,
-    id: JobId,
-    order: Order,
-    body: TaskChange,
+    viewer: Viewer,
+    Path(id): Path<JobId>,
+    Json(body): Json<TaskChange>,
+    order: fn(JobId) -> Order,
 ) -> Answer<TaskJob> {
+    let order = order(id);
     viewer.find(&node.confirmed().await?, id)?;
     let number = |client| Seed(client).derive(&format!("{order:?}"), 0).0;
     let client = body.client.map_or_else(rand::random, number);
@@ -316,10 +303,7 @@ async fn events(
     Wait(wait): Wait,
     Query(filter): Query<TaskEventFilter>,
 ) -> Answer<TaskEventPage> {
-    let limit = filter.limit.unwrap_or(PAGE_EVENTS_MAX);
-    if !(1..=PAGE_EVENTS_MAX).contains(&limit) {
-        return Err(invalid(format!("`limit` is 1 to {PAGE_EVENTS_MAX}")));
-    }
+    let limit = page_limit(filter.limit.unwrap_or(PAGE_EVENTS_MAX), PAGE_EVENTS_MAX)?;
     let (now, began) = (node.confirmed().await?.applied(), Instant::now());
     let (mut after, mut confirmed) = (filter.after.unwrap_or(now.into()), began);
     if after.index > now {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use axum::extract::Path;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use riftmesh_api::answers::{Envelope, JobAnswer, Query};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_base::Scope::Read;
-use riftmesh_httpd::answer::{AnswerError, json};
+use riftmesh_httpd::answer::{AnswerError, RawAnswer, json};
 use riftmesh_httpd::route::{Route, RouteMaker};
 
 use super::{TaskHandler, Viewer, invalid};
@@ -32,7 +32,7 @@ async fn find(
     reader: Reader,
     viewer: Result<Viewer, AnswerError>,
     Path(id): Path<String>,
-) -> Result<Response, AnswerError> {
+) -> RawAnswer {
     let job: TaskRef = id.parse().map_err(invalid)?;
     if job.index.is_none() {
         // This read also brings the state up to date, in which a task may be new.

@@ -10,7 +10,7 @@ mod text;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{FromRequestParts, Query as UrlQuery};
+use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::tasks::WAIT_MAX;
@@ -146,10 +146,10 @@ impl<S: Sync> FromRequestParts<S> for Wait {
     type Rejection = AnswerError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, AnswerError> {
-        let Some(alone) = take_parameter(&mut parts.uri, "wait").map_err(invalid)? else {
+        let given = take_parameter(&mut parts.uri, "wait").map_err(invalid)?;
+        let Some(WaitParameter { wait }) = given else {
             return Ok(Self(Duration::ZERO));
         };
-        let UrlQuery(WaitParameter { wait }) = UrlQuery::try_from_uri(&alone).map_err(invalid)?;
         let time = parse_duration_or_zero(&wait)
             .map_err(|why| invalid(format!("`wait` is invalid: {why}")))?;
         Ok(Self(time.min(WAIT_MAX)))

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use riftmesh_api::tasks::{
-    JsonText, MemberResult, PAGE_RESULTS_MAX, ResultPage, TaskJob, TaskRef, check_nesting,
+    JsonText, PAGE_RESULTS_MAX, ResultPage, TaskJob, TaskRef, check_nesting,
 };
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_httpd::answer::AnswerError;
@@ -48,12 +48,6 @@ struct ResultFields<'a>(&'a mut Option<JsonText>, &'a mut bool, &'a mut bool);
 impl<'a> From<&'a mut TaskJob> for ResultFields<'a> {
     fn from(job: &'a mut TaskJob) -> Self {
         Self(&mut job.result, &mut job.result_in_file, &mut job.has_files)
-    }
-}
-
-impl<'a> From<&'a mut MemberResult> for ResultFields<'a> {
-    fn from(it: &'a mut MemberResult) -> Self {
-        Self(&mut it.result, &mut it.result_in_file, &mut it.has_files)
     }
 }
 
@@ -141,8 +135,12 @@ impl TaskHandler {
         for result in results.take(PAGE_RESULTS_MAX) {
             if result.phase == JobPhase::Done || result.seq >= run.retried_at {
                 let (mut view, ending) = (describe_result(result), Some(&result.ending));
-                let filled = self.fill((&mut view).into(), ending, INLINE_BYTES_MAX);
-                match filled.await {
+                let fields = ResultFields(
+                    &mut view.result,
+                    &mut view.result_in_file,
+                    &mut view.has_files,
+                );
+                match self.fill(fields, ending, INLINE_BYTES_MAX).await {
                     Ok(read) => bytes += read,
                     Err(error) if page.results.is_empty() => return Err(error),
                     // The next page begins with this result, and reports its trouble.

@@ -225,11 +225,8 @@ impl TaskHandler {
         text: &TaskText,
         items: Option<ItemLines>,
     ) -> Result<[Option<BlobHash>; 2], AnswerError> {
-        if text.input.is_none()
-            && items.is_none()
-            && text.items_upload.is_none()
-            && text.item_files.is_none()
-        {
+        let has_folders = text.input.is_some() || text.item_files.is_some();
+        if !has_folders && items.is_none() && text.items_upload.is_none() {
             return Ok([None; 2]);
         }
         let mut state = self.confirmed().await?;
@@ -415,15 +412,6 @@ async fn submit(
     Json(body): Json<Box<RawValue>>,
 ) -> Result<Json<Envelope<TaskJob>>, ApiError> {
     let checked = CheckedText::parse(body)?;
-    Ok(submit_checked(&node, &viewer, wait, checked).await?)
-}
-
-async fn submit_checked(
-    node: &TaskHandler,
-    viewer: &Viewer,
-    wait: Duration,
-    checked: CheckedText,
-) -> Answer<TaskJob> {
     let (array, CheckedText { text, items }) = (array_of(&checked)?, checked);
     let tenant = viewer.acting_for(text.tenant.as_deref())?;
     let setup = TaskSetup {
@@ -466,16 +454,17 @@ async fn submit_checked(
     }
     let id = match reply? {
         Reply::Submitted { jobs } if !jobs.is_empty() => jobs[0],
-        other => return Err(AnswerError::Unknown(format!("unexpected answer {other}"))),
+        other => return Err(AnswerError::Unknown(format!("unexpected answer {other}")).into()),
     };
     if node.raft()?.read(|_, state| {
         // A job that has just ended may have handed its name and its period on to its successor.
         let job = state.job_record(id);
         job.is_some_and(|job| job.spec.unique_key.is_some() && !is_same_work(job, &task))
     }) {
-        return Err(AnswerError::Refused(format!(
+        let why = format!(
             "{id} has this name, but another task, parameters, files or period; choose another name, or delete {id}"
-        )));
+        );
+        return Err(refused(why).into());
     }
     let state = node.until(wait, |state| has_ended(state, id.into())).await;
     let unknown = |error| AnswerError::Unknown(format!("{id} is submitted, but {error}"));
