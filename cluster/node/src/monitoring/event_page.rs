@@ -243,16 +243,12 @@ mod tests {
 
     /// Returns the commands with which worker `number` joins and claims a job.
     fn join_and_claim(number: u64) -> [Body; 3] {
-        let offer = Offer {
-            slots: 1,
-            ..Offer::default()
-        };
         [
             admit(number, Role::Worker),
             Body::OpenSession {
                 node: NodeId(number),
                 generation: 1,
-                offer,
+                offer: Offer::plain(1, false),
             },
             Body::Claim {
                 session: SessionId(number),
@@ -279,9 +275,8 @@ mod tests {
         let grants = [(1, Body::submit(vec![spec])), (2, loss)]
             .map(|(worker, first)| [first].into_iter().chain(join_and_claim(worker)).collect());
         for (number, bodies) in (1..).zip(upgrades.chain(grants)) {
-            let commands = bodies
-                .into_iter()
-                .map(|body| Command { origin: None, body });
+            let command = |body| Command { origin: None, body };
+            let commands = bodies.into_iter().map(command);
             let (index, at) = (LogIndex(number), Millis(number));
             let (_, effects) = state.apply(index, &Batch::new(at, commands.collect()));
             events.extend(effects.into_iter().map(|effect| Logged {

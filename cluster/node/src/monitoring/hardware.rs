@@ -27,7 +27,8 @@ const MOUNTED_AT: &str = "/sys/fs/cgroup";
 /// Measures the machine, or the part of it that the node's container may use.
 struct Gauges {
     system: System,
-    share: CpuShare,
+    /// The time of the last measurement, and the CPU time that the cgroup had used by then.
+    used_before: Option<(Instant, Duration)>,
     nvml: Result<Nvml, Instant>,
     /// The PCI addresses of the node's GPUs. Other GPUs of the machine may belong to other nodes.
     gpus: Vec<String>,
@@ -37,10 +38,24 @@ impl Gauges {
     fn new(gpus: Vec<String>) -> Result<Self, sysinfo::Error> {
         Ok(Self {
             system: System::new()?,
-            share: CpuShare::default(),
+            used_before: None,
             nvml: open_nvml(false),
             gpus,
         })
+    }
+
+    /// Returns the fraction of `cores` that the cgroup has used since the last call. Returns `None` on the first call,
+    /// or if the system does not report it.
+    fn cpu_share(&mut self, cores: u16) -> Option<f64> {
+        if !riftmesh_base::build::uses_linux() {
+            return None;
+        }
+        let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+        let now = (Instant::now(), cpu_time(Path::new(MOUNTED_AT), &own)?);
+        let before = self.used_before.replace(now)?;
+        let passed = now.0.duration_since(before.0).as_secs_f64() * f64::from(cores);
+        let used = now.1.saturating_sub(before.1).as_secs_f64();
+        (passed > 0.0).then(|| used / passed)
     }
 
     /// Takes a measurement. Blocks for a few milliseconds.
@@ -55,13 +70,11 @@ impl Gauges {
         let all = u16::try_from(self.system.cpus().len()).unwrap_or(u16::MAX);
         let usable = std::thread::available_parallelism();
         let cores = usable.map_or(all, |n| u16::try_from(n.get()).unwrap_or(all).min(all));
-        let share = self.share.since_last(cores).filter(|_| cores < all);
+        let share = self.cpu_share(cores).filter(|_| cores < all);
         let busy = share.map_or(self.system.global_cpu_usage().into(), |it| it * 100.0);
+        let nvml = self.nvml.as_ref();
         NodeReport {
-            devices: self
-                .nvml
-                .as_ref()
-                .map_or_default(|nvml| devices(nvml, &self.gpus)),
+            devices: nvml.map_or_default(|nvml| devices(nvml, &self.gpus)),
             load: LoadReport {
                 cores,
                 cpu_percent: percent(busy),
@@ -92,10 +105,8 @@ fn devices(nvml: &Nvml, addresses: &[String]) -> Vec<DeviceReport> {
     let driver = nvml.sys_driver_version().unwrap_or_default();
     let read = addresses.iter().filter_map(|address| {
         let found = nvml.device_by_pci_bus_id(address.as_str());
-        found
-            .and_then(|found| device(&found, &driver))
-            .inspect_err(|error| tracing::debug!(address, %error, "a GPU does not answer"))
-            .ok()
+        let log = |error| tracing::debug!(address, %error, "a GPU does not answer");
+        found.and_then(|it| device(&it, &driver)).map_err(log).ok()
     });
     read.take(DEVICES_MAX).collect()
 }
@@ -182,27 +193,6 @@ fn limited(machine: (u64, u64), limits: Option<&CGroupLimits>) -> (u64, u64) {
             (limits.total_memory, limits.rss.min(limits.total_memory))
         }
         _ => machine,
-    }
-}
-
-#[derive(Debug, Default)]
-pub struct CpuShare {
-    before: Option<(Instant, Duration)>,
-}
-
-impl CpuShare {
-    /// Returns the fraction of `cores` that the cgroup has used since the last call. Returns `None` on the first call,
-    /// or if the system does not report it.
-    pub fn since_last(&mut self, cores: u16) -> Option<f64> {
-        if !riftmesh_base::build::uses_linux() {
-            return None;
-        }
-        let own = fs::read_to_string("/proc/self/cgroup").ok()?;
-        let now = (Instant::now(), cpu_time(Path::new(MOUNTED_AT), &own)?);
-        let before = self.before.replace(now)?;
-        let passed = now.0.duration_since(before.0).as_secs_f64() * f64::from(cores);
-        let used = now.1.saturating_sub(before.1).as_secs_f64();
-        (passed > 0.0).then(|| used / passed)
     }
 }
 

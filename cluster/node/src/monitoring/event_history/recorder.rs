@@ -204,7 +204,6 @@ impl Recording {
             at,
             date,
             effects,
-            ..
         } = change
         else {
             let gap = describe::gap(self.up_to.unix_ms, wall_clock(), "this voter was behind");
@@ -352,21 +351,15 @@ mod tests {
     fn only_routine_events_are_left_out_and_a_summary_counts_them() {
         let (mut allowance, job) = (EventAllowance::default(), JobId(1));
         let mut stored = |effect, count: u64, time| {
-            (0..count)
-                .filter(|_| allowance.admits(&effect, Millis(time)))
-                .count() as u64
+            let admitted = (0..count).filter(|_| allowance.admits(&effect, Millis(time)));
+            admitted.count() as u64
         };
         assert_eq!(stored(Effect::JobDone { job }, BURST + 7, 0), BURST);
         assert_eq!(stored(Effect::JobDead { job }, 9, 0), 9);
         assert_eq!(stored(Effect::JobReady { job }, 1_002, 1_000), 1_000);
         assert!(allowance.summary(Millis(1_000)).is_none());
-        assert!(
-            allowance
-                .summary(SUMMARY_EVERY)
-                .unwrap()
-                .text
-                .starts_with("9 routine")
-        );
+        let summary = allowance.summary(SUMMARY_EVERY).unwrap();
+        assert!(summary.text.starts_with("9 routine"));
         assert!(allowance.summary(SUMMARY_EVERY).is_none());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use riftmesh_api::event_history::{
     EventKind, PAGE_EVENTS_MAX, StoredEvent, StoredEventPage, StoredEventQuery,
@@ -117,10 +117,15 @@ pub struct EventStore {
 
 impl EventStore {
     pub fn new(data: &Path) -> Self {
-        Self {
-            cluster: EventFolder::new(data.join("events")),
-            tasks: EventFolder::new(data.join("task-events")),
-        }
+        let [cluster, tasks] = ["events", "task-events"].map(|name| {
+            EventFolder(RotatedFile {
+                dir: data.join(name),
+                extension: "ndjson",
+                file_bytes: 4 << 20,
+                files_max: 64,
+            })
+        });
+        Self { cluster, tasks }
     }
 
     /// Appends events, which follow those that are recorded up to `up_to`.
@@ -224,15 +229,6 @@ impl<E> Scan<E> {
 pub struct EventFolder(pub(super) RotatedFile);
 
 impl EventFolder {
-    pub fn new(dir: PathBuf) -> Self {
-        Self(RotatedFile {
-            dir,
-            extension: "ndjson",
-            file_bytes: 4 << 20,
-            files_max: 64,
-        })
-    }
-
     pub fn append(&self, lines: impl Iterator<Item = impl Serialize>) -> io::Result<()> {
         let mut bytes = Vec::new();
         for line in lines {
@@ -371,12 +367,15 @@ mod tests {
         }
     }
 
+    fn append(store: &EventStore, events: &[StoredEvent]) {
+        store.append(RecordedUpTo::default(), events).unwrap();
+    }
+
     fn filled(count: u64, files_max: usize) -> (tempfile::TempDir, EventStore) {
         let folder = tempfile::tempdir().unwrap();
         let mut store = EventStore::new(folder.path());
         (store.cluster.0.file_bytes, store.cluster.0.files_max) = (1_000, files_max);
-        let events: Vec<_> = (0..count).map(event).collect();
-        store.append(RecordedUpTo::default(), &events).unwrap();
+        append(&store, &Vec::from_iter((0..count).map(event)));
         (folder, store)
     }
 
@@ -403,8 +402,7 @@ mod tests {
         let (_small_folder, small) = filled(60, 4);
         let large_folder = tempfile::tempdir().unwrap();
         let large = EventStore::new(large_folder.path());
-        let events: Vec<_> = (0..3_000).map(event).collect();
-        large.append(RecordedUpTo::default(), &events).unwrap();
+        append(&large, &Vec::from_iter((0..3_000).map(event)));
         for (store, query) in [
             (&small, r#"{"limit":3}"#),
             (&small, r#"{"kind":"lock","node":"n0"}"#),
@@ -462,9 +460,7 @@ mod tests {
         let (_folder, store) = filled(0, 1_000);
         let mut rng = StdRng::seed_from_u64(1);
         for number in 0..100 {
-            store
-                .append(RecordedUpTo::default(), &[event(number)])
-                .unwrap();
+            append(&store, &[event(number)]);
             let length = rng.random_range(0..400);
             let junk: Vec<u8> = (0..length).map(|_| rng.random()).collect();
             store.cluster.0.append(&junk).unwrap();
@@ -477,12 +473,9 @@ mod tests {
     #[test]
     fn gap_shows_in_every_period_that_it_hides() {
         let (_folder, store) = filled(0, 2);
-        let gap = describe::gap(Millis(10), Millis(90), "test");
-        store.append(RecordedUpTo::default(), &[gap]).unwrap();
-        assert_eq!(
-            search(&store, r#"{"since":20,"until":30,"kind":"job"}"#).0,
-            [90]
-        );
+        append(&store, &[describe::gap(Millis(10), Millis(90), "test")]);
+        let hidden = r#"{"since":20,"until":30,"kind":"job"}"#;
+        assert_eq!(search(&store, hidden).0, [90]);
         assert!(search(&store, r#"{"until":10}"#).0.is_empty());
         assert!(search(&store, r#"{"since":91}"#).0.is_empty());
     }

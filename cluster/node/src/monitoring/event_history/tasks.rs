@@ -186,13 +186,13 @@ mod tests {
     }
 
     fn event(index: u64) -> TaskEventLine {
-        let job = JobId(index).into();
-        TaskEventLine::Event(TaskEvent::new(
-            id(index),
-            TaskEventKind::Completed,
-            job,
-            Millis(7),
-        ))
+        let (job, kind) = (JobId(index).into(), TaskEventKind::Completed);
+        TaskEventLine::Event(TaskEvent::new(id(index), kind, job, Millis(7)))
+    }
+
+    fn append(log: &EventStore, indexes: std::ops::RangeInclusive<u64>) {
+        let lines = Vec::from_iter(indexes.map(event));
+        log.append_tasks(&lines).unwrap();
     }
 
     #[test]
@@ -207,8 +207,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut log = EventStore::new(dir.path());
         log.tasks.0.file_bytes = 1_000;
-        log.append_tasks(&Vec::from_iter((1..=30).map(event)))
-            .unwrap();
+        append(&log, 1..=30);
         log.cut_tasks_after(LogIndex(2)).unwrap();
         log.append_tasks(&[event(4)]).unwrap();
         let events = log.task_page(id(0), 100, |_| true).unwrap().events;
@@ -220,15 +219,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut log = EventStore::new(dir.path());
         (log.tasks.0.file_bytes, log.tasks.0.files_max) = (50_000, 8);
-        log.append_tasks(&Vec::from_iter((1..=2_000).map(event)))
-            .unwrap();
-        log.append_tasks(&Vec::from_iter((1_900..=4_000).map(event)))
-            .unwrap();
+        append(&log, 1..=2_000);
+        append(&log, 1_900..=4_000);
         assert!(log.task_page(id(5), 1, |_| true).unwrap().gap);
-        assert_eq!(
-            ["", "pay"].map(|tenant| log.has_tenant(tenant).unwrap()),
-            [true, false]
-        );
+        assert!(log.has_tenant("").unwrap() && !log.has_tenant("pay").unwrap());
         for start in (2_000..4_000).step_by(97) {
             let (mut after, mut jobs) = (id(start), Vec::new());
             loop {

@@ -92,7 +92,9 @@ fn tidy_drains(facts: &HealthFacts) -> Vec<Body> {
         let oldest = records
             .iter()
             .min_by_key(|(_, it)| (it.is_open(), it.changed));
-        bodies.extend(oldest.map(|(node, record)| record.delete(*node)));
+        bodies.extend(
+            oldest.map(|(node, it)| leader_write(format!("{PREFIX}{node}"), None, it.revision)),
+        );
     }
     bodies
 }
@@ -142,10 +144,6 @@ impl DrainRecord {
             *until = Some(now);
         }
         self.write(node)
-    }
-
-    pub fn delete(&self, node: NodeId) -> Body {
-        leader_write(format!("{PREFIX}{node}"), None, self.revision)
     }
 
     fn write(&self, node: NodeId) -> Body {

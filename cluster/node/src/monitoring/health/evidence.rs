@@ -86,25 +86,18 @@ impl RecentAttempts {
         for attempts in by_node.values_mut() {
             attempts.sort_by_key(|(_, attempt)| Reverse(attempt.ended));
         }
-        let completed = self.completed();
+        let completed = BTreeMap::from_iter(self.0.iter().filter_map(|(job, attempts)| {
+            let last = attempts.last()?;
+            (last.end == AttemptEnd::Done).then_some((job.id, last.node))
+        }));
         let faults = by_node.iter().filter_map(|(node, attempts)| {
             let fault = miscomputes(attempts)
                 .or_else(|| fails_sound_jobs(attempts, &completed))
                 .or_else(|| fails_everything(attempts, &by_node))?;
             Some((*node, fault))
         });
-        NodeEvidence {
-            faults: faults.collect(),
-            slow: self.slow(),
-        }
-    }
-
-    fn completed(&self) -> BTreeMap<JobId, NodeId> {
-        let done = self.0.iter().filter_map(|(job, attempts)| {
-            let last = attempts.last()?;
-            (last.end == AttemptEnd::Done).then_some((job.id, last.node))
-        });
-        done.collect()
+        let (faults, slow) = (faults.collect(), self.slow());
+        NodeEvidence { faults, slow }
     }
 
     /// Compares completed jobs of the same configuration, kind and needs by their time per game or step.

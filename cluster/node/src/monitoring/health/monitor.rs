@@ -110,6 +110,12 @@ impl HealthMonitor {
         }
     }
 
+    /// Returns the cluster's id, or nothing before it is founded.
+    pub(super) fn cluster(&self) -> String {
+        let cluster = self.raft.read(|_, state| state.cluster());
+        cluster.map_or_default(|cluster| cluster.to_string())
+    }
+
     pub fn slow_jobs(&self) -> BTreeMap<NodeId, u64> {
         self.memory().evidence.slow.clone()
     }

@@ -161,10 +161,8 @@ impl Notifier {
             let reason = "the last message cannot be recorded in the settings";
             return Err(reason.to_owned().into());
         }
-        let (uptime, problems) = (
-            self.monitor.started.elapsed().into(),
-            self.monitor.current(),
-        );
+        let uptime = self.monitor.started.elapsed().into();
+        let problems = self.monitor.current();
         if let Some((news, writes)) = self.planner.plan(&problems, settings, uptime, wall_clock()) {
             // Sending comes first: if the leader dies in between, a repeated message is better than none.
             self.send(webhook, settings, &news).await?;
@@ -233,12 +231,9 @@ impl Notifier {
         settings: &HealthSettings,
         news: &ProblemNews,
     ) -> Result<(), DeliveryFailure> {
-        let cluster = self.monitor.raft.read(|_, state| state.cluster());
-        let cluster = cluster.map_or_default(|cluster| cluster.to_string());
-        let format = settings.format.unwrap_or_else(|| webhook.format());
-        webhook
-            .deliver(format.render(&cluster, &self.name, news))
-            .await?;
+        let (cluster, format) = (self.monitor.cluster(), webhook.format(settings.format));
+        let message = format.render(&cluster, &self.name, news);
+        webhook.deliver(message).await?;
         let (firing, resolved) = (news.firing.len(), news.resolved.len());
         tracing::info!(firing, resolved, "notified the webhook");
         Ok(())
@@ -391,10 +386,7 @@ mod tests {
     #[test]
     fn the_pause_depends_on_the_failure() {
         assert_eq!(pauses(None, false), [1, 2, 4, 8, 16, 32, 60]);
-        assert_eq!(
-            pauses(None, true),
-            [120, 240, 480, 960, 1_800, 1_800, 1_800]
-        );
+        assert_eq!(pauses(None, true), [120, 240, 480, 960, 1800, 1800, 1800]);
         assert_eq!(pauses(Some(120), false), [120; 7]);
         assert_eq!(pauses(Some(u64::MAX), false), [3_600; 7]);
     }
@@ -407,18 +399,12 @@ mod tests {
                 reported_outage: has_reported,
                 ..Vitals::default()
             };
-            should_report_outage(
-                NodeId(own),
-                &[(NodeId(2), other)],
-                Millis::from_secs(seconds),
-            )
+            let others = [(NodeId(2), other)];
+            should_report_outage(NodeId(own), &others, Millis::from_secs(seconds))
         };
         assert!(reports(1, false, false, 0));
         assert!(!reports(3, false, false, 29));
-        assert!(
-            reports(3, false, false, 30),
-            "the first voter did not get through"
-        );
+        assert!(reports(3, false, false, 30), "the first has failed to");
         assert!(!reports(1, false, true, 999), "it was reported");
         assert!(!reports(1, true, false, 999), "the others have a quorum");
     }

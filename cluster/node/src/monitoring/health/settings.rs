@@ -131,19 +131,17 @@ impl HealthSettings {
         let records = || state.settings_and_records();
         let backup = state.setting(BACKUP_RECORD);
         let silences = records().filter_map(|record| Some((read_silence(record)?, record.clone())));
+        let webhook = WEBHOOK.read_or_default(state);
+        let expects_backups = backup.is_some() || state.setting(BACKUP_AGE.key).is_some();
         Self {
-            webhook: WEBHOOK
-                .read_or_default(state)
-                .and(state.setting(WEBHOOK.key).cloned()),
+            webhook: webhook.and(state.setting(WEBHOOK.key).cloned()),
             format: FORMAT.read_or_default(state),
             notify_after: NOTIFY_AFTER.read_or_default(state),
             stalled_after: STALLED_AFTER.read_or_default(state),
             forget_after: FORGET_AFTER.read_or_default(state),
             disk_reserve_mib: chosen_reserve(state),
             backed_up: backup.and_then(|record| record.value.parse().ok().map(Millis)),
-            backup_age: backup
-                .or(state.setting(BACKUP_AGE.key))
-                .map(|_| BACKUP_AGE.read_or_default(state)),
+            backup_age: expects_backups.then(|| BACKUP_AGE.read_or_default(state)),
             drain: DRAIN.read_or_default(state),
             silences: silences.collect(),
             drained: records().filter_map(DrainRecord::read).collect(),

@@ -142,9 +142,9 @@ impl ProblemTracker {
             let standing = self.standing(&finding).unwrap_or_default();
             let silenced = finding.silence(&silences).cloned();
             let mut problem = (standing.held >= finding.after).then(|| finding.into_problem())?;
-            let seen = observed
-                .uptime
-                .since(standing.since.unwrap_or(observed.uptime));
+            let seen = standing
+                .since
+                .map_or_default(|at| observed.uptime.since(at));
             // A problem that was reported may be older than this process.
             let record = facts.settings.notified.get(&problem.code);
             let began = record.and_then(|record| record.subjects.get(&problem.subject));

@@ -26,7 +26,7 @@ pub struct Webhook {
     format: MessageFormat,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeliveryFailure {
     pub reason: String,
     pub retry_after: Option<Duration>,
@@ -38,8 +38,7 @@ impl From<String> for DeliveryFailure {
     fn from(reason: String) -> Self {
         Self {
             reason,
-            retry_after: None,
-            is_unanswered: false,
+            ..Self::default()
         }
     }
 }
@@ -106,9 +105,9 @@ impl Webhook {
         self.address.as_str()
     }
 
-    /// Returns the form of message that the address's host is known to expect.
-    pub fn format(&self) -> MessageFormat {
-        self.format
+    /// Returns the form of message that is set, or else the one that the address's host is known to expect.
+    pub fn format(&self, set: Option<MessageFormat>) -> MessageFormat {
+        set.unwrap_or(self.format)
     }
 
     /// Delivers a message within [`Webhook::TIMEOUT`]. Only a 2xx status is a success, and redirects are not followed.
@@ -259,19 +258,14 @@ mod tests {
     #[test]
     fn discord_is_asked_to_confirm() {
         for (address, added) in [
-            ("https://discord.com/api/webhooks/1/x", "?wait=true"),
-            (
-                "https://ptb.discord.com/api/webhooks/1/x?thread_id=2",
-                "&wait=true",
-            ),
-            (
-                "https://canary.discordapp.com/api/webhooks/1/x",
-                "?wait=true",
-            ),
-            ("https://discord.com/api/webhooks/1/x?wait=false", ""),
-            ("https://notdiscord.com/x", ""),
+            ("discord.com/1/x", "?wait=true"),
+            ("ptb.discord.com/1/x?thread_id=2", "&wait=true"),
+            ("canary.discordapp.com/1/x", "?wait=true"),
+            ("discord.com/1/x?wait=false", ""),
+            ("notdiscord.com/x", ""),
         ] {
-            let url = Webhook::parse(address).unwrap().url().unwrap();
+            let address = format!("https://{address}");
+            let url = Webhook::parse(&address).unwrap().url().unwrap();
             assert_eq!(url.to_string(), format!("{address}{added}"));
         }
     }
@@ -312,34 +306,23 @@ mod tests {
     fn each_receiver_gets_its_form() {
         let text = "riftmesh cluster 01234567, as v1 sees it\ncritical disk-full for 0ms: <!here> is full\n  make room\n\
                     resolved clock-skew: v2";
-        assert_eq!(render("ntfy.sh", 1).body, text);
-        assert!(
-            render("ntfy.sh", 1)
-                .headers
-                .contains(&("Priority", "urgent"))
-        );
-        assert_eq!(
-            body("hooks.slack.com", 1),
-            json!({ "text": text.replace("<!here>", "&lt;!here&gt;") })
-        );
-        assert_eq!(
-            body("discord.com", 1),
-            json!({ "content": text, "allowed_mentions": { "parse": [] } })
-        );
-        assert_eq!(
-            body("localhost", 1)["resolved"],
-            json!([{ "code": "clock-skew", "subject": "v2" }])
-        );
+        let ntfy = render("ntfy.sh", 1);
+        assert_eq!(ntfy.body, text);
+        assert!(ntfy.headers.contains(&("Priority", "urgent")));
+        let slack = json!({ "text": text.replace("<!here>", "&lt;!here&gt;") });
+        assert_eq!(body("hooks.slack.com", 1), slack);
+        let discord = json!({ "content": text, "allowed_mentions": { "parse": [] } });
+        assert_eq!(body("discord.com", 1), discord);
+        let resolved = json!([{ "code": "clock-skew", "subject": "v2" }]);
+        assert_eq!(body("localhost", 1)["resolved"], resolved);
     }
 
     #[test]
     fn long_news_is_cut_in_text_and_whole_in_json() {
         let body = body("localhost", 100);
         let text = body["text"].as_str().unwrap();
-        assert!(
-            text.len() <= 2_000 && text.ends_with("more: `riftmesh status --all`"),
-            "{text}"
-        );
+        assert!(text.len() <= 2_000, "{text}");
+        assert!(text.ends_with("more: `riftmesh status --all`"), "{text}");
         assert_eq!(body["firing"].as_array().unwrap().len(), 100);
     }
 }

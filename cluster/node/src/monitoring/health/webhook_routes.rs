@@ -66,10 +66,9 @@ async fn send(State(sender): State<Arc<Sender>>, Json(()): Json<()>) -> Answer<S
     let webhook = seal::open(sender.ring.as_ref(), &setting.value).map_err(failed)?;
     let turn = Arc::clone(&sender.turn).try_acquire_owned();
     let turn = turn.map_err(|_| failed("another test is still running".to_owned()))?;
-    let cluster = voter.raft.read(|_, state| state.cluster());
-    let cluster = cluster.map_or_default(|cluster| cluster.to_string());
-    let format = settings.format.unwrap_or_else(|| webhook.format());
-    let message = format.render_test(&cluster, name);
+    let message = webhook
+        .format(settings.format)
+        .render_test(&voter.health.cluster(), name);
     // A task of its own keeps the turn if the caller hangs up.
     let delivery = tokio::spawn(async move {
         let _turn = turn;

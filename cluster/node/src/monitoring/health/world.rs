@@ -108,24 +108,15 @@ impl HealthWorld {
 
     fn reply_to(&mut self, body: Body) -> Reply {
         let batch = Batch::new(self.now, vec![Command { origin: None, body }]);
-        let (replies, _) = self
-            .state
-            .apply(LogIndex(self.state.applied().0 + 1), &batch);
-        assert!(
-            !matches!(replies[0], Reply::Refused(_)),
-            "{batch:?}: {}",
-            replies[0]
-        );
-        replies[0].clone()
+        let index = LogIndex(self.state.applied().0 + 1);
+        let reply = self.state.apply(index, &batch).0.remove(0);
+        assert!(!matches!(reply, Reply::Refused(_)), "{batch:?}: {reply}");
+        reply
     }
 
     pub fn set(&mut self, key: &str, value: &str) {
         let revision = self.state.setting(key).map(|setting| setting.revision);
-        self.apply(leader_write(
-            key.to_owned(),
-            Some(value.to_owned()),
-            revision,
-        ));
+        self.apply(leader_write(key.into(), Some(value.into()), revision));
     }
 
     pub fn submit(&mut self, jobs: usize, change: fn(&mut JobSpec)) {
@@ -145,6 +136,11 @@ impl HealthWorld {
 
     pub fn node(&mut self, n: u64) -> &mut SimulatedNode {
         self.nodes.get_mut(&n).unwrap()
+    }
+
+    pub fn drain(&mut self, n: u64) {
+        let (node, grace) = (NodeId(n), None);
+        self.apply(Body::DrainNode { node, grace });
     }
 
     pub fn repair(&mut self, n: u64) {
@@ -170,25 +166,19 @@ impl HealthWorld {
 
     pub fn rent(&mut self, n: u64) {
         self.admit(n, Role::Worker);
-        let offer = Offer {
-            slots: 1,
-            cuda: true,
-            ..Offer::default()
-        };
         self.apply(Body::OpenSession {
             node: NodeId(n),
             generation: 1,
-            offer,
+            offer: Offer::plain(1, true),
         });
     }
 
     pub fn give_back(&mut self, n: u64, state: MeshState) {
         self.node(n).gossip.state = Some(state);
         let session = self.state.node(NodeId(n)).unwrap().session.unwrap();
-        let reason = if state == MeshState::Left {
-            Loss::Left
-        } else {
-            Loss::Down
+        let reason = match state {
+            MeshState::Left => Loss::Left,
+            _ => Loss::Down,
         };
         self.apply(Body::ExpireSession { session, reason });
     }
@@ -215,17 +205,14 @@ impl HealthWorld {
 
     /// Counts how often problems with this code were reported, and how often their end was.
     pub fn notifications(&self, code: ProblemKind) -> (usize, usize) {
-        let firing = self
-            .messages
-            .iter()
-            .flat_map(|news| &news.firing)
-            .filter(|problem| problem.code == code);
-        let resolved = self
-            .messages
-            .iter()
-            .flat_map(|news| &news.resolved)
-            .filter(|key| key.0 == code);
-        (firing.count(), resolved.count())
+        let resolved = self.messages.iter().flat_map(|news| &news.resolved);
+        let resolved = resolved.filter(|key| key.0 == code);
+        (self.fired(code).count(), resolved.count())
+    }
+
+    fn fired(&self, code: ProblemKind) -> impl Iterator<Item = &ProblemEntry> {
+        let firing = self.messages.iter().flat_map(|news| &news.firing);
+        firing.filter(move |problem| problem.code == code)
     }
 
     pub fn run(&mut self, minutes: u64) {
@@ -274,18 +261,11 @@ impl HealthWorld {
     }
 
     fn work(&mut self) {
-        for session in self
-            .state
-            .roster()
-            .into_iter()
-            .filter_map(|row| row.session)
-        {
+        let roster = self.state.roster();
+        for session in roster.into_iter().filter_map(|row| row.session) {
             session.jobs.iter().for_each(|job| self.advance(*job));
-            if self
-                .state
-                .work_for(session.record.node, &JobKind::ALL)
-                .is_some()
-            {
+            let work = self.state.work_for(session.record.node, &JobKind::ALL);
+            if work.is_some() {
                 self.apply(Body::Claim {
                     session: session.record.id,
                     kinds: JobKind::ALL.to_vec(),
@@ -335,16 +315,15 @@ impl HealthWorld {
         self.apply(body);
     }
 
+    fn by_node<T>(&self, read: fn(&SimulatedNode) -> T) -> BTreeMap<NodeId, T> {
+        BTreeMap::from_iter(self.nodes.iter().map(|(n, node)| (NodeId(*n), read(node))))
+    }
+
     pub fn facts(&self, uptime: Millis) -> HealthFacts {
-        let gossip = self
-            .nodes
-            .iter()
-            .map(|(n, node)| (NodeId(*n), node.gossip.clone()))
-            .collect();
         let observed = VoterObservations {
             uptime,
             date: self.now,
-            gossip,
+            gossip: self.by_node(|node| node.gossip.clone()),
             invalid_settings: SettingRegistry::new(Vec::new()).invalid(&self.state),
             ..self.observed.clone()
         };
@@ -353,12 +332,9 @@ impl HealthWorld {
 
     fn check(&mut self, voter: usize, reviews: bool) {
         let uptime = self.now.since(self.voters[voter].started);
-        let (facts, memory) = (self.facts(uptime), &mut self.voters[voter].memory);
-        memory.vitals = self
-            .nodes
-            .iter()
-            .map(|(n, node)| (NodeId(*n), node.reading.clone()))
-            .collect();
+        let (facts, vitals) = (self.facts(uptime), self.by_node(|it| it.reading.clone()));
+        let memory = &mut self.voters[voter].memory;
+        memory.vitals = vitals;
         let mut bodies = Vec::new();
         if reviews && voter == self.leader {
             memory.evidence =
@@ -369,10 +345,8 @@ impl HealthWorld {
         if voter != self.leader || !self.observed.has_quorum {
             return;
         }
-        if let Some((news, writes)) =
-            self.planner
-                .plan(&problems, &facts.settings, uptime, self.now)
-        {
+        let (planner, settings) = (&mut self.planner, &facts.settings);
+        if let Some((news, writes)) = planner.plan(&problems, settings, uptime, self.now) {
             self.messages.push(news);
             bodies.extend(writes);
         }
@@ -395,30 +369,18 @@ pub fn plant_in(
         }
     };
     go_on(&mut world, minutes);
-    let problem = world
-        .problem(code)
-        .unwrap_or_else(|| panic!("no {code} in {:?}", world.problems));
-    assert!(
-        problem.subject.starts_with(subject) && problem.advice.contains('`'),
-        "{problem:?}"
-    );
+    let missing = || panic!("no {code} in {:?}", world.problems);
+    let problem = world.problem(code).unwrap_or_else(missing);
+    assert!(problem.subject.starts_with(subject), "{problem:?}");
+    assert!(problem.advice.contains('`'), "{problem:?}");
     go_on(&mut world, 3);
     assert_eq!(world.notifications(code), (1, 0), "{code}");
-    let first = world
-        .messages
-        .iter()
-        .flat_map(|news| &news.firing)
-        .find(|problem| problem.code == code);
-    assert_eq!(first.unwrap().age_ms, 120_000, "{code}");
+    assert_eq!(world.fired(code).next().unwrap().age_ms, 120_000, "{code}");
     for restarted in [false, true] {
         world.elect(restarted);
         go_on(&mut world, if restarted { minutes + 3 } else { 3 });
     }
-    assert_eq!(
-        world.notifications(code),
-        (1, 0),
-        "{code} after two elections"
-    );
+    assert_eq!(world.notifications(code), (1, 0), "{code} after elections");
     mend(&mut world);
     world.run(25);
     assert_eq!(world.notifications(code), (1, 1), "{code} after its end");
@@ -451,10 +413,8 @@ pub fn spend_ten_healthy_hours(mut world: HealthWorld) {
     for round in 0..60 {
         let draw = |what, below: u64| Seed(1).derive(what, round).0 % below;
         let gone = rented.remove(draw("rental", 5) as usize);
-        world.give_back(
-            gone,
-            [MeshState::Down, MeshState::Left][draw("manner", 2) as usize],
-        );
+        let manner = [MeshState::Down, MeshState::Left][draw("manner", 2) as usize];
+        world.give_back(gone, manner);
         world.run(4);
         world.rent(16 + round);
         world.node(16 + round).job_minutes = 2 + draw("speed", 20);
@@ -469,14 +429,9 @@ pub fn spend_ten_healthy_hours(mut world: HealthWorld) {
         world.run(1);
         unlucky.into_iter().for_each(|n| world.repair(n));
         world.run(5);
-        assert!(
-            world
-                .problems
-                .iter()
-                .all(|problem| problem.code == ProblemKind::WorkerGone),
-            "{:?}",
-            world.problems
-        );
+        for problem in &world.problems {
+            assert_eq!(problem.code, ProblemKind::WorkerGone, "{problem:?}");
+        }
     }
     assert_eq!(world.messages, []);
     assert_eq!(world.problems.len(), 60);

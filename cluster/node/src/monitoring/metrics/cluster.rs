@@ -92,11 +92,9 @@ impl VoterMetrics {
     }
 
     fn write_state(&self, out: &mut Exposition, status: &RaftStatus) {
-        out.gauge(
-            "riftmesh_cluster_sample_timestamp_seconds",
-            "When the leader sampled the cluster's metrics, as Unix time.",
-        )
-        .value(wall_clock().duration().as_secs_f64());
+        let help = "When the leader sampled the cluster's metrics, as Unix time.";
+        out.gauge("riftmesh_cluster_sample_timestamp_seconds", help)
+            .value(wall_clock().duration().as_secs_f64());
         let idle = self.raft.time_since_entry().into();
         self.raft.read(|_, state| {
             out.gauge("riftmesh_cluster_level", "The cluster's feature level.")
@@ -106,17 +104,13 @@ impl VoterMetrics {
             write_tenants(out, state, &queue);
         });
 
-        let mut family = out.gauge(
-            "riftmesh_raft_lag_entries",
-            "Entries by which a member trails the leader's log.",
-        );
+        let help = "Entries by which a member trails the leader's log.";
+        let mut family = out.gauge("riftmesh_raft_lag_entries", help);
         for member in &status.members {
             let Some(lag) = member.lag else { continue };
             let name = |_, state: &State| Some(state.node(member.node)?.record.name.clone());
-            let (id, name) = (
-                member.node.to_string(),
-                self.raft.read(name).unwrap_or_default(),
-            );
+            let name = self.raft.read(name).unwrap_or_default();
+            let id = member.node.to_string();
             family.sample(&[("member", &name), ("member_id", &id)], lag as f64);
         }
     }
@@ -141,11 +135,9 @@ fn write_queue(out: &mut Exposition, state: &State, queue: &QueueView, idle: Mil
     out.gauge("riftmesh_queue_max_jobs", "Limit on unfinished jobs.")
         .value(queue.live_max as f64);
     let longest = queue.longest_ready.map_or(Millis(0), |(_, age)| age + idle);
-    out.gauge(
-        "riftmesh_queue_longest_wait_seconds",
-        "Time for which the oldest ready job has been ready.",
-    )
-    .value(longest.duration().as_secs_f64());
+    let help = "Time for which the oldest ready job has been ready.";
+    out.gauge("riftmesh_queue_longest_wait_seconds", help)
+        .value(longest.duration().as_secs_f64());
     out.gauge("riftmesh_sessions", "Nodes that offer job slots.")
         .value(queue.sessions as f64);
     out.gauge("riftmesh_slots", "Job slots of all sessions.")
@@ -168,23 +160,16 @@ fn write_tenants(out: &mut Exposition, state: &State, queue: &QueueView) {
 }
 
 /// Adds the Raft metrics to a scrape, without reading the log or the state.
-fn write_consensus(
-    out: &mut Exposition,
-    raft: &RaftNode,
-    status: &RaftStatus,
-    leader_changes: u64,
-) {
+fn write_consensus(out: &mut Exposition, raft: &RaftNode, status: &RaftStatus, leaders: u64) {
     out.gauge("riftmesh_raft_term", "The current term.")
         .value(status.term.0 as f64);
     out.gauge("riftmesh_raft_is_leader", "1 if this node leads a quorum.")
         .value(f64::from(status.leads()));
     out.gauge("riftmesh_raft_has_leader", "1 if this node hears a leader.")
         .value(f64::from(status.has_quorum));
-    out.counter(
-        "riftmesh_raft_leader_changes_total",
-        "New leaders that this node has seen, including the first.",
-    )
-    .value(leader_changes as f64);
+    let help = "New leaders that this node has seen, including the first.";
+    out.counter("riftmesh_raft_leader_changes_total", help)
+        .value(leaders as f64);
     let indexes = [
         ("appended", status.last_log),
         ("committed", status.committed),
@@ -194,18 +179,12 @@ fn write_consensus(
     let indexes = indexes.map(|(stage, index)| (stage, index.unwrap_or_default().0 as f64));
     out.gauge("riftmesh_raft_index", "The last entry at each stage.")
         .by("stage", indexes);
-    out.histogram(
-        "riftmesh_raft_sync_duration_seconds",
-        "Time of a log write, including fsync.",
-        LATENCIES,
-    )
-    .sample(&[], &raft.sync_latency());
-    out.histogram(
-        "riftmesh_raft_commit_duration_seconds",
-        "Time from proposing a command to its reply, while this node led.",
-        LATENCIES,
-    )
-    .sample(&[], &raft.commit_latency());
+    let help = "Time of a log write, including fsync.";
+    out.histogram("riftmesh_raft_sync_duration_seconds", help, LATENCIES)
+        .sample(&[], &raft.sync_latency());
+    let help = "Time from proposing a command to its reply, while this node led.";
+    out.histogram("riftmesh_raft_commit_duration_seconds", help, LATENCIES)
+        .sample(&[], &raft.commit_latency());
 }
 
 /// Adds the metrics of files, their copies and backups.
@@ -231,11 +210,9 @@ fn write_files(out: &mut Exposition, survey: &FileSurvey, state: &State) {
     out.gauge("riftmesh_store_budget_bytes", help)
         .by("store", budgets);
     let backed_up = HealthSettings::of(state).backed_up.unwrap_or_default();
-    out.gauge(
-        "riftmesh_backup_timestamp_seconds",
-        "The date of the newest backup, or 0.",
-    )
-    .value(backed_up.duration().as_secs_f64());
+    let help = "The date of the newest backup, or 0.";
+    out.gauge("riftmesh_backup_timestamp_seconds", help)
+        .value(backed_up.duration().as_secs_f64());
 }
 
 /// The problems that every voter exports, because they may leave the cluster without a leader.
@@ -251,13 +228,10 @@ const OTHER_SEVERITIES: [(ProblemKind, Severity); 4] = [
 /// Adds the problems of `status` as a gauge, on which the alert rules are built.
 fn write_problems(out: &mut Exposition, problems: &[ProblemEntry], leads: bool) {
     let mut family = out.gauge("riftmesh_problems", "Problems that are not silenced.");
-    let codes: &[_] = if leads {
-        &ProblemKind::ALL
-    } else {
-        &WITHOUT_LEADER
-    };
-    let usual = codes.iter().map(|code| (*code, code.severity()));
-    for (code, severity) in usual.chain(OTHER_SEVERITIES.into_iter().filter(|_| leads)) {
+    let is_exported = |code: &ProblemKind| leads || WITHOUT_LEADER.contains(code);
+    let usual = ProblemKind::ALL.map(|code| (code, code.severity()));
+    let all = usual.into_iter().chain(OTHER_SEVERITIES);
+    for (code, severity) in all.filter(|(code, _)| is_exported(code)) {
         let counts = |problem: &&ProblemEntry| {
             (problem.code, problem.severity) == (code, severity) && problem.silenced.is_none()
         };

@@ -131,19 +131,13 @@ impl JobMetrics {
             let labels = [("kind", &*kind), ("outcome", outcome), ("reason", reason)];
             family.sample(&labels, count as f64);
         }
-        let mut family = out.histogram(
-            "riftmesh_job_wait_duration_seconds",
-            "Time to a grant from the submission, start time or previous attempt.",
-            JOB_TIMES,
-        );
+        let help = "Time to a grant from the submission, start time or previous attempt.";
+        let mut family = out.histogram("riftmesh_job_wait_duration_seconds", help, JOB_TIMES);
         for ((kind, tenant), waits) in &self.waits {
             family.sample(&[("kind", &kind_label(*kind)), ("tenant", tenant)], waits);
         }
-        let mut family = out.histogram(
-            "riftmesh_job_run_duration_seconds",
-            "Running time of successful attempts.",
-            JOB_TIMES,
-        );
+        let help = "Running time of successful attempts.";
+        let mut family = out.histogram("riftmesh_job_run_duration_seconds", help, JOB_TIMES);
         for (kind, runs) in &self.runs {
             family.sample(&[("kind", &kind_label(*kind))], runs);
         }

@@ -44,16 +44,13 @@ impl NodeMetrics {
 
     fn write_trust(&self, out: &mut Exposition) {
         let expiries = *self.keeper.expires().borrow();
-        out.gauge(
-            "riftmesh_certificate_expiry_timestamp_seconds",
-            "When this node's certificate expires, in seconds since the Unix epoch.",
-        )
-        .value((expiries.certificate.0 / 1_000) as f64);
-        out.gauge(
-            "riftmesh_authority_expiry_timestamp_seconds",
-            "When the issuing certificate authority expires, in seconds since the Unix epoch.",
-        )
-        .value((expiries.authority.0 / 1_000) as f64);
+        let help = "When this node's certificate expires, in seconds since the Unix epoch.";
+        out.gauge("riftmesh_certificate_expiry_timestamp_seconds", help)
+            .value((expiries.certificate.0 / 1_000) as f64);
+        let help =
+            "When the issuing certificate authority expires, in seconds since the Unix epoch.";
+        out.gauge("riftmesh_authority_expiry_timestamp_seconds", help)
+            .value((expiries.authority.0 / 1_000) as f64);
         let refused = self.keeper.refused().into_iter();
         out.counter(
             "riftmesh_refused_total",
@@ -68,22 +65,15 @@ impl NodeMetrics {
             let seen = members.iter().filter(|member| member.state == state);
             (state.name(), seen.count() as f64)
         });
-        out.gauge(
-            "riftmesh_mesh_members",
-            "Mesh members, including this node, by state.",
-        )
-        .by("state", states);
+        let help = "Mesh members, including this node, by state.";
+        out.gauge("riftmesh_mesh_members", help).by("state", states);
         let total = self.mesh_log.total_suspicions();
-        out.counter(
-            "riftmesh_mesh_suspicions_total",
-            "Times that this node saw a member become suspect.",
-        )
-        .value(f64::from(total.raised));
-        out.counter(
-            "riftmesh_mesh_refutations_total",
-            "Times that this node saw a suspect answer again.",
-        )
-        .value(f64::from(total.refuted));
+        let help = "Times that this node saw a member become suspect.";
+        out.counter("riftmesh_mesh_suspicions_total", help)
+            .value(f64::from(total.raised));
+        let help = "Times that this node saw a suspect answer again.";
+        out.counter("riftmesh_mesh_refutations_total", help)
+            .value(f64::from(total.refuted));
 
         let mut times: Vec<_> = members.iter().filter_map(|member| member.rtt).collect();
         times.sort_unstable();
@@ -101,11 +91,9 @@ impl NodeMetrics {
     /// single peer.
     fn write_traffic(&self, out: &mut Exposition) {
         let (traffic, long) = (self.link.total_traffic(), self.link.oversize());
-        out.counter(
-            "riftmesh_udp_sent_bytes_total",
-            "Bytes sent to other nodes, in UDP datagrams.",
-        )
-        .value(self.link.bytes_sent() as f64);
+        let help = "Bytes sent to other nodes, in UDP datagrams.";
+        out.counter("riftmesh_udp_sent_bytes_total", help)
+            .value(self.link.bytes_sent() as f64);
         let mut both = |name, help, (sent, received): (u64, u64)| {
             let counts = [("sent", sent as f64), ("received", received as f64)];
             out.counter(name, help).by("direction", counts);
@@ -130,20 +118,17 @@ impl NodeMetrics {
             ("streamed", long.streamed as f64),
             ("dropped", long.dropped as f64),
         ];
-        out.counter(
-            "riftmesh_datagrams_oversize_total",
-            "Datagrams that were too long: refused here, streamed instead, dropped on arrival.",
-        )
-        .by("outcome", oversize);
+        let help =
+            "Datagrams that were too long: refused here, streamed instead, dropped on arrival.";
+        out.counter("riftmesh_datagrams_oversize_total", help)
+            .by("outcome", oversize);
     }
 
     fn write_devices(&self, out: &mut Exposition) {
         let jobs = self.devices.jobs().into_iter();
-        out.gauge(
-            "riftmesh_device_jobs",
-            "Running jobs on each of this node's devices.",
-        )
-        .by("device", jobs.map(|(name, jobs)| (name, jobs as f64)));
+        let help = "Running jobs on each of this node's devices.";
+        out.gauge("riftmesh_device_jobs", help)
+            .by("device", jobs.map(|(name, jobs)| (name, jobs as f64)));
         write_totals(out, &self.devices.totals());
         // Use the published report, because the driver of a hung GPU may never answer.
         let own = self.mesh.bodies().remove(&self.node);
@@ -215,16 +200,12 @@ fn write_disk(out: &mut Exposition, dir: &Path) {
     let Some(disk) = DiskSpace::of(dir) else {
         return tracing::warn!("cannot read the free space of the data directory");
     };
-    out.gauge(
-        "riftmesh_disk_size_bytes",
-        "Size of the data directory's file system.",
-    )
-    .value(disk.total as f64);
-    out.gauge(
-        "riftmesh_disk_available_bytes",
-        "Free space of the data directory's file system.",
-    )
-    .value(disk.free as f64);
+    let help = "Size of the data directory's file system.";
+    out.gauge("riftmesh_disk_size_bytes", help)
+        .value(disk.total as f64);
+    let help = "Free space of the data directory's file system.";
+    out.gauge("riftmesh_disk_available_bytes", help)
+        .value(disk.free as f64);
 }
 
 #[cfg(test)]

@@ -16,7 +16,12 @@ const BOOTSTRAP_ADVICE: &str = "start all voters with the same `--seeds` and `--
     ports to each other; an existing cluster adds this node with `riftmesh raft add-voter`";
 
 pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
-    let (observed, mut found) = (&facts.observed, invalid_settings(facts));
+    let (observed, mut found) = (&facts.observed, Vec::new());
+    for (key, error) in &observed.invalid_settings {
+        let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
+        let summary = format!("{key} cannot be used: {error}");
+        found.push(RuleFinding::new(Code::SettingInvalid, key, summary, advice));
+    }
     found.extend(blocked_autopilot(facts));
     found.extend(unlisted_voters(facts));
     let mut add = |code, summary, advice| found.push(RuleFinding::overall(code, summary, advice));
@@ -83,15 +88,6 @@ fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
     let lost = nodes.filter(|node| facts.observed.voters.contains(&node.id) && !node.is_present());
     let finding = RuleFinding::overall(Code::AutopilotBlocked, summary, advice);
     Some(finding.caused_by(lost.map(NodeFacts::absence)))
-}
-
-fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
-    let invalid = facts.observed.invalid_settings.iter().map(|(key, error)| {
-        let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
-        let summary = format!("{key} cannot be used: {error}");
-        RuleFinding::new(Code::SettingInvalid, key, summary, advice)
-    });
-    invalid.collect()
 }
 
 /// Returns the only problem that a worker knows when it reaches no voter.

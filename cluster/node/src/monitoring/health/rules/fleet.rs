@@ -6,12 +6,7 @@ use crate::monitoring::health::facts::{HealthFacts, NodeFacts};
 use crate::monitoring::health::memory::HealthMemory;
 use crate::monitoring::health::tracker::{ProblemKey, RuleFinding};
 
-pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
-    let found = [no_workers(facts, memory), most_slots_gone(facts, memory)];
-    found.into_iter().flatten().collect()
-}
-
-fn no_workers(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
+pub fn no_workers(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
     if facts.cluster.is_none() || facts.nodes.iter().any(NodeFacts::takes_jobs) {
         return None;
     }
@@ -43,7 +38,7 @@ fn reason_to_be_idle(node: &NodeFacts) -> ProblemKey {
     }
 }
 
-fn most_slots_gone(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
+pub fn most_slots_gone(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
     let missing_of = |node: &NodeFacts| memory.past(node).map_or(0, |past| u64::from(past.missing));
     let is_missed = |node: &&NodeFacts| {
         missing_of(node) > 0 && node.is_lost() && !memory.is_forgotten(facts, node)

@@ -24,7 +24,8 @@ pub const FIRST_ANSWERS: Millis = Millis::from_secs(10);
 pub fn apply(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
     let mut found = cluster::findings(facts, memory);
     found.extend(files::findings(facts));
-    found.extend(fleet::findings(facts, memory));
+    found.extend(fleet::no_workers(facts, memory));
+    found.extend(fleet::most_slots_gone(facts, memory));
     found.extend(nodes::findings(facts, memory));
     found.extend(progress::findings(facts, memory));
     found.extend_from_slice(&facts.workload);

@@ -2,7 +2,6 @@
 
 use riftmesh_api::problem::{ProblemEntry, ProblemKind as Code, Silence};
 use riftmesh_base::NodeId;
-use riftmesh_statemachine::Body;
 use serde_json::json;
 
 use crate::monitoring::health::world::HealthWorld;
@@ -45,8 +44,7 @@ fn the_loss_of_most_slots_is_reported_once_and_ends_with_their_replacement() {
 fn workers_that_left_or_were_drained_or_are_only_half_are_notes() {
     let mut world = HealthWorld::new(12);
     for n in 11..15 {
-        let (node, grace) = (NodeId(n), None);
-        world.apply(Body::DrainNode { node, grace });
+        world.drain(n);
         world.give_back(n, MeshState::Down);
         world.give_back(n + 4, MeshState::Left);
     }

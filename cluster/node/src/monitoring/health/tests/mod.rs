@@ -20,37 +20,28 @@ fn a_rental_that_left_is_forgotten() {
     world.set("health.forget-after", "1h");
     world.rent(100);
     world.run(1);
-    [11, 100]
-        .into_iter()
-        .for_each(|n| world.give_back(n, MeshState::Down));
+    world.give_back(11, MeshState::Down);
+    world.give_back(100, MeshState::Down);
     world.run(59);
     assert_eq!(world.problems.len(), 2);
     world.run(3);
     assert_eq!(world.problems, []);
-    assert!(
-        world.state.node(NodeId(11)).is_some(),
-        "it may return with its games"
-    );
+    // It may return with its games.
+    assert!(world.state.node(NodeId(11)).is_some());
     world.now += CERTIFICATE_LIFETIME;
     world.run(1);
     assert!(world.state.node(NodeId(11)).is_none());
-    assert!(
-        world.state.node(NodeId(100)).is_some(),
-        "without a token, only the roster protects its id"
-    );
+    // Without a token, only the roster protects its id.
+    assert!(world.state.node(NodeId(100)).is_some());
 }
 
 #[test]
 fn a_silence_covers_its_subject_until_it_ends() {
     let mut world = HealthWorld::new(2);
     let (code, key) = (Code::DiskFull, Silence::key(Code::DiskFull, Some("n11")));
-    world.set(
-        &key,
-        r#"{"code":"disk-full","subject":"n11","reason":"known","for_ms":600000}"#,
-    );
-    [11, 12]
-        .into_iter()
-        .for_each(|n| world.node(n).reading.vitals.disk_free_mib = Some(0));
+    let silence = r#"{"code":"disk-full","subject":"n11","reason":"known","for_ms":600000}"#;
+    world.set(&key, silence);
+    (11..13).for_each(|n| world.node(n).reading.vitals.disk_free_mib = Some(0));
     world.run(9);
     assert_eq!(world.notifications(code), (1, 0));
     assert_eq!(world.messages[0].firing[0].subject, "n12");
@@ -83,12 +74,8 @@ fn a_worker_that_is_too_old_for_jobs_offers_no_slot_and_no_idle_gpu() {
 }
 
 fn drained(world: &HealthWorld) -> Vec<u64> {
-    world
-        .nodes
-        .keys()
-        .copied()
-        .filter(|n| drain_reason(&world.state, NodeId(*n)).is_some())
-        .collect()
+    let is_drained = |n: &u64| drain_reason(&world.state, NodeId(*n)).is_some();
+    world.nodes.keys().copied().filter(is_drained).collect()
 }
 
 #[test]
@@ -116,32 +103,23 @@ fn only_the_faulty_day_of_a_drained_node_does_not_train() {
     world.apply(Body::UndrainNode { node: NodeId(11) });
     let repaired = world.now;
     world.run(10);
-    assert!(
-        drained(&world).is_empty(),
-        "old failures do not count again"
-    );
+    assert!(drained(&world).is_empty(), "old failures must not count");
     let (name, excluded) = (board(), ExcludedGames::of(&world.state));
     let segments: Vec<_> = world.state.segments(&name).cloned().collect();
     let (own, others): (Vec<_>, Vec<_>) = segments
         .iter()
         .partition(|segment| segment.record.holder == NodeId(11));
     assert!(!others.iter().any(|segment| excluded.contains(segment)));
-    let mut verdicts: Vec<_> = own
+    let faulty = day..repaired;
+    let verdicts = own
         .iter()
-        .map(|one| {
-            (
-                (day..repaired).contains(&one.accepted),
-                excluded.contains(one),
-            )
-        })
-        .collect();
+        .map(|it| (faulty.contains(&it.accepted), excluded.contains(it)));
+    let mut verdicts = Vec::from_iter(verdicts);
     verdicts.dedup();
     assert_eq!(verdicts, [(false, false), (true, true), (false, false)]);
     world.set(&format!("health.drained.{}", NodeId(11)), "trusted");
-    assert!(
-        !own.iter()
-            .any(|segment| ExcludedGames::of(&world.state).contains(segment))
-    );
+    let excluded = ExcludedGames::of(&world.state);
+    assert!(!own.iter().any(|segment| excluded.contains(segment)));
 }
 
 #[test]
@@ -151,12 +129,7 @@ fn an_operator_can_drain_where_the_leader_may_not() {
     world.node(11).error = Some("illegal instruction".to_owned());
     world.run(30);
     assert!(drained(&world).is_empty());
-    for n in [11, 12] {
-        world.apply(Body::DrainNode {
-            node: NodeId(n),
-            grace: None,
-        });
-    }
+    (11..13).for_each(|n| world.drain(n));
     world.run(3);
     assert_eq!(drained(&world), [11], "only the faulty one loses its games");
 }

@@ -42,10 +42,9 @@ fn troubles_of_machines() {
     });
     plant(2, (Code::LinkFlapping, "n11"), 8, |world| {
         let state = &mut world.node(11).gossip.state;
-        *state = Some(if *state == Some(MeshState::Up) {
-            MeshState::Suspect
-        } else {
-            MeshState::Up
+        *state = Some(match state {
+            Some(MeshState::Up) => MeshState::Suspect,
+            _ => MeshState::Up,
         });
     });
 }
@@ -67,12 +66,7 @@ fn troubles_of_the_cluster() {
     plant(2, (Code::SettingInvalid, "notify.after"), 1, |world| {
         world.set("notify.after", "soon")
     });
-    plant(1, (Code::NoWorkers, "cluster"), 1, |world| {
-        world.apply(Body::DrainNode {
-            node: NodeId(11),
-            grace: None,
-        })
-    });
+    plant(1, (Code::NoWorkers, "cluster"), 1, |world| world.drain(11));
 }
 
 #[test]
