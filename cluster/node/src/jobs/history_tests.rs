@@ -18,13 +18,20 @@ fn scan(
     state: &State,
     files: &ArchiveFiles,
 ) -> Result<HistoryAnswer<StoredJob>, String> {
-    let read = |hash: &BlobHash| {
-        files
-            .get(hash)
-            .cloned()
-            .ok_or_else(|| "it is not here".to_owned())
-    };
+    let read = |hash: &BlobHash| files.get(hash).cloned().ok_or("it is not here".to_owned());
     search(state, query, &ListFilter::default(), None, read).map_err(|error| error.to_string())
+}
+
+fn pages_of(limit: u32) -> HistoryQuery {
+    HistoryQuery {
+        limit,
+        ..HistoryQuery::default()
+    }
+}
+
+fn only(job: u64) -> HistoryQuery {
+    let job = Some(JobId(job));
+    HistoryQuery { job, ..pages_of(0) }
 }
 
 fn ids(answer: &HistoryAnswer<StoredJob>) -> Vec<u64> {
@@ -38,11 +45,7 @@ fn pages_miss_nothing_and_repeat_nothing() {
     for limit in [1, 7, 64, 200] {
         let (mut state, mut files) = ended_jobs(JOBS);
         let everything: Vec<u64> = (1..=LAST).rev().collect();
-        let mut query = HistoryQuery {
-            limit,
-            ..HistoryQuery::default()
-        };
-        let mut found = Vec::new();
+        let (mut query, mut found) = (pages_of(limit), Vec::new());
         loop {
             let answer = scan(&query, &state, &files).unwrap();
             assert_eq!(answer.broken, None);
@@ -64,11 +67,7 @@ fn pages_miss_nothing_and_repeat_nothing() {
 fn one_job_is_found_wherever_it_is() {
     let (state, files) = ended_jobs(JOBS);
     for job in [1, LAST / 2, LAST - 5, LAST] {
-        let query = HistoryQuery {
-            job: Some(JobId(job)),
-            ..HistoryQuery::default()
-        };
-        assert_eq!(ids(&scan(&query, &state, &files).unwrap()), [job]);
+        assert_eq!(ids(&scan(&only(job), &state, &files).unwrap()), [job]);
     }
     let dead = HistoryQuery {
         state: Some(JobPhase::Dead),
@@ -97,18 +96,14 @@ fn invalid_cursors_are_refused() {
         ..HistoryQuery::default()
     };
     let nowhere = scan(&from("j5000"), &state, &files).unwrap_err();
-    assert_eq!(
-        nowhere,
-        "j5000 is not in the history; start from the first page"
-    );
+    let expected = "j5000 is not in the history; start from the first page";
+    assert_eq!(nowhere, expected);
     let again = JobId(LAST - 1);
     let reply = apply_one(&mut state, Body::requeue(again));
     assert_eq!(reply, Reply::Done);
     let live = scan(&from(&again.to_string()), &state, &files).unwrap_err();
-    assert!(
-        live.starts_with(&format!("{again} is being retried")),
-        "{live}"
-    );
+    let expected = format!("{again} is being retried");
+    assert!(live.starts_with(&expected), "{live}");
     for text in ["", "42", "j1.2", "2.ff", "j1.2.3.4"] {
         assert!(text.parse::<HistoryPlace>().is_err(), "{text}");
     }
@@ -117,22 +112,13 @@ fn invalid_cursors_are_refused() {
 #[test]
 fn the_tenant_filter_reaches_into_the_archive() {
     let (state, files) = ended_jobs(JOBS);
-    let query = HistoryQuery {
-        job: Some(JobId(1)),
-        ..HistoryQuery::default()
-    };
     for (tenant, expected) in [("", vec![1]), ("other", vec![])] {
         let filter = ListFilter {
             tenant: Some(tenant.to_owned()),
             ..ListFilter::default()
         };
-        let found = search(
-            &state,
-            &query,
-            &filter,
-            None,
-            |hash| Ok(files[hash].clone()),
-        );
+        let read = |hash: &BlobHash| Ok(files[hash].clone());
+        let found = search(&state, &only(1), &filter, None, read);
         assert_eq!(ids(&found.unwrap()), expected);
     }
 }
@@ -161,30 +147,19 @@ fn a_cursor_outlives_its_task_and_the_archiving_of_its_job() {
             end_one_task(&mut state);
             end_one_job(&mut state);
         }
-        let (mut query, mut found) = (
-            HistoryQuery {
-                limit,
-                ..HistoryQuery::default()
-            },
-            Vec::new(),
-        );
+        let (mut query, mut found) = (pages_of(limit), Vec::new());
         loop {
             let read = |hash: &BlobHash| Ok(files[hash].clone());
             let page = search(&state, &query, &ListFilter::default(), Some(&viewer), read).unwrap();
             found.extend(ids(&page));
             let Some(next) = page.next else { break };
-            if query
-                .from
-                .replace(next.to_string().parse().unwrap())
-                .is_some()
-            {
+            let next = next.to_string().parse().unwrap();
+            if query.from.replace(next).is_some() {
                 continue;
             }
             for task in page.jobs.iter().filter(|job| job.is_kept()) {
-                assert_eq!(
-                    apply_one(&mut state, Body::Task(TaskVerb::Delete { job: task.id })),
-                    Reply::Done
-                );
+                let deletion = Body::Task(TaskVerb::Delete { job: task.id });
+                assert_eq!(apply_one(&mut state, deletion), Reply::Done);
             }
             for _ in 0..JOBS {
                 end_one_job(&mut state);

@@ -36,10 +36,7 @@ pub(super) fn attempts(state: &State, job: &StoredJob) -> Vec<AttemptAnswer> {
         ended_date: date(state, attempt.ended),
         ..running(attempt.node, attempt.began)
     });
-    let current = job
-        .state
-        .lease()
-        .map(|lease| running(lease.node, lease.since));
+    let current = job.state.lease().map(|it| running(it.node, it.since));
     ended.chain(current).collect()
 }
 

@@ -55,9 +55,7 @@ pub fn has_ended(state: &State, job: TaskRef) -> bool {
 
 pub fn array_counts(state: &State, array: &StoredJob) -> Option<ArrayCounts> {
     let (spec, run) = (array.spec.array()?, state.array(array.id)?);
-    let running = state
-        .live_members(array)
-        .filter(|it| it.state.lease().is_some());
+    let running = state.live_members(array).filter_map(|it| it.state.lease());
     let mut counts = ArrayCounts::default();
     (counts.count, counts.max_fails) = (spec.count.into(), spec.max_fails.map(u64::from));
     (counts.completed, counts.failed) = (run.done.into(), run.failed.len() as u64);

@@ -205,10 +205,8 @@ pub fn status_by_gossip(mesh: &[MeshMember], why: &str) -> StatusAnswer {
         node: member.node,
         name: member.name.clone(),
         address: member.address.to_string(),
-        leader: false,
         up: Some(!member.state.is_gone()),
-        lag: None,
-        contact_ms: None,
+        ..VoterAnswer::default()
     }));
     let problem = no_voter_answers(why);
     StatusAnswer {

@@ -8,12 +8,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use riftmesh_api::answers::{
-    AnyJob, AuthorityAnswer, CertificatesAnswer, Envelope, LockAnswer, MemberAnswer, Query,
-    QuorumAnswer, RaftAnswer, ReadConsistency, ReadMode, RotationAnswer, SettingAnswer,
-    SettingChangeAnswer, VoterAnswer, WorkAnswer,
+    AuthorityAnswer, CertificatesAnswer, Envelope, LockAnswer, MemberAnswer, Query, QuorumAnswer,
+    RaftAnswer, ReadConsistency, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
+    VoterAnswer, WorkAnswer,
 };
 use riftmesh_api::filter::{JobListQuery, ListFilter};
-use riftmesh_api::history::{HistoryAnswer, HistoryQuery};
+use riftmesh_api::history::HistoryQuery;
 use riftmesh_api::orders::OrderMark;
 use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
@@ -73,13 +73,8 @@ impl QueryHandler {
         expires: watch::Receiver<Expiries>,
         autopilot: watch::Receiver<AutopilotReport>,
     ) -> Self {
-        let health = HealthMonitor::new(
-            voter.clone(),
-            expires,
-            autopilot,
-            settings,
-            workload.clone(),
-        );
+        let (services, rules) = (voter.clone(), workload.clone());
+        let health = HealthMonitor::new(services, expires, autopilot, settings, rules);
         Self {
             name,
             voter,
@@ -127,9 +122,13 @@ impl QueryHandler {
         query: &Query,
         consistency: ReadConsistency,
     ) -> Option<ReadMode> {
+        // These always try a confirmed read first.
+        let about_leadership = [Query::Status, Query::Leader, Query::Quorum, Query::Raft];
         match consistency {
             ReadConsistency::Stale => Some(ReadMode::Stale),
-            ReadConsistency::Bounded(age) if !is_about_leadership(query) && self.is_within(age) => {
+            ReadConsistency::Bounded(age)
+                if !about_leadership.contains(query) && self.is_within(age) =>
+            {
                 Some(ReadMode::Bounded)
             }
             _ => Some(self.confirm().await).filter(|mode| *mode == ReadMode::Linearizable),
@@ -256,12 +255,8 @@ impl QueryHandler {
             Query::Members => raw(self.members(state)),
             Query::Job(job) => raw(lookup::built_in(state, progress, *job)?),
             Query::JobList(query) => raw(lookup::list(state, progress, query, viewer)?),
-            Query::History(query) => {
-                raw(self.history(state, query, &ListFilter::default(), viewer)?)
-            }
-            Query::FilteredHistory(query, filter) => {
-                raw(self.history(state, query, filter, viewer)?)
-            }
+            Query::History(query) => self.history(state, query, &ListFilter::default(), viewer),
+            Query::FilteredHistory(query, filter) => self.history(state, query, filter, viewer),
             Query::Events(query) => raw(event_page::read(raft, progress, query, mode)?),
             Query::Models
             | Query::Model(_)
@@ -269,9 +264,22 @@ impl QueryHandler {
             | Query::Progress
             | Query::Data(_) => self.workload.answer(query),
             Query::Queue => raw(self.queue(state)),
-            Query::Locks => raw(locks(state)),
-            Query::Settings => raw(settings(state)),
-            Query::SettingChanges(key) => raw(setting_changes(state, key.as_deref())),
+            Query::Locks => list(state.locks().map(|lock| LockAnswer {
+                since_date: date(state, lock.since),
+                until_date: date(state, lock.until),
+                record: lock.clone(),
+            })),
+            Query::Settings => list(state.settings().map(|record| SettingAnswer {
+                changed_date: date(state, record.changed),
+                record: record.clone(),
+            })),
+            Query::SettingChanges(key) => {
+                let changes = state.setting_changes(key.as_deref());
+                list(changes.map(|change| SettingChangeAnswer {
+                    at_date: date(state, change.at),
+                    change: change.clone(),
+                }))
+            }
             Query::Tokens => raw(state.join_tokens()),
             Query::Certificates => raw(CertificatesAnswer {
                 certificates: state.certificates().cloned().collect(),
@@ -339,7 +347,7 @@ impl QueryHandler {
         query: &HistoryQuery,
         filter: &ListFilter,
         viewer: Option<&Viewer>,
-    ) -> Result<HistoryAnswer<AnyJob>, AnswerError> {
+    ) -> Body {
         let read = |hash: &BlobHash| {
             // A newly closed batch may not have been written to disk yet.
             self.voter.blobs.read_whole(hash).or_else(|problem| {
@@ -348,7 +356,7 @@ impl QueryHandler {
             })
         };
         let page = history::search(state, query, filter, viewer, read)?;
-        Ok(page.filter_map(|job| lookup::describe(state, &self.voter.progress, &job)))
+        raw(page.filter_map(|job| lookup::describe(state, &self.voter.progress, &job)))
     }
 }
 
@@ -358,15 +366,11 @@ fn raw(body: impl Serialize) -> Body {
     to_raw_value(&body).map_err(unavailable)
 }
 
-/// Such queries always try a confirmed read first.
-fn is_about_leadership(query: &Query) -> bool {
-    matches!(
-        query,
-        Query::Status | Query::Leader | Query::Quorum | Query::Raft
-    )
+fn list(items: impl Iterator<Item = impl Serialize>) -> Body {
+    raw(Vec::from_iter(items))
 }
 
-pub fn work(state: &State, node: NodeId, slow: u64) -> Option<WorkAnswer> {
+fn work(state: &State, node: NodeId, slow: u64) -> Option<WorkAnswer> {
     let record = state.node_record(node)?;
     Some(WorkAnswer {
         done: record.done,
@@ -380,33 +384,7 @@ pub fn work(state: &State, node: NodeId, slow: u64) -> Option<WorkAnswer> {
     })
 }
 
-pub(super) fn locks(state: &State) -> Vec<LockAnswer> {
-    let dated = state.locks().map(|lock| LockAnswer {
-        since_date: date(state, lock.since),
-        until_date: date(state, lock.until),
-        record: lock.clone(),
-    });
-    dated.collect()
-}
-
-pub(super) fn settings(state: &State) -> Vec<SettingAnswer> {
-    let dated = state.settings().map(|record| SettingAnswer {
-        changed_date: date(state, record.changed),
-        record: record.clone(),
-    });
-    dated.collect()
-}
-
-pub(super) fn setting_changes(state: &State, key: Option<&str>) -> Vec<SettingChangeAnswer> {
-    let changes = state.setting_changes(key);
-    let dated = changes.map(|change| SettingChangeAnswer {
-        at_date: date(state, change.at),
-        change: change.clone(),
-    });
-    dated.collect()
-}
-
-pub(super) fn authority(state: &State) -> AuthorityAnswer {
+fn authority(state: &State) -> AuthorityAnswer {
     let names = |nodes: Vec<NodeId>| nodes.iter().map(|it| node_name(state, *it)).collect();
     let trusted = state.authorities().into_iter();
     AuthorityAnswer {
