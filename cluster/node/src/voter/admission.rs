@@ -47,8 +47,7 @@ impl Admission {
             ) => check_lock(name),
             Body::WriteSetting(write) => {
                 self.settings.check_write(write)?;
-                let guard = write.guard.as_ref();
-                guard.map_or(Ok(()), |guard| check_lock(&guard.name))
+                write.guard.iter().try_for_each(|it| check_lock(&it.name))
             }
             Body::Claim { kinds, .. } if kinds.len() > JobKind::ALL.len() => Err(format!(
                 "a claim of {} kinds of jobs: there are {}",

@@ -41,28 +41,22 @@ impl VoterService {
             let reason = format!("{count} endings at once: {ENDINGS_MAX} are allowed");
             return Err(Response::Invalid { reason });
         }
-        let unseen = self.unseen_grants(&exchange).await?;
-        if exchange.may_wait() && !unseen.is_empty() {
-            return Ok(self.exchanged(Vec::new(), unseen));
+        let (mut refused, mut jobs) = (Vec::new(), self.unseen_grants(&exchange).await?);
+        if !exchange.may_wait() || jobs.is_empty() {
+            // The room does not allow for grants that the worker has yet to see.
+            exchange.room.take_if(|_| !jobs.is_empty());
+            if exchange.may_wait() {
+                self.wait_and_claim(caller, &exchange).await?;
+            } else {
+                refused = Box::pin(self.commit_exchange(caller, &exchange)).await?;
+            }
+            jobs = self.unseen_grants(&exchange).await?;
         }
-        // The room does not allow for grants that the worker has yet to see.
-        exchange.room.take_if(|_| !unseen.is_empty());
-        let mut refused = Vec::new();
-        if exchange.may_wait() {
-            self.wait_and_claim(caller, &exchange).await?;
-        } else {
-            refused = Box::pin(self.commit_exchange(caller, &exchange)).await?;
-        }
-        let jobs = self.unseen_grants(&exchange).await?;
-        Ok(self.exchanged(refused, jobs))
-    }
-
-    fn exchanged(&self, refused: Vec<(usize, Refusal)>, jobs: Vec<GrantedJob>) -> Exchanged {
-        Exchanged {
+        Ok(Exchanged {
             refused,
             jobs,
             extra_wait: self.waiting.extra_wait(),
-        }
+        })
     }
 
     async fn unseen_grants(&self, exchange: &Exchange) -> Checked<Vec<GrantedJob>> {

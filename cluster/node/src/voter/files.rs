@@ -66,7 +66,8 @@ impl VoterService {
         if self.raft.read(is_unheld) {
             self.confirm().await?;
         }
-        let members = BTreeMap::from_iter(self.mesh.members().into_iter().map(|it| (it.node, it)));
+        let members = self.answers.voter.mesh.members();
+        let members = BTreeMap::from_iter(members.into_iter().map(|it| (it.node, it)));
         let holder = |state: &State, node: NodeId| {
             let (member, entry) = (members.get(&node), state.node(node));
             let listed = || entry?.record.address.parse().ok();

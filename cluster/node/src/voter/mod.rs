@@ -42,7 +42,6 @@ use crate::monitoring::event_history::store::EventStore;
 use crate::peers::answer::to_response;
 use crate::peers::client::{Caller, LocalService};
 use crate::peers::dial_back;
-use crate::peers::gossip::SharedMesh;
 use crate::peers::protocol::files::FileRequest;
 use crate::peers::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response};
 use crate::queries::QueryHandler;
@@ -57,7 +56,6 @@ type Checked<T = ()> = Result<T, Response>;
 
 pub struct VoterService {
     raft: RaftNode,
-    mesh: SharedMesh,
     answers: Arc<QueryHandler>,
     admission: Admission,
     events: EventStore,
@@ -88,7 +86,6 @@ impl VoterService {
             key_uses: KeyUses::default(),
             risk_turns: Arc::new(Semaphore::new(1)),
             raft,
-            mesh: Arc::clone(&answers.voter.mesh),
             answers,
             admission,
             events,
@@ -281,7 +278,7 @@ impl VoterService {
         let leader = status.hint().filter(|hint| hint.node != status.node);
         let hint = leader.and_then(|hint| {
             let (node, listed) = (hint.node, hint.address.parse().ok());
-            let address = self.mesh.address_of(node).or(listed)?;
+            let address = self.answers.voter.mesh.address_of(node).or(listed)?;
             Some(Holder { node, address })
         });
         let term = status.term;

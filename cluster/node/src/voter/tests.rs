@@ -18,16 +18,12 @@ use crate::runtime::config::FileConfig;
 use bytes::Bytes;
 
 use riftmesh_base::limits::{SESSION_GRACE, SUBMIT_JOBS_MAX};
-use riftmesh_base::{
-    BlobHash, Clock, ClusterId, ConfigurationName, FencingToken, Millis, NodeId, Seed,
-};
+use riftmesh_base::{BlobHash, Clock, ClusterId, FencingToken, Millis, NodeId, Seed};
 use riftmesh_raft::{AutopilotReport, RaftNode, RaftRole, RaftSettings, RaftStore, RaftTimings};
 use riftmesh_statemachine::command::{Body, Command};
-use riftmesh_statemachine::job::{JobKind, JobRecord, JobSpec};
+use riftmesh_statemachine::job::JobRecord;
 
-use riftmesh_statemachine::reply::Reply;
-use riftmesh_statemachine::roster::{NodeRecord, Role};
-use riftmesh_statemachine::terms::Offer;
+use riftmesh_statemachine::roster::Role;
 use riftmesh_storage::BlobStore;
 use riftmesh_transport::PeerTraffic;
 use riftmesh_transport::link::{
@@ -38,11 +34,12 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use self::exchanges::serving;
+use self::exchanges::{admit, open_session, submit};
 use super::VoterService;
 use super::admission::Admission;
 use crate::cluster::bootstrap::{self, Introductions};
 use crate::files::BlobAccess;
+use crate::files::surveyor::Surveyor;
 use crate::instant_disk::{self, FirstEntries};
 use crate::monitoring::event_history::store::EventStore;
 use crate::monitoring::workload_view::VoterServices;
@@ -180,31 +177,62 @@ struct Machines {
     clock: Arc<PausedClock>,
     stores: BTreeMap<u64, RaftStore>,
     blobs: Arc<BlobStore>,
+    _folder: tempfile::TempDir,
     begun: FirstEntries,
     /// The running voters and their bootstrap tasks.
     voters: BTreeMap<u64, (Arc<Voter>, JoinHandle<anyhow::Result<()>>)>,
 }
 
 impl Machines {
-    fn new(blobs: &Arc<BlobStore>) -> Self {
-        let begun = FirstEntries::default();
+    fn new() -> Self {
+        let (begun, (_folder, blobs)) = (FirstEntries::default(), no_blobs());
         let store = |i| (i, instant_disk::store(Arc::clone(&begun)));
         Self {
             network: MemoryNetwork::new(Seed(1)),
             clock: Arc::new(PausedClock(Instant::now())),
             stores: ALL.map(store).into(),
-            blobs: Arc::clone(blobs),
+            blobs,
+            _folder,
             begun,
             voters: BTreeMap::new(),
         }
     }
 
-    async fn all(blobs: &Arc<BlobStore>) -> Self {
-        let mut machines = Self::new(blobs);
+    async fn all() -> Self {
+        let mut machines = Self::new();
         for i in ALL {
             machines.start(i).await;
         }
         machines
+    }
+
+    /// Returns a cluster that serves requests, and a user's client.
+    async fn serving() -> (Self, NodeClient) {
+        let machines = Self::all().await;
+        machines.leader(&ALL).await;
+        let user = machines.client(8);
+        admit(&user, 1, Role::Voter).await;
+        user.propose(Body::Tick, SOON).await.unwrap();
+        (machines, user)
+    }
+
+    fn client(&self, node: u64) -> NodeClient {
+        let link = self.network.link(NodeId(node), address(node));
+        NodeClient::new(link, Arc::new(config(node)), None, node)
+    }
+
+    fn raft(&self, i: u64) -> &RaftNode {
+        &self.voters[&i].0.raft
+    }
+
+    /// Cuts a voter off from the other voters, and returns those.
+    fn isolate(&self, lonely: u64) -> Vec<u64> {
+        let others = Vec::from_iter(ALL.into_iter().filter(|i| *i != lonely));
+        for other in &others {
+            self.network.cut(NodeId(lonely), NodeId(*other));
+            self.network.cut(NodeId(*other), NodeId(lonely));
+        }
+        others
     }
 
     async fn start(&mut self, i: u64) {
@@ -222,22 +250,17 @@ impl Machines {
             authority: Millis(u64::MAX),
         };
         let settings = SettingRegistry::new(Vec::new());
+        let blobs = BlobAccess::new(Arc::clone(&self.blobs), shared.clone(), NodeId(i));
+        let services = VoterServices {
+            raft: raft.clone(),
+            mesh: Arc::new(EmptyMesh),
+            files: Arc::new(Surveyor::new(raft.clone(), Arc::new(EmptyMesh))),
+            progress: Default::default(),
+            blobs: Arc::new(blobs),
+        };
         let answers = Arc::new(QueryHandler::new(
             i.to_string(),
-            VoterServices {
-                raft: raft.clone(),
-                mesh: Arc::new(EmptyMesh),
-                files: Arc::new(crate::files::surveyor::Surveyor::new(
-                    raft.clone(),
-                    Arc::new(EmptyMesh),
-                )),
-                progress: crate::jobs::sessions::LiveProgress::default(),
-                blobs: Arc::new(BlobAccess::new(
-                    Arc::clone(&self.blobs),
-                    shared.clone(),
-                    NodeId(i),
-                )),
-            },
+            services,
             Arc::new(()),
             settings.clone(),
             watch::Sender::new(expires).subscribe(),
@@ -290,7 +313,7 @@ impl Machines {
     }
 
     async fn leader(&self, among: &[u64]) -> u64 {
-        let leads = |i: &u64| self.voters[i].0.raft.status().leads();
+        let leads = |i: &u64| self.raft(*i).status().leads();
         until("a leader", || among.iter().copied().find(leads)).await
     }
 }
@@ -306,6 +329,10 @@ async fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
     }
 }
 
+fn command(body: Body) -> Command {
+    Command { origin: None, body }
+}
+
 fn no_blobs() -> (tempfile::TempDir, Arc<BlobStore>) {
     let folder = tempfile::tempdir().unwrap();
     let blobs = Arc::new(BlobStore::open(folder.path()).unwrap());
@@ -316,36 +343,15 @@ fn no_blobs() -> (tempfile::TempDir, Arc<BlobStore>) {
 /// It responds with `NotLeader`, and the worker finds the new leader.
 #[tokio::test(start_paused = true)]
 async fn leader_without_a_quorum_acks_no_keep_alives() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    serving(&machines).await;
+    let (machines, _) = Machines::serving().await;
     let old = machines.leader(&ALL).await;
-    let worker = NodeId(9);
-    let link = machines.network.link(worker, address(9));
+    let link = machines.network.link(NodeId(9), address(9));
     let client = NodeClient::new(link.clone(), Arc::new(config(9)), None, 1);
-    let admit = Body::AdmitNode(NodeRecord {
-        id: worker,
-        name: "w".to_owned(),
-        role: Role::Worker,
-        address: address(9).to_string(),
-    });
-    client.propose(admit, deadlines::COMMAND).await.unwrap();
-    let open = Body::OpenSession {
-        node: worker,
-        generation: 1,
-        offer: Offer::plain(1, false),
-    };
-    let opened = client.propose(open, deadlines::COMMAND).await;
-    let Ok(Reply::Session { session, .. }) = opened else {
-        panic!("{opened:?}");
-    };
-    let alive = || {
-        let held = Vec::new();
-        Request::KeepAlive {
-            session,
-            held,
-            progress: [].into(),
-        }
+    let session = open_session(&client, 9).await;
+    let alive = || Request::KeepAlive {
+        session,
+        held: Vec::new(),
+        progress: [].into(),
     };
     let kept = Ok(Response::KeptAlive {
         stop: Vec::new(),
@@ -354,21 +360,12 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
     let first = client.ask_leader(alive(), deadlines::KEEPALIVE).await;
     assert_eq!(first, kept);
 
-    let others: Vec<u64> = ALL.into_iter().filter(|i| *i != old).collect();
-    for other in &others {
-        machines.network.cut(NodeId(old), NodeId(*other));
-        machines.network.cut(NodeId(*other), NodeId(old));
-    }
-    machines.leader(&others).await;
+    machines.leader(&machines.isolate(old)).await;
     let lonely = until("the old leader misses the others", || {
-        let status = machines.voters[&old].0.raft.status();
-        (!status.has_quorum).then_some(status)
+        Some(machines.raft(old).status()).filter(|status| !status.has_quorum)
     });
-    assert_eq!(
-        lonely.await.role,
-        RaftRole::Leader,
-        "it has not seen the new term"
-    );
+    // It has not seen the new term.
+    assert_eq!(lonely.await.role, RaftRole::Leader);
     let wait = Request::Exchange(Exchange {
         session,
         endings: Vec::new(),
@@ -386,7 +383,7 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
         assert_matches!(
             answer,
             Response::NotLeader { hint: None, .. },
-            "{request:?}: {answer:?}"
+            "{request:?}"
         );
     }
     let next = client.ask_leader(alive(), deadlines::KEEPALIVE).await;
@@ -398,14 +395,9 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
 /// The client lane has the same limit as HTTP.
 #[tokio::test(start_paused = true)]
 async fn job_listing_is_capped() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    let client = serving(&machines).await;
-    let name: ConfigurationName = "hex8_2p".parse().unwrap();
+    let (_machines, client) = Machines::serving().await;
     for _ in 0..5 {
-        let jobs = vec![JobSpec::plain(JobKind::Selfplay, name.clone(), "{}"); SUBMIT_JOBS_MAX];
-        let submit = Body::submit(jobs);
-        client.propose(submit, deadlines::COMMAND).await.unwrap();
+        submit(&client, SUBMIT_JOBS_MAX).await;
     }
     let all = Request::Query(Query::JobList(JobListQuery {
         limit: u32::MAX,
@@ -422,18 +414,14 @@ async fn job_listing_is_capped() {
 /// A partitioned leader or follower reports the missing quorum before an HTTP client would fail over.
 #[tokio::test(start_paused = true)]
 async fn partitioned_voter_answers_unconfirmed_in_time() {
-    let (_folder, blobs) = no_blobs();
     for asked in [RaftRole::Leader, RaftRole::Follower] {
-        let machines = Machines::all(&blobs).await;
+        let machines = Machines::all().await;
         let leader = machines.leader(&ALL).await;
         let lonely = match asked {
             RaftRole::Leader => leader,
             _ => ALL.into_iter().find(|i| *i != leader).unwrap(),
         };
-        for other in ALL.into_iter().filter(|i| *i != lonely) {
-            machines.network.cut(NodeId(lonely), NodeId(other));
-            machines.network.cut(NodeId(other), NodeId(lonely));
-        }
+        machines.isolate(lonely);
         let own = Arc::clone(&machines.voters[&lonely].0.answers);
         let queries = QueryService {
             responder: Responder {
@@ -460,7 +448,6 @@ async fn partitioned_voter_answers_unconfirmed_in_time() {
 /// one initial entry.
 #[tokio::test(start_paused = true)]
 async fn however_three_voters_are_started_they_form_one_cluster() {
-    let (_folder, blobs) = no_blobs();
     let orders = [
         [1, 2, 3],
         [1, 3, 2],
@@ -471,7 +458,7 @@ async fn however_three_voters_are_started_they_form_one_cluster() {
     ];
     for (number, order) in orders.into_iter().enumerate() {
         for at in 0..STEPS {
-            let mut machines = Machines::new(&blobs);
+            let mut machines = Machines::new();
             let mut victim = 0;
             for step in 0..STEPS {
                 if let Some(i) = order.get(step) {
@@ -500,11 +487,8 @@ const STEP: Duration = Duration::from_millis(260);
 
 async fn assert_one_cluster(mut machines: Machines, what: &str) {
     let leader = machines.leader(&ALL).await;
-    let command = Command {
-        origin: None,
-        body: Body::FoundCluster { cluster: CLUSTER },
-    };
-    let raft = &machines.voters[&leader].0.raft;
+    let command = command(Body::FoundCluster { cluster: CLUSTER });
+    let raft = machines.raft(leader);
     let (index, _) = raft.propose(command, SOON).await.expect(what);
     for (voter, _) in machines.voters.values() {
         let mut applied = voter.raft.applied();

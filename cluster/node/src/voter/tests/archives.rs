@@ -5,25 +5,24 @@ use std::time::Duration;
 
 use riftmesh_base::limits::{JOBS_FINISHED_KEPT, SUBMIT_JOBS_MAX};
 use riftmesh_base::{JobId, NodeId};
-use riftmesh_statemachine::{Body, Command};
+use riftmesh_statemachine::Body;
 use riftmesh_storage::BlobStore;
 use tokio::time::sleep;
 
-use super::exchanges::{client, serving, submit};
-use super::{ALL, EmptyMesh, Machines, SOON, address, no_blobs, until};
+use super::exchanges::submit;
+use super::{ALL, EmptyMesh, Machines, SOON, address, command, no_blobs, until};
 use crate::files::BlobAccess;
 use crate::jobs::archive::ArchiveKeeper;
 
 /// Keeps a voter's archive in `store`, over links of its own.
 fn keep(machines: &Machines, voter: u64, store: &Arc<BlobStore>) {
-    let link = machines
-        .network
-        .link(NodeId(10 + voter), address(10 + voter));
+    let own = 10 + voter;
+    let link = machines.network.link(NodeId(own), address(own));
     let keeper = ArchiveKeeper {
-        raft: machines.voters[&voter].0.raft.clone(),
+        raft: machines.raft(voter).clone(),
         mesh: Arc::new(EmptyMesh),
         blobs: Arc::new(BlobAccess::new(Arc::clone(store), link, NodeId(voter))),
-        client: client(machines, 20 + voter),
+        client: machines.client(20 + voter),
     };
     tokio::spawn(keeper.run());
 }
@@ -31,17 +30,13 @@ fn keep(machines: &Machines, voter: u64, store: &Arc<BlobStore>) {
 #[tokio::test(start_paused = true)]
 async fn a_voter_fetches_the_batches_that_it_missed_without_pauses() {
     const BATCHES: usize = 4;
-    let [(_folder, full), (_other_folder, empty)] = [no_blobs(), no_blobs()];
-    let machines = Machines::all(&full).await;
-    let user = serving(&machines).await;
-    let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
+    let (machines, user) = Machines::serving().await;
+    let (full, (_folder, empty)) = (Arc::clone(&machines.blobs), no_blobs());
+    let leader = machines.raft(machines.leader(&ALL).await);
     keep(&machines, 1, &full);
     for first in (1..=JOBS_FINISHED_KEPT + BATCHES * 1_024).step_by(SUBMIT_JOBS_MAX) {
         submit(&user, SUBMIT_JOBS_MAX).await;
-        let cancel = |job| Command {
-            origin: None,
-            body: Body::cancel(JobId(job as u64)),
-        };
+        let cancel = |job| command(Body::cancel(JobId(job as u64)));
         let cancels = Vec::from_iter((first..first + SUBMIT_JOBS_MAX).map(cancel));
         leader.propose_all(&cancels, SOON).await.unwrap();
     }

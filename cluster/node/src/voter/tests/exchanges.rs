@@ -2,7 +2,6 @@
 
 use std::assert_matches;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -13,20 +12,15 @@ use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner, JobPhase, JobSpe
 use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
-use riftmesh_statemachine::{Body, Command, Refusal, Reply};
+use riftmesh_statemachine::{Body, Refusal, Reply};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{ALL, Machines, SOON, address, config, no_blobs};
+use super::{ALL, Machines, SOON, address, command};
 use crate::peers::client::{ExchangeError, NodeClient};
 use crate::peers::protocol::exchange::{Exchange, Exchanged, Room};
 
 const SLOTS: u16 = 3;
-
-pub fn client(machines: &Machines, node: u64) -> NodeClient {
-    let link = machines.network.link(NodeId(node), address(node));
-    NodeClient::new(link, Arc::new(config(node)), None, node)
-}
 
 pub async fn admit(client: &NodeClient, node: u64, role: Role) {
     let record = NodeRecord {
@@ -38,13 +32,17 @@ pub async fn admit(client: &NodeClient, node: u64, role: Role) {
     client.propose(Body::AdmitNode(record), SOON).await.unwrap();
 }
 
-/// Waits until the cluster serves requests, and returns a user's client.
-pub async fn serving(machines: &Machines) -> NodeClient {
-    machines.leader(&ALL).await;
-    let user = client(machines, 8);
-    admit(&user, 1, Role::Voter).await;
-    user.propose(Body::Tick, SOON).await.unwrap();
-    user
+pub async fn open_session(client: &NodeClient, node: u64) -> SessionId {
+    admit(client, node, Role::Worker).await;
+    let open = Body::OpenSession {
+        node: NodeId(node),
+        generation: 1,
+        offer: Offer::plain(SLOTS, false),
+    };
+    match client.propose(open, SOON).await {
+        Ok(Reply::Session { session, .. }) => session,
+        other => panic!("{other:?}"),
+    }
 }
 
 pub async fn submit(user: &NodeClient, jobs: usize) {
@@ -71,16 +69,8 @@ pub struct Worker {
 
 impl Worker {
     pub async fn open(machines: &Machines, node: u64) -> Self {
-        let client = client(machines, node);
-        admit(&client, node, Role::Worker).await;
-        let open = Body::OpenSession {
-            node: NodeId(node),
-            generation: 1,
-            offer: Offer::plain(SLOTS, false),
-        };
-        let Ok(Reply::Session { session, .. }) = client.propose(open, SOON).await else {
-            panic!("no session");
-        };
+        let client = machines.client(node);
+        let session = open_session(&client, node).await;
         Self {
             client,
             session,
@@ -119,10 +109,8 @@ impl Worker {
 
 #[tokio::test(start_paused = true)]
 async fn an_exchange_is_one_entry_and_waiting_is_none() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    let user = serving(&machines).await;
-    let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
+    let (machines, user) = Machines::serving().await;
+    let leader = machines.raft(machines.leader(&ALL).await);
     let applied = || leader.read(|index, _| index.0);
     let mut worker = Worker::open(&machines, 9).await;
     let idle = applied();
@@ -135,11 +123,8 @@ async fn an_exchange_is_one_entry_and_waiting_is_none() {
     };
     let (lost, ()) = tokio::join!(worker.call(Vec::new()), later);
     let first = worker.exchange(Vec::new()).await.unwrap();
-    assert_eq!(
-        (first.jobs.len(), applied()),
-        (3, idle + 1),
-        "the claim shares the submission's entry"
-    );
+    // The claim shares the submission's entry.
+    assert_eq!((first.jobs.len(), applied()), (3, idle + 1));
     assert_eq!(first, lost.unwrap(), "a lost answer loses no grant");
 
     let mut endings: Vec<_> = first.jobs.iter().map(ending).collect();
@@ -157,20 +142,15 @@ async fn an_exchange_is_one_entry_and_waiting_is_none() {
 /// One job must not wake all idle workers, because every claim is written to the log.
 #[tokio::test(start_paused = true)]
 async fn one_new_job_brings_few_claims() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    serving(&machines).await;
-    let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
+    let (machines, _) = Machines::serving().await;
+    let leader = machines.raft(machines.leader(&ALL).await);
     for mut worker in join_all((100..200).map(|node| Worker::open(&machines, node))).await {
         tokio::spawn(async move { while worker.exchange(Vec::new()).await.is_ok() {} });
     }
     sleep(Duration::from_secs(3)).await;
     let spec = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "{}");
-    let (origin, body) = (None, Body::submit(vec![spec]));
-    let (submitted, _) = leader
-        .propose(Command { origin, body }, SOON)
-        .await
-        .unwrap();
+    let submission = command(Body::submit(vec![spec]));
+    let (submitted, _) = leader.propose(submission, SOON).await.unwrap();
     sleep(Duration::from_secs(3)).await;
     let (applied, held) = leader.read(|index, state| (index, state.jobs_in(JobPhase::Leased)));
     assert_eq!((applied.0 - submitted.0, held), (1, 1));
@@ -181,9 +161,7 @@ async fn one_new_job_brings_few_claims() {
 async fn every_job_is_granted_once_under_faults() {
     const JOBS: usize = 120;
     for seed in 0..3 {
-        let (_folder, blobs) = no_blobs();
-        let mut machines = Machines::all(&blobs).await;
-        let user = serving(&machines).await;
+        let (mut machines, user) = Machines::serving().await;
         let workers = join_all([9, 10, 11].map(|node| Worker::open(&machines, node))).await;
         submit(&user, JOBS).await;
         machines.network.set_loss(0.05);
@@ -212,7 +190,7 @@ async fn every_job_is_granted_once_under_faults() {
             machines.kill(leader).await;
             machines.start(leader).await;
         }
-        let raft = &machines.voters[&1].0.raft;
+        let raft = machines.raft(1);
         let ended = || raft.read(|_, state| state.jobs_in(JobPhase::Dead)) == JOBS as u64;
         super::until("all jobs end", || ended().then_some(())).await;
         stop.cancel();
@@ -226,27 +204,21 @@ async fn every_job_is_granted_once_under_faults() {
 /// A worker binds the planner's jobs to its devices differently, and a key tells nothing about the owner.
 #[tokio::test(start_paused = true)]
 async fn a_worker_learns_the_owners() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    let user = serving(&machines).await;
-    let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
+    let (machines, user) = Machines::serving().await;
+    let leader = machines.raft(machines.leader(&ALL).await);
     let training = |key: &str| {
         Body::submit(vec![JobSpec {
             unique_key: Some(key.to_owned()),
             ..JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}")
         }])
     };
-    user.propose(training("train/resnet/1"), SOON)
-        .await
-        .unwrap();
+    let own = training("train/resnet/1");
+    user.propose(own, SOON).await.unwrap();
     let mut body = training("train/hex8_2p/1");
     if let Body::Submit(submission) = &mut body {
         submission.jobs[0].purpose = Some(JobPurpose::Training);
     }
-    leader
-        .propose(Command { origin: None, body }, SOON)
-        .await
-        .unwrap();
+    leader.propose(command(body), SOON).await.unwrap();
     let mut worker = Worker::open(&machines, 9).await;
     let mut jobs = worker.exchange(Vec::new()).await.unwrap().jobs;
     jobs.sort_by_key(|job| job.grant.job);

@@ -12,8 +12,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::admissions::agent_config;
-use super::exchanges::{Worker, client, ending, serving, submit};
-use super::{ALL, EmptyMesh, Machines, SOON, no_blobs};
+use super::exchanges::{Worker, ending, submit};
+use super::{ALL, EmptyMesh, Machines, SOON};
 use crate::peers::protocol::Response;
 use crate::worker::WorkerAgent;
 use crate::worker::executor::{JobExecutor, StartedJob};
@@ -37,33 +37,28 @@ impl JobExecutor for Stepping {
 
 #[tokio::test(start_paused = true)]
 async fn every_voter_shows_progress_and_the_log_has_only_the_last() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    submit(&serving(&machines).await, 1).await;
+    let (machines, user) = Machines::serving().await;
+    submit(&user, 1).await;
     for (node, (voter, _)) in &machines.voters {
         let copy = voter.answers.voter.progress.clone();
-        tokio::spawn(copy.follow(voter.raft.clone(), client(&machines, 20 + node)));
+        tokio::spawn(copy.follow(voter.raft.clone(), machines.client(20 + node)));
     }
-    let agent = WorkerAgent::new(agent_config(1), client(&machines, 9), Stepping);
+    let agent = WorkerAgent::new(agent_config(1), machines.client(9), Stepping);
     let agent = tokio::spawn(agent.run(CancellationToken::new()));
     let shown = |node| {
         let voter = &machines.voters[&node].0;
-        let job = voter
-            .raft
-            .read(|_, state| state.job_record(JobId(1)).cloned());
-        voter.answers.voter.progress.of(&job.unwrap())
+        let state = voter.raft.read(|_, state| state.clone());
+        let job = state.job_record(JobId(1)).unwrap();
+        voter.answers.voter.progress.of(job)
     };
-    let applied = || machines.voters[&1].0.raft.read(|index, _| index);
+    let applied = || machines.raft(1).read(|index, _| index);
     sleep(Duration::from_secs(10)).await;
     let before = applied();
     sleep(Duration::from_secs(20)).await;
     assert_eq!(applied(), before);
-    assert!(
-        ALL.into_iter()
-            .all(|node| matches!(shown(node), (25..=30, 59))),
-        "{:?}",
-        ALL.map(shown)
-    );
+    for node in ALL {
+        std::assert_matches!(shown(node), (25..=30, 59));
+    }
     sleep(Duration::from_secs(40)).await;
     assert_eq!(ALL.map(shown), [(60, 60); 3]);
     agent.abort();
@@ -71,14 +66,10 @@ async fn every_voter_shows_progress_and_the_log_has_only_the_last() {
 
 #[tokio::test(start_paused = true)]
 async fn the_answer_says_which_jobs_stop_and_which_save() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    let user = serving(&machines).await;
+    let (machines, user) = Machines::serving().await;
     submit(&user, 4).await;
-    let (mut worker, mut other) = (
-        Worker::open(&machines, 9).await,
-        Worker::open(&machines, 10).await,
-    );
+    let mut worker = Worker::open(&machines, 9).await;
+    let mut other = Worker::open(&machines, 10).await;
     let mut jobs = worker.exchange(Vec::new()).await.unwrap().jobs;
     jobs.extend(other.exchange(Vec::new()).await.unwrap().jobs);
     let (node, grace) = (NodeId(9), Some(Millis::from_secs(20)));
@@ -93,21 +84,18 @@ async fn the_answer_says_which_jobs_stop_and_which_save() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_worker_keeps_its_session_without_keep_alives() {
-    let (_folder, blobs) = no_blobs();
-    let mut machines = Machines::all(&blobs).await;
-    let user = serving(&machines).await;
+    let (mut machines, user) = Machines::serving().await;
     for (voter, _) in machines.voters.values() {
         let keep_alives = Arc::clone(&voter.service.keep_alives);
         tokio::spawn(keep_alives.expire_sessions(Arc::new(EmptyMesh), Default::default()));
     }
-    let agent = WorkerAgent::new(agent_config(1), client(&machines, 9), Stepping);
+    let agent = WorkerAgent::new(agent_config(1), machines.client(9), Stepping);
     tokio::spawn(agent.run(CancellationToken::new()));
     // A leader that hears from nobody expires nobody.
     let mut other = Worker::open(&machines, 10).await;
     let session_at = |voter: &super::Voter| {
-        voter
-            .raft
-            .read(|_, state| state.node(NodeId(9)).unwrap().session.unwrap())
+        let entry = voter.raft.read(|_, it| it.node(NodeId(9)).cloned());
+        entry.unwrap().session.unwrap()
     };
     sleep(Duration::from_secs(5)).await;
     let old = machines.leader(&ALL).await;
@@ -120,11 +108,8 @@ async fn an_idle_worker_keeps_its_session_without_keep_alives() {
     other.exchange(Vec::new()).await.unwrap();
     calls();
     for _ in 0..25 {
-        other
-            .client
-            .keep_alive(other.session, &[], [].into())
-            .await
-            .unwrap();
+        let kept = other.client.keep_alive(other.session, &[], [].into());
+        kept.await.unwrap();
         sleep(Duration::from_secs(2)).await;
     }
     assert_eq!((session_at(leader), calls()), (session, 25));
@@ -137,9 +122,7 @@ async fn an_idle_worker_keeps_its_session_without_keep_alives() {
 /// The calls are counted at all voters, because a worker that gave up too early would ask the followers.
 #[tokio::test(start_paused = true)]
 async fn idle_workers_call_less_often_only_in_a_crowd() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    let user = serving(&machines).await;
+    let (machines, user) = Machines::serving().await;
     let take_calls = || -> u32 {
         let voters = machines.voters.values();
         let counts = voters.flat_map(|(voter, _)| [&voter.polls, &voter.keep_alive_calls]);
@@ -150,7 +133,7 @@ async fn idle_workers_call_less_often_only_in_a_crowd() {
             let mut config = agent_config(1);
             config.record.id = NodeId(node);
             config.record.name = node.to_string();
-            let agent = WorkerAgent::new(config, client(&machines, node), Stepping);
+            let agent = WorkerAgent::new(config, machines.client(node), Stepping);
             tokio::spawn(agent.run(CancellationToken::new()));
         }
         sleep(Duration::from_secs(15)).await;
@@ -158,8 +141,9 @@ async fn idle_workers_call_less_often_only_in_a_crowd() {
         sleep(Duration::from_secs(20)).await;
         let calls = take_calls();
         let expected = workers * calls_each;
+        let excess = calls.abs_diff(expected);
         assert!(
-            calls.abs_diff(expected) <= expected / 10,
+            excess <= expected / 10,
             "{calls} calls of {workers} workers"
         );
     }
@@ -169,8 +153,5 @@ async fn idle_workers_call_less_often_only_in_a_crowd() {
     }
     sleep(Duration::from_millis(2_100)).await;
     let keep_alives = leader.keep_alive_calls.load(Ordering::Relaxed);
-    assert!(
-        keep_alives >= 1_000,
-        "only {keep_alives} keep-alives for the new jobs"
-    );
+    assert!(keep_alives >= 1_000, "only {keep_alives} for the new jobs");
 }
