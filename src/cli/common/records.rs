@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::string::FromUtf8Error;
 
 use anyhow::Context;
-use riftmesh_rules::record::RecordedGame;
+use riftmesh_rules::record::{RecordedGame, RecordedMoves};
 use riftmesh_userio::json::{JsonTextError, parse, parts};
 use riftmesh_userio::text::{decode_file, open_text};
 use serde::Deserialize;
@@ -113,21 +113,16 @@ impl GameText {
     /// them.
     pub fn parse_with_legal_moves(&self) -> Result<RecordedGame, JsonTextError> {
         let game = self.parse()?;
-        match game
-            .plies
-            .iter()
-            .find(|ply| ply.l.is_none() && ply.k.is_none())
-        {
-            None => Ok(game),
-            Some(ply) => Err(JsonTextError {
-                line: self.line,
-                column: 1,
-                cause: format!(
-                    "ply {}: `l`, the list of legal moves, is missing or null",
-                    ply.n
-                ),
-            }),
-        }
+        let mut plies = game.plies.iter();
+        let Some(ply) = plies.find(|ply| ply.l.is_none() && ply.k.is_none()) else {
+            return Ok(game);
+        };
+        let ply = ply.n;
+        Err(JsonTextError {
+            line: self.line,
+            column: 1,
+            cause: format!("ply {ply}: `l`, the list of legal moves, is missing or null"),
+        })
     }
 }
 
@@ -146,18 +141,15 @@ impl Lines {
                 return Ok(None);
             }
             self.number += 1;
+            let line = self.number;
             anyhow::ensure!(
                 (bytes.len() as u64) < LINE_BYTES_MAX,
-                "line {} is longer than {} MiB",
-                self.number,
+                "line {line} is longer than {} MiB",
                 LINE_BYTES_MAX >> 20
             );
-            let text = String::from_utf8(bytes).map_err(|error| not_text(&error, self.number));
-            if text.as_ref().map_or(true, |text| !text.trim().is_empty()) {
-                return Ok(Some(GameText {
-                    line: self.number,
-                    text,
-                }));
+            let text = String::from_utf8(bytes).map_err(|error| not_text(&error, line));
+            if !text.as_ref().is_ok_and(|text| text.trim().is_empty()) {
+                return Ok(Some(GameText { line, text }));
             }
         }
     }
@@ -179,21 +171,16 @@ impl Lines {
 /// Creates an error at the first invalid UTF-8 byte. The bytes start on `line`.
 fn not_text(error: &FromUtf8Error, line: usize) -> JsonTextError {
     let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-    let line = line + before.iter().filter(|byte| **byte == b'\n').count();
-    let column = 1 + before
-        .iter()
-        .rev()
-        .take_while(|byte| **byte != b'\n')
-        .count();
+    let mut lines = before.rsplit(|byte| *byte == b'\n');
     JsonTextError {
-        line,
-        column,
+        column: 1 + lines.next().unwrap_or_default().len(),
+        line: line + lines.count(),
         cause: "this is not UTF-8 text".to_owned(),
     }
 }
 
 /// True if the file has a record file's extension or contains a record's field names.
-pub fn is_record_file(path: &Path) -> bool {
+fn is_record_file(path: &Path) -> bool {
     let name = path.to_string_lossy().to_lowercase();
     let name = name.trim_suffix(".gz");
     if ENDINGS.iter().any(|ending| name.ends_with(ending)) {
@@ -207,14 +194,11 @@ pub fn is_record_file(path: &Path) -> bool {
     // A file that cannot be read as text has no records.
     let start = String::from_utf8_lossy_owned(start().unwrap_or_default());
     let is_json = start.trim_start().starts_with(['{', '[']);
-    is_json
-        && ["\"plies\"", "\"vectors\""]
-            .iter()
-            .any(|field| start.contains(field))
+    is_json && (start.contains("\"plies\"") || start.contains("\"vectors\""))
 }
 
-/// Reads the game `wanted`, given by its name or by its number starting at 1.
-pub fn read_game(path: &Path, wanted: &str) -> anyhow::Result<RecordedGame> {
+/// Returns the name and the moves of the game `wanted`, given by its name or by its number starting at 1.
+pub fn replay_game(path: &Path, wanted: &str) -> anyhow::Result<(String, RecordedMoves)> {
     let name = || path.display().to_string();
     let file = File::open(path).with_context(|| format!("cannot open {}", name()))?;
     let RecordFile::Games(games) = RecordFile::read(path, file).with_context(name)? else {
@@ -227,7 +211,9 @@ pub fn read_game(path: &Path, wanted: &str) -> anyhow::Result<RecordedGame> {
         if number.is_none_or(|number| number == seen) {
             let game = text.parse().with_context(name)?;
             if number.is_some() || game.id == wanted {
-                return Ok(game);
+                let place = || format!("{}, game {}", name(), game.id);
+                let moves = game.replay().with_context(place)?;
+                return Ok((game.id, moves));
             }
         }
     }

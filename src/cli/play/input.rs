@@ -25,16 +25,13 @@ pub fn is_number(text: &str) -> bool {
 /// Returns the legal action that `text` names, or an error message with alternatives.
 pub fn choose(position: &Position, legal: &[Action], text: &str) -> Result<Action, String> {
     if is_number(text) {
-        let number: Option<usize> = text.parse().ok();
-        return number
-            .and_then(|number| legal.get(number.checked_sub(1)?))
-            .copied()
-            .ok_or_else(|| {
-                format!(
-                    "there is no move {text}: they are numbered 1 to {}; `moves` lists them",
-                    legal.len()
-                )
-            });
+        let last = legal.len();
+        return match text.parse::<usize>() {
+            Ok(number) if (1..=last).contains(&number) => Ok(legal[number - 1]),
+            _ => Err(format!(
+                "there is no move {text}: they are numbered 1 to {last}; `moves` lists them"
+            )),
+        };
     }
     let texts = texts(position, legal);
     match texts.iter().position(|it| it.eq_ignore_ascii_case(text)) {
@@ -58,10 +55,8 @@ fn refusal(position: &Position, legal: &[String], text: &str) -> String {
     let reason = match read {
         Ok(_) => format!("{shown} is not legal now"),
         Err(NotationError::OffBoard { cell, cells, .. }) => {
-            format!(
-                "there is no cell {cell}: they are numbered 0 to {}",
-                cells - 1
-            )
+            let last = cells - 1;
+            format!("there is no cell {cell}: they are numbered 0 to {last}")
         }
         Err(NotationError::NoSuchCells(_)) => {
             format!("`{shown}` names cells that are not a line or region here")
@@ -81,12 +76,8 @@ fn refusal(position: &Position, legal: &[String], text: &str) -> String {
 /// Returns the legal moves that start with the text or, failing that, contain it.
 fn near<'a>(legal: &'a [String], upper: &str) -> Vec<&'a str> {
     let matching = |test: &dyn Fn(&str) -> bool| -> Vec<&'a str> {
-        legal
-            .iter()
-            .filter(|text| test(&text.to_uppercase()))
-            .map(String::as_str)
-            .take(SUGGESTIONS)
-            .collect()
+        let fitting = legal.iter().filter(|text| test(&text.to_uppercase()));
+        fitting.map(String::as_str).take(SUGGESTIONS).collect()
     };
     // `P12` should not suggest `P120x1` before `P12x1`.
     let next_is_no_digit = |text: &str| {

@@ -8,10 +8,8 @@ mod session;
 mod session_tests;
 
 use std::ffi::OsString;
-use std::io::BufRead;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use rand::SeedableRng;
@@ -24,10 +22,10 @@ use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::path::parse_path;
 
 use self::players::Opponent;
-use self::session::{PlayEffect, PlaySession};
+use self::session::{PlayReply, PlaySession};
 use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
-use crate::cli::common::records::read_game;
+use crate::cli::common::records::replay_game;
 use crate::output::{eprint_line, ink, print_line, write};
 
 /// Options of `play`.
@@ -64,145 +62,97 @@ pub struct PlayArgs {
     load: Option<PathBuf>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Against {
-    /// The user plays every seat.
-    Nobody,
-    Player(PlayerArg),
-}
+/// The computer's player, or `None` if the user plays every seat.
+#[derive(Debug, Clone)]
+struct Against(Option<PlayerArg>);
 
 impl Against {
     fn parse(text: OsString) -> Result<Self, String> {
-        match text == "nobody" {
-            true => Ok(Self::Nobody),
-            false => PlayerArg::parse(&text).map(Self::Player),
-        }
+        let player = (text != "nobody").then(|| PlayerArg::parse(&text));
+        player.transpose().map(Self)
     }
 }
 
 pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
-    let players = args.configuration.players();
+    let (configuration, seat, against) = (args.configuration, args.seat, &args.against.0);
+    let players = configuration.players();
     anyhow::ensure!(
-        (1..=players).contains(&usize::from(args.seat)),
-        "--seat {} does not exist: {} has the seats 1 to {players}",
-        args.seat,
-        args.configuration
+        (1..=players).contains(&seat.into()),
+        "--seat {seat} does not exist: {configuration} has the seats 1 to {players}"
     );
     anyhow::ensure!(
         !args.swap || players == 2,
-        "--swap is for two players: there is no pie rule in {}",
-        args.configuration
+        "--swap is for two players: there is no pie rule in {configuration}"
     );
-    let seed = args.seed.unwrap_or_else(rand::random);
-    let options = RuleOptions { swap: args.swap };
-    let start = Position::start(args.configuration, options);
-    let is_human = |seat| args.against == Against::Nobody || seat == usize::from(args.seat);
-    let mut game = InteractiveGame {
-        opponent: match &args.against {
-            // A placeholder: the computer has no seat.
-            Against::Nobody => Opponent::Fixed(Engine::Random),
-            Against::Player(player) => Opponent::new(
-                player,
-                args.configuration,
-                NetShape::Tiny,
-                args.device,
-                Seed(seed),
-            )?,
-        },
-        session: PlaySession::new(start, options, (1..=players).map(is_human).collect(), ink()),
-        rng: StdRng::seed_from_u64(seed),
+    let seed = Seed(args.seed.unwrap_or_else(rand::random));
+    let mut opponent = match against {
+        // This is a placeholder, because the computer has no seat.
+        None => Opponent::Fixed(Engine::Random),
+        Some(player) => Opponent::new(player, configuration, NetShape::Tiny, args.device, seed)?,
     };
+    let options = RuleOptions { swap: args.swap };
+    let start = Position::start(configuration, options);
+    let humans = (1..=players).map(|it| against.is_none() || it == usize::from(seat));
+    let mut session = PlaySession::new(start, options, humans.collect(), ink());
     if let Some(path) = &args.load {
-        let text = game.load(path)?;
-        print_line(&text);
+        print_line(&load(&mut session, path)?);
     }
-    print_line(&game.session.greeting());
-    game.play()
+    print_line(&session.greeting());
+    let mut rng = StdRng::seed_from_u64(seed.0);
+    loop {
+        while session.computer_to_move() {
+            let action = opponent.action(session.position(), &mut rng)?;
+            print_line(&session.computer_plays(action));
+        }
+        print_line(&session.board());
+        match ask_user(&mut session, &mut rng)? {
+            Some(change) => print_line(&change),
+            None => return Ok(Exit::Ok),
+        }
+    }
 }
 
-struct InteractiveGame {
-    session: PlaySession,
-    opponent: Opponent,
-    rng: StdRng,
+/// Answers the user's lines until one changes the game, and describes that change. Returns `None` if the user quits or
+/// the input ends.
+fn ask_user(session: &mut PlaySession, rng: &mut StdRng) -> anyhow::Result<Option<String>> {
+    loop {
+        write(&session.prompt());
+        let Some(line) = std::io::stdin().lines().next() else {
+            eprint_line("\nthe input has ended; the game was not saved");
+            return Ok(None);
+        };
+        // Treat invalid UTF-8 as an unknown command rather than ending the game.
+        print_line(
+            &match session.input(line.as_deref().unwrap_or("\u{fffd}")) {
+                PlayReply::Say(text) => text,
+                PlayReply::Continue(text) => return Ok(Some(text)),
+                PlayReply::Quit => return Ok(None),
+                PlayReply::Hint => session
+                    .hint(Opponent::Fixed(Engine::Heuristic).action(session.position(), rng)?),
+                PlayReply::Save { path, replace } => save(session, &path, replace)
+                    .unwrap_or_else(|why| format!("not saved: {why:#}")),
+                PlayReply::Load(path) => match load(session, &path) {
+                    Ok(text) => return Ok(Some(text)),
+                    Err(error) => format!("not loaded: {error:#}"),
+                },
+            },
+        );
+    }
 }
 
-impl InteractiveGame {
-    /// Runs the game until the user quits or the input ends.
-    fn play(&mut self) -> anyhow::Result<Exit> {
-        let mut lines = std::io::stdin().lock().lines();
-        self.computer_moves()?;
-        loop {
-            write(&self.session.prompt());
-            let Some(line) = lines.next() else {
-                eprint_line("\nthe input has ended; the game was not saved");
-                return Ok(Exit::Ok);
-            };
-            // Treat invalid UTF-8 as an unknown command rather than ending the game.
-            let line = line.unwrap_or_else(|_| "\u{fffd}".to_owned());
-            let reply = self.session.input(&line);
-            if !reply.text.is_empty() {
-                print_line(&reply.text);
-            }
-            match reply.effect {
-                PlayEffect::Nothing => {}
-                PlayEffect::Quit => return Ok(Exit::Ok),
-                PlayEffect::Continue => self.computer_moves()?,
-                PlayEffect::Hint => {
-                    let action = Opponent::Fixed(Engine::Heuristic)
-                        .action(self.session.position(), &mut self.rng)?;
-                    print_line(&self.session.hint(action));
-                }
-                PlayEffect::Save { path, replace } => match parse_path(path) {
-                    Ok(path) => print_line(&self.save(&path, replace)),
-                    Err(error) => print_line(&format!("not saved: {error}")),
-                },
-                PlayEffect::Load { path } => match self.load(&path) {
-                    Ok(text) => {
-                        print_line(&text);
-                        self.computer_moves()?;
-                    }
-                    Err(error) => print_line(&format!("not loaded: {error:#}")),
-                },
-            }
-        }
+fn save(session: &mut PlaySession, path: &Path, replace: bool) -> anyhow::Result<String> {
+    let path = &parse_path(path).map_err(anyhow::Error::msg)?;
+    if path.exists() && !replace && !session.owns(path) {
+        let file = path.display();
+        return Ok(format!(
+            "{file} already exists: choose another name, or `save! {file}` to replace it"
+        ));
     }
+    write_file(path, session.record()?.as_bytes(), Replace::AnyFile)?;
+    Ok(session.saved(path))
+}
 
-    /// Plays for the computer until a person has a choice or the game is over, and shows the board.
-    fn computer_moves(&mut self) -> anyhow::Result<()> {
-        while self.session.computer_to_move() {
-            let action = self
-                .opponent
-                .action(self.session.position(), &mut self.rng)?;
-            print_line(&self.session.computer_plays(action));
-        }
-        print_line(&self.session.board());
-        Ok(())
-    }
-
-    fn save(&mut self, path: &Path, replace: bool) -> String {
-        if path.exists() && !replace && !self.session.owns(path) {
-            return format!(
-                "{} already exists: choose another name, or `save! {}` to replace it",
-                path.display(),
-                path.display()
-            );
-        }
-        let saved = self
-            .session
-            .record()
-            .and_then(|line| Ok(write_file(path, line.as_bytes(), Replace::AnyFile)?));
-        match saved {
-            Ok(()) => self.session.saved(path),
-            Err(error) => format!("not saved: {error:#}"),
-        }
-    }
-
-    fn load(&mut self, path: &Path) -> anyhow::Result<String> {
-        let path = &parse_path(path).map_err(anyhow::Error::msg)?;
-        let game = read_game(path, "1")?;
-        let replayed = game
-            .replay()
-            .with_context(|| format!("{}, game {}", path.display(), game.id))?;
-        self.session.resume(replayed, path)
-    }
+fn load(session: &mut PlaySession, path: &Path) -> anyhow::Result<String> {
+    let path = &parse_path(path).map_err(anyhow::Error::msg)?;
+    session.resume(replay_game(path, "1")?.1, path)
 }

@@ -8,8 +8,7 @@ use riftmesh_rules::record::{RecordedMoves, record_game};
 use riftmesh_rules::{Action, Position, RuleOptions, Seat, notation, words};
 use riftmesh_selfplay::engine::game::legal_moves;
 
-use super::input;
-use super::input::HELP;
+use super::input::{self, HELP};
 use crate::output::{count, joined, shown_or};
 
 /// Up to this many moves are listed with descriptions. Longer lists show only the notation.
@@ -17,12 +16,13 @@ const LINES_MAX: usize = 24;
 
 const LIST_COLUMNS: usize = 6;
 
+/// What the caller must do about a line of input.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PlayEffect {
-    /// Nothing: read the next line.
-    Nothing,
-    /// Let the computer play if it is to move, then show the board.
-    Continue,
+pub enum PlayReply {
+    /// Print the text. The game has not changed.
+    Say(String),
+    /// Print the text, let the computer play if it is to move, and show the board.
+    Continue(String),
     /// Compute a suggested move and pass it to [`PlaySession::hint`].
     Hint,
     Save {
@@ -30,32 +30,12 @@ pub enum PlayEffect {
         replace: bool,
     },
     /// Load a record and hand it to [`PlaySession::resume`].
-    Load {
-        path: PathBuf,
-    },
+    Load(PathBuf),
     Quit,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlayReply {
-    pub text: String,
-    pub effect: PlayEffect,
-}
-
-impl PlayReply {
-    fn say(text: impl Into<String>) -> Self {
-        Self {
-            text: text.into(),
-            effect: PlayEffect::Nothing,
-        }
-    }
-
-    fn effect(effect: PlayEffect) -> Self {
-        Self {
-            text: String::new(),
-            effect,
-        }
-    }
+fn say(text: impl Into<String>) -> PlayReply {
+    PlayReply::Say(text.into())
 }
 
 #[derive(Debug, Clone)]
@@ -92,9 +72,13 @@ impl PlaySession {
     }
 
     pub fn computer_to_move(&self) -> bool {
-        self.position()
-            .to_move()
-            .is_some_and(|seat| !self.is_human(self.position(), seat))
+        let position = self.position();
+        position.to_move().is_some() && !self.is_humans_turn(position)
+    }
+
+    fn is_humans_turn(&self, position: &Position) -> bool {
+        let seat = position.to_move();
+        seat.is_some_and(|seat| self.is_human(position, seat))
     }
 
     /// True if the user plays `seat`. The pie rule swaps the first two seats.
@@ -118,11 +102,9 @@ impl PlaySession {
     }
 
     pub fn prompt(&self) -> String {
+        let phase = words::describe_phase(self.position().phase());
         match self.position().to_move() {
-            Some(seat) => format!(
-                "player {seat}, {}> ",
-                words::describe_phase(self.position().phase())
-            ),
+            Some(seat) => format!("player {seat}, {phase}> "),
             None => "game over (undo, save FILE, quit)> ".to_owned(),
         }
     }
@@ -133,10 +115,7 @@ impl PlaySession {
         let legal = self.legal();
         match legal.len() {
             0 => {}
-            1..=LINES_MAX => {
-                text += "\n";
-                text += &self.list(&legal, "");
-            }
+            1..=LINES_MAX => text += &format!("\n{}", self.list(&legal, "")),
             count => {
                 let kinds = input::kinds(&input::texts(self.position(), &legal));
                 text += &format!("\n{count} moves: {kinds}; `moves` lists them");
@@ -151,26 +130,24 @@ impl PlaySession {
         let (word, rest) = (word.to_lowercase(), rest.trim());
         let path = (!rest.is_empty()).then(|| PathBuf::from(rest));
         match word.as_str() {
-            "" => PlayReply::say("type a move, `moves` or `help`"),
-            "board" | "b" => PlayReply::say(self.board()),
+            "" => say("type a move, `moves` or `help`"),
+            "board" | "b" => say(self.board()),
             "moves" | "m" | "list" | "l" | "ls" => {
                 self.listed = true;
-                PlayReply::say(self.list(&self.legal(), rest))
+                say(self.list(&self.legal(), rest))
             }
             "undo" | "u" => self.undo(),
             "save" | "save!" => match (path.or_else(|| self.file.clone()), word == "save!") {
-                (Some(path), replace) => PlayReply::effect(PlayEffect::Save { path, replace }),
-                (None, _) => PlayReply::say("save where? For example `save game.jsonl`"),
+                (Some(path), replace) => PlayReply::Save { path, replace },
+                (None, _) => say("save where? For example `save game.jsonl`"),
             },
-            "load" => match path {
-                Some(path) => PlayReply::effect(PlayEffect::Load { path }),
-                None => PlayReply::say("load what? For example `load game.jsonl`"),
-            },
-            "hint" if self.legal().is_empty() => PlayReply::say("the game is over"),
-            "hint" => PlayReply::effect(PlayEffect::Hint),
-            "text" => PlayReply::say(self.position().canonical_text()),
-            "help" | "h" | "?" => PlayReply::say(HELP),
-            "quit" | "q" | "exit" => PlayReply::effect(PlayEffect::Quit),
+            "load" if rest.is_empty() => say("load what? For example `load game.jsonl`"),
+            "load" => PlayReply::Load(rest.into()),
+            "hint" if self.legal().is_empty() => say("the game is over"),
+            "hint" => PlayReply::Hint,
+            "text" => say(self.position().canonical_text()),
+            "help" | "h" | "?" => say(HELP),
+            "quit" | "q" | "exit" => PlayReply::Quit,
             _ => self.typed_move(line),
         }
     }
@@ -178,21 +155,18 @@ impl PlaySession {
     fn typed_move(&mut self, text: &str) -> PlayReply {
         let legal = self.legal();
         if legal.is_empty() {
-            return PlayReply::say("the game is over: `undo`, `save FILE` or `quit`");
+            return say("the game is over: `undo`, `save FILE` or `quit`");
         }
         // The user may mean a cell, so a number selects a move only once the list has been shown.
         if input::is_number(text) && !self.listed && legal.len() > LINES_MAX {
-            return PlayReply::say(format!(
+            return say(format!(
                 "a number picks from the list: type `moves` first to see it, or a move, such as {}",
                 input::texts(self.position(), &legal[..1]).concat()
             ));
         }
         match input::choose(self.position(), &legal, text) {
-            Ok(action) => PlayReply {
-                text: self.play_on("you play", action),
-                effect: PlayEffect::Continue,
-            },
-            Err(problem) => PlayReply::say(problem),
+            Ok(action) => PlayReply::Continue(self.play_on("you play", action)),
+            Err(problem) => say(problem),
         }
     }
 
@@ -208,11 +182,8 @@ impl PlaySession {
 
     /// Formats an action's notation and meaning.
     fn shown(&self, action: Action) -> String {
-        format!(
-            "{} ({})",
-            notation::format(self.position(), action),
-            words::describe(self.position(), action)
-        )
+        let text = notation::format(self.position(), action);
+        format!("{text} ({})", words::describe(self.position(), action))
     }
 
     /// Plays a legal action and returns its description.
@@ -245,26 +216,16 @@ impl PlaySession {
 
     /// Goes back to the last position in which the user had a choice.
     fn undo(&mut self) -> PlayReply {
-        let choice = |position: &Position| {
-            let human = position
-                .to_move()
-                .is_some_and(|seat| self.is_human(position, seat));
-            human && legal_moves(position).len() > 1
-        };
-        let Some(back) = self.positions[..self.actions.len()]
-            .iter()
-            .rposition(choice)
-        else {
-            return PlayReply::say("there is nothing of yours to take back");
+        let had_choice = |it: &Position| self.is_humans_turn(it) && legal_moves(it).len() > 1;
+        let earlier = &self.positions[..self.actions.len()];
+        let Some(back) = earlier.iter().rposition(had_choice) else {
+            return say("there is nothing of yours to take back");
         };
         let taken = self.actions.len() - back;
         self.actions.truncate(back);
         self.positions.truncate(back + 1);
         self.listed = false;
-        PlayReply {
-            text: count(taken, "move") + " taken back",
-            effect: PlayEffect::Continue,
-        }
+        PlayReply::Continue(count(taken, "move") + " taken back")
     }
 
     /// Lists the moves whose notation contains `filter`, with their numbers.
@@ -275,12 +236,10 @@ impl PlaySession {
             .filter(|&at| texts[at].to_uppercase().contains(&upper))
             .collect();
         if wanted.is_empty() {
+            let kinds = input::kinds(&texts);
             return match filter {
                 "" => "there is no move: the game is over".to_owned(),
-                _ => format!(
-                    "no move contains `{filter}`; legal now: {}",
-                    input::kinds(&texts)
-                ),
+                _ => format!("no move contains `{filter}`; legal now: {kinds}"),
             };
         }
         if wanted.len() <= LINES_MAX {
@@ -321,24 +280,16 @@ impl PlaySession {
     /// players differs.
     pub fn resume(&mut self, game: RecordedMoves, path: &Path) -> anyhow::Result<String> {
         let (here, there) = (self.position().configuration(), game.start.configuration());
+        let (file, moves) = (path.display(), game.actions.len());
         anyhow::ensure!(
             here == there,
-            "{} is a game of {there}, this is {here}: start `riftmesh play {there} --load {}`",
-            path.display(),
-            path.display()
+            "{file} is a game of {there}, this is {here}: start `riftmesh play {there} --load {file}`"
         );
-        self.options = game.options;
-        self.positions = vec![game.start];
-        self.listed = false;
-        self.actions.clear();
+        *self = Self::new(game.start, game.options, self.humans.clone(), self.ink);
         for action in game.actions {
             self.play(action);
         }
         self.file = Some(path.to_owned());
-        Ok(format!(
-            "loaded {} moves from {}",
-            self.actions.len(),
-            path.display()
-        ))
+        Ok(format!("loaded {moves} moves from {file}"))
     }
 }

@@ -6,7 +6,7 @@ use riftmesh_rules::diagram::ColourMode;
 use riftmesh_rules::record::{parse_game, verify_game};
 use riftmesh_rules::{Configuration, Position, RuleOptions};
 
-use super::session::{PlayEffect, PlaySession};
+use super::session::{PlayReply, PlaySession};
 
 fn session(name: &str, humans: &[bool], swap: bool) -> PlaySession {
     let configuration: Configuration = name.parse().unwrap();
@@ -23,9 +23,19 @@ fn alone() -> PlaySession {
 fn answer(session: &mut PlaySession, line: &str) -> String {
     let before = session.position().clone();
     let reply = session.input(line);
-    assert_eq!(reply.effect, PlayEffect::Nothing, "{line}");
     assert_eq!(session.position(), &before, "{line}");
-    reply.text
+    match reply {
+        PlayReply::Say(text) => text,
+        other => panic!("{line}: {other:?}"),
+    }
+}
+
+/// Returns the reply to a `line` that changes the game.
+fn change(session: &mut PlaySession, line: &str) -> String {
+    match session.input(line) {
+        PlayReply::Continue(text) => text,
+        other => panic!("{line}: {other:?}"),
+    }
 }
 
 /// Plays the middle legal move for the current player.
@@ -43,43 +53,30 @@ fn invalid_input_is_explained() {
         "a number picks from the list: type `moves` first to see it, or a move, such as P0x1"
     );
     answer(&mut session, "moves");
+    for line in ["hello", "p5x9", "P5x4", "\u{fffd}"] {
+        let expected =
+            format!("`{line}` is neither a move nor a command; legal now: 183 like P0x1");
+        assert_eq!(answer(&mut session, line), expected);
+    }
+    for line in ["m1-2", "M1-2", "sp"] {
+        let expected = format!("{line} is not legal now; legal now: 183 like P0x1");
+        assert_eq!(answer(&mut session, line), expected);
+    }
+    for line in ["0", "184", "99999999999999999999999"] {
+        let expected =
+            format!("there is no move {line}: they are numbered 1 to 183; `moves` lists them");
+        assert_eq!(answer(&mut session, line), expected);
+    }
     for (line, expected) in [
-        ("m1-2", "m1-2 is not legal now; legal now: 183 like P0x1"),
-        (
-            "p5x9",
-            "`p5x9` is neither a move nor a command; legal now: 183 like P0x1",
-        ),
         ("", "type a move, `moves` or `help`"),
         ("   ", "type a move, `moves` or `help`"),
-        (
-            "hello",
-            "`hello` is neither a move nor a command; legal now: 183 like P0x1",
-        ),
         (
             "P5",
             "`P5` is neither a move nor a command; did you mean P5x1, P5x2, P5x3?",
         ),
         (
-            "P5x4",
-            "`P5x4` is neither a move nor a command; legal now: 183 like P0x1",
-        ),
-        (
             "P61x1",
             "there is no cell 61: they are numbered 0 to 60; legal now: 183 like P0x1",
-        ),
-        ("M1-2", "M1-2 is not legal now; legal now: 183 like P0x1"),
-        ("sp", "sp is not legal now; legal now: 183 like P0x1"),
-        (
-            "0",
-            "there is no move 0: they are numbered 1 to 183; `moves` lists them",
-        ),
-        (
-            "184",
-            "there is no move 184: they are numbered 1 to 183; `moves` lists them",
-        ),
-        (
-            "99999999999999999999999",
-            "there is no move 99999999999999999999999: they are numbered 1 to 183; `moves` lists them",
         ),
         (
             "L0,1,2,3",
@@ -92,10 +89,6 @@ fn invalid_input_is_explained() {
             "moves zzz",
             "no move contains `zzz`; legal now: 183 like P0x1",
         ),
-        (
-            "\u{fffd}",
-            "`\u{fffd}` is neither a move nor a command; legal now: 183 like P0x1",
-        ),
     ] {
         assert_eq!(answer(&mut session, line), expected, "{line:?}");
     }
@@ -104,16 +97,17 @@ fn invalid_input_is_explained() {
 #[test]
 fn moves_by_notation_and_number() {
     let (mut one, mut two) = (alone(), alone());
-    let reply = one.input(" p5X2 ");
-    assert_eq!(reply.effect, PlayEffect::Continue);
-    assert_eq!(reply.text, "you play P5x2 (place 2 rings on 5)");
+    assert_eq!(
+        change(&mut one, " p5X2 "),
+        "you play P5x2 (place 2 rings on 5)"
+    );
     assert_eq!(
         answer(&mut two, "moves P5x").lines().nth(1),
         Some("  17  P5x2           place 2 rings on 5")
     );
     two.input("17");
     assert_eq!(one.position(), two.position());
-    assert_eq!(one.input("undo").text, "1 move taken back");
+    assert_eq!(change(&mut one, "undo"), "1 move taken back");
     assert_eq!(one.position(), alone().position());
 }
 
@@ -122,14 +116,11 @@ fn moves_by_notation_and_number() {
 fn forced_moves_are_played() {
     let mut session = alone();
     session.input("P0x1");
-    let reply = session.input("1");
-    assert!(reply.text.starts_with("you play M0-"), "{}", reply.text);
+    let reply = change(&mut session, "1");
+    assert!(reply.starts_with("you play M0-"), "{reply}");
     // The line and region phases offered no choice, so player 2 places next.
-    assert!(
-        session.prompt().starts_with("player 2, place rings"),
-        "{}",
-        session.prompt()
-    );
+    let prompt = session.prompt();
+    assert!(prompt.starts_with("player 2, place rings"), "{prompt}");
 }
 
 /// Undo also reverts the computer's moves.
@@ -142,7 +133,7 @@ fn undo_returns_to_the_last_user_choice() {
     while session.computer_to_move() {
         any_move(&mut session);
     }
-    assert_eq!(session.input("undo").effect, PlayEffect::Continue);
+    change(&mut session, "undo");
     assert_eq!(session.position(), &choice);
     assert!(!session.computer_to_move());
 }
@@ -153,17 +144,13 @@ fn swapping_exchanges_the_seats() {
     while session.computer_to_move() {
         any_move(&mut session);
     }
-    let reply = session.input("sw");
+    let reply = change(&mut session, "sw");
     assert!(
-        reply.text.starts_with("you play sw (take the other seat)"),
-        "{}",
-        reply.text
+        reply.starts_with("you play sw (take the other seat)"),
+        "{reply}"
     );
-    assert!(
-        session
-            .greeting()
-            .starts_with("You play seat 1 of square8_2p")
-    );
+    let greeting = session.greeting();
+    assert!(greeting.starts_with("You play seat 1 of square8_2p"));
 }
 
 #[test]
@@ -184,11 +171,11 @@ fn saved_games_verify_and_load() {
     loaded.resume(replayed(), path).unwrap();
     assert_eq!(loaded.position(), played.position());
     assert_eq!(loaded.record().unwrap(), line);
-    let save = PlayEffect::Save {
+    let save = PlayReply::Save {
         path: PathBuf::from("game.jsonl"),
         replace: false,
     };
-    assert_eq!(loaded.input("save").effect, save);
+    assert_eq!(loaded.input("save"), save);
     let mut other = session("square8_2p", &[true, true], false);
     let refused = other.resume(replayed(), path).unwrap_err().to_string();
     assert!(

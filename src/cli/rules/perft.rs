@@ -3,6 +3,7 @@
 use clap::Args;
 use rayon::iter::{IntoParallelRefIterator, ParallelIterator};
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, perft};
+use riftmesh_selfplay::engine::game::legal_moves;
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -50,48 +51,38 @@ pub fn run(args: &PerftArgs) -> anyhow::Result<Exit> {
         None => Position::start(args.configuration, options),
         Some(text) => Position::parse(text, options)?,
     };
+    let (configuration, found, depth) = (args.configuration, position.configuration(), args.depth);
     anyhow::ensure!(
-        position.configuration() == args.configuration,
-        "the position is one of {}, not of {}",
-        position.configuration(),
-        args.configuration
+        found == configuration,
+        "the position is one of {found}, not of {configuration}"
     );
-    let counts = count(&position, args.depth);
-    print_answer(args.json, &counts, || print(&counts, args.divide))?;
-    Ok(Exit::Ok)
-}
-
-/// Counts the first moves' subtrees in parallel.
-fn count(position: &Position, depth: u32) -> PerftCounts {
-    let mut actions = Vec::new();
-    position.legal(&mut actions);
-    let first = |&action: &Action| {
+    let count = |&action: &Action| {
         let mut after = position.clone();
         after.apply(action);
         FirstMove {
-            notation: notation::format(position, action),
+            notation: notation::format(&position, action),
             sequences: perft(&after, depth - 1),
         }
     };
-    let first_moves: Vec<_> = actions.par_iter().map(first).collect();
-    PerftCounts {
-        configuration: position.configuration(),
+    let first_moves: Vec<_> = legal_moves(&position).par_iter().map(count).collect();
+    let sequences = first_moves.iter().map(|first| first.sequences).sum();
+    let counts = PerftCounts {
+        configuration,
         position: position.canonical_text(),
         depth,
-        sequences: first_moves.iter().map(|first| first.sequences).sum(),
+        sequences,
         first_moves,
-    }
-}
-
-fn print(counts: &PerftCounts, divide: bool) {
-    if divide {
-        Table::of(&counts.first_moves)
-            .whole("MOVE", |it| &it.notation)
-            .whole("SEQUENCES", |it| it.sequences)
-            .print();
-    }
-    print_line(&format!(
-        "{}, {} moves: {} sequences",
-        counts.configuration, counts.depth, counts.sequences
-    ));
+    };
+    print_answer(args.json, &counts, || {
+        if args.divide {
+            Table::of(&counts.first_moves)
+                .whole("MOVE", |it| &it.notation)
+                .whole("SEQUENCES", |it| it.sequences)
+                .print();
+        }
+        print_line(&format!(
+            "{configuration}, {depth} moves: {sequences} sequences"
+        ));
+    })?;
+    Ok(Exit::Ok)
 }

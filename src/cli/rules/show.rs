@@ -1,6 +1,6 @@
 //! `rules show`: draws a position.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
@@ -9,7 +9,7 @@ use riftmesh_rules::{Configuration, Position, RuleOptions, notation, words};
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::records::read_game;
+use crate::cli::common::records::replay_game;
 use crate::output::{Table, ink, json, print_line};
 
 const TEXT_START: &str = "RR1;";
@@ -90,24 +90,15 @@ fn find(args: &ShowArgs) -> anyhow::Result<(Diagram, String)> {
     let position = match named.parse::<Configuration>() {
         Ok(configuration) => Position::start(configuration, RuleOptions::default()),
         Err(unknown) => {
-            let path = &args.position;
             anyhow::ensure!(
-                path.is_file(),
+                args.position.is_file(),
                 "{unknown}; it is not a file or a canonical text (`{TEXT_START}...`) either"
             );
-            from_file(path, args)?
+            let (name, game) = replay_game(&args.position, &args.game)?;
+            let plies = game.actions.len();
+            game.position_after(args.ply.unwrap_or(plies))
+                .with_context(|| format!("game {name} has {plies} moves: --ply goes up to that"))?
         }
     };
     Ok((Diagram::of(&position), position.canonical_text()))
-}
-
-fn from_file(path: &Path, args: &ShowArgs) -> anyhow::Result<Position> {
-    let game = read_game(path, &args.game)?;
-    let replayed = game
-        .replay()
-        .with_context(|| format!("{}, game {}", path.display(), game.id))?;
-    let plies = replayed.actions.len();
-    replayed
-        .position_after(args.ply.unwrap_or(plies))
-        .with_context(|| format!("game {} has {plies} moves: --ply goes up to that", game.id))
 }

@@ -11,7 +11,7 @@ use rayon::iter::{IntoParallelIterator, ParallelIterator};
 use riftmesh_rules::contract::ContractCases;
 use riftmesh_rules::diagram::{Diagram, differing_cells};
 use riftmesh_rules::record::{Mismatch, VerifiedGame, verify_game};
-use riftmesh_userio::json::{JsonTextError, parse};
+use riftmesh_userio::json::parse;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
@@ -125,7 +125,10 @@ fn verify_file(path: &Path, found: &mut Verification, bar: &ProgressBar) -> anyh
         let (mut texts, mut batch) = (Vec::new(), games.by_ref().take(GAMES_AT_ONCE));
         let read = batch.try_for_each(|text| text.map(|text| texts.push(text)));
         for result in texts.into_par_iter().map(verify).collect::<Vec<_>>() {
-            found.add_game(path, result);
+            match result {
+                Ok(verified) => found.add_game(path, verified),
+                Err(mistake) => found.add_unreadable(path, &mistake.to_string()),
+            }
         }
         read?;
         // indicatif keeps the bar hidden if stderr is not a terminal.
@@ -144,15 +147,7 @@ impl Verification {
         self.games + self.cases + self.mismatches + self.unreadable
     }
 
-    fn add_game(
-        &mut self,
-        path: &Path,
-        result: Result<Result<VerifiedGame, Mismatch>, JsonTextError>,
-    ) {
-        let verified = match result {
-            Ok(verified) => verified,
-            Err(mistake) => return self.add_unreadable(path, &mistake.to_string()),
-        };
+    fn add_game(&mut self, path: &Path, verified: Result<VerifiedGame, Mismatch>) {
         self.games += 1;
         match verified {
             Ok(game) => {
@@ -211,7 +206,7 @@ fn print(found: &Verification) {
         .whole("DECISIONS", |(_, counts)| counts.decisions)
         .print();
     if let Some(divergence) = &found.first_divergence {
-        divergence.lines().iter().for_each(|line| print_line(line));
+        divergence.print();
     }
     for file in &found.empty_files {
         eprint_line(&format!("no games in {}", file.display()));
@@ -243,26 +238,24 @@ fn print(found: &Verification) {
 
 impl Divergence {
     /// Draws the recorded and computed positions, and lists the cells that differ.
-    fn lines(&self) -> Vec<String> {
+    fn print(&self) {
         let ply = self.ply.map_or_default(|ply| format!(", ply {ply}"));
         let (game, played) = (&self.game, &self.played);
-        let mut lines = vec![format!(
+        print_line(&format!(
             "first divergence: game {game}{ply}, move {played}\n"
-        )];
-        lines.extend(drawn("before it, where both agree", &self.before));
+        ));
+        draw("before it, where both agree", &self.before);
         match &self.recorded {
-            Some(text) => lines.extend(drawn("after it, as recorded", text)),
-            None => lines.push("after it, as recorded: only a hash, no position\n".to_owned()),
+            Some(text) => draw("after it, as recorded", text),
+            None => print_line("after it, as recorded: only a hash, no position\n"),
         }
         match &self.computed {
-            Some(text) => lines.extend(drawn("after it, as computed", text)),
-            None => {
-                lines.push("after it, as computed: none, the move is not legal here\n".to_owned())
-            }
+            Some(text) => draw("after it, as computed", text),
+            None => print_line("after it, as computed: none, the move is not legal here\n"),
         }
-        let cells = self.differing();
-        lines.extend(cells.map(|cells| format!("cells that differ: {cells}\n")));
-        lines
+        if let Some(cells) = self.differing() {
+            print_line(&format!("cells that differ: {cells}\n"));
+        }
     }
 
     fn differing(&self) -> Option<String> {
@@ -274,12 +267,12 @@ impl Divergence {
 }
 
 /// Draws a position under a title. The text is shown even if it cannot be drawn.
-fn drawn(title: &str, text: &str) -> [String; 3] {
+fn draw(title: &str, text: &str) {
     let drawing = match Diagram::read(text) {
         Ok(diagram) => diagram.draw(ink()),
         Err(error) => format!("cannot be drawn: {error}\n"),
     };
-    [format!("{title}:"), text.to_owned(), drawing]
+    print_line(&format!("{title}:\n{text}\n{drawing}"));
 }
 
 #[cfg(test)]

@@ -24,11 +24,7 @@ fn game(id: &str, configuration: Configuration) -> RecordedGame {
 /// Returns two games, one per line.
 fn games() -> String {
     let game = |id, name: &str| game(id, name.parse().unwrap()).to_line();
-    format!(
-        "{}\n{}\n",
-        game("one", "hex8_2p"),
-        game("two", "square8_3p")
-    )
+    game("one", "hex8_2p") + "\n" + &game("two", "square8_3p") + "\n"
 }
 
 struct TempFiles(tempfile::TempDir);
@@ -61,7 +57,7 @@ fn the_contents_of_a_file_decide_how_it_is_read() {
     let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
     packer.write_all(text.as_bytes()).unwrap();
     let packed = packer.finish().unwrap();
-    let saved: [(&str, Vec<u8>); 11] = [
+    let saved: [(&str, Vec<u8>); 12] = [
         ("games.jsonl", text.clone().into()),
         ("GAMES.JSONL", text.clone().into()),
         ("games.ndjson", text.clone().into()),
@@ -71,6 +67,7 @@ fn the_contents_of_a_file_decide_how_it_is_read() {
         ("mark.jsonl", format!("\u{feff}{text}").into()),
         ("wide.jsonl", wide(&format!("\u{feff}{text}"))),
         ("windows.jsonl", text.replace('\n', "\r\n").into()),
+        ("mac.jsonl", text.replace('\n', "\r").into()),
         (
             "blank.jsonl",
             format!("\n \n{}\n\n{}", lines[0], lines[1]).into(),
@@ -91,7 +88,7 @@ fn the_contents_of_a_file_decide_how_it_is_read() {
         );
     }
     let all = verify(&[temp.0.path().to_owned()]).unwrap();
-    assert_eq!((all.files, all.games), (11, 22), "a folder has them all");
+    assert_eq!((all.files, all.games), (12, 24), "a folder has them all");
 }
 
 /// An unreadable line says nothing about the rules, so it is counted separately.
@@ -168,12 +165,6 @@ fn single_move_cases_are_detected_by_content() {
     let wrong = temp.verify("cases.json", "{\"vectors\": [\n{\"id\": 7}]}");
     assert_eq!((wrong.mismatches, wrong.unreadable), (0, 1));
     assert!(wrong.first_unreadable[0].contains("line 2, column 8: `vectors[0].id`: invalid type"));
-}
-
-#[test]
-fn carriage_returns_end_lines() {
-    let found = TempFiles::new().verify("mac.jsonl", games().replace('\n', "\r"));
-    assert_eq!((found.games, found.mismatches, found.unreadable), (2, 0, 0));
 }
 
 #[test]
