@@ -60,15 +60,9 @@ impl Journal {
     }
 }
 
-#[derive(Debug)]
-pub struct JournalText {
-    pub entries: Vec<Entry>,
-    /// An error message for each line that is torn or was written by a newer build.
-    pub unreadable: Vec<String>,
-}
-
-/// Reads a journal. An unterminated last line is ignored, because it is torn or still being written.
-pub fn read(path: &Path) -> anyhow::Result<JournalText> {
+/// Reads a journal. A line that is torn or was written by a newer build gives an error message. An unterminated last
+/// line is ignored, because it is torn or still being written.
+pub fn read(path: &Path) -> anyhow::Result<Vec<Result<Entry, String>>> {
     let context = || path.display().to_string();
     let length = fs::metadata(path).with_context(context)?.len();
     anyhow::ensure!(
@@ -78,22 +72,15 @@ pub fn read(path: &Path) -> anyhow::Result<JournalText> {
     );
     let bytes = fs::read(path).with_context(context)?;
     let end = bytes.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
-    let mut text = JournalText {
-        entries: Vec::new(),
-        unreadable: Vec::new(),
-    };
     // Split bytes rather than text, because a line may be torn inside a UTF-8 character.
-    for (number, line) in bytes[..end].split(|byte| *byte == b'\n').enumerate() {
-        match serde_json::from_slice(line) {
-            Ok(entry) => text.entries.push(entry),
-            // Earlier releases left an empty line after a write that failed before its first byte.
-            Err(_) if line.is_empty() => {}
-            Err(error) => text
-                .unreadable
-                .push(format!("line {}: {error}", number + 1)),
-        }
-    }
-    Ok(text)
+    let lines = bytes[..end].split(|byte| *byte == b'\n').zip(1_usize..);
+    // Earlier releases left an empty line after a write that failed before its first byte.
+    let entries = lines
+        .filter(|(line, _)| !line.is_empty())
+        .map(|(line, number)| {
+            serde_json::from_slice(line).map_err(|error| format!("line {number}: {error}"))
+        });
+    Ok(entries.collect())
 }
 
 #[cfg(test)]
@@ -118,15 +105,13 @@ mod tests {
         journal.add(&entry(1)).unwrap();
         let torn = [&fs::read(&path).unwrap()[..], b"{\"entry\":\"match\xc3"].concat();
         fs::write(&path, torn).unwrap();
-        assert_eq!(read(&path).unwrap().entries, [entry(1)]);
+        assert_eq!(read(&path).unwrap(), [Ok(entry(1))]);
         let mut journal = Journal::open(folder.path()).unwrap();
         journal.add(&entry(2)).unwrap();
         journal.add(&entry(3)).unwrap();
-        let text = read(&path).unwrap();
-        assert_eq!(text.entries, [entry(1), entry(2), entry(3)]);
-        let [problem] = &text.unreadable[..] else {
-            panic!("{:?}", text.unreadable);
-        };
+        let mut lines = read(&path).unwrap();
+        let problem = lines.remove(1).unwrap_err();
+        assert_eq!(lines, [1, 2, 3].map(|step| Ok(entry(step))));
         assert!(problem.starts_with("line 2: "), "{problem}");
     }
 
@@ -139,9 +124,8 @@ mod tests {
 {"entry":"match","configuration":"hex8_2p","player":"heuristic","opponent":"random","wins":9,"losses":1}
 "#;
         fs::write(&path, lines).unwrap();
-        let text = read(&path).unwrap();
-        assert_eq!((text.entries.len(), text.unreadable.len()), (2, 0));
+        std::assert_matches!(read(&path).unwrap()[..], [Ok(_), Ok(_)]);
         fs::write(&path, "").unwrap();
-        assert!(read(&path).unwrap().entries.is_empty());
+        assert!(read(&path).unwrap().is_empty());
     }
 }

@@ -1,32 +1,22 @@
 //! `report --cluster`: draws the learning curves that a cluster has recorded.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use riftmesh_api::data::CurveAnswer;
 use riftmesh_userio::output::{Replace, write_file};
-use riftmesh_userio::path::ShownPaths;
-use serde::Serialize;
 
-use super::{PageData, ReportArgs, write_page};
+use super::{PageData, Report, ReportArgs, write_page};
 use crate::cli::Exit;
 use crate::cli::common::files::make_folder;
 use crate::cli::common::tensorboard::{EVENTS, record};
 use crate::cli::ratings::{win_rate, with_margin};
 use crate::output::{Table, or_dash, print_answer, print_line};
 
-#[derive(Serialize)]
-struct ClusterReport {
-    configurations: Vec<CurveAnswer>,
-    #[serde(serialize_with = "ShownPaths::serialize")]
-    drawings: Vec<PathBuf>,
-}
-
 pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
-    let filter = args
-        .configuration
-        .as_ref()
-        .map(|name| format!("?configuration={name}"));
-    let path = format!("/v1/curves{}", filter.unwrap_or_default());
+    let path = match &args.configuration {
+        Some(name) => format!("/v1/curves?configuration={name}"),
+        None => "/v1/curves".to_owned(),
+    };
     let mut configurations: Vec<CurveAnswer> = args.ask.client().get(&path)?.answer;
     configurations.retain(|curve| !curve.points.is_empty());
     anyhow::ensure!(
@@ -44,7 +34,8 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
     for curve in &configurations {
         write_events(&out.join(curve.configuration.as_str()), curve)?;
     }
-    let report = ClusterReport {
+    let report = Report {
+        unreadable: None,
         drawings: write_page(out, &PageData::Cluster(&configurations))?,
         configurations,
     };
@@ -62,11 +53,8 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
 fn write_events(folder: &Path, curve: &CurveAnswer) -> anyhow::Result<()> {
     let mut events = Vec::new();
     for point in &curve.points {
-        events.extend(record(
-            point.at_ms as f64 / 1e3,
-            point.games,
-            &serde_json::to_value(point)?,
-        ));
+        let (seconds, figures) = (point.at_ms as f64 / 1e3, serde_json::to_value(point)?);
+        events.extend(record(seconds, point.games, &figures));
     }
     make_folder(folder)?;
     // The file's name says that it is ours.

@@ -25,12 +25,6 @@ const BINS: usize = 20;
 /// Calibration bins with fewer samples are dropped as noise.
 const BIN_SAMPLES_MIN: u64 = 20;
 
-pub struct Collected {
-    pub configurations: Vec<ConfigurationFacts>,
-    /// An error message for each unreadable file or journal line.
-    pub unreadable: Vec<String>,
-}
-
 #[derive(Debug, Default, Serialize)]
 pub struct ConfigurationFacts {
     pub configuration: String,
@@ -80,39 +74,34 @@ struct Collector {
     unreadable: Vec<String>,
 }
 
-/// Reads everything below `folder`. Unreadable files are listed in the result.
-pub fn collect(folder: &Path) -> anyhow::Result<Collected> {
+/// Reads everything below `folder`. It also returns a message for each unreadable file or journal line.
+pub fn collect(folder: &Path) -> anyhow::Result<(Vec<ConfigurationFacts>, Vec<String>)> {
     let mut collector = Collector::default();
     for path in files(folder)? {
         if let Err(error) = collector.add(folder, &path) {
-            collector
-                .unreadable
-                .push(format!("{}: {error:#}", path.display()));
+            let problem = format!("{}: {error:#}", path.display());
+            collector.unreadable.push(problem);
         }
     }
-    let facts =
-        |(configuration, accumulator): (String, Accumulator)| accumulator.facts(configuration);
-    Ok(Collected {
-        configurations: collector.accumulators.into_iter().map(facts).collect(),
-        unreadable: collector.unreadable,
-    })
+    let all = collector.accumulators.into_iter();
+    let facts = all.map(|(configuration, accumulator)| accumulator.facts(configuration));
+    Ok((facts.collect(), collector.unreadable))
 }
 
 impl Collector {
-    fn accumulator(&mut self, configuration: &str) -> &mut Accumulator {
-        self.accumulators
-            .entry(configuration.to_owned())
-            .or_default()
+    fn accumulator(&mut self, name: &str) -> &mut Accumulator {
+        self.accumulators.entry(name.to_owned()).or_default()
     }
 
     fn add(&mut self, root: &Path, path: &Path) -> anyhow::Result<()> {
         if path.file_name().is_some_and(|name| name == JOURNAL) {
-            let (text, folder) = (journal::read(path)?, name_of_folder(root, path));
-            for entry in text.entries {
-                self.add_entry(&folder, entry);
+            let folder = name_of_folder(root, path);
+            for line in journal::read(path)? {
+                match line {
+                    Ok(entry) => self.add_entry(&folder, entry),
+                    Err(why) => self.unreadable.push(format!("{}: {why}", path.display())),
+                }
             }
-            let problem = |problem| format!("{}: {problem}", path.display());
-            self.unreadable.extend(text.unreadable.iter().map(problem));
         } else if starts_with(path, &SEGMENT_MAGIC) {
             self.add_segment(&Segment::read(path)?)?;
         } else if starts_with(path, &MERGED_MAGIC) {
@@ -199,17 +188,13 @@ fn is_manifest(path: &Path) -> bool {
 impl Accumulator {
     /// Adds a match. Runs of the same job play the same games, so only the longest run is kept.
     fn add_match(&mut self, job: Option<JobId>, pairing: Pairing<String>) {
-        let known = job.and_then(|job| self.played.get(&job));
-        if let Some(at) = known {
-            let known = &mut self.pairings[*at];
-            if pairing.score.games() > known.score.games() {
-                *known = pairing;
-            }
-            return;
+        let end = self.pairings.len();
+        let at = job.map_or(end, |job| *self.played.entry(job).or_insert(end));
+        if at == end {
+            self.pairings.push(pairing);
+        } else if pairing.score.games() > self.pairings[at].score.games() {
+            self.pairings[at] = pairing;
         }
-        self.played
-            .extend(job.map(|job| (job, self.pairings.len())));
-        self.pairings.push(pairing);
     }
 
     fn calibrate(&mut self, game: &GameRecord, players: usize) {
@@ -226,16 +211,12 @@ impl Accumulator {
     }
 
     fn facts(self, configuration: String) -> ConfigurationFacts {
-        let calibration: Vec<_> = self
-            .classes
-            .iter()
-            .filter(|(_, _, count)| *count >= BIN_SAMPLES_MIN)
-            .map(|&(sum, wins, count)| CalibrationBin {
-                expected: sum / count as f64,
-                won: wins / count as f64,
-                count,
-            })
-            .collect();
+        let bins = self.classes.iter().filter(|bin| bin.2 >= BIN_SAMPLES_MIN);
+        let calibration = Vec::from_iter(bins.map(|&(sum, wins, count)| CalibrationBin {
+            expected: sum / count as f64,
+            won: wins / count as f64,
+            count,
+        }));
         let moves: usize = self.lengths.iter().sum();
         ConfigurationFacts {
             configuration,
@@ -256,7 +237,7 @@ fn histogram(lengths: &[usize]) -> Vec<(f64, f64, u64)> {
     let (Some(least), Some(most)) = (lengths.iter().min(), lengths.iter().max()) else {
         return Vec::new();
     };
-    let width = (most - least + 1).div_ceil(BINS).max(1);
+    let width = (most - least + 1).div_ceil(BINS);
     let classes = (most - least) / width + 1;
     let mut counts = vec![0; classes];
     for length in lengths {

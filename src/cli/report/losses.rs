@@ -122,15 +122,8 @@ mod tests {
         report("b", 1, 20, 1.0);
         report("b", 3, 20, f64::NAN);
         let ranked = trainings.ranked();
-        let lines: Vec<_> = ranked
-            .iter()
-            .map(|one| {
-                (
-                    one.name.as_str(),
-                    Vec::from_iter(one.training["policy"].clone()),
-                )
-            })
-            .collect();
+        let policy = |one: &Training| Vec::from_iter(one.training["policy"].clone());
+        let lines = Vec::from_iter(ranked.iter().map(|one| (one.name.as_str(), policy(one))));
         let expected = [
             ("b", vec![(20, 1.0)]),
             ("a (2)", vec![(20, 2.0)]),

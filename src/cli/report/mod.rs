@@ -14,7 +14,7 @@ use riftmesh_userio::output::{Replace, check_output, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
-use self::collect::{Collected, ConfigurationFacts};
+use self::collect::ConfigurationFacts;
 use crate::cli::Exit;
 use crate::cli::common::files::make_folder;
 use crate::cli::common::query::AskArgs;
@@ -54,10 +54,11 @@ pub struct ReportArgs {
 }
 
 #[derive(Debug, Serialize)]
-struct Report {
-    configurations: Vec<ConfigurationFacts>,
-    /// Files that look like riftmesh files but cannot be read.
-    unreadable: Vec<String>,
+struct Report<T> {
+    configurations: Vec<T>,
+    /// Files that look like riftmesh files but cannot be read. A cluster's report reads no files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unreadable: Option<Vec<String>>,
     #[serde(serialize_with = "ShownPaths::serialize")]
     drawings: Vec<PathBuf>,
 }
@@ -71,45 +72,31 @@ enum PageData<'a> {
 }
 
 pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
-    match &args.folder {
-        Some(folder) => report_folder(args, folder),
-        None => cluster::run(args),
-    }
-}
-
-fn report_folder(args: &ReportArgs, folder: &Path) -> anyhow::Result<Exit> {
-    anyhow::ensure!(folder.is_dir(), "there is no folder {}", folder.display());
+    let Some(folder) = &args.folder else {
+        return cluster::run(args);
+    };
+    let place = folder.display();
+    anyhow::ensure!(folder.is_dir(), "there is no folder {place}");
     let out = args.out.clone().unwrap_or_else(|| folder.join("report"));
-    let Collected {
-        mut configurations,
-        unreadable,
-    } = collect::collect(folder)?;
+    let (mut configurations, unreadable) = collect::collect(folder)?;
+    let readable = unreadable.first().map_or("", |_| " that can be read");
     anyhow::ensure!(
         !configurations.is_empty(),
-        "{} has no segment, no manifest and no journal{}",
-        folder.display(),
-        if unreadable.is_empty() {
-            ""
-        } else {
-            " that can be read"
-        }
+        "{place} has no segment, no manifest and no journal{readable}"
     );
     if let Some(name) = &args.configuration {
         configurations.retain(|facts| facts.configuration == name.as_str());
-        anyhow::ensure!(
-            !configurations.is_empty(),
-            "{} has nothing of {name}",
-            folder.display()
-        );
+        anyhow::ensure!(!configurations.is_empty(), "{place} has nothing of {name}");
     }
     make_folder(&out)?;
     let drawings = write_page(&out, &PageData::Folder(&configurations))?;
     for problem in &unreadable {
         eprint_line(&format!("left out: {problem}"));
     }
+    let exit = Exit::of(unreadable.is_empty());
     let report = Report {
         configurations,
-        unreadable,
+        unreadable: Some(unreadable),
         drawings,
     };
     print_answer(args.ask.json, &report, || {
@@ -118,7 +105,7 @@ fn report_folder(args: &ReportArgs, folder: &Path) -> anyhow::Result<Exit> {
             print_line(&drawing.display().to_string());
         }
     })?;
-    Ok(Exit::of(report.unreadable.is_empty()))
+    Ok(exit)
 }
 
 fn print(facts: &ConfigurationFacts) {
