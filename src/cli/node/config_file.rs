@@ -3,14 +3,14 @@
 //! The file's options are appended to the command line, so that one parser validates both.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, CommandFactory, Parser};
+use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Parser};
 use riftmesh_node::runtime::config::NodeConfig;
 use riftmesh_tasks::settings::{TaskOffers, TaskSettings};
 use riftmesh_userio::spelling::nearest;
@@ -20,7 +20,6 @@ use toml::de::{DeArray, DeTable, DeValue};
 use super::NodeCommand;
 use super::run::RunArgs;
 use crate::cli::common::normalize::normalize_lists;
-use crate::cli::common::parsers::with_value_parsers;
 use crate::cli::{Cli, Command as Family};
 
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -41,10 +40,9 @@ pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsStr
     }
     // Errors in the command line are left for the final parse to report.
     let matches = root.try_get_matches_from(&typed).ok();
-    let node = matches
+    let run = matches
         .as_ref()
-        .and_then(|root| root.subcommand_matches("node"));
-    let run = node.and_then(|node| node.subcommand_matches("run"));
+        .and_then(|root| root.subcommand()?.1.subcommand_matches("run"));
     let Some((run, path)) = run.and_then(|run| Some((run, run.get_one::<PathBuf>(CONFIG)?))) else {
         return Ok(typed);
     };
@@ -54,16 +52,20 @@ pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsStr
         path.is_file() || !has_tasks,
         "--config: tasks must be in a regular file"
     );
-    let from_file = Options::new().read(path, &text, run)?;
+    let from_file = file_options(path, &text, run)?;
     Ok(typed.into_iter().chain(from_file).collect())
 }
 
 /// Returns the node configuration that `node run` would build from this file alone.
 pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
-    let typed = ["riftmesh", "node", "run", "--config"].map(OsString::from);
-    let typed = typed.into_iter().chain([path.into()]).collect();
-    let complete = complete(Cli::command(), typed)?;
-    match Cli::try_parse_from(complete)?.command {
+    node_with(&["--config".as_ref(), path.as_os_str()])
+}
+
+/// Returns the node configuration that `node run` would build from these arguments.
+pub(super) fn node_with(arguments: &[impl AsRef<OsStr>]) -> anyhow::Result<NodeConfig> {
+    let mut typed = Vec::from(["riftmesh", "node", "run"].map(OsString::from));
+    typed.extend(arguments.iter().map(OsString::from));
+    match Cli::try_parse_from(complete(Cli::command(), typed)?)?.command {
         Family::Node(NodeCommand::Run(args)) => Ok(args.check()?.0),
         other => anyhow::bail!("{other:?} is not `node run`"),
     }
@@ -92,66 +94,57 @@ fn error_at(path: &Path, text: &str, span: Option<Range<usize>>, reason: &str) -
     anyhow::anyhow!("{}, line {line}: {reason}", path.display())
 }
 
-struct Options(Command);
-
-impl Options {
-    fn new() -> Self {
-        Self(with_value_parsers(RunArgs::augment_args(Command::new(
-            "node run",
-        ))))
-    }
-
-    /// Converts the file to arguments. Options already in `typed` are validated but omitted.
-    fn read(&self, path: &Path, text: &str, typed: &ArgMatches) -> anyhow::Result<Vec<OsString>> {
-        let fail = |span, reason: String| error_at(path, text, span, &reason);
-        let table = DeTable::parse(text)
-            .map_err(|error| fail(error.span(), format!("invalid TOML: {}", error.message())))?;
-        let mut entries: Vec<_> = table.get_ref().iter().collect();
-        entries.retain(|(key, _)| key.get_ref() != TASKS);
-        entries.sort_by_key(|(key, _)| key.span().start);
-        let mut options = Vec::new();
-        for (key, value) in entries {
-            let words = self.option(key.get_ref(), value.get_ref());
-            let (option, words) = words.map_err(|reason| fail(Some(key.span()), reason))?;
-            let source = typed.value_source(option.get_id().as_str());
-            if source.is_none_or(|source| source == ValueSource::DefaultValue) {
-                options.extend(words);
-            }
-        }
-        Ok(options)
-    }
-
-    fn option(&self, key: &str, value: &DeValue<'_>) -> Result<(&Arg, Vec<OsString>), String> {
-        let has_key = |option: &&Arg| {
-            (option.get_long_and_visible_aliases()).is_some_and(|names| names.contains(&key))
-        };
-        let option = self.known().find(has_key);
-        let option = option.ok_or_else(|| self.unknown(key))?;
-        // Parse the option alone, so that an error can be attributed to its line.
-        let start = [self.0.get_name(), "--config=-"].map(OsString::from);
-        let mut alone =
-            normalize_lists(&self.0, [&start[..], &words(option, key, value)?].concat());
-        match self.0.clone().try_get_matches_from(&alone) {
-            Err(error) if is_about_the_value(&error) => Err(format!(
-                "{}; {key}: {}",
-                first_part(&error.to_string()),
-                help(option)
-            )),
-            _ => Ok((option, alone.split_off(start.len()))),
+/// Converts the file to arguments. Options already in `typed` are validated but omitted.
+fn file_options(path: &Path, text: &str, typed: &ArgMatches) -> anyhow::Result<Vec<OsString>> {
+    let run = RunArgs::command_named("node run");
+    let fail = |span, reason: String| error_at(path, text, span, &reason);
+    let table = DeTable::parse(text)
+        .map_err(|error| fail(error.span(), format!("invalid TOML: {}", error.message())))?;
+    let mut entries: Vec<_> = table.get_ref().iter().collect();
+    entries.retain(|(key, _)| key.get_ref() != TASKS);
+    entries.sort_by_key(|(key, _)| key.span().start);
+    let mut options = Vec::new();
+    for (key, value) in entries {
+        let at_key = |reason| fail(Some(key.span()), reason);
+        let option = find_option(&run, key.get_ref()).map_err(at_key)?;
+        let words = checked_words(&run, option, key.get_ref(), value.get_ref()).map_err(at_key)?;
+        let source = typed.value_source(option.get_id().as_str());
+        if source.is_none_or(|source| source == ValueSource::DefaultValue) {
+            options.extend(words);
         }
     }
+    Ok(options)
+}
 
-    fn known(&self) -> impl Iterator<Item = &Arg> {
-        let is_key = |option: &&Arg| ![CONFIG, "check"].contains(&option.get_id().as_str());
-        let options = self.0.get_arguments();
-        options.filter(|it| !it.is_hide_set()).filter(is_key)
-    }
+fn find_option<'a>(run: &'a Command, key: &str) -> Result<&'a Arg, String> {
+    let is_key =
+        |it: &&Arg| !it.is_hide_set() && ![CONFIG, "check"].contains(&it.get_id().as_str());
+    let known = || run.get_arguments().filter(is_key);
+    let has_key = |it: &&Arg| {
+        it.get_long_and_visible_aliases()
+            .is_some_and(|names| names.contains(&key))
+    };
+    known().find(has_key).ok_or_else(|| {
+        let (nearest, _) = nearest(key, known().filter_map(Arg::get_long)).unwrap_or_default();
+        format!("there is no key `{key}`; the nearest is `{nearest}`, and `riftmesh node run --help` lists all")
+    })
+}
 
-    fn unknown(&self, key: &str) -> String {
-        let (nearest, _) = nearest(key, self.known().filter_map(Arg::get_long)).unwrap_or_default();
-        format!(
-            "there is no key `{key}`; the nearest is `{nearest}`, and `riftmesh node run --help` lists all"
-        )
+/// Parses the option alone, so that an error can be attributed to its line.
+fn checked_words(
+    run: &Command,
+    option: &Arg,
+    key: &str,
+    value: &DeValue<'_>,
+) -> Result<Vec<OsString>, String> {
+    let start = [run.get_name(), "--config=-"].map(OsString::from);
+    let mut alone = normalize_lists(run, [&start[..], &words(option, key, value)?].concat());
+    match run.clone().try_get_matches_from(&alone) {
+        Err(error) if is_about_the_value(&error) => {
+            let reason = first_part(&error.to_string());
+            Err(format!("{reason}; {key}: {}", help(option)))
+        }
+        _ => Ok(alone.split_off(start.len())),
     }
 }
 
@@ -229,13 +222,7 @@ mod tests {
         let path = folder.path().join("node.toml");
         fs::write(&path, file).unwrap();
         let path = path.to_str().unwrap();
-        let typed = [&["riftmesh", "node", "run", "--config", path], typed].concat();
-        let typed = typed.into_iter().map(OsString::from).collect();
-        let complete = complete(Cli::command(), typed)?;
-        match Cli::try_parse_from(complete)?.command {
-            Family::Node(NodeCommand::Run(args)) => Ok(args.check()?.0),
-            other => panic!("{other:?}"),
-        }
+        node_with(&[&["--config", path], typed].concat())
     }
 
     fn refused(file: &str) -> String {
@@ -360,12 +347,8 @@ zone = "rack-7"
         }
         let long = "#".repeat(usize::try_from(FILE_BYTES_MAX).unwrap() + 1);
         assert!(refused(&long).contains("longer than"));
-        let none = ["riftmesh", "node", "run", "--config", "nowhere/node.toml"].map(OsString::from);
-        let error = complete(Cli::command(), none.to_vec()).unwrap_err();
-        assert!(
-            format!("{error:#}").contains("cannot read nowhere/node.toml"),
-            "{error:#}"
-        );
+        let error = format!("{:#}", node(Path::new("nowhere/node.toml")).unwrap_err());
+        assert!(error.contains("cannot read nowhere/node.toml"), "{error}");
         let error = run("name = 'n'", &[]).unwrap_err().to_string();
         assert!(error.contains("--seeds"), "{error}");
     }

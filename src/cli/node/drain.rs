@@ -3,18 +3,24 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use riftmesh_api::answers::RaftAnswer;
+use indicatif::{ProgressBar, ProgressFinish};
+use riftmesh_api::answers::{MemberAnswer, RaftAnswer};
+use riftmesh_api::client::AskError;
+use riftmesh_api::files::RiskAnswer;
 use riftmesh_api::orders::Order;
 use riftmesh_base::duration::parse_duration;
-use riftmesh_base::{Millis, Role};
+use riftmesh_base::{Millis, NodeId, Role};
+use serde::Serialize;
 
-use super::target::{NamedNode, target, wait_until_idle};
+use super::{NamedNode, target};
 use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, find_member, is_running, resolve};
 use crate::cli::common::order::send_order;
-use crate::cli::common::query::print_done;
-use crate::cli::data::lose_last_copies;
-use crate::output::{eprint_line, json, print_line};
+use crate::cli::common::query::{AskArgs, print_done};
+use crate::cli::data::{lose_last_copies, risk_path};
+use crate::output::{count, eprint_line, json, print_line};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub const DRAIN_EXAMPLES: &str = "\
 Examples, on a voter's machine:
@@ -69,9 +75,8 @@ pub fn run(args: &DrainArgs) -> anyhow::Result<Exit> {
     }
     // A cluster's only store can be drained of its jobs, but never of its files.
     let has_files = progress.is_needed() && progress.could_be_replaced();
-    Ok(Exit::of(
-        end.is_none() || (progress.is_settled() && !has_files),
-    ))
+    let is_done = progress.is_settled() && !has_files;
+    Ok(Exit::of(end.is_none() || is_done))
 }
 
 pub fn undrain(args: &NamedNode) -> anyhow::Result<Exit> {
@@ -156,4 +161,89 @@ pub fn retire(args: &RetireArgs) -> anyhow::Result<Exit> {
     }
     let envelope = send_order(ask, Order::ForgetNode(node))?;
     print_done(ask, &envelope, &format!("{} is retired", args.target.node))
+}
+
+/// The jobs and files that a draining node still has.
+#[derive(Serialize)]
+struct DrainProgress {
+    #[serde(flatten)]
+    member: MemberAnswer,
+    /// The risk of losing the node. `None` if the cluster cannot tell.
+    risk: Option<RiskAnswer>,
+    #[serde(skip)]
+    risk_error: Option<AskError>,
+}
+
+impl DrainProgress {
+    /// Returns the number of the node's files that stores have yet to copy.
+    fn copying(&self) -> u64 {
+        self.risk.as_ref().map_or(0, |risk| risk.copying)
+    }
+
+    /// True if the node holds no job, and waiting would bring no more copies.
+    fn is_settled(&self) -> bool {
+        let is_known = matches!(self.risk_error, None | Some(AskError::Refused(_)));
+        self.member.jobs == 0 && self.copying() == 0 && is_known
+    }
+
+    /// True if the node has the last copy of a file, or runs and has one that the other stores should have copied.
+    fn is_needed(&self) -> bool {
+        self.risk.as_ref().is_some_and(|risk| {
+            let is_waited_for = self.could_be_replaced() && is_running(&self.member);
+            risk.sole_copies > 0 || (is_waited_for && risk.needed_copies > 0)
+        })
+    }
+
+    /// True if the cluster has another store, which could take the node's files.
+    fn could_be_replaced(&self) -> bool {
+        let mut stores = self.risk.iter().flat_map(|risk| &risk.stores);
+        stores.any(|store| store.node != self.member.node)
+    }
+
+    /// Says what could be lost with the node.
+    fn warning(&self) -> Option<String> {
+        if let Some(error) = &self.risk_error {
+            return Some(format!(
+                "cannot tell whether other nodes have its files: {error}"
+            ));
+        }
+        let (risk, name) = (self.risk.as_ref()?, &self.member.name);
+        let files = |files: u64| count(files as usize, "file");
+        let last = match (risk.sole_copies, &risk.losses[..]) {
+            (0, _) => {
+                let needed = files(risk.needed_copies);
+                return (self.is_needed())
+                    .then(|| format!("no other store has {needed} of {name}"));
+            }
+            (sole, []) => files(sole),
+            (_, [only]) => only.said.clone(),
+            (sole, [first, ..]) => format!("{}, such as {}", files(sole), first.said),
+        };
+        Some(format!("{name} has the last copy of {last}"))
+    }
+}
+
+/// Waits until the node holds no job and stores have copied its files, or `end` has passed.
+fn wait_until_idle(ask: &AskArgs, node: NodeId, end: Instant) -> Result<DrainProgress, AskError> {
+    let line = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    loop {
+        let mut members = fetch_members(ask)?.answer.into_iter();
+        let removed = || AskError::Refused(format!("node {node} was removed in the meantime"));
+        let member = members.find(|it| it.node == node).ok_or_else(removed)?;
+        let risk = ask.client().get(&risk_path(&[node])).map(|it| it.answer);
+        let (risk, risk_error) =
+            risk.map_or_else(|error| (None, Some(error)), |risk| (Some(risk), None));
+        let progress = DrainProgress {
+            member,
+            risk,
+            risk_error,
+        };
+        if progress.is_settled() || Instant::now() >= end {
+            return Ok(progress);
+        }
+        let jobs = count(progress.member.jobs, "job");
+        let files = count(progress.copying() as usize, "file");
+        line.set_message(format!("waiting for {jobs}, and for copies of {files}"));
+        std::thread::park_timeout(POLL_INTERVAL);
+    }
 }

@@ -31,15 +31,10 @@ pub fn parse_gpu(text: &str) -> Result<String, String> {
 /// Returns the first of `kinds` that has devices, and their number. Without any, returns one device of a kind that is
 /// built in, so that its check reports the reason.
 fn all_of(kinds: &[GpuKind], installed: impl Fn(GpuKind) -> Option<usize>) -> (GpuKind, usize) {
-    let built = || {
-        kinds
-            .iter()
-            .filter_map(|kind| Some((*kind, installed(*kind)?)))
-    };
-    let found = built()
-        .find(|(_, count)| *count > 0)
-        .or_else(|| built().next());
-    found.map_or((GpuKind::Cuda, 1), |(kind, count)| (kind, count.max(1)))
+    let counted = |kind: &GpuKind| Some((*kind, installed(*kind)?));
+    let built = Vec::from_iter(kinds.iter().filter_map(counted));
+    let found = built.iter().find(|(_, count)| *count > 0).or(built.first());
+    found.map_or((GpuKind::Cuda, 1), |&(kind, count)| (kind, count.max(1)))
 }
 
 /// Gives every device a name of its own. `all` stands for the `installed` CUDA devices, or else those of wgpu.

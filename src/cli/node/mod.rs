@@ -6,12 +6,13 @@ mod gpus;
 mod run;
 mod run_values;
 mod show;
-mod target;
 
 use std::time::Duration;
 
 use anyhow::ensure;
 use clap::{Args, Subcommand, value_parser};
+use riftmesh_api::answers::MemberAnswer;
+use riftmesh_api::client::AskError;
 use riftmesh_api::diagnosis::{LOG_LINES_MAX, NodeLogs};
 use riftmesh_api::orders::Order;
 use riftmesh_base::text::printable;
@@ -19,10 +20,10 @@ use riftmesh_base::text::printable;
 use self::drain::{DRAIN_EXAMPLES, DrainArgs, RetireArgs};
 use self::run::RUN_EXAMPLES;
 use self::show::ListArgs;
-use self::target::{NamedNode, target};
 use crate::cli::Exit;
+use crate::cli::common::nodes::fetch_named_member;
 use crate::cli::common::order::send_order;
-use crate::cli::common::query::{percent_encode, print_done};
+use crate::cli::common::query::{AskArgs, percent_encode, print_done};
 use crate::cli::common::values::RightsArgs;
 use crate::output::{print_answer, print_line};
 
@@ -52,6 +53,18 @@ Exit codes: 0 shown, 1 there is no such node, 3 no node answered")]
     Undrain(NamedNode),
     /// Remove a node permanently: drain it, revoke its certificate and unregister it
     Retire(RetireArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct NamedNode {
+    /// Name or id of the node, as `riftmesh members` lists it
+    node: String,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+fn target(args: &NamedNode) -> Result<MemberAnswer, AskError> {
+    fetch_named_member(&args.ask, &args.node)
 }
 
 pub fn run(command: NodeCommand) -> anyhow::Result<Exit> {

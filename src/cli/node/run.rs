@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
 use riftmesh_api::client::ApiClient;
 use riftmesh_base::duration::parse_duration;
@@ -35,6 +35,7 @@ use super::run_values::{
 };
 use crate::cli::Exit;
 use crate::cli::common::normalize::unless_empty;
+use crate::cli::common::parsers::with_value_parsers;
 use crate::cli::common::secret::{SecretOrFile, SecretParser};
 use crate::cli::common::values::{RoleArg, check_job_folder};
 use crate::cli::job::KindArg;
@@ -194,12 +195,9 @@ pub struct RunArgs {
 }
 
 impl RunArgs {
-    fn found_alone(&mut self) {
-        let own = SocketAddr::from((Ipv4Addr::LOCALHOST, self.http.port()));
-        self.listen.get_or_insert(HostAddress::Ip(own));
-        self.found = Some(riftmesh_node::cluster::founding::ALONE.to_owned());
-        self.slots.get_or_insert_with(cores);
-        self.configuration.clear();
+    /// Returns a command that has only these options.
+    pub fn command_named(name: &'static str) -> clap::Command {
+        with_value_parsers(Self::augment_args(clap::Command::new(name)))
     }
 
     fn role(&self, token: Option<&JoinToken>) -> anyhow::Result<Role> {
@@ -208,7 +206,7 @@ impl RunArgs {
             None if self.found.is_some() || self.credential.is_some() => Role::Voter,
             None => token.map_or(Role::Worker, |token| token.role),
         };
-        anyhow::ensure!(
+        ensure!(
             role == Role::Voter || token.is_none_or(|token| token.role == Role::Worker),
             "--role worker: this token is for voters; `riftmesh token create` makes one for workers"
         );
@@ -217,7 +215,11 @@ impl RunArgs {
 
     pub fn check(mut self) -> anyhow::Result<(NodeConfig, Selfplay)> {
         if self.alone {
-            self.found_alone();
+            let own = SocketAddr::from((Ipv4Addr::LOCALHOST, self.http.port()));
+            self.listen.get_or_insert(HostAddress::Ip(own));
+            self.found = Some(riftmesh_node::cluster::founding::ALONE.to_owned());
+            self.slots.get_or_insert_with(cores);
+            self.configuration.clear();
         }
         let join = self.join.as_ref().map(read_token).transpose()?;
         // The configured seeds may all be gone, or be only this node, as a founder's are.
@@ -227,7 +229,7 @@ impl RunArgs {
             }
         }
         let file = self.config.as_deref().map(Path::display);
-        anyhow::ensure!(
+        ensure!(
             !self.seeds.is_empty() || self.found.is_some(),
             "no seed nodes: give --seeds, or `seeds = [\"10.0.0.1:7700\"]` in {}",
             shown_or(file, "a file that --config names")
@@ -242,25 +244,25 @@ impl RunArgs {
                 named.context("the name of this machine cannot be the node's: give --name")?
             }
         };
-        anyhow::ensure!(
+        ensure!(
             self.http_open || self.http.ip().to_canonical().is_loopback(),
             "--http {} can be reached by other machines, and has no encryption: use --api for them, or add \
              --http-open if a firewall or a proxy guards it",
             self.http
         );
-        anyhow::ensure!(
+        ensure!(
             (role == Role::Voter && join.is_none()) || self.bootstrap_expect.is_none(),
             "--bootstrap-expect is for voters: give --credential too; a worker joins the cluster that its seeds form"
         );
-        anyhow::ensure!(
+        ensure!(
             role == Role::Voter || self.log_engine.is_none(),
             "--log-engine is for voters: a worker keeps no log"
         );
-        anyhow::ensure!(
+        ensure!(
             role == Role::Worker || !self.dial_out,
             "--dial-out is for workers: the other voters must be able to dial a voter"
         );
-        anyhow::ensure!(
+        ensure!(
             self.leave_when_idle.is_none() || (role == Role::Worker && self.files.store.is_none()),
             "--leave-when-idle is for rentals: the cluster needs its voters and stores also when they have no job"
         );
@@ -271,11 +273,10 @@ impl RunArgs {
         }
         let labels: BTreeSet<_> = self.labels.into_iter().collect();
         // A worker adds one label of its own.
-        let most = LABELS_MAX - 1;
-        anyhow::ensure!(
-            labels.len() <= most,
-            "--label: {} labels, and a node has at most {most}",
-            labels.len()
+        let (given, most) = (labels.len(), LABELS_MAX - 1);
+        ensure!(
+            given <= most,
+            "--label: {given} labels, and a node has at most {most}"
         );
         let learning = StartOptions {
             configurations: self.configuration.into_iter().collect(),
@@ -334,11 +335,11 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     if let Some(file) = file {
         config.tasks = super::config_file::tasks(&file)?;
     }
-    anyhow::ensure!(
+    ensure!(
         config.tasks.is_empty() || config.role == Role::Worker || tasks_on_voter,
         "a voter runs no tasks, because its keys control the cluster; offer them on a worker, or add --tasks-on-voter"
     );
-    anyhow::ensure!(
+    ensure!(
         config.tasks.is_empty() || config.slots > 0,
         "the node offers tasks, but has no slots; give --slots"
     );

@@ -1,18 +1,13 @@
 //! Tests the options of `node run`.
 
-use clap::Parser;
 use riftmesh_node::runtime::config::reach::NodeAddresses;
 
 use super::*;
-use crate::cli::node::NodeCommand;
-use crate::cli::{Cli, Command};
+use crate::cli::node::config_file::node_with;
 
 fn run(options: &str) -> anyhow::Result<NodeConfig> {
-    let line = format!("riftmesh node run --name n --seeds 127.0.0.1:7700 {options}");
-    match Cli::try_parse_from(line.split_whitespace())?.command {
-        Command::Node(NodeCommand::Run(args)) => Ok(args.check()?.0),
-        other => panic!("{other:?}"),
-    }
+    let line = format!("--name n --seeds 127.0.0.1:7700 {options}");
+    node_with(&Vec::from_iter(line.split_whitespace()))
 }
 
 /// The HTTP API has no encryption, so exposing it requires `--http-open`.
@@ -131,14 +126,6 @@ fn advertised_addresses_follow_the_options() {
 /// With these values a node would appear up while its sessions are refused, or its name would break tables.
 #[test]
 fn invalid_labels_names_and_slots_are_refused() {
-    let refused = |option: &str, value: &str| {
-        let line = ["riftmesh", "node", "run", "--seeds", "a", option, value];
-        match Cli::try_parse_from(line).map(|cli| cli.command) {
-            Err(error) => error.to_string(),
-            Ok(Command::Node(NodeCommand::Run(args))) => args.check().unwrap_err().to_string(),
-            Ok(other) => panic!("{other:?}"),
-        }
-    };
     let many: Vec<_> = (0..=LABELS_MAX).map(|n| format!("l{n}")).collect();
     let cases = [
         (
@@ -155,7 +142,8 @@ fn invalid_labels_names_and_slots_are_refused() {
         ("--slots", "1025", "1025 is not in 0..=1024"),
     ];
     for (option, value, reason) in cases {
-        let message = refused(option, value);
+        let refusal = node_with(&["--seeds", "a", option, value]).unwrap_err();
+        let message = refusal.to_string();
         assert!(message.contains(reason), "{option} {value:?}: {message}");
     }
     assert_eq!(parse_name(" 計算機 一号"), Ok("計算機 一号".to_owned()));

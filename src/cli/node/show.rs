@@ -4,7 +4,7 @@ use clap::Args;
 use riftmesh_api::answers::{DeviceReport, MemberAnswer, ProtocolRange, WorkAnswer};
 use riftmesh_base::Millis;
 
-use super::target::NamedNode;
+use super::NamedNode;
 use crate::cli::Exit;
 use crate::cli::common::members::{
     MemberFilter, devices, fetch_filtered_members, format_address, format_state, load,
@@ -26,16 +26,12 @@ pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
 
 fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     // The time is that of the state in the mesh, not that of a drain.
-    let state = match member.since_ms {
-        Some(ms) => format_state(&MemberAnswer {
-            state: format!("{} for {}", member.state, Millis(ms)),
-            ..member.clone()
-        }),
-        None => format_state(member),
-    };
-    let taken_back = member
-        .drained_in_ms
-        .map(|ms| format!(", its jobs are taken back in {}", Millis(ms)));
+    let mut timed = member.clone();
+    timed.state += &member
+        .since_ms
+        .map_or_default(|ms| format!(" for {}", Millis(ms)));
+    let state = format_state(&timed);
+    let taken_back = |ms| format!(", its jobs are taken back in {}", Millis(ms));
     let labels = non_empty(&member.labels.join(" "));
     let addresses = [vec![format_address(member)], member.advertised.clone()].concat();
     let record = member.work.as_ref();
@@ -51,7 +47,10 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
         ("name", member.name.clone()),
         ("id", member.node.to_string()),
         ("role", or_unknown(member.role)),
-        ("state", state + &taken_back.unwrap_or_default()),
+        (
+            "state",
+            state + &member.drained_in_ms.map_or_default(taken_back),
+        ),
         ("address", addresses.join(", ")),
         ("http", or_unknown(member.http.as_ref())),
         ("incarnation", or_unknown(member.generation)),
@@ -125,18 +124,13 @@ fn percent(value: u8) -> String {
 }
 
 fn gpu(device: &DeviceReport) -> String {
-    let busy = device.busy_percent.map(percent);
+    let (index, model, driver) = (device.index, &device.model, &device.driver);
+    let busy = or_unknown(device.busy_percent.map(percent));
     let memory = match device.memory_mib {
         0 => "memory unknown".to_owned(),
         whole => format!("{} of {whole} MiB", device.memory_used_mib),
     };
-    format!(
-        "{} {}, driver {}, {memory}, busy {}",
-        device.index,
-        device.model,
-        device.driver,
-        or_unknown(busy),
-    )
+    format!("{index} {model}, driver {driver}, {memory}, busy {busy}")
 }
 
 #[derive(Debug, Clone, Args)]

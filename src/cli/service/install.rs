@@ -12,6 +12,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
 use riftmesh_api::answers::{CertificateAnswer, LeaderAnswer, MemberAnswer};
 use riftmesh_api::client::ApiClient;
+use riftmesh_base::Role;
 use riftmesh_node::cluster::founding::ALONE;
 use riftmesh_node::runtime::config::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_node::trust::CREDENTIAL_FILE;
@@ -87,7 +88,7 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
     );
     let secret = files
         .as_ref()
-        .and_then(|files| Some(files.secret.as_ref()?.0.clone()));
+        .and_then(|it| Some(it.secret.as_ref()?.0.clone()));
     write_files(Path::new("/"), files)?;
     if system("id riftmesh").is_err() {
         system(
@@ -155,10 +156,7 @@ fn options_text(options: &toml::Table) -> String {
 /// Asks for a token and adds it to the options that are there, unless the node is in a cluster or needs none.
 fn files_for_joining(root: &Path) -> anyhow::Result<Option<ServiceFiles>> {
     let at = |path: &str| root.join(path.trim_start_matches('/'));
-    let mut earlier = toml::Table::new();
-    if at(OPTIONS_FILE).exists() {
-        earlier = earlier_options(&at(OPTIONS_FILE))?;
-    }
+    let mut earlier = earlier_options(&at(OPTIONS_FILE))?;
     let data = at(SERVICE_DIR);
     let has_joined = is_founded(&data) || data.join(CREDENTIAL_FILE).exists();
     let needs_none = ["found", "credential", "alone"].map(|key| earlier.contains_key(key));
@@ -188,13 +186,12 @@ fn has_token_variable(file: &Path) -> bool {
 }
 
 fn earlier_options(file: &Path) -> anyhow::Result<toml::Table> {
+    if !file.exists() {
+        return Ok(toml::Table::new());
+    }
     let options = read_text(file, 1 << 20)?.parse().ok();
-    options.with_context(|| {
-        format!(
-            "{} is not valid TOML; mend it, or move it away",
-            file.display()
-        )
-    })
+    let file = file.display();
+    options.with_context(|| format!("{file} is not valid TOML; mend it, or move it away"))
 }
 
 /// Asks a person for the token, unless the options say how the node gets into a cluster.
@@ -216,12 +213,12 @@ fn ask_for_token() -> anyhow::Result<Option<[OsString; 2]>> {
     Ok(token.map(|token| ["--join".into(), token.into()]))
 }
 
+fn is_answering(client: &ApiClient) -> bool {
+    client.get::<CertificateAnswer>("/v1/certificate").is_ok()
+}
+
 fn is_serving() -> bool {
-    let answers = |config: NodeConfig| {
-        ApiClient::new(&[config.http.to_string()])
-            .get::<CertificateAnswer>("/v1/certificate")
-            .is_ok()
-    };
+    let answers = |config: NodeConfig| is_answering(&ApiClient::new(&[config.http.to_string()]));
     system("systemctl is-active riftmesh").is_ok()
         && config_file::node(Path::new(OPTIONS_FILE)).is_ok_and(answers)
 }
@@ -231,14 +228,10 @@ fn write_files(root: &Path, files: Option<ServiceFiles>) -> anyhow::Result<()> {
     let file = at(OPTIONS_FILE);
     if let Some(files) = files {
         let (mut options, secret) = (files.options, files.secret);
-        if file.exists() {
-            options.extend(earlier_options(&file)?.remove_entry("task"));
-        }
+        options.extend(earlier_options(&file)?.remove_entry("task"));
+        let new_secret = secret.as_ref().map_or("", |(path, _)| path.as_str());
         for earlier in ["join.token", "cluster.credential"] {
-            if secret
-                .as_ref()
-                .is_none_or(|(path, _)| !path.ends_with(earlier))
-            {
+            if !new_secret.ends_with(earlier) {
                 retire(&at(SETTINGS).join(earlier))?;
             }
         }
@@ -250,17 +243,15 @@ fn write_files(root: &Path, files: Option<ServiceFiles>) -> anyhow::Result<()> {
         fs::set_permissions(at(SETTINGS), Permissions::from_mode(0o750))?;
     }
     let own = std::env::current_exe().context("cannot find this program's own file")?;
-    let units = UNITS.map(|(name, text)| (at(UNIT_FOLDER).join(name), text));
+    let mut units = UNITS
+        .into_iter()
+        .map(|(name, text)| (at(UNIT_FOLDER).join(name), text));
     if own == at(PACKAGED_PROGRAM) && at(PACKAGED_UNIT).exists() {
-        return units
-            .iter()
-            .try_for_each(|(overriding, _)| retire(overriding));
+        return units.try_for_each(|(overriding, _)| retire(&overriding));
     }
     // The service cannot see home folders, where cargo and pip put the binary.
     write_unless_same(&at(OWN_PROGRAM), &fs::read(own)?, 0o755)?;
-    units
-        .iter()
-        .try_for_each(|(path, text)| replace(path, text.as_bytes(), 0o644))
+    units.try_for_each(|(path, text)| replace(&path, text.as_bytes(), 0o644))
 }
 
 /// Renames a file that the operator may have edited, or that may be the only copy of a secret.
@@ -303,8 +294,8 @@ fn wait_until_running(client: &ApiClient, config: &NodeConfig) -> anyhow::Result
         .with_finish(ProgressFinish::AndClear);
     // Other voters may have yet to be installed.
     let is_ready = || match config.role {
-        riftmesh_base::Role::Voter => client.get::<CertificateAnswer>("/v1/certificate").is_ok(),
-        riftmesh_base::Role::Worker => client
+        Role::Voter => is_answering(client),
+        Role::Worker => client
             .get::<LeaderAnswer>("/v1/leader")
             .is_ok_and(|it| it.answer.confirmed),
     };
@@ -339,9 +330,6 @@ mod tests {
         fs::write(&file, options_text(&options)).unwrap();
         let config = config_file::node(&file).unwrap();
         assert_eq!((config.found, config.bootstrap_expect), (None, None));
-        assert_eq!(
-            (config.role, &*config.name),
-            (riftmesh_base::Role::Voter, "a")
-        );
+        assert_eq!((config.role, &*config.name), (Role::Voter, "a"));
     }
 }

@@ -5,7 +5,7 @@ use std::path::{PathBuf, absolute};
 
 use anyhow::{Context, bail, ensure};
 use clap::parser::ValueSource;
-use clap::{ArgAction, Args, Command, FromArgMatches};
+use clap::{ArgAction, FromArgMatches};
 use riftmesh_transport::ClusterAuthority;
 use toml::{Table, Value};
 use zeroize::Zeroizing;
@@ -13,7 +13,6 @@ use zeroize::Zeroizing;
 use super::SETTINGS;
 use crate::cli::common::credential::SERVICE_DIR;
 use crate::cli::common::normalize::normalize_lists;
-use crate::cli::common::parsers::with_value_parsers;
 use crate::cli::node::RunArgs;
 
 pub struct ServiceFiles {
@@ -26,9 +25,7 @@ pub struct ServiceFiles {
 impl ServiceFiles {
     /// Checks the options as `node run` does. A wrong command line is a [`clap::Error`].
     pub fn from_options(typed: &[OsString]) -> anyhow::Result<Self> {
-        let command = with_value_parsers(RunArgs::augment_args(Command::new(
-            "riftmesh service install",
-        )));
+        let command = RunArgs::command_named("riftmesh service install");
         let words = [&[command.get_name().into()], typed].concat();
         let matches = command
             .clone()
