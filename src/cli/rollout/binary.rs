@@ -36,12 +36,11 @@ impl Binary {
         client: &ApiClient,
     ) -> anyhow::Result<Self> {
         let (mut bytes, name) = (Vec::new(), file.display());
-        let read = File::open(file).and_then(|file| {
-            file.take(BUILD_BYTES_MAX as u64 + 1)
-                .read_to_end(&mut bytes)
-        });
+        File::open(file)
+            .and_then(|it| it.take(BUILD_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+            .with_context(|| format!("--binary: cannot read {name}"))?;
         ensure!(
-            read.with_context(|| format!("--binary: cannot read {name}"))? <= BUILD_BYTES_MAX,
+            bytes.len() <= BUILD_BYTES_MAX,
             "--binary: {name} is over 1 GiB"
         );
         ensure!(

@@ -116,15 +116,9 @@ pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
         }
         return Ok(Exit::Ok);
     }
-    let restarted = match plan.remaining() {
-        0 => 0,
-        _ => walk(args, &mut restarter, plan, width)?,
-    };
-    eprint_line(&format!(
-        "restarted {} in {}",
-        count(restarted, "node"),
-        Millis::from(began.elapsed())
-    ));
+    let restarted = walk(args, &mut restarter, plan, width)?;
+    let time = Millis::from(began.elapsed());
+    eprint_line(&format!("restarted {} in {time}", count(restarted, "node")));
     Ok(Exit::Ok)
 }
 
@@ -150,11 +144,8 @@ fn check_level(client: &ApiClient) -> anyhow::Result<()> {
 fn choose(args: &RolloutArgs, restarter: &Restarter) -> anyhow::Result<Vec<MemberAnswer>> {
     let mut members = fetch_filtered_members(&restarter.client, &args.filter)?.answer;
     let absent = members.extract_if(.., |member| member.state != "up");
-    for member in absent.filter(|member| member.state != "left") {
-        eprint_line(&format!(
-            "{} is {}, and is left out",
-            member.name, member.state
-        ));
+    for MemberAnswer { name, state, .. } in absent.filter(|member| member.state != "left") {
+        eprint_line(&format!("{name} is {state}, and is left out"));
     }
     ensure!(
         !members.is_empty(),
@@ -178,15 +169,16 @@ fn walk(
     mut plan: RolloutPlan,
     width: usize,
 ) -> anyhow::Result<usize> {
+    if plan.remaining() == 0 {
+        return Ok(0);
+    }
     restarter.begin()?;
     let is_stopped = stop_flag(|| eprint_line("stopping once these nodes are back"))?;
     let bar = progress_bar(plan.remaining() as u64, "nodes")?;
     bar.enable_steady_tick(Duration::from_secs(1));
     let stopped = |plan: &RolloutPlan| {
-        format!(
-            "the rollout has stopped, and left {} alone",
-            count(plan.remaining(), "node")
-        )
+        let rest = count(plan.remaining(), "node");
+        format!("the rollout has stopped, and left {rest} alone")
     };
     let mut watched = Vec::new();
     while plan.remaining() > 0 {
@@ -204,11 +196,7 @@ fn walk(
         let Some((stage, batch)) = plan.next(Some(leader)) else {
             break;
         };
-        let watch = if watched.is_empty() {
-            args.watch
-        } else {
-            Duration::ZERO
-        };
+        let watch = watched.first().map_or(args.watch, |_| Duration::ZERO);
         let mut has_failed = false;
         for (member, result) in batch.iter().zip(restarter.restart(&batch, watch)?) {
             has_failed |= result.is_err();

@@ -59,13 +59,10 @@ impl RolloutPlan {
         if !self.needs_trial && !self.voters.is_empty() {
             return Vec::new();
         }
-        let present = members
-            .iter()
-            .filter(|member| !matches!(member.state.as_str(), "left" | "down"));
-        let present: BTreeSet<_> = present.map(|member| member.node).collect();
-        self.workers
-            .extract_if(.., |worker| !present.contains(&worker.node))
-            .collect()
+        let is_present = |it: &&MemberAnswer| !matches!(it.state.as_str(), "left" | "down");
+        let present = BTreeSet::from_iter(members.iter().filter(is_present).map(|it| it.node));
+        let is_gone = |worker: &mut MemberAnswer| !present.contains(&worker.node);
+        self.workers.extract_if(.., is_gone).collect()
     }
 
     /// Returns the nodes that restart next. The leader may change between two calls.

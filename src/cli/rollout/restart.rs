@@ -95,11 +95,8 @@ impl Restarter {
             }
             park_timeout(POLL_EVERY);
         };
-        ensure!(
-            answer.latest.is_some(),
-            "{} has crashed or was restarted since",
-            member.name
-        );
+        let (name, is_same) = (&member.name, answer.latest.is_some());
+        ensure!(is_same, "{name} has crashed or was restarted since");
         Ok(())
     }
 
@@ -114,12 +111,9 @@ impl Restarter {
     }
 
     fn take_lock(&mut self) -> anyhow::Result<()> {
+        let (name, ttl) = (LOCK.to_owned(), LOCK_LIFE);
         let owner = format!("rollout-{:08x}", rand::random::<u32>());
-        match self.order(LockVerb::Acquire {
-            name: LOCK.to_owned(),
-            owner,
-            ttl: LOCK_LIFE,
-        }) {
+        match self.order(LockVerb::Acquire { name, owner, ttl }) {
             Ok(Reply::Locked { token, .. }) => self.lock = Some((token, Instant::now())),
             Ok(other) => bail!("the lock {LOCK} was not granted: {other}"),
             Err(CallFailure::Refused(why)) => bail!(
@@ -139,11 +133,8 @@ impl Restarter {
         let Some((token, _)) = self.lock.filter(is_due) else {
             return Ok(());
         };
-        match self.order(LockVerb::Renew {
-            name: LOCK.to_owned(),
-            token,
-            ttl: LOCK_LIFE,
-        }) {
+        let (name, ttl) = (LOCK.to_owned(), LOCK_LIFE);
+        match self.order(LockVerb::Renew { name, token, ttl }) {
             Ok(_) => self.lock = Some((token, Instant::now())),
             // The lock expires during a long upload, or a long trial of the only voter that is asked.
             Err(CallFailure::Refused(_)) => self
@@ -161,8 +152,7 @@ impl Restarter {
         let began = Instant::now();
         loop {
             self.keep_lock()?;
-            let leader = self.leader_of_all();
-            match leader.and_then(|leader| Ok((leader, self.members()?))) {
+            match self.leader_and_members() {
                 Ok(found) => return Ok(found),
                 Err(why) => ensure!(
                     began.elapsed() < self.within.max(STOP_MAX),
@@ -173,20 +163,17 @@ impl Restarter {
         }
     }
 
-    fn leader_of_all(&self) -> anyhow::Result<NodeId> {
+    fn leader_and_members(&self) -> anyhow::Result<(NodeId, Vec<MemberAnswer>)> {
         let quorum = self.client.get::<QuorumAnswer>("/v1/quorum")?.answer;
         for voter in &quorum.voters {
-            let answer = self.ask(voter.node)?;
-            ensure!(
-                answer.latest.is_none_or(|it| it.phase.is_over()),
-                "{} is restarting",
-                voter.name
-            );
-            ensure!(answer.follows_log, "{} does not follow the log", voter.name);
+            let (name, answer) = (&voter.name, self.ask(voter.node)?);
+            let is_settled = answer.latest.is_none_or(|it| it.phase.is_over());
+            ensure!(is_settled, "{name} is restarting");
+            ensure!(answer.follows_log, "{name} does not follow the log");
         }
         let mut voters = quorum.voters.iter();
         let leader = voters.find(|voter| voter.leader && quorum.confirmed);
-        Ok(leader.context("there is no quorum")?.node)
+        Ok((leader.context("there is no quorum")?.node, self.members()?))
     }
 
     /// Restarts the nodes at once, and returns a verdict on each after all have been back for `watch`.
@@ -202,15 +189,13 @@ impl Restarter {
             within: self.within.into(),
         };
         let deadline = Instant::now() + STOP_MAX;
-        let mut nodes: Vec<_> = batch
-            .iter()
-            .map(|before| Restarting {
-                before,
-                gpus_before: None,
-                deadline,
-                verdict: None,
-            })
-            .collect();
+        let nodes = batch.iter().map(|before| Restarting {
+            before,
+            gpus_before: None,
+            deadline,
+            verdict: None,
+        });
+        let mut nodes = Vec::from_iter(nodes);
         self.follow(&mut nodes, &order)?;
         if !watch.is_zero() && nodes.iter().all(|node| matches!(node.verdict, Some(Ok(_)))) {
             let began = Instant::now();
@@ -234,17 +219,12 @@ impl Restarter {
             let members = self.members().unwrap_or_default();
             for node in nodes.iter_mut().filter(|node| node.verdict.is_none()) {
                 self.keep_lock()?;
-                let now = members
-                    .iter()
-                    .find(|member| member.node == node.before.node);
-                node.verdict = match self.look(node, now, order) {
+                let now = members.iter().find(|it| it.node == node.before.node);
+                let looked = self.look(node, now, order);
+                let is_late = Instant::now() > node.deadline || began.elapsed() > TRANSFER_MAX;
+                node.verdict = match looked {
                     Ok(verdict) => Some(verdict),
-                    Err(why)
-                        if Instant::now() > node.deadline || began.elapsed() > TRANSFER_MAX =>
-                    {
-                        Some(Err(format!("it is not back: {why}")))
-                    }
-                    Err(_) => None,
+                    Err(why) => is_late.then(|| Err(format!("it is not back: {why}"))),
                 };
             }
         }
@@ -258,12 +238,10 @@ impl Restarter {
         now: Option<&MemberAnswer>,
         order: &RestartOrder,
     ) -> anyhow::Result<Verdict> {
-        let answer: RestartAnswer = if node.gpus_before.is_some() {
-            self.ask(node.before.node)?
-        } else {
-            self.client
-                .post_within(&path(node.before.node), order, CALL_MAX)?
-                .answer
+        let id = node.before.node;
+        let answer = match node.gpus_before {
+            Some(_) => self.ask(id)?,
+            None => self.client.post_within(&path(id), order, CALL_MAX)?.answer,
         };
         let version = answer.version;
         let fail = |why: String| Ok(Err(why));
@@ -313,10 +291,8 @@ impl Drop for Restarter {
         if let Some((token, _)) = self.lock {
             // A lone voter may still be electing itself. After these tries the lock is left to expire.
             for _ in 0..RELEASE_TRIES {
-                match self.order(LockVerb::Release {
-                    name: LOCK.to_owned(),
-                    token,
-                }) {
+                let name = LOCK.to_owned();
+                match self.order(LockVerb::Release { name, token }) {
                     Ok(_) | Err(CallFailure::Refused(_)) => return,
                     Err(_) => park_timeout(POLL_EVERY),
                 }
