@@ -19,8 +19,8 @@ pub enum MatchState {
     Finished,
     /// The oldest open job is in this phase.
     Playing(JobId, JobPhase),
-    /// This job has ended without a result.
-    Failed(JobId, Box<JobRecord>),
+    /// This job has ended without a result, in this phase and with this note.
+    Failed(JobId, JobPhase, String),
 }
 
 impl MatchJobs {
@@ -43,7 +43,7 @@ impl MatchJobs {
                     self.open.pop();
                 }
                 (phase, _) if phase.is_final() => {
-                    return Ok(MatchState::Failed(job, Box::new(record)));
+                    return Ok(MatchState::Failed(job, phase, record.note.to_string()));
                 }
                 (phase, _) => return Ok(MatchState::Playing(job, phase)),
             }

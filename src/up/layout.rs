@@ -2,11 +2,13 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::Seed;
+use riftmesh_learning::Checkpoint;
 use riftmesh_learning::device::choice::{Backend, DeviceChoice};
 use riftmesh_selfplay::gpu_room::JOBS_PER_GPU;
 use riftmesh_selfplay::planner::settings::Preset;
@@ -16,11 +18,14 @@ use riftmesh_storage::format::{is_user_file, make_private};
 use riftmesh_userio::path::{if_present, replace_file};
 use serde::{Deserialize, Serialize};
 
-use super::first_networks::FirstNetworks;
-use super::{UpArgs, ports};
+use super::UpArgs;
+use super::start::read_networks;
 use crate::cli::{cores, names_in};
 
 const FREE_BYTES_MIN: u64 = 512 << 20;
+
+/// The time allowed for the nodes of a previous `up` to exit.
+const LEAVING_MAX: Duration = Duration::from_secs(15);
 
 /// The file that stores the layout and marks a directory as belonging to `up`.
 const MARKER: &str = "up.json";
@@ -95,7 +100,7 @@ pub struct Prepared {
     /// The workers' device, checked to be available.
     pub device: Backend,
     pub credential: PathBuf,
-    pub first_networks: FirstNetworks,
+    pub first_networks: Vec<Checkpoint>,
     // Released when the process ends, however it ends.
     _lock: File,
 }
@@ -125,11 +130,11 @@ pub fn prepare(options: &UpArgs) -> anyhow::Result<Prepared> {
         }
     }
     let first_networks = match &options.from {
-        Some(model) => FirstNetworks::read(model, &layout.start()).context("--from")?,
-        None => FirstNetworks::default(),
+        Some(model) => read_networks(model, &layout.start()).context("--from")?,
+        None => Vec::new(),
     };
     let nodes = places(&layout, &dir);
-    ports::check(&nodes, saved.is_some())?;
+    check_ports(&nodes, saved.is_some())?;
     if saved.as_ref() != Some(&layout) {
         let text = serde_json::to_vec_pretty(&layout)?;
         replace_file(&dir.join(MARKER), &text, 0o666).with_context(|| unwritable(&dir))?;
@@ -185,11 +190,8 @@ fn read_marker(dir: &Path) -> anyhow::Result<Option<ClusterLayout>> {
 
 fn lock(dir: &Path) -> anyhow::Result<File> {
     let path = dir.join("up.lock");
-    let file = OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(&path)
-        .with_context(|| unwritable(dir))?;
+    let opened = OpenOptions::new().create(true).append(true).open(&path);
+    let file = opened.with_context(|| unwritable(dir))?;
     ensure!(
         file.try_lock().is_ok(),
         "another `riftmesh up` is running in {}; stop it or use another --dir",
@@ -210,6 +212,28 @@ fn check_disk(dir: &Path) -> anyhow::Result<()> {
         FREE_BYTES_MIN >> 20
     );
     Ok(())
+}
+
+/// When resuming, this retries for a while, because the nodes of a killed `up` may still be shutting down.
+fn check_ports(nodes: &[NodeLayout], is_resumed: bool) -> anyhow::Result<()> {
+    let begin = Instant::now();
+    for NodeLayout { address, .. } in nodes {
+        while let Err(error) = try_bind(*address) {
+            if !is_resumed || begin.elapsed() >= LEAVING_MAX {
+                return Err(error).context(format!(
+                    "port {} is taken; stop what uses it (an earlier `riftmesh up`?) or choose other ports with --port",
+                    address.port()
+                ));
+            }
+            std::thread::park_timeout(Duration::from_millis(200));
+        }
+    }
+    Ok(())
+}
+
+fn try_bind(address: SocketAddr) -> std::io::Result<()> {
+    TcpListener::bind(address)?;
+    UdpSocket::bind(address).map(drop)
 }
 
 /// Merges options, saved settings and defaults, in that order of precedence. A directory's number of voters cannot
@@ -240,30 +264,26 @@ fn merge(saved: Option<&ClusterLayout>, options: &UpArgs) -> anyhow::Result<Clus
         port: options.port.unwrap_or(base.port),
         seed: options.seed.unwrap_or(base.seed),
     };
+    let (voters, port) = (layout.voters, layout.port);
     ensure!(
-        [1, 3, 5].contains(&layout.voters),
-        "--voters takes 1, 3 or 5, not {}",
-        layout.voters
+        [1, 3, 5].contains(&voters),
+        "--voters takes 1, 3 or 5, not {voters}"
     );
     ensure!(layout.workers <= 64, "--workers takes at most 64");
     ensure!(
         (1..=1_024).contains(&layout.slots),
         "--slots takes 1 to 1024"
     );
+    let nodes = voters + layout.workers;
     ensure!(
-        usize::from(layout.port) + usize::from(layout.voters + layout.workers) <= 65_536
-            && layout.port > 0,
-        "--port {} leaves no room for {} nodes",
-        layout.port,
-        layout.voters + layout.workers
+        port > 0 && port.checked_add(nodes - 1).is_some(),
+        "--port {port} leaves no room for {nodes} nodes"
     );
-    if let Some(saved) = saved {
-        ensure!(
-            saved.voters == layout.voters,
-            "this directory's cluster has {} voters; omit --voters or use another --dir",
-            saved.voters
-        );
-    }
+    ensure!(
+        saved.is_none() || base.voters == voters,
+        "this directory's cluster has {} voters; omit --voters or use another --dir",
+        base.voters
+    );
     Ok(layout)
 }
 
@@ -284,7 +304,6 @@ fn places(layout: &ClusterLayout, dir: &Path) -> Vec<NodeLayout> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
     use std::sync::atomic::{AtomicU16, Ordering};
 
     use riftmesh_learning::NetShape;
@@ -296,6 +315,10 @@ mod tests {
             dir,
             ..UpArgs::default()
         }
+    }
+
+    fn refusal(options: &UpArgs) -> String {
+        prepare(options).err().unwrap().to_string()
     }
 
     fn options(dir: &Path, port: u16) -> UpArgs {
@@ -313,7 +336,7 @@ mod tests {
         loop {
             let first = NEXT.fetch_add(room, Ordering::Relaxed);
             assert!(first < 32_000, "no free ports");
-            let free = |port| ports::try_bind((Ipv4Addr::LOCALHOST, port).into()).is_ok();
+            let free = |port| try_bind((Ipv4Addr::LOCALHOST, port).into()).is_ok();
             if (first..first + room).all(free) {
                 return first;
             }
@@ -363,13 +386,7 @@ mod tests {
             voters: Some(5),
             ..in_dir(path)
         };
-        assert!(
-            prepare(&other)
-                .err()
-                .unwrap()
-                .to_string()
-                .contains("has 3 voters")
-        );
+        assert!(refusal(&other).contains("has 3 voters"));
     }
 
     /// The root of a new file system contains `lost+found`.
@@ -384,31 +401,28 @@ mod tests {
     fn errors_say_what_to_do() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("thesis.tex"), "").unwrap();
-        let error = prepare(&options(dir.path(), port())).err().unwrap();
+        let error = refusal(&options(dir.path(), port()));
         assert!(
-            error.to_string().contains("thesis.tex") && error.to_string().contains("--dir"),
+            error.contains("thesis.tex") && error.contains("--dir"),
             "{error}"
         );
 
         let clean = tempfile::tempdir().unwrap();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let number = taken.local_addr().unwrap().port();
-        let error = prepare(&options(clean.path(), number)).err().unwrap();
-        assert!(error.to_string().contains("is taken"), "{error}");
+        let error = refusal(&options(clean.path(), number));
+        assert!(error.contains("is taken"), "{error}");
 
         let gpu = UpArgs {
             preset: Some(Preset::Gpu),
             ..options(clean.path(), port())
         };
-        let error = prepare(&gpu).err().unwrap();
-        assert!(error.to_string().contains("add --device"), "{error}");
+        let error = refusal(&gpu);
+        assert!(error.contains("add --device"), "{error}");
 
         let held = prepare(&options(clean.path(), port())).unwrap();
-        let error = prepare(&options(clean.path(), port())).err().unwrap();
-        assert!(
-            error.to_string().contains("another `riftmesh up`"),
-            "{error}"
-        );
+        let error = refusal(&options(clean.path(), port()));
+        assert!(error.contains("another `riftmesh up`"), "{error}");
         drop(held);
     }
 }

@@ -4,13 +4,11 @@
 
 mod args;
 mod block;
-mod first_networks;
 mod layout;
 mod logs;
-mod options;
-mod ports;
 mod program;
 mod report;
+mod start;
 mod supervise;
 mod view;
 
@@ -30,7 +28,7 @@ use riftmesh_node::runtime::logging::LogSettings;
 use self::layout::{NodeLayout, Prepared};
 use self::report::Report;
 use self::supervise::{NodeCommandLine, Supervised};
-use self::view::{DashboardLink, View, fetch_status};
+use self::view::{View, fetch_status};
 use crate::cli::{Exit, check_job_folder, make_folder};
 use crate::interrupt::interrupts_or_stdout_closed;
 use crate::output::{count, eprint_line, is_ansi_terminal, joined};
@@ -106,10 +104,8 @@ fn start(
         |places: &[NodeLayout]| places.iter().map(start_node).collect::<anyhow::Result<_>>();
     let voters = start_all(voters)?;
     // This comes before the workers, which would train a network from nothing.
-    let (networks, start) = (&prepared.first_networks, prepared.layout.start());
-    networks
-        .import(&seeds, &start, interrupts)
-        .context("--from")?;
+    let (networks, options) = (&prepared.first_networks, prepared.layout.start());
+    start::import_networks(networks, &seeds, &options, interrupts).context("--from")?;
     Ok((voters, start_all(workers)?))
 }
 
@@ -180,11 +176,10 @@ fn welcome(prepared: &Prepared) {
 
 /// Returns example commands that query the node at `first`, with explanations if they fit.
 fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
-    let exe = std::env::current_exe();
-    let program = exe.map_or_else(
-        |_| "riftmesh".to_owned(),
-        |exe| program::shell_command(&exe, std::env::var_os("PATH").as_deref()),
-    );
+    let program = match std::env::current_exe() {
+        Ok(exe) => program::shell_command(&exe, std::env::var_os("PATH").as_deref()),
+        Err(_) => "riftmesh".to_owned(),
+    };
     let is_usual = first.port() == 7_700 && crate::cli::asks_this_machine();
     let addr = if is_usual {
         String::new()
@@ -225,19 +220,16 @@ fn watch(
     let client = ApiClient::new(&addresses);
     let mut view = View::new(is_ansi_terminal());
     let mut report = Report::new(&client, prepared.layout.start());
-    let mut link = DashboardLink::default();
     let mut has_options = !prepared.resumed;
     let begin = Instant::now();
     let mut verdicts_before = BTreeMap::new();
     loop {
         let status = fetch_status(&client);
         notices.try_iter().for_each(|notice| view.event(&notice));
-        if let Some(line) = addresses.first().and_then(|first| link.news(first)) {
-            view.event(&line);
-        }
+        view.show_link(&addresses[0]);
         view.show(begin.elapsed(), &status);
         if !has_options && status.as_ref().is_ok_and(|it| it.leader.confirmed) {
-            let updated = options::update_start(&client, &prepared.layout.start());
+            let updated = start::update_start(&client, &prepared.layout.start());
             has_options = updated
                 .map_err(|error| view.event(&format!("the options are not applied yet: {error}")))
                 .is_ok();

@@ -13,7 +13,7 @@ use riftmesh_selfplay::planner::start::StartOptions;
 use riftmesh_selfplay::runner::judge::seating;
 use riftmesh_statemachine::job::Player;
 
-use super::options::learning_list;
+use super::start::learning_list;
 use super::view::{View, fetch_status, verdict_text};
 use crate::match_jobs::{MatchJobs, MatchState};
 use crate::output::{count, score_text};
@@ -59,12 +59,9 @@ impl Match {
         let Self { label, goal, jobs } = self;
         match jobs.collect(client).ok()? {
             MatchState::Playing(..) => None,
-            MatchState::Failed(job, record) => {
-                let note = record.note;
-                Some(Err(format!(
-                    "{label}: {job} ended without a result: {note}"
-                )))
-            }
+            MatchState::Failed(job, _, note) => Some(Err(format!(
+                "{label}: {job} ended without a result: {note}"
+            ))),
             MatchState::Finished => {
                 let score = score_text(&jobs.score, jobs.chance);
                 Some(Ok(format!("{label}: {score}; {goal}")))
@@ -88,20 +85,17 @@ impl Subject {
         let all: Vec<ProgressAnswer> = client.get("/v1/progress")?.answer;
         let listed = all.into_iter().filter_map(|progress| {
             let entry = list.entry(&progress.configuration)?;
-            (entry.state != ListState::Removed).then_some((entry.settings, progress))
+            (entry.state != ListState::Removed).then_some(Self {
+                prefix: format!("{}: ", progress.configuration),
+                settings: entry.settings,
+                progress,
+            })
         });
-        let listed: Vec<_> = listed.collect();
-        let has_others = listed.len() > 1;
-        let subjects = listed.into_iter().map(|(settings, progress)| Self {
-            prefix: if has_others {
-                format!("{}: ", progress.configuration)
-            } else {
-                String::new()
-            },
-            settings,
-            progress,
-        });
-        Ok(subjects.collect())
+        let mut subjects = Vec::from_iter(listed);
+        if let [only] = &mut subjects[..] {
+            only.prefix.clear();
+        }
+        Ok(subjects)
     }
 
     fn players(&self) -> usize {
@@ -121,47 +115,47 @@ impl Subject {
         }
     }
 
-    /// Returns the matches against the opponents that share nothing with the learner.
-    fn rival_pairings(&self) -> [Pairing; 3] {
+    /// Returns the matches of the final report, each with its number of games.
+    fn final_pairings(&self, games: u32) -> Vec<(Pairing, u32)> {
         let simulations = self.settings.match_simulations;
-        Engine::RIVALS.map(|rival| Pairing {
+        let strong = STRONG_SIMULATIONS.min(simulations * 2);
+        let random = Pairing {
+            label: format!("champion at n = {strong} against random"),
+            goal: match self.players() {
+                2 => "goal 90 %",
+                _ => "goal twice chance, lower bound",
+            },
+            simulations: strong,
+            opponent: Player::Random,
+        };
+        let bare = self.bare_policy("champion's bare policy against random");
+        let untrained = Pairing {
+            label: format!("champion against the untrained network, both at n = {simulations}"),
+            goal: "goal 65 % lower bound",
+            simulations,
+            opponent: Player::Untrained { simulations },
+        };
+        // These opponents share nothing with the learner.
+        let rivals = Engine::RIVALS.map(|rival| Pairing {
             label: format!("champion at n = {simulations} against {}", rival.as_str()),
             goal: "goal above chance",
             simulations,
             opponent: rival.into(),
-        })
-    }
-
-    fn final_pairings(&self) -> [Pairing; 3] {
-        let simulations = self.settings.match_simulations;
-        let strong = STRONG_SIMULATIONS.min(simulations * 2);
-        [
-            Pairing {
-                label: format!("champion at n = {strong} against random"),
-                goal: match self.players() {
-                    2 => "goal 90 %",
-                    _ => "goal twice chance, lower bound",
-                },
-                simulations: strong,
-                opponent: Player::Random,
-            },
-            self.bare_policy("champion's bare policy against random"),
-            Pairing {
-                label: format!("champion against the untrained network, both at n = {simulations}"),
-                goal: "goal 65 % lower bound",
-                simulations,
-                opponent: Player::Untrained { simulations },
-            },
-        ]
+        });
+        let mut all = Vec::from([random, bare, untrained].map(|it| (it, games)));
+        all.extend(rivals.map(|it| (it, games / RIVAL_COST)));
+        all
     }
 
     /// Returns the champion with this search budget, or the untrained network if there is no champion.
     fn champion(&self, simulations: u32) -> Player {
-        match &self.progress.champion {
-            Some(champion) => Player::Model {
-                model: champion.model,
-                simulations,
-            },
+        match self
+            .progress
+            .champion
+            .as_ref()
+            .map(|champion| champion.model)
+        {
+            Some(model) => Player::Model { model, simulations },
             None => Player::Untrained { simulations },
         }
     }
@@ -244,9 +238,7 @@ impl<'a> Report<'a> {
                 ..8 => FINAL_GAMES_MIN,
                 _ => FINAL_GAMES_MIN.max(FINAL_GAMES / subjects.len() as u32),
             };
-            let rivals = subject.rival_pairings().map(|it| (it, games / RIVAL_COST));
-            let others = subject.final_pairings().map(|it| (it, games));
-            for (pairing, games) in others.into_iter().chain(rivals) {
+            for (pairing, games) in subject.final_pairings(games) {
                 // A cluster below level 10 refuses these opponents, and the line says so.
                 let is_optional = pairing.opponent.needs_level_10();
                 match self.submit(subject, pairing, games) {
@@ -258,11 +250,8 @@ impl<'a> Report<'a> {
                 }
             }
         }
-        let champions = count(subjects.len(), "champion");
-        view.event(&format!(
-            "report: playing {} matches of {champions}",
-            waiting.len()
-        ));
+        let (matches, champions) = (waiting.len(), count(subjects.len(), "champion"));
+        view.event(&format!("report: playing {matches} matches of {champions}"));
         self.collect(interrupts, view, begin, waiting) && is_complete
     }
 

@@ -107,8 +107,16 @@ impl Process {
             }
             let what = match outcome {
                 Ok(status) => {
-                    if !status.success() {
-                        self.testify();
+                    // If this fails, the peers still detect the failure themselves, after a timeout.
+                    if !status.success()
+                        && let Err(error) = self.command.supervision.testify()
+                    {
+                        let (error, node) = (format!("{error:#}"), &self.command.name);
+                        tracing::debug!(
+                            error,
+                            node,
+                            "cannot announce the node's exit to its peers"
+                        );
                     }
                     describe(status, &self.command.log)
                 }
@@ -139,18 +147,6 @@ impl Process {
         *self.pid.lock() = None;
         self.lifeline.lock().take();
         status.context("cannot wait for the process")
-    }
-
-    /// Announces the crashed node's departure on its behalf, so that its peers need not wait for a timeout.
-    fn testify(&self) {
-        if let Err(error) = self.command.supervision.testify() {
-            // The peers will still detect the failure themselves.
-            tracing::debug!(
-                error = format!("{error:#}"),
-                node = self.command.name,
-                "cannot announce the node's exit to its peers"
-            );
-        }
     }
 
     fn stopping(&self) -> bool {
@@ -195,10 +191,8 @@ fn describe(status: ExitStatus, log: &Path) -> String {
 /// Returns the error with which a node's log ends, if it ends with one.
 fn last_error(log: &Path) -> Option<String> {
     let bytes = fs::read(log).ok()?;
-    let line = bytes
-        .trim_ascii_end()
-        .rsplit(|byte| *byte == b'\n')
-        .next()?;
+    let mut lines = bytes.trim_ascii_end().rsplit(|byte| *byte == b'\n');
+    let line = lines.next()?;
     Some(String::from_utf8_lossy(line.strip_prefix(b"error: ")?).into_owned())
 }
 

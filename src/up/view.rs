@@ -30,6 +30,8 @@ pub struct View {
     verdicts_shown: BTreeMap<ConfigurationName, usize>,
     answered: bool,
     had_leader: bool,
+    /// The key in the last link to the dashboard.
+    owner: Option<OwnerKey>,
 }
 
 impl View {
@@ -49,6 +51,18 @@ impl View {
         }
     }
 
+    /// Prints the link to the dashboard, if the node at `address` has a key that was not shown yet.
+    pub fn show_link(&mut self, address: &str) {
+        if let Some(owner) = OwnerKey::find(address).filter(|it| self.owner.as_ref() != Some(it)) {
+            let link = match make_stdout_private() {
+                Ok(()) => owner.dashboard_link(),
+                Err(_) => format!("`riftmesh key owner --link --addr {address}` prints its link"),
+            };
+            self.owner = Some(owner);
+            self.event(&format!("the dashboard: {link}"));
+        }
+    }
+
     pub fn show(&mut self, elapsed: Duration, status: &Result<StatusAnswer, AskError>) {
         if let Ok(status) = status {
             self.answered = true;
@@ -62,30 +76,25 @@ impl View {
                 self.games.retain(|(at, _)| at.elapsed() <= RATE_WINDOW);
             }
         }
+        // Failures before the first response are expected.
+        let failure = match status {
+            Err(error) if self.answered => error.to_string().replace('\n', " "),
+            _ => "waiting for the nodes to answer".to_owned(),
+        };
         let clock = Millis::from(elapsed);
-        if self.block.is_some() {
+        if let Some(mut block) = self.block.take() {
             let lines = match status {
                 Ok(status) => self.lines(elapsed, status),
-                Err(error) => vec![format!("{clock}  {}", self.format_error(error))],
+                Err(_) => vec![format!("{clock}  {failure}")],
             };
-            if let Some(block) = &mut self.block {
-                write(&block.replace(lines, TerminalSize::or_standard()));
-            }
+            write(&block.replace(lines, TerminalSize::or_standard()));
+            self.block = Some(block);
         } else if self.last_plain.is_none_or(|at| at.elapsed() >= PLAIN_EVERY) {
             self.last_plain = Some(Instant::now());
             match status {
                 Ok(status) => print_line(&self.line(elapsed, status)),
-                Err(error) => print_line(&format!("{clock} {}", self.format_error(error))),
+                Err(_) => print_line(&format!("{clock} {failure}")),
             }
-        }
-    }
-
-    /// Formats a failed status request. Failures before the first response are expected and shown as waiting.
-    fn format_error(&self, error: &AskError) -> String {
-        if self.answered {
-            error.to_string().replace('\n', " ")
-        } else {
-            "waiting for the nodes to answer".to_owned()
         }
     }
 
@@ -130,12 +139,10 @@ impl View {
             (true, true) => (leader_line(&status.leader), "quorum confirmed, "),
             (true, false) => (leader_line(&status.leader), "quorum LOST, "),
         };
+        let (up, all, slots) = (status.members_up, status.members, status.slots);
         let mut lines = vec![
             format!("{clock}  {leader}"),
-            format!(
-                "  {quorum}{} of {} members up, {} slots",
-                status.members_up, status.members, status.slots
-            ),
+            format!("  {quorum}{up} of {all} members up, {slots} slots"),
         ];
         match &status.progress[..] {
             [only] => lines.extend(self.progress_lines(only)),
@@ -153,15 +160,10 @@ impl View {
 
     /// Describes the only configuration in detail.
     fn progress_lines(&self, progress: &ProgressAnswer) -> Vec<String> {
+        let (name, phase) = (&progress.configuration, &progress.phase);
+        let (games, rate, rows) = (progress.games, self.rate(), progress.rows);
         let mut lines = vec![
-            format!(
-                "  {} {}: {} games ({:.2}/s), {} rows",
-                progress.configuration,
-                progress.phase,
-                progress.games,
-                self.rate(),
-                progress.rows
-            ),
+            format!("  {name} {phase}: {games} games ({rate:.2}/s), {rows} rows"),
             format!("  champion {}", champion(progress)),
         ];
         if !progress.losses.is_empty() {
@@ -208,10 +210,8 @@ impl View {
             [] => String::new(),
             problems => format!(" | ! {}", problems.join("; ")),
         };
-        format!(
-            "{clock} {leader}, {}/{} up{progress}{problems}",
-            status.members_up, status.members
-        )
+        let (up, all) = (status.members_up, status.members);
+        format!("{clock} {leader}, {up}/{all} up{progress}{problems}")
     }
 }
 
@@ -245,23 +245,6 @@ fn losses(progress: &ProgressAnswer) -> String {
     let losses = progress.losses.iter();
     let shown = losses.filter(|(head, _)| HEADS.contains(&head.as_str()));
     joined(shown.map(|(head, loss)| format!("{head} {loss:.3}")), " ")
-}
-
-/// The link that was shown last.
-#[derive(Default)]
-pub struct DashboardLink(Option<OwnerKey>);
-
-impl DashboardLink {
-    /// Returns a line for stdout, if the node at `address` has a key that was not shown yet.
-    pub fn news(&mut self, address: &str) -> Option<String> {
-        let owner = OwnerKey::find(address).filter(|owner| self.0.as_ref() != Some(owner))?;
-        let link = match make_stdout_private() {
-            Ok(()) => owner.dashboard_link(),
-            Err(_) => format!("`riftmesh key owner --link --addr {address}` prints its link"),
-        };
-        self.0 = Some(owner);
-        Some(format!("the dashboard: {link}"))
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use riftmesh_selfplay::runner::run::ProgressReport;
 
 use crate::cli::common::remote::counting_bar;
 
+/// The bar disappears when it is dropped.
 pub struct Bar {
     bar: ProgressBar,
     /// The latest progress of each job.
@@ -38,10 +39,6 @@ impl Bar {
         self.bar
             .set_position(parts.iter().map(|part| part.done).sum());
         self.bar.set_message(figures(&parts));
-    }
-
-    pub fn clear(&self) {
-        self.bar.finish_and_clear();
     }
 }
 

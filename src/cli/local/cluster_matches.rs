@@ -40,19 +40,17 @@ const HINT_AFTER: Duration = Duration::from_secs(30);
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// Matches in a cluster's queue. Dropping them cancels the jobs whose results were not collected.
-pub struct ClusterMatches<'a> {
+pub struct ClusterMatches {
     client: ApiClient,
-    args: &'a GamesArgs,
-    configuration: ConfigurationName,
     matches: Vec<MatchJobs>,
     bar: ProgressBar,
 }
 
-impl<'a> ClusterMatches<'a> {
+impl ClusterMatches {
     /// Submits all matches at once, so that no worker turns to other jobs between two of them.
     pub fn submit(
         client: ApiClient,
-        args: &'a GamesArgs,
+        args: &GamesArgs,
         configuration: &ConfigurationName,
         pairs: &[(&PlayerArg, &PlayerArg)],
     ) -> anyhow::Result<Self> {
@@ -64,115 +62,62 @@ impl<'a> ClusterMatches<'a> {
         let jobs = (JOBS_PER_SLOT * slots)
             .div_ceil(pairs.len() as u64)
             .max(args.games.div_ceil(JOB_GAMES_MAX).into());
-        let mut all = Self {
-            client,
-            args,
-            configuration: configuration.clone(),
-            matches: Vec::new(),
-            bar: progress_bar(0, "games")?,
-        };
-        for (candidate, opponent) in all.resolve(pairs)? {
-            all.submit_match(&candidate, &opponent, jobs)?;
-        }
-        Ok(all)
-    }
-
-    /// Looks each player up once, because the champion may change meanwhile.
-    fn resolve(&self, pairs: &[(&PlayerArg, &PlayerArg)]) -> anyhow::Result<Vec<(Player, Player)>> {
+        // Each player is looked up once, because the champion may change meanwhile.
         let mut known: Vec<(PlayerArg, Player)> = Vec::new();
         let mut find = |name: &PlayerArg| -> anyhow::Result<Player> {
             if let Some((_, player)) = known.iter().find(|(known, _)| known == name) {
                 return Ok(player.clone());
             }
-            let player = name.resolve_name(|model| self.registered(model))?;
+            let player = name.resolve_name(|model| registered(&client, configuration, model))?;
             known.push((name.clone(), player.clone()));
             Ok(player)
         };
-        let resolved = pairs.iter().map(|(first, second)| {
+        let mut players = Vec::new();
+        for (first, second) in pairs {
             let pair = (find(first)?, find(second)?);
             ensure!(
                 pair.0 != pair.1,
                 "{first} and {second} are the same player, and a cluster rates every match"
             );
-            Ok(pair)
-        });
-        resolved.collect()
-    }
-
-    /// Finds a model in the registry by its name there, or by the hash of a local folder's weights.
-    fn registered(&self, model: &Path) -> anyhow::Result<BlobHash> {
-        let (configuration, text) = (&self.configuration, model.display().to_string());
-        let is_local = model.exists() || builtin::is_named(model);
-        let name = if is_local {
-            let network = read_model(model, configuration.try_into()?)?;
-            format!("{}:{configuration}", network.manifest.weights)
-        } else if text.contains(':') {
-            text.clone()
-        } else {
-            format!("{text}:{configuration}")
+            players.push(pair);
+        }
+        let mut all = Self {
+            client,
+            matches: Vec::new(),
+            bar: progress_bar(0, "games")?,
         };
-        let found = match self.client.get::<ModelAnswer>(&model_path(&name)) {
-            Err(AskError::Refused(_)) if is_local => {
-                let command = if builtin::is_named(model) {
-                    format!(
-                        "transfer {text} {configuration} --out net && riftmesh model import net"
-                    )
-                } else {
-                    format!("model import {text}")
+        let rules = Configuration::try_from(configuration)?;
+        for (candidate, opponent) in &players {
+            let seating = seating(candidate, opponent);
+            let sizes = job_sizes(rules, seating, args.games, jobs);
+            let request = |&games: &u32| {
+                let payload = Payload::Evaluate {
+                    seed: Seed(args.local.seed),
+                    shape: args.shape,
+                    candidate: candidate.clone(),
+                    opponent: opponent.clone(),
+                    games,
                 };
-                bail!(
-                    "the cluster has no such model of {configuration}: run `riftmesh {command}` first"
-                )
-            }
-            found => found?.answer,
-        };
-        ensure!(
-            found.configuration == *configuration,
-            "{text} does not play {configuration}"
-        );
-        Ok(found.entry.record.hash)
-    }
-
-    fn submit_match(
-        &mut self,
-        candidate: &Player,
-        opponent: &Player,
-        jobs: u64,
-    ) -> anyhow::Result<()> {
-        let configuration = Configuration::try_from(&self.configuration)?;
-        let seating = seating(candidate, opponent);
-        let sizes = job_sizes(configuration, seating, self.args.games, jobs);
-        let request = |&games: &u32| {
-            let payload = Payload::Evaluate {
-                seed: Seed(self.args.local.seed),
-                shape: self.args.shape,
-                candidate: candidate.clone(),
-                opponent: opponent.clone(),
-                games,
+                let mut spec =
+                    JobSpec::plain(JobKind::Evaluate, configuration.clone(), payload.to_json());
+                spec.priority = PRIORITY;
+                let terms = match_terms(candidate, opponent);
+                JobRequest { spec, terms }
             };
-            let mut spec = JobSpec::plain(
-                JobKind::Evaluate,
-                self.configuration.clone(),
-                payload.to_json(),
-            );
-            spec.priority = PRIORITY;
-            let terms = match_terms(candidate, opponent);
-            JobRequest { spec, terms }
-        };
-        let order = Order::SubmitJobs {
-            jobs: sizes.iter().map(request).collect(),
-            give_way: false,
-        };
-        let id = self.client.new_id(&order);
-        let Reply::Submitted { jobs } = retry(|| self.client.order(id, &order))?.answer.reply
-        else {
-            bail!("the cluster did not answer with the match's jobs");
-        };
-        let chance = seating.chance(configuration.players());
-        self.matches.push(MatchJobs::new(chance, jobs));
-        self.bar
-            .inc_length(sizes.iter().copied().map(u64::from).sum());
-        Ok(())
+            let order = Order::SubmitJobs {
+                jobs: sizes.iter().map(request).collect(),
+                give_way: false,
+            };
+            let id = all.client.new_id(&order);
+            let reply = retry(|| all.client.order(id, &order))?.answer.reply;
+            let Reply::Submitted { jobs } = reply else {
+                bail!("the cluster did not answer with the match's jobs");
+            };
+            let chance = seating.chance(rules.players());
+            all.matches.push(MatchJobs::new(chance, jobs));
+            all.bar.inc_length(sizes.into_iter().map(u64::from).sum());
+        }
+        Ok(all)
     }
 
     /// Waits for match `number`, or until `is_stopped`. Returns the win rate by chance and the score so far.
@@ -190,9 +135,8 @@ impl<'a> ClusterMatches<'a> {
             self.bar.set_position(games);
             match state {
                 MatchState::Finished => break,
-                MatchState::Failed(job, record) => {
-                    let phase = record.state.phase();
-                    bail!("job {job} of the match is {phase}: {}", record.note)
+                MatchState::Failed(job, phase, note) => {
+                    bail!("job {job} of the match is {phase}: {note}")
                 }
                 MatchState::Playing(job, JobPhase::Ready)
                     if hint.is_some_and(|at| at <= Instant::now()) =>
@@ -208,13 +152,49 @@ impl<'a> ClusterMatches<'a> {
     }
 }
 
-impl Drop for ClusterMatches<'_> {
+impl Drop for ClusterMatches {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
         if !self.matches.iter().rev().all(|it| it.cancel(&self.client)) {
             eprint_line("some of the jobs could not be cancelled: see `riftmesh job list`");
         }
     }
+}
+
+/// Finds a model in the registry by its name there, or by the hash of a local folder's weights.
+fn registered(
+    client: &ApiClient,
+    configuration: &ConfigurationName,
+    model: &Path,
+) -> anyhow::Result<BlobHash> {
+    let text = model.display().to_string();
+    let is_local = model.exists() || builtin::is_named(model);
+    let name = if is_local {
+        let network = read_model(model, configuration.try_into()?)?;
+        format!("{}:{configuration}", network.manifest.weights)
+    } else if text.contains(':') {
+        text.clone()
+    } else {
+        format!("{text}:{configuration}")
+    };
+    let found = match client.get::<ModelAnswer>(&model_path(&name)) {
+        Err(AskError::Refused(_)) if is_local => {
+            let command = if builtin::is_named(model) {
+                format!("transfer {text} {configuration} --out net && riftmesh model import net")
+            } else {
+                format!("model import {text}")
+            };
+            bail!(
+                "the cluster has no such model of {configuration}: run `riftmesh {command}` first"
+            )
+        }
+        found => found?.answer,
+    };
+    ensure!(
+        found.configuration == *configuration,
+        "{text} does not play {configuration}"
+    );
+    Ok(found.entry.record.hash)
 }
 
 /// Repeats an idempotent request while the cluster is unavailable.

@@ -26,7 +26,7 @@ use crate::cli::common::model_files::read_model;
 use crate::cli::common::tensorboard::{EVENTS, record};
 use crate::cli::common::values::parse_configuration;
 use crate::interrupt::stop_flag;
-use crate::output::{eprint_line, print_line, print_text};
+use crate::output::{eprint_line, joined, print_line, print_text};
 
 /// Options of `experiment`.
 #[derive(Debug, Args)]
@@ -101,9 +101,7 @@ struct TimedRun {
 }
 
 pub fn run(args: &ExperimentArgs) -> anyhow::Result<Exit> {
-    let device = Backend::resolve(args.local.device)
-        .and_then(Backend::self_test)
-        .context("--device")?;
+    let device = args.local.backend()?;
     let mut pairs = args.pairs(device)?;
     let stop = stop_flag(|| eprint_line("stopping; the finished rounds count"))?;
     let mut rounds = Vec::new();
@@ -158,11 +156,8 @@ impl ExperimentArgs {
         let read = |path: &PathBuf| read_model(path, configuration);
         let first = self.from.as_ref().map(read).transpose()?;
         let is_used = fs::read_dir(&self.out).is_ok_and(|mut files| files.next().is_some());
-        ensure!(
-            !is_used,
-            "{} is not empty; name a new folder with --out",
-            self.out.display()
-        );
+        let out = self.out.display();
+        ensure!(!is_used, "{out} is not empty; name a new folder with --out");
         let pair = |number| {
             let [a, b] = sides.clone().map(|(side, mut entry)| {
                 entry.settings.seed = Seed(self.local.seed).derive(side, number);
@@ -194,20 +189,14 @@ impl ExperimentArgs {
             let weights = network.weights.clone();
             anyhow::Ok(MatchEntrant::Network { weights, play })
         };
-        let settings = MatchSettings {
+        let setup = MatchSettings {
             games: self.games,
             seed,
             ..MatchSettings::of(configuration)
         };
-        Ok(play_match_on(
-            device,
-            0,
-            configuration,
-            &[entrant(b)?, entrant(a)?],
-            &settings,
-            &mut |_| {},
-            stop,
-        ))
+        let sides = [entrant(b)?, entrant(a)?];
+        let score = play_match_on(device, 0, configuration, &sides, &setup, &mut |_| {}, stop);
+        Ok(score)
     }
 }
 
@@ -267,7 +256,7 @@ impl ExperimentRound {
             self.seconds[1],
             self.openings_won,
             self.openings_lost,
-            each.collect::<Vec<_>>().join(", ")
+            joined(each, ", ")
         ));
     }
 

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::LocalArgs;
 use super::cluster_matches::ClusterMatches;
-use super::engine_match::EngineMatch;
+use super::engine_match;
 use super::runner::LocalRunner;
 use crate::cli::Exit;
 use crate::cli::common::access::AccessArgs;
@@ -89,9 +89,9 @@ impl MatchResult {
 }
 
 pub(super) struct MatchContext<'a> {
-    runner: LocalRunner<'a>,
+    runner: LocalRunner,
     args: &'a GamesArgs,
-    cluster: Option<ClusterMatches<'a>>,
+    cluster: Option<ClusterMatches>,
     journal: Option<Journal>,
     /// The fault of another program that ended the last match early.
     failure: Option<anyhow::Error>,
@@ -185,24 +185,18 @@ impl<'a> MatchContext<'a> {
         opponent: &PlayerArg,
         number: u64,
     ) -> anyhow::Result<(Option<JobId>, f64, MatchScore)> {
-        let configuration = Configuration::try_from(&self.runner.configuration)?;
-        let players = configuration.players();
         if player.is_external() || opponent.is_external() {
-            let games = EngineMatch {
-                runner: &self.runner,
-                players: [player, opponent],
-                args: self.args,
-                configuration,
-                seed: self.runner.seed().derive("match", number),
-            };
-            let played = games.play()?;
-            self.failure = played.failure;
-            return Ok((None, played.seating.chance(players), played.score));
+            let (players, seed) = ([player, opponent], self.runner.seed.derive("match", number));
+            let (chance, score, failure) =
+                engine_match::play(&self.runner, self.args, players, seed)?;
+            self.failure = failure;
+            return Ok((None, chance, score));
         }
         let candidate = player.resolve(|path| self.runner.add_model(path))?;
         let opponent = opponent.resolve(|path| self.runner.add_model(path))?;
-        let chance = seating(&candidate, &opponent).chance(players);
-        let (seed, shape, games) = (self.runner.seed(), self.args.shape, self.args.games);
+        let configuration = Configuration::try_from(&self.runner.configuration)?;
+        let chance = seating(&candidate, &opponent).chance(configuration.players());
+        let (seed, shape, games) = (self.runner.seed, self.args.shape, self.args.games);
         let payload = Payload::Evaluate {
             seed,
             shape,

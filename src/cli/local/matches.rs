@@ -48,9 +48,8 @@ pub fn run(args: &MatchArgs) -> anyhow::Result<Exit> {
     let mut context = MatchContext::new(&args.games, &args.configuration, &[pair])?;
     let played = context.play(&args.candidate, &args.opponent, 0)?;
     let exit = context.finish();
-    print_answer(args.games.local.json, &played, || {
-        print_text(&played.line())
-    })?;
+    let as_json = args.games.local.json;
+    print_answer(as_json, &played, || print_text(&played.line()))?;
     exit
 }
 

@@ -13,7 +13,7 @@ use riftmesh_base::build::name_and_version;
 use riftmesh_base::duration::parse_duration_or_zero;
 use riftmesh_learning::NetShape;
 use riftmesh_learning::device::choice::{Backend, DeviceChoice, GpuKind, Precision};
-use riftmesh_learning::measure::{NetBenchmark, SelfPlayRate, TrainingRate, matrix_product};
+use riftmesh_learning::measure::{NetBenchmark, SelfPlayRate, matrix_product};
 use riftmesh_node::monitoring::hardware;
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
@@ -126,10 +126,8 @@ struct Figure {
 
 fn parse_seconds(text: &str) -> Result<f64, String> {
     let seconds = parse_duration_or_zero(text)?.as_secs_f64();
-    match seconds <= 600.0 {
-        true => Ok(seconds),
-        false => Err("expected seconds from 0 to 600".to_owned()),
-    }
+    (seconds <= 600.0).ok_or("expected seconds from 0 to 600")?;
+    Ok(seconds)
 }
 
 const EARLIER_RESULTS: Replace = Replace::SameKind {
@@ -166,21 +164,19 @@ pub fn run(args: &MeasureArgs) -> anyhow::Result<Exit> {
 }
 
 /// The benchmark settings, with the device's defaults filled in.
-struct Bench {
+struct Bench<'a> {
+    args: &'a MeasureArgs,
     backend: Backend,
-    configurations: Vec<ConfigurationName>,
     shapes: Vec<NetShape>,
     batches: Vec<u32>,
     training_batch: u32,
-    simulations: u32,
     time: Duration,
-    parts: Vec<Part>,
     /// The side length of the matrices that are multiplied to measure peak speed.
     side: usize,
 }
 
-impl Bench {
-    fn new(args: &MeasureArgs, backend: Backend) -> Self {
+impl<'a> Bench<'a> {
+    fn new(args: &'a MeasureArgs, backend: Backend) -> Self {
         fn or<T: Clone>(given: &[T], default: &[T]) -> Vec<T> {
             if given.is_empty() { default } else { given }.to_vec()
         }
@@ -190,20 +186,18 @@ impl Bench {
         };
         Self {
             backend,
-            configurations: args.configurations.clone(),
+            args,
             shapes: or(&args.shapes, &[shape]),
             batches: or(&args.batches, batches),
             training_batch: args.training_batch.unwrap_or(training_batch),
-            simulations: args.simulations,
             time: Duration::from_secs_f64(args.seconds.unwrap_or(seconds)),
-            parts: or(&args.only, Part::value_variants()),
             side,
         }
     }
 
     /// True if `part` is wanted. Then says that it begins, because a GPU may be silent for minutes.
     fn begins(&self, part: Part, what: &str) -> bool {
-        let is_wanted = self.parts.contains(&part);
+        let is_wanted = self.args.only.is_empty() || self.args.only.contains(&part);
         if is_wanted {
             eprint_line(&format!("{what} ..."));
         }
@@ -231,7 +225,7 @@ impl Bench {
             numbers: BTreeMap::from([("gflops", peak / 1e9)]),
             limit: None,
         }));
-        for name in &self.configurations {
+        for name in &self.args.configurations {
             for shape in &self.shapes {
                 self.subject(name, *shape, peak, &mut measured)?;
             }
@@ -290,11 +284,15 @@ impl Bench {
                 ("per_second", rate.rows),
                 ("percent_waiting_for_rows", 100.0 * rate.waiting),
             ];
-            let limit = training_limit(&rate);
+            let limit = if rate.waiting > 1.0 - SATURATED {
+                "drawing rows; more cores would help"
+            } else {
+                "the steps themselves; rows are ready in time"
+            };
             add("training", training_batch, numbers, Some(limit));
         }
         if begins(Part::SelfPlay, "self-play") {
-            let rate = subject.self_play(self.simulations, 5 * self.time, processor_time)?;
+            let rate = subject.self_play(self.args.simulations, 5 * self.time, processor_time)?;
             let cores = std::thread::available_parallelism().map_or(1, usize::from);
             let limit = self_play_limit(&rate, self.backend, cores);
             let numbers = self.self_play_numbers(&rate);
@@ -305,18 +303,17 @@ impl Bench {
     }
 
     fn self_play_numbers(&self, rate: &SelfPlayRate) -> Vec<(&'static str, f64)> {
+        let (device, cores) = (&rate.evaluator, rate.cores_used);
+        let evaluations = device.evaluations_per_second;
         let mut numbers = vec![
-            ("per_second", rate.evaluator.evaluations_per_second),
+            ("per_second", evaluations),
             ("decisions_per_second", rate.decisions),
-            ("percent_busy", 100.0 * rate.evaluator.busy),
-            ("batch", rate.evaluator.batch),
-            ("percent_filled", 100.0 * rate.evaluator.batch_fill),
-            ("wait_ms", rate.evaluator.queue_wait_ms),
-            ("cores_used", rate.cores_used),
-            (
-                "processor_us_each",
-                1e6 * rate.cores_used / rate.evaluator.evaluations_per_second,
-            ),
+            ("percent_busy", 100.0 * device.busy),
+            ("batch", device.batch),
+            ("percent_filled", 100.0 * device.batch_fill),
+            ("wait_ms", device.queue_wait_ms),
+            ("cores_used", cores),
+            ("processor_us_each", 1e6 * cores / evaluations),
         ];
         numbers.extend(rate.games.map(|games| ("games_per_second", games)));
         numbers.extend(self.memory_mib().map(|memory| ("memory_mib", memory)));
@@ -336,23 +333,14 @@ impl Bench {
             return reported.map(|device| device.memory_used_mib.into());
         }
         let status = fs::read_to_string("/proc/self/status").ok()?;
-        let line = status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmHWM:"))?;
-        let kib: f64 = line.split_whitespace().next()?.parse().ok()?;
+        let (_, rest) = status.split_once("\nVmHWM:")?;
+        let kib: f64 = rest.split_whitespace().next()?.parse().ok()?;
         Some(kib / 1_024.0)
     }
 }
 
 fn processor_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
-}
-
-fn training_limit(rate: &TrainingRate) -> &'static str {
-    match rate.waiting > 1.0 - SATURATED {
-        true => "drawing rows; more cores would help",
-        false => "the steps themselves; rows are ready in time",
-    }
 }
 
 fn self_play_limit(rate: &SelfPlayRate, backend: Backend, cores: usize) -> &'static str {
@@ -398,19 +386,17 @@ impl Measured {
             if let (Some(limit), Some(name), Some(shape)) =
                 (figure.limit, &figure.configuration, figure.shape)
             {
+                let what = figure.what;
                 eprint_line(&format!(
-                    "{shape} on {name}: {} is limited by\n  {limit}",
-                    figure.what
+                    "{shape} on {name}: {what} is limited by\n  {limit}"
                 ));
             }
         }
         if let Some(agrees) = self.agrees {
-            let model = self.model.as_ref();
-            let model = model.map_or_else(String::new, |model| format!(" ({model})"));
-            let verdict = if agrees { "agrees" } else { "DISAGREES" };
+            let model = self.model.as_ref().map_or_default(|it| format!(" ({it})"));
+            let (device, verdict) = (&self.device, if agrees { "agrees" } else { "DISAGREES" });
             eprint_line(&format!(
-                "{}{model} {verdict} with the reference network",
-                self.device
+                "{device}{model} {verdict} with the reference network"
             ));
         }
     }
@@ -491,10 +477,8 @@ mod tests {
             "self-play",
         ];
         assert_eq!(parts, expected);
-        let rates = measured
-            .figures
-            .iter()
-            .filter_map(|figure| figure.numbers.get("per_second"));
+        let figures = measured.figures.iter();
+        let rates = figures.filter_map(|figure| figure.numbers.get("per_second"));
         assert!(rates.into_iter().all(|rate| *rate > 0.0), "{measured:?}");
     }
 }

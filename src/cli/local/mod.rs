@@ -15,7 +15,9 @@ pub mod tactics;
 pub mod train;
 pub mod transfer;
 
+use anyhow::Context;
 use clap::Args;
+use riftmesh_learning::Backend;
 
 /// Options shared by the commands that run without a cluster.
 #[derive(Debug, Clone, Args)]
@@ -33,4 +35,12 @@ pub struct LocalArgs {
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
+}
+
+impl LocalArgs {
+    /// Returns the device, once it has passed its test.
+    fn backend(&self) -> anyhow::Result<Backend> {
+        let found = Backend::resolve(self.device);
+        found.and_then(Backend::self_test).context("--device")
+    }
 }

@@ -24,7 +24,7 @@ pub const MANIFEST: &str = "manifest";
 pub struct TrainingOutputDir {
     out: PathBuf,
     /// The run's working directory, with its checkpoints. It is named after the job, so that runs do not collide.
-    work_dir: PathBuf,
+    pub work_dir: PathBuf,
     seed: Seed,
     parent: Option<BlobHash>,
 }
@@ -37,10 +37,6 @@ impl TrainingOutputDir {
             seed,
             parent,
         }
-    }
-
-    pub fn work_dir(&self) -> &Path {
-        &self.work_dir
     }
 
     /// Returns the checkpoint to resume from, if the run was interrupted.
@@ -64,10 +60,7 @@ impl TrainingOutputDir {
 
     /// Fails if the folder holds another run's network and `replace` is false.
     pub fn check(&self, replace: bool) -> anyhow::Result<()> {
-        match self.own() {
-            Some(_) => Ok(()),
-            None => check_free(&self.out, replace),
-        }
+        check_free(&self.out, replace || self.own().is_some())
     }
 
     /// Stores the run's outcome. An unfinished network only ever replaces an earlier network of the same run. After a
@@ -108,9 +101,7 @@ impl TrainingOutputDir {
 }
 
 pub fn check_free(out: &Path, replace: bool) -> anyhow::Result<()> {
-    let taken = [WEIGHTS, MANIFEST]
-        .iter()
-        .any(|name| out.join(name).exists());
+    let taken = out.join(WEIGHTS).exists() || out.join(MANIFEST).exists();
     anyhow::ensure!(
         replace || !taken,
         "there is another network in {} already: choose another --out, or add --replace to overwrite it",

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::thread::Builder;
 
 use anyhow::Context;
 use riftmesh_api::payload::Payload;
@@ -31,8 +32,8 @@ const OPTIMIZERS: &str = "optimizers";
 /// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);
 
-pub struct LocalRunner<'a> {
-    args: &'a LocalArgs,
+pub struct LocalRunner {
+    pub seed: Seed,
     pub device: Backend,
     /// The training overrides for later jobs. They are part of the job id.
     pub tuning: TrainTuning,
@@ -44,22 +45,22 @@ pub struct LocalRunner<'a> {
     stop: Arc<AtomicBool>,
 }
 
-impl<'a> LocalRunner<'a> {
+impl LocalRunner {
     /// Creates a runner for one configuration. From now on Ctrl-C stops the work instead of killing the process.
-    pub fn new(args: &'a LocalArgs, configuration: &ConfigurationName) -> anyhow::Result<Self> {
+    pub fn new(args: &LocalArgs, configuration: &ConfigurationName) -> anyhow::Result<Self> {
+        let device = args.backend()?;
+        let stop = stop_flag(|| {
+            eprint_line("stopping; finished work is kept (Ctrl-C again to exit immediately)")
+        })?;
         Ok(Self {
-            args,
-            device: Backend::resolve(args.device)
-                .and_then(Backend::self_test)
-                .context("--device")?,
+            seed: Seed(args.seed),
+            device,
             tuning: TrainTuning::default(),
             configuration: configuration.clone(),
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),
             unpacked: Vec::new(),
-            stop: stop_flag(|| {
-                eprint_line("stopping; finished work is kept (Ctrl-C again to exit immediately)")
-            })?,
+            stop,
         })
     }
 
@@ -118,7 +119,7 @@ impl<'a> LocalRunner<'a> {
     pub fn job(&self, order: &Payload, number: u64, model: Option<BlobHash>) -> JobId {
         let start = |hash: BlobHash| u64::from_le_bytes(hash.0.as_chunks().0[0]);
         let configuration = BlobHash::of(self.configuration.as_str().as_bytes());
-        let mut seed = self.seed();
+        let mut seed = self.seed;
         if let Some(rate) = self.tuning.rate {
             seed = seed.derive("rate", rate.to_bits().into());
         }
@@ -131,10 +132,6 @@ impl<'a> LocalRunner<'a> {
             .derive("order", start(BlobHash::of(order.to_json().as_bytes())))
             .derive("model", model.map_or(0, start));
         JobId(seed.0)
-    }
-
-    pub fn seed(&self) -> Seed {
-        Seed(self.args.seed)
     }
 
     pub fn stopped(&self) -> bool {
@@ -163,7 +160,7 @@ impl<'a> LocalRunner<'a> {
             }
             Payload::Evaluate { .. } => (None, None),
         };
-        let work_dir = place.as_ref().map_or(out, TrainingOutputDir::work_dir);
+        let work_dir = place.as_ref().map_or(out, |place| place.work_dir.as_path());
         make_folder(work_dir)?;
         let assignment = Assignment {
             job,
@@ -207,31 +204,25 @@ impl<'a> LocalRunner<'a> {
     ) -> anyhow::Result<Vec<JobOutput>> {
         let bar = Bar::new(unit, total, jobs.len())?;
         // No job begins until all have a thread, so that a lack of threads is reported at once.
-        let all_started = OnceLock::new();
-        let results = std::thread::scope(|scope| {
-            let start = |(number, (job, payload, out)): (usize, &(JobId, Payload, PathBuf))| {
-                let (bar, payload, out) = (&bar, payload.clone(), out.clone());
-                let (job, all_started) = (*job, &all_started);
-                std::thread::Builder::new().spawn_scoped(scope, move || {
-                    anyhow::ensure!(*all_started.wait(), "another job has no thread");
-                    let mut listener = |advance: run::ProgressReport| bar.advance(number, advance);
-                    self.run(job, payload, champion, &out, &mut listener)
-                })
-            };
-            let handles: std::io::Result<Vec<_>> = jobs.iter().enumerate().map(start).collect();
-            all_started.get_or_init(|| handles.is_ok());
-            let join = |handle: std::thread::ScopedJoinHandle<'_, _>| {
-                handle
-                    .join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            };
-            handles.map(|handles| handles.into_iter().map(join).collect::<Vec<_>>())
-        });
-        bar.clear();
-        let results = results.with_context(|| {
-            format!("cannot start {} threads; give fewer --workers", jobs.len())
-        })?;
-        results.into_iter().collect()
+        let all_started = OnceLock::<bool>::new();
+        let run_one = |number: usize| {
+            anyhow::ensure!(*all_started.wait(), "another job has no thread");
+            let (job, payload, out) = &jobs[number];
+            let mut listener = |advance: run::ProgressReport| bar.advance(number, advance);
+            self.run(*job, payload.clone(), champion, out, &mut listener)
+        };
+        std::thread::scope(|scope| {
+            let start = |number| Builder::new().spawn_scoped(scope, move || run_one(number));
+            let threads: std::io::Result<Vec<_>> = (0..jobs.len()).map(start).collect();
+            all_started.get_or_init(|| threads.is_ok());
+            let advice = || format!("cannot start {} threads; give fewer --workers", jobs.len());
+            let ends = threads
+                .with_context(advice)?
+                .into_iter()
+                .map(|it| it.join());
+            ends.map(|end| end.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                .collect()
+        })
     }
 }
 
@@ -239,9 +230,8 @@ impl<'a> LocalRunner<'a> {
 /// because each run starts by copying the games it found.
 fn latest_games(out: &Path) -> Option<PathBuf> {
     let names = ["games.segment", "games.segment.part"].map(|name| out.join(name));
-    let files = names
-        .into_iter()
-        .filter_map(|file| Some((file.metadata().ok()?.len(), file)));
+    let sized = |file: PathBuf| Some((file.metadata().ok()?.len(), file));
+    let files = names.into_iter().filter_map(sized);
     files.max().map(|(_, file)| file)
 }
 
@@ -249,25 +239,16 @@ fn latest_games(out: &Path) -> Option<PathBuf> {
 mod tests {
     use riftmesh_api::payload::{InitialPlayer, TrainParameters};
     use riftmesh_base::EngineMix;
+    use riftmesh_learning::NetShape;
     use riftmesh_learning::games::segment::{Segment, SegmentWriter};
-    use riftmesh_learning::{DeviceChoice, NetShape};
     use riftmesh_selfplay::runner::save::CHECKPOINT_FILE;
 
     use super::*;
 
-    fn args() -> LocalArgs {
-        LocalArgs {
-            local: true,
-            device: DeviceChoice::Cpu,
-            seed: 1,
-            json: false,
-        }
-    }
-
     /// Creates a runner that installs no signal handlers.
-    fn runner(args: &LocalArgs) -> LocalRunner<'_> {
+    fn runner() -> LocalRunner {
         LocalRunner {
-            args,
+            seed: Seed(1),
             device: Backend::Cpu,
             tuning: TrainTuning::default(),
             configuration: "hex8_2p".parse().unwrap(),
@@ -278,10 +259,10 @@ mod tests {
         }
     }
 
-    fn games(runner: &LocalRunner<'_>, out: &Path) -> (PathBuf, u32) {
+    fn games(runner: &LocalRunner, out: &Path) -> (PathBuf, u32) {
         let payload = Payload::Selfplay {
             beginner: InitialPlayer::Heuristic,
-            seed: runner.seed(),
+            seed: runner.seed,
             games: 5,
             simulations: 2,
             full_percent: 100,
@@ -303,8 +284,8 @@ mod tests {
     /// A rerun plays only the missing games, whether or not the interrupted run closed its segment.
     #[test]
     fn interrupted_self_play_resumes() {
-        let (work_dir, args) = (tempfile::tempdir().unwrap(), args());
-        let (work_dir, runner) = (work_dir.path(), runner(&args));
+        let work_dir = tempfile::tempdir().unwrap();
+        let (work_dir, runner) = (work_dir.path(), runner());
         let (whole, earlier) = games(&runner, &work_dir.join("whole"));
         assert_eq!(earlier, 0);
         let whole = Segment::read(&whole).unwrap();
@@ -335,13 +316,13 @@ mod tests {
     /// run, which replaces the existing network only once it completes.
     #[test]
     fn interrupted_training_resumes() {
-        let (work_dir, args) = (tempfile::tempdir().unwrap(), args());
-        let (work_dir, mut runner) = (work_dir.path(), runner(&args));
+        let work_dir = tempfile::tempdir().unwrap();
+        let (work_dir, mut runner) = (work_dir.path(), runner());
         let (file, _) = games(&runner, &work_dir.join("games"));
         let segment = runner.add_file(&file).unwrap();
-        let train = |runner: &LocalRunner<'_>, out: &str, stop: Stop| {
+        let train = |runner: &LocalRunner, out: &str, stop: Stop| {
             let payload = Payload::Train(TrainParameters {
-                seed: runner.seed(),
+                seed: runner.seed,
                 shape: NetShape::Tiny,
                 parent: None,
                 segments: vec![segment],

@@ -96,12 +96,9 @@ struct Played {
 
 pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
     let mut runner = LocalRunner::new(&args.local, &args.configuration)?;
-    let champion = args
-        .model
-        .as_ref()
-        .map(|path| runner.add_model(path))
-        .transpose()?;
-    let usual = LoopSettings::preset(Preset::Tiny, args.configuration.clone(), runner.seed());
+    let champion = args.model.as_ref().map(|path| runner.add_model(path));
+    let champion = champion.transpose()?;
+    let usual = LoopSettings::preset(Preset::Tiny, args.configuration.clone(), runner.seed);
     let mut recipe = usual.recipe;
     if let Some(path) = &args.model
         && usual.outgrows_material
@@ -114,25 +111,24 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
         recipe.opening = 0;
     }
     let workers = args.workers.min(args.games);
-    let jobs: Vec<_> = (0..workers)
-        .map(|worker| {
-            let payload = Payload::Selfplay {
-                beginner: args.beginner,
-                seed: runner.seed(),
-                games: args.games / workers + u32::from(worker < args.games % workers),
-                simulations: args.simulations,
-                full_percent: args.full_percent,
-                shape: args.shape,
-                engine: args.engine,
-                temperature: args.temperature,
-                progress_percent: args.progress_percent,
-                pie_rule: false,
-                recipe: Some(recipe),
-            };
-            let job = runner.job(&payload, worker.into(), champion);
-            (job, payload, args.out.join(job.to_string()))
-        })
-        .collect();
+    let mut jobs = Vec::new();
+    for worker in 0..workers {
+        let payload = Payload::Selfplay {
+            beginner: args.beginner,
+            seed: runner.seed,
+            games: args.games / workers + u32::from(worker < args.games % workers),
+            simulations: args.simulations,
+            full_percent: args.full_percent,
+            shape: args.shape,
+            engine: args.engine,
+            temperature: args.temperature,
+            progress_percent: args.progress_percent,
+            pie_rule: false,
+            recipe: Some(recipe),
+        };
+        let job = runner.job(&payload, worker.into(), champion);
+        jobs.push((job, payload, args.out.join(job.to_string())));
+    }
     let begin = Instant::now();
     let made = runner.run_all("games", args.games.into(), &jobs, champion)?;
     let seconds = begin.elapsed().as_secs_f64();
@@ -173,38 +169,36 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
     }
     played.games_per_second = (played.games - played.games_earlier) as f64 / seconds;
     played.evaluator = EvaluatorStats::together(&evaluators);
-    played.print(args.local.json)?;
+    print_answer(args.local.json, &played, || played.print())?;
     Ok(Exit::of(played.games == played.games_asked))
 }
 
 impl Played {
-    fn print(&self, as_json: bool) -> anyhow::Result<()> {
-        print_answer(as_json, self, || {
-            print_line(&format!(
-                "{}{} games of {}, {} rows, in {:.1} s ({:.2} games/s) on {}",
-                if self.stopped { "stopped after " } else { "" },
-                self.games,
-                self.configuration,
-                self.rows,
-                self.seconds,
-                self.games_per_second,
-                self.device
+    fn print(&self) {
+        print_line(&format!(
+            "{}{} games of {}, {} rows, in {:.1} s ({:.2} games/s) on {}",
+            if self.stopped { "stopped after " } else { "" },
+            self.games,
+            self.configuration,
+            self.rows,
+            self.seconds,
+            self.games_per_second,
+            self.device
+        ));
+        if self.games_earlier > 0 {
+            print_line(&format!("  {} of them played before", self.games_earlier));
+        }
+        if let Some(evaluator) = &self.evaluator {
+            print_line(&format!("  {evaluator}"));
+        }
+        if self.played_again.differed > 0 {
+            let ReplayCheck { games, differed } = self.played_again;
+            eprint_line(&format!(
+                "{differed} of {games} games came out differently when they were played again: do not trust this machine"
             ));
-            if self.games_earlier > 0 {
-                print_line(&format!("  {} of them played before", self.games_earlier));
-            }
-            if let Some(evaluator) = &self.evaluator {
-                print_line(&format!("  {evaluator}"));
-            }
-            if self.played_again.differed > 0 {
-                let ReplayCheck { games, differed } = self.played_again;
-                eprint_line(&format!(
-                    "{differed} of {games} games came out differently when they were played again: do not trust this machine"
-                ));
-            }
-            for segment in &self.segments {
-                print_line(&format!("  {}", segment.display()));
-            }
-        })
+        }
+        for segment in &self.segments {
+            print_line(&format!("  {}", segment.display()));
+        }
     }
 }

@@ -19,8 +19,7 @@ use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::play::players::Opponent;
-use crate::output;
-use crate::output::{Table, print_line};
+use crate::output::{self, Table, print_line};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
@@ -77,10 +76,7 @@ fn start(player: &PlayerArg, configuration: Configuration) -> anyhow::Result<Opp
 
 fn make(args: &MakeArgs) -> anyhow::Result<()> {
     let (configuration, games, seed) = (args.configuration, args.games, Seed(args.seed));
-    let players = args
-        .players
-        .iter()
-        .map(|player| start(player, configuration));
+    let players = args.players.iter().map(|it| start(it, configuration));
     let mut players = players.collect::<anyhow::Result<Vec<_>>>()?;
     let (bar, mut printed) = (progress_bar(games, "games")?, BTreeSet::new());
     for game in bar.wrap_iter(0..games).take_while(|_| output::is_open()) {
@@ -94,12 +90,8 @@ fn make(args: &MakeArgs) -> anyhow::Result<()> {
         }
         // A turn on a large board takes a second to examine, so only those that decided the game are.
         let is_large = configuration.board().cells() > 64;
-        let first = if is_large {
-            turns.len().saturating_sub(4)
-        } else {
-            0
-        };
-        for (position, end) in &turns[first..] {
+        let examined = if is_large { 4 } else { turns.len() };
+        for (position, end) in &turns[turns.len().saturating_sub(examined)..] {
             if let Some(goal) = TurnGoal::of(position, end, &mut rng)
                 && goals.insert(goal)
                 && printed.insert(position.key())

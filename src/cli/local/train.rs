@@ -28,7 +28,7 @@ use crate::cli::common::files::segments;
 use crate::cli::common::journal::{Entry, Journal};
 use crate::cli::common::model_files::read_manifest;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{eprint_line, json, print_line};
+use crate::output::{eprint_line, print_answer, print_line};
 
 /// Options of `train`.
 #[derive(Debug, Args)]
@@ -132,14 +132,12 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
     let before = args.parent.as_ref().map(|path| runner.manifest(path));
     let before = before.transpose()?;
     let inherited = before.as_ref().map(|manifest| manifest.shape);
+    let segments = files.iter().map(|path| runner.add_file(path));
     let order = Payload::Train(TrainParameters {
-        seed: runner.seed(),
+        segments: segments.collect::<Result<_, _>>()?,
+        seed: runner.seed,
         shape: args.shape.or(inherited).unwrap_or(NetShape::Tiny),
         parent,
-        segments: files
-            .iter()
-            .map(|path| runner.add_file(path))
-            .collect::<Result<_, _>>()?,
         list: None,
         rate: None,
         steps: args.steps,
@@ -147,114 +145,77 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
         rows: 0,
         recipe: None,
     });
-    let training = Training {
-        args,
-        segments: files.len(),
-        first_step: before.map_or(0, |manifest| manifest.steps),
-    };
+    let first_step = before.map_or(0, |manifest| manifest.steps);
     let job = runner.job(&order, 0, parent);
     let place = TrainingOutputDir::new(&args.out, job, order.job_seed(job), parent);
+    let of_manifest = |manifest| Trained::of(manifest, args, files.len(), first_step);
     let trained = if let Some(manifest) = place.finished() {
         eprint_line(
             "this training has already finished: the same command on the same games makes the same network",
         );
-        training.made(manifest)
+        of_manifest(manifest)
     } else {
         place.check(args.replace)?;
         if let (Some(path), Some(model)) = (&args.parent, parent) {
             runner.take_optimizer(path, model, &args.out)?;
         }
-        training.run(&runner, job, order)?
-    };
-    trained.print(args.local.json)?;
-    Ok(Exit::of(!trained.stopped))
-}
-
-struct Training<'a> {
-    args: &'a TrainArgs,
-    segments: usize,
-    /// The parent's step count.
-    first_step: u64,
-}
-
-impl Training<'_> {
-    /// Trains with a progress bar, and adds each progress report to the journal.
-    fn run(&self, runner: &LocalRunner<'_>, job: JobId, order: Payload) -> anyhow::Result<Trained> {
-        let args = self.args;
-        let mut journal = Journal::open(&args.out)?;
-        let configuration = runner.configuration.to_string();
-        let run = order.job_seed(job);
-        let bar = Bar::new("steps", args.steps, 1)?;
-        let mut failure = None;
-        let mut listener = |advance: ProgressReport| {
-            let losses = advance.figures.iter();
-            let entry = Entry::Training {
-                configuration: configuration.clone(),
-                run: Some(run),
-                step: self.first_step + advance.done,
-                losses: losses
-                    .map(|(name, loss)| ((*name).to_owned(), *loss))
-                    .collect(),
-            };
-            if let Err(error) = journal.add(&entry) {
-                failure = Some(error);
-            }
-            bar.advance(0, advance);
-        };
-        let begin = Instant::now();
-        let made = runner.run(job, order, None, &args.out, &mut listener);
-        let seconds = begin.elapsed().as_secs_f64();
-        bar.clear();
-        if let Some(error) = failure {
-            eprint_line(&format!("the journal has gaps: {error:#}"));
-        }
+        let (made, seconds) = train(args, &runner, job, order, first_step)?;
         let JobOutput::Model {
-            manifest: file,
+            manifest,
             earlier,
             gate,
             ..
-        } = made?
+        } = made
         else {
             anyhow::bail!("training made no network");
         };
-        let trained = self.made(read_manifest(&file)?);
-        Ok(Trained {
+        let trained = of_manifest(read_manifest(&manifest)?);
+        Trained {
             device: Some(runner.device),
             gate: Some(gate),
             steps_earlier: earlier,
             seconds,
             rows_per_second: (trained.steps - earlier) as f64 * f64::from(args.batch) / seconds,
-            folder: file.parent().unwrap_or(&args.out).to_owned(),
+            folder: manifest.parent().unwrap_or(&args.out).to_owned(),
             stopped: runner.stopped(),
             ..trained
-        })
-    }
-
-    /// Builds the part of the output that follows from the manifest alone.
-    fn made(&self, manifest: Manifest) -> Trained {
-        let steps = manifest.steps.saturating_sub(self.first_step);
-        let usual = OptimizerSettings::of(manifest.shape).rate;
-        Trained {
-            configuration: manifest.configuration,
-            device: None,
-            model: manifest.weights,
-            parent: manifest.parent,
-            shape: manifest.shape,
-            segments: self.segments,
-            window_segments: manifest.data.segments,
-            window_rows: manifest.data.rows,
-            rate: self.args.rate.unwrap_or(usual),
-            gate: None,
-            steps,
-            steps_earlier: steps,
-            steps_in_all: manifest.steps,
-            seconds: 0.0,
-            rows_per_second: 0.0,
-            metrics: manifest.metrics,
-            folder: self.args.out.clone(),
-            stopped: false,
         }
+    };
+    print_answer(args.local.json, &trained, || trained.print())?;
+    Ok(Exit::of(!trained.stopped))
+}
+
+/// Trains with a progress bar, and adds each progress report to the journal. Returns the output and the seconds taken.
+fn train(
+    args: &TrainArgs,
+    runner: &LocalRunner,
+    job: JobId,
+    order: Payload,
+    first_step: u64,
+) -> anyhow::Result<(JobOutput, f64)> {
+    let mut journal = Journal::open(&args.out)?;
+    let run = Some(order.job_seed(job));
+    let bar = Bar::new("steps", args.steps, 1)?;
+    let mut failure = None;
+    let mut listener = |advance: ProgressReport| {
+        let losses = advance.figures.iter();
+        let entry = Entry::Training {
+            configuration: runner.configuration.to_string(),
+            run,
+            step: first_step + advance.done,
+            losses: losses.map(|&(name, loss)| (name.into(), loss)).collect(),
+        };
+        failure = journal.add(&entry).err().or(failure.take());
+        bar.advance(0, advance);
+    };
+    let begin = Instant::now();
+    let made = runner.run(job, order, None, &args.out, &mut listener);
+    let seconds = begin.elapsed().as_secs_f64();
+    drop(bar);
+    if let Some(error) = failure {
+        eprint_line(&format!("the journal has gaps: {error:#}"));
     }
+    Ok((made?, seconds))
 }
 
 fn first_configuration(files: &[PathBuf]) -> anyhow::Result<ConfigurationName> {
@@ -271,10 +232,33 @@ fn first_configuration(files: &[PathBuf]) -> anyhow::Result<ConfigurationName> {
 }
 
 impl Trained {
-    fn print(&self, as_json: bool) -> anyhow::Result<()> {
-        if as_json {
-            return json(self);
+    /// Builds the part of the output that follows from the manifest alone. `first_step` is the parent's step count.
+    fn of(manifest: Manifest, args: &TrainArgs, segments: usize, first_step: u64) -> Self {
+        let steps = manifest.steps.saturating_sub(first_step);
+        let usual = OptimizerSettings::of(manifest.shape).rate;
+        Self {
+            configuration: manifest.configuration,
+            device: None,
+            model: manifest.weights,
+            parent: manifest.parent,
+            shape: manifest.shape,
+            segments,
+            window_segments: manifest.data.segments,
+            window_rows: manifest.data.rows,
+            rate: args.rate.unwrap_or(usual),
+            gate: None,
+            steps,
+            steps_earlier: steps,
+            steps_in_all: manifest.steps,
+            seconds: 0.0,
+            rows_per_second: 0.0,
+            metrics: manifest.metrics,
+            folder: args.out.clone(),
+            stopped: false,
         }
+    }
+
+    fn print(&self) {
         let (seconds, rate) = (self.seconds, self.rows_per_second);
         let speed = |device| format!(" in {seconds:.1} s ({rate:.0} rows/s) on {device}");
         let speed = self.device.map_or_default(speed);
@@ -289,8 +273,7 @@ impl Trained {
         if self.steps_earlier > 0 {
             print_line(&format!("  {} of them taken before", self.steps_earlier));
         }
-        let gate = self.gate.as_ref();
-        let gate = gate.map_or_else(String::new, |gate| format!("; {gate}"));
+        let gate = self.gate.as_ref().map_or_default(|it| format!("; {it}"));
         print_line(&format!(
             "  {} rows of {} segments{gate}",
             self.window_rows, self.window_segments
@@ -299,6 +282,5 @@ impl Trained {
             print_line(&format!("  {name:<26} {value:.4}"));
         }
         print_line(&format!("  {} in {}", self.model, self.folder.display()));
-        Ok(())
     }
 }

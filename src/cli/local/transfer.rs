@@ -72,14 +72,12 @@ pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
     };
     print_answer(args.json, &done, || {
         let (model, to, folder) = (done.model.short(), &done.to, done.folder.display());
-        if done.from == done.to {
-            print_line(&format!("{model} of {to} is in {folder}"));
+        let (parent, from) = (done.parent.short(), &done.from);
+        print_line(&if from == to {
+            format!("{model} of {to} is in {folder}")
         } else {
-            let (parent, from) = (done.parent.short(), &done.from);
-            print_line(&format!(
-                "{parent} of {from} became {model} of {to} in {folder}"
-            ));
-        }
+            format!("{parent} of {from} became {model} of {to} in {folder}")
+        });
     })?;
     Ok(Exit::Ok)
 }
