@@ -12,14 +12,8 @@ const HASH_DIGITS: usize = 8;
 fn main() {
     println!("cargo::rerun-if-env-changed={VARIABLE}");
     let given = std::env::var(VARIABLE).ok().filter(|it| !it.is_empty());
-    let found = || {
-        Some(
-            packaged()
-                .or_else(checked_out)?
-                .get(..HASH_DIGITS)?
-                .to_owned(),
-        )
-    };
+    let commit = || packaged().or_else(checked_out);
+    let found = || commit()?.get(..HASH_DIGITS).map(str::to_owned);
     let revision = given.or_else(found).unwrap_or_else(|| "unknown".to_owned());
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ".-".contains(c);
     if revision.len() > REVISION_BYTES_MAX || !revision.chars().all(is_plain) {
@@ -37,14 +31,8 @@ fn main() {
 /// Returns the commit that `cargo package` has recorded.
 fn packaged() -> Option<String> {
     let record = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
-    Some(
-        record
-            .split_once("\"sha1\"")?
-            .1
-            .split('"')
-            .nth(1)?
-            .to_owned(),
-    )
+    let (_, rest) = record.split_once("\"sha1\"")?;
+    rest.split('"').nth(1).map(str::to_owned)
 }
 
 fn checked_out() -> Option<String> {

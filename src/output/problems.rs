@@ -87,11 +87,8 @@ fn run_lines(alike: &[ProblemEntry], all: bool, columns: usize) -> Vec<String> {
         }
     }
     if let Some(next) = hidden.first() {
-        lines.push(format!(
-            "  and {} more {}; --all shows them",
-            hidden.len(),
-            next.code
-        ));
+        let (more, code) = (hidden.len(), next.code);
+        lines.push(format!("  and {more} more {code}; --all shows them"));
     }
     lines
 }
@@ -123,19 +120,12 @@ fn label(problem: &ProblemEntry) -> String {
 }
 
 fn heading(problem: &ProblemEntry) -> String {
-    let since = problem
-        .since
-        .as_deref()
-        .and_then(|date| DateTime::parse_from_rfc3339(date).ok());
-    let since = since.map(|date| {
-        format!(
-            ", since {} ({})",
-            date.with_timezone(&Local).format("%Y-%m-%d %H:%M"),
-            Millis(problem.age_ms)
-        )
+    let date = problem.since.as_deref().map(DateTime::parse_from_rfc3339);
+    let since = date.and_then(Result::ok).map_or_default(|date| {
+        let date = date.with_timezone(&Local).format("%Y-%m-%d %H:%M");
+        format!(", since {date} ({})", Millis(problem.age_ms))
     });
-    let subject = printable(&problem.subject);
-    format!("{} {subject}{}", label(problem), since.unwrap_or_default())
+    format!("{} {}{since}", label(problem), printable(&problem.subject))
 }
 
 #[cfg(test)]

@@ -9,24 +9,18 @@ use crate::output::Table;
 
 /// Formats a line such as `leader v2 (term 12, quorum ack 41 ms ago, confirmed)`.
 pub fn leader_line(leader: &LeaderAnswer) -> String {
+    let (term, unknown) = (leader.term, paint(Colour::Red, "unknown"));
     match (&leader.name, leader.confirmed) {
         (Some(name), true) => format!(
-            "leader {} (term {}, quorum ack {}, {})",
+            "leader {} (term {term}, quorum ack {}, {})",
             paint(Colour::Bold, name),
-            leader.term,
             age(leader.quorum_ack_ms),
             paint(Colour::Green, "confirmed")
         ),
         (Some(name), false) => format!(
-            "leader {} ({name} is believed to lead term {}, quorum not confirmed)",
-            paint(Colour::Red, "unknown"),
-            leader.term
+            "leader {unknown} ({name} is believed to lead term {term}, quorum not confirmed)"
         ),
-        (None, _) => format!(
-            "leader {} (term {})",
-            paint(Colour::Red, "unknown"),
-            leader.term
-        ),
+        (None, _) => format!("leader {unknown} (term {term})"),
     }
 }
 
@@ -39,14 +33,10 @@ pub fn quorum_line(quorum: &QuorumAnswer) -> String {
     if quorum.voters.is_empty() {
         return format!("quorum {state}: this node knows no voters yet");
     }
-    let tolerance = quorum
-        .failure_tolerance
-        .map_or_else(String::new, |n| format!(", {n} may fail"));
-    format!(
-        "quorum {state}: {} of {} voters needed{tolerance}",
-        quorum.needed,
-        quorum.voters.len()
-    )
+    let may_fail = |voters| format!(", {voters} may fail");
+    let tolerance = quorum.failure_tolerance.map_or_default(may_fail);
+    let (needed, all) = (quorum.needed, quorum.voters.len());
+    format!("quorum {state}: {needed} of {all} voters needed{tolerance}")
 }
 
 /// Formats a table with a row for each configuration, for a terminal that is `room` characters wide, or whole.

@@ -41,12 +41,9 @@ impl AccessArgs {
     pub fn client(&self, addresses: &[String]) -> ApiClient {
         let mut client = ApiClient::new(addresses).with_patience(Some(self.patience.0.clone()));
         // The parser of `--addr` has reported a damaged file, unless the addresses were typed.
-        let login = Logins::saved()
-            .ok()
-            .and_then(|logins| logins.covering(addresses));
-        client = login
-            .and_then(|login| login.apply(client.clone()).ok())
-            .unwrap_or(client);
+        if let Some(login) = Logins::saved().ok().and_then(|it| it.covering(addresses)) {
+            client = login.apply(client.clone()).unwrap_or(client);
+        }
         if let Some(key) = &self.api_key {
             client = client.with_key(key.clone());
         }
@@ -59,11 +56,8 @@ impl AccessArgs {
     /// Takes the value of a command's own `--key` option if it is an API key or `@FILE`, so that neither a secret nor a
     /// mistyped file name is ever stored as something else.
     pub fn take_key(&mut self, own: &mut Option<String>) -> anyhow::Result<()> {
-        let is_key = |text: &mut String| {
-            [KEY_PREFIX, "@"]
-                .iter()
-                .any(|it| text.trim().starts_with(it))
-        };
+        let is_key =
+            |text: &mut String| text.trim().starts_with(KEY_PREFIX) || text.trim().starts_with('@');
         if let Some(text) = own.take_if(is_key) {
             let key = SecretOrFile::new(text.as_ref()).and_then(|key| key.parse());
             self.api_key = Some(key.map_err(|error| anyhow::anyhow!("--key: {error}"))?);

@@ -5,12 +5,8 @@ use riftmesh_api::client::ApiClient;
 use riftmesh_node::runtime::config::name::{NAME_SETTING, parse_cluster_name};
 
 pub fn cluster_name(client: &ApiClient) -> Option<String> {
-    let settings = client
-        .get::<Vec<SettingAnswer>>("/v1/settings?read=stale")
-        .ok()?
-        .answer;
-    let name = settings
-        .iter()
-        .find(|setting| setting.record.key == NAME_SETTING)?;
+    let settings = client.get::<Vec<SettingAnswer>>("/v1/settings?read=stale");
+    let mut settings = settings.ok()?.answer.into_iter();
+    let name = settings.find(|setting| setting.record.key == NAME_SETTING)?;
     parse_cluster_name(&name.record.value).ok()
 }

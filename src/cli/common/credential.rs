@@ -28,32 +28,23 @@ pub struct CredentialArgs {
 impl CredentialArgs {
     pub fn read(&self, authority: BlobHash) -> anyhow::Result<ClusterAuthority> {
         let within = |folder: &Path| {
-            CREDENTIAL_FILES
-                .map(|name| folder.join(name))
-                .into_iter()
-                .filter(|file| file.exists())
+            let files = CREDENTIAL_FILES.map(|name| folder.join(name));
+            files.into_iter().filter(|file| file.exists())
         };
+        let usual = USUAL_FOLDERS.map(Path::new);
         let files: Vec<_> = match &self.credential {
             Some(folder) if folder.is_dir() => within(folder).collect(),
             Some(file) => vec![file.clone()],
-            None => USUAL_FOLDERS
-                .map(Path::new)
-                .into_iter()
-                .flat_map(within)
-                .collect(),
+            None => usual.into_iter().flat_map(within).collect(),
         };
         let mut others = String::new();
         for file in files {
-            match ClusterAuthority::read(&file) {
+            let name = file.display();
+            others += &match ClusterAuthority::read(&file) {
                 Ok(found) if found.fingerprint() == authority => return Ok(found),
-                Ok(_) => {
-                    others += &format!(
-                        "\n  {} is of another cluster, or older than a rotation",
-                        file.display()
-                    )
-                }
-                Err(error) => others += &format!("\n  {error}"),
-            }
+                Ok(_) => format!("\n  {name} is of another cluster, or older than a rotation"),
+                Err(error) => format!("\n  {error}"),
+            };
         }
         bail!(
             "this needs the cluster's credential: run it with sudo on a voter's machine, or give --credential{others}"

@@ -7,14 +7,11 @@ use riftmesh_base::Millis;
 /// Formats an RFC 3339 `date` in local time, such as `2026-12-24 21:30:57`. Falls back to the cluster time `at` if the
 /// date is missing, because none was recorded.
 pub fn format_date(date: Option<&str>, at: Millis) -> String {
-    let date = date.and_then(|date| DateTime::parse_from_rfc3339(date).ok());
-    match date {
-        Some(date) => {
-            let local = date.with_timezone(&Local);
-            local.format("%Y-%m-%d %H:%M:%S").to_string()
-        }
-        None => format!("cluster time {at}"),
-    }
+    let Some(Ok(date)) = date.map(DateTime::parse_from_rfc3339) else {
+        return format!("cluster time {at}");
+    };
+    let local = date.with_timezone(&Local);
+    local.format("%Y-%m-%d %H:%M:%S").to_string()
 }
 
 pub fn time_since(date: Option<&str>, now: Millis) -> Option<Millis> {

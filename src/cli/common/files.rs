@@ -200,15 +200,8 @@ mod tests {
         symlink("nowhere", at("all/gone")).unwrap();
         let names = |folder: &str| -> Vec<String> {
             let found = segments(&[at(folder)]).unwrap();
-            let mut names: Vec<_> = found
-                .iter()
-                .map(|path| {
-                    path.strip_prefix(temp.path())
-                        .unwrap()
-                        .display()
-                        .to_string()
-                })
-                .collect();
+            let inside = found.iter().map(|it| it.strip_prefix(temp.path()).unwrap());
+            let mut names = Vec::from_iter(inside.map(|path| path.display().to_string()));
             names.sort();
             names
         };

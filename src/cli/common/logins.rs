@@ -1,6 +1,7 @@
 //! The saved logins: addresses, authority and key of each cluster. The Python package reads the same file.
 
 use std::collections::BTreeMap;
+use std::env::var_os;
 use std::fs::DirBuilder;
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
@@ -39,20 +40,15 @@ impl Login {
             client = client.with_key(key.parse()?);
         }
         if let Some(pem) = &self.authority {
-            client = client.with_roots(
-                &TrustRoots::from_pem(pem, "the authority").map_err(anyhow::Error::msg)?,
-            );
+            let roots = TrustRoots::from_pem(pem, "the authority").map_err(anyhow::Error::msg)?;
+            client = client.with_roots(&roots);
         }
         Ok(client)
     }
 }
 
 fn path() -> Option<PathBuf> {
-    let folder = |name| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|it| it.is_absolute())
-    };
+    let folder = |name| Some(PathBuf::from(var_os(name)?)).filter(|it| it.is_absolute());
     let settings = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")))?;
     Some(settings.join("riftmesh/logins.toml"))
 }
@@ -65,28 +61,21 @@ impl Logins {
                 return Ok(Logins::default());
             };
             let parsed = Logins::parse(&read_text(&path, FILE_BYTES_MAX)?);
-            parsed.map_err(|error| {
-                anyhow!(
-                    "{}: {error:#}; mend it, or delete it and log in again",
-                    path.display()
-                )
-            })
+            let file = path.display();
+            parsed.map_err(|why| anyhow!("{file}: {why:#}; mend it, or delete it and log in again"))
         });
         SAVED.as_ref().map_err(|error| anyhow!("{error}"))
     }
 
     fn parse(text: &str) -> anyhow::Result<Self> {
         let logins: Self = toml::from_str(text).map_err(|error| {
-            let before = error
-                .span()
-                .and_then(|span| text.get(..span.start))
-                .unwrap_or_default();
-            anyhow!("line {} is not valid", 1 + before.matches('\n').count())
+            let before = error.span().and_then(|span| text.get(..span.start));
+            let line = 1 + before.unwrap_or_default().matches('\n').count();
+            anyhow!("line {line} is not valid")
         })?;
         for (name, login) in &logins.clusters {
-            login
-                .apply(ApiClient::new(&login.addresses))
-                .context(name.clone())?;
+            let client = ApiClient::new(&login.addresses);
+            login.apply(client).context(name.clone())?;
         }
         Ok(logins)
     }
@@ -116,9 +105,8 @@ impl Logins {
     pub fn covering(&self, addresses: &[String]) -> Option<&Login> {
         let asked = addresses.iter().flat_map(|list| list.split(','));
         self.clusters.values().find(|login| {
-            asked
-                .clone()
-                .all(|address| login.addresses.iter().any(|own| own == address))
+            let is_own = |address| login.addresses.iter().any(|own| own == address);
+            asked.clone().all(is_own)
         })
     }
 }

@@ -44,15 +44,11 @@ impl ModelFiles {
         let hash = read_manifest(&manifest)?.weights.to_string();
         let folder = manifest.parent().unwrap_or(Path::new("."));
         let blob = folder.join("..").join(&hash[..2]).join(&hash);
-        let weights = [folder.join("weights"), folder.join(&hash), blob]
-            .into_iter()
-            .find(|path| path.is_file())
-            .with_context(|| {
-                format!(
-                    "the weights {hash} are not next to {}: name them with --weights",
-                    manifest.display()
-                )
-            })?;
+        let places = [folder.join("weights"), folder.join(&hash), blob];
+        let Some(weights) = places.into_iter().find(|path| path.is_file()) else {
+            let file = manifest.display();
+            bail!("the weights {hash} are not next to {file}: name them with --weights");
+        };
         Ok(Self { manifest, weights })
     }
 
@@ -113,10 +109,8 @@ pub fn load_models(paths: &[PathBuf]) -> anyhow::Result<ModelSet> {
 /// Lets the built-in networks play the configurations that have no network.
 pub fn fill_with_builtin(models: &mut ModelSet) -> anyhow::Result<()> {
     for configuration in Configuration::ALL {
-        if !models
-            .get(configuration)
-            .is_ok_and(|model| model.label.hash.is_some())
-        {
+        let known = models.get(configuration);
+        if !known.is_ok_and(|model| model.label.hash.is_some()) {
             let network = builtin::network(configuration)?;
             models.insert(LoadedModel::network(builtin::NAME.to_owned(), network)?);
         }
@@ -128,11 +122,9 @@ fn load(path: &Path) -> anyhow::Result<LoadedModel> {
     let files = ModelFiles::find(path, None)?;
     // Clients see the name, so it leaves out the rest of the path.
     let manifest = files.manifest.canonicalize()?;
-    let name = manifest
-        .parent()
-        .and_then(Path::file_name)
-        .unwrap_or_default();
-    LoadedModel::network(name.to_string_lossy().into_owned(), files.read()?)
+    let folder = manifest.parent().and_then(Path::file_name);
+    let name = folder.unwrap_or_default().to_string_lossy();
+    LoadedModel::network(name.into_owned(), files.read()?)
         .with_context(|| path.display().to_string())
 }
 

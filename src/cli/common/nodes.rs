@@ -30,22 +30,21 @@ impl ResolvedNode {
 
     /// Returns the node's id and address, if it is able to replicate the log.
     pub fn to_add(&self) -> Result<(NodeId, String), String> {
-        let member = self.member.as_ref().ok_or_else(|| {
-            format!(
+        let Some(member) = &self.member else {
+            return Err(format!(
                 "the mesh does not know {}; start it with `riftmesh node run --role voter` and this cluster's seeds first",
                 self.node
-            )
-        })?;
+            ));
+        };
+        let (name, state) = (&member.name, &member.state);
         if member.role == Some(Role::Worker) {
             return Err(format!(
-                "{} runs as a worker and keeps no log; stop it and start it with `--role voter`",
-                member.name
+                "{name} runs as a worker and keeps no log; stop it and start it with `--role voter`"
             ));
         }
-        if member.state != "up" {
+        if state != "up" {
             return Err(format!(
-                "{} is {}; it can only be added while it runs",
-                member.name, member.state
+                "{name} is {state}; it can only be added while it runs"
             ));
         }
         Ok((self.node, member.address.clone()))
@@ -112,34 +111,11 @@ mod tests {
     use super::*;
 
     fn member(node: u64, name: &str, role: Role, state: &str) -> MemberAnswer {
-        MemberAnswer {
-            node: NodeId(node),
-            name: name.to_owned(),
-            role: Some(role),
-            address: format!("10.0.0.{}:7700", node & 0xff),
-            advertised: Vec::new(),
-            relay: None,
-            http: None,
-            state: state.to_owned(),
-            generation: None,
-            version: None,
-            rtt_us: None,
-            draining: false,
-            drained_in_ms: None,
-            labels: Vec::new(),
-            zone: None,
-            protocols: None,
-            report: None,
-            told_ms: None,
-            since_ms: None,
-            session: None,
-            slots: 0,
-            jobs: 0,
-            work: None,
-            resting: None,
-            rights: None,
-            withheld: None,
-        }
+        let member = serde_json::json!({
+            "node": NodeId(node), "name": name, "role": role, "state": state, "draining": false,
+            "address": format!("10.0.0.{}:7700", node & 0xff), "labels": [], "slots": 0, "jobs": 0,
+        });
+        serde_json::from_value(member).unwrap()
     }
 
     fn mesh() -> Vec<MemberAnswer> {

@@ -97,25 +97,20 @@ pub fn outcome_text(answer: &OrderAnswer) -> String {
 /// Prints a failed request's error with advice, and returns the matching exit code.
 pub fn report_failure(error: &AskError) -> Exit {
     eprint_line(&format!("error: {error}"));
-    match error {
-        CallFailure::Refused(_) => Exit::Failed,
-        CallFailure::Unavailable(_) => {
-            eprint_line("`--addr host:port` asks another node");
-            Exit::Unreachable
-        }
-        CallFailure::Unknown(_) => {
-            eprint_line(
-                "it may have been done, or may still be: check before you run the command again",
-            );
-            Exit::NotKnown
-        }
-        CallFailure::Forgotten(_) => {
-            eprint_line(
-                "check whether it was done; if not, run the command again without --repeat",
-            );
-            Exit::NotKnown
-        }
-    }
+    let (advice, exit) = match error {
+        CallFailure::Refused(_) => return Exit::Failed,
+        CallFailure::Unavailable(_) => ("`--addr host:port` asks another node", Exit::Unreachable),
+        CallFailure::Unknown(_) => (
+            "it may have been done, or may still be: check before you run the command again",
+            Exit::NotKnown,
+        ),
+        CallFailure::Forgotten(_) => (
+            "check whether it was done; if not, run the command again without --repeat",
+            Exit::NotKnown,
+        ),
+    };
+    eprint_line(advice);
+    exit
 }
 
 /// Logs an order in the form of a node's JSON log, if that format is set. No logger is installed for this, because it

@@ -165,14 +165,13 @@ impl PlayerArg {
         &self,
         find: impl FnOnce(&Path) -> anyhow::Result<BlobHash>,
     ) -> anyhow::Result<Player> {
-        match &self.identity {
-            PlayerIdentity::Model(name) => Ok(Player::new(
-                Some(find(name)?),
-                self.engines,
-                self.simulations,
-            )),
-            _ => self.resolve(find),
-        }
+        let model = match &self.identity {
+            PlayerIdentity::Fixed(engine) => return Ok(Player::from(*engine)),
+            PlayerIdentity::Untrained => None,
+            PlayerIdentity::Model(name) => Some(find(name)?),
+            PlayerIdentity::External { .. } => anyhow::bail!("a job cannot run `{self}`"),
+        };
+        Ok(Player::new(model, self.engines, self.simulations))
     }
 
     /// Converts to the [`Player`] used in jobs. `add_model` registers a model's files and returns its hash.
@@ -180,13 +179,8 @@ impl PlayerArg {
         &self,
         add_model: impl FnOnce(&Path) -> anyhow::Result<BlobHash>,
     ) -> anyhow::Result<Player> {
-        let model = match self.identity()? {
-            PlayerIdentity::Fixed(engine) => return Ok(Player::from(*engine)),
-            PlayerIdentity::Untrained => None,
-            PlayerIdentity::Model(path) => Some(add_model(path)?),
-            PlayerIdentity::External { .. } => anyhow::bail!("a job cannot run `{self}`"),
-        };
-        Ok(Player::new(model, self.engines, self.simulations))
+        self.identity()?;
+        self.resolve_name(add_model)
     }
 }
 

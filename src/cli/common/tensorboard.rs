@@ -42,10 +42,8 @@ pub fn record(seconds: f64, step: u64, figures: &Value) -> Vec<u8> {
     }
     .encode_to_vec();
     let checksum = |bytes: &[u8]| {
-        crc32c::crc32c(bytes)
-            .rotate_right(15)
-            .wrapping_add(0xa282_ead8)
-            .to_le_bytes()
+        let rotated = crc32c::crc32c(bytes).rotate_right(15);
+        rotated.wrapping_add(0xa282_ead8).to_le_bytes()
     };
     let length = (event.len() as u64).to_le_bytes();
     [&length[..], &checksum(&length), &event, &checksum(&event)].concat()
