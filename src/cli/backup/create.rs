@@ -26,7 +26,7 @@ use crate::cli::common::query::AskArgs;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::units::megabytes;
 use crate::cli::snapshot::SavedState;
-use crate::output::{count, eprint_line, json, print_line};
+use crate::output::{count, eprint_line, print_answer, print_line};
 
 /// The backup gives up after this many failed downloads in a row.
 const FAILURES_MAX: usize = 5;
@@ -80,8 +80,8 @@ struct Download<'a> {
 
 pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     let (client, has_games) = (args.ask.client(), !args.without_games);
-    let mut current = CurrentState::fetch(&client)?;
-    let cluster = current.saved.file.origin.cluster;
+    let (mut created, mut bytes, mut saved) = fetch_state(&client)?;
+    let cluster = saved.file.origin.cluster;
     ensure!(
         cluster.is_some(),
         "this cluster is not founded until all its first voters have answered"
@@ -106,17 +106,18 @@ pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     for states_left in (0..STATES_MAX).rev() {
         let members = fetch_members(&args.ask)?.answer.into_iter();
         running = members.filter(is_running).map(|it| it.node).collect();
-        let lacks = download.table(&current.saved.state, &running, has_games)?;
+        let lacks = download.table(&saved.state, &running, has_games)?;
         if lacks.is_empty() || lacks == lacked || states_left == 0 {
             break;
         }
-        (lacked, current) = (lacks, CurrentState::fetch(&download.client)?);
+        lacked = lacks;
+        (created, bytes, saved) = fetch_state(&download.client)?;
     }
-    let (state, created) = (&current.saved.state, current.date);
+    let state = &saved.state;
     download.archive(state)?;
-    download.store(&current.bytes)?;
+    download.store(&bytes)?;
     let (mut files, mut answer, error) = (download.files, download.answer, download.error);
-    let snapshot = BlobHash::of(&current.bytes);
+    let snapshot = BlobHash::of(&bytes);
     files.remove(&snapshot);
     let loss = lacking(state, &files, has_games, &running);
     if has_games {
@@ -149,24 +150,16 @@ pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     if answer.is_complete {
         record(&args.ask, created.0);
     }
-    print(&answer, args.ask.json)?;
+    print_answer(args.ask.json, &answer, || print(&answer))?;
     Ok(Exit::of(answer.is_complete))
 }
 
-/// A state that has everything that was acknowledged before `date`.
-struct CurrentState {
-    date: Millis,
-    bytes: Vec<u8>,
-    saved: SavedState,
-}
-
-impl CurrentState {
-    fn fetch(client: &ApiClient) -> anyhow::Result<Self> {
-        let date = wall_clock();
-        let bytes = client.download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)?;
-        let saved = SavedState::read(&bytes)?;
-        Ok(Self { date, bytes, saved })
-    }
+/// Returns a date, and the bytes and contents of a state that has everything that was acknowledged before that date.
+fn fetch_state(client: &ApiClient) -> anyhow::Result<(Millis, Vec<u8>, SavedState)> {
+    let date = wall_clock();
+    let bytes = client.download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)?;
+    let saved = SavedState::read(&bytes)?;
+    Ok((date, bytes, saved))
 }
 
 impl Download<'_> {
@@ -280,16 +273,11 @@ fn record(ask: &AskArgs, date: u64) {
     }
 }
 
-fn print(answer: &CreateAnswer, as_json: bool) -> anyhow::Result<()> {
-    if as_json {
-        return json(answer);
-    }
+fn print(answer: &CreateAnswer) {
+    let (name, copied) = (&answer.backup, answer.copied);
+    let (files, size) = (count(answer.files, "file"), megabytes(answer.copied_bytes));
     print_line(&format!(
-        "backup {} has {}; copied {} ({})",
-        answer.backup,
-        count(answer.files, "file"),
-        answer.copied,
-        megabytes(answer.copied_bytes)
+        "backup {name} has {files}; copied {copied} ({size})"
     ));
     for failure in &answer.failures {
         eprint_line(&format!("error: {failure}"));
@@ -297,5 +285,4 @@ fn print(answer: &CreateAnswer, as_json: bool) -> anyhow::Result<()> {
     if !answer.is_complete {
         eprint_line("the backup is incomplete; see `riftmesh data risk`, and run this again");
     }
-    Ok(())
 }

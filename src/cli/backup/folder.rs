@@ -134,26 +134,20 @@ impl BackupFolder {
     }
 
     pub fn open(root: &Path, access: Use) -> anyhow::Result<Self> {
-        let lock = File::open(root.join(BACKUPS));
-        let lock = lock.with_context(|| {
-            format!(
-                "{} is not a folder that `riftmesh backup create` wrote",
-                root.display()
-            )
-        })?;
+        let folder = root.display();
+        let foreign = || format!("{folder} is not a folder that `riftmesh backup create` wrote");
+        let lock = File::open(root.join(BACKUPS)).with_context(foreign)?;
         let locked = match access {
             Use::Read => lock.try_lock_shared(),
             Use::Write => lock.try_lock(),
         };
         match locked {
             Ok(()) => {}
-            Err(TryLockError::WouldBlock) => bail!(
-                "another `riftmesh backup` uses {}; try again later",
-                root.display()
-            ),
+            Err(TryLockError::WouldBlock) => {
+                bail!("another `riftmesh backup` uses {folder}; try again later")
+            }
             Err(TryLockError::Error(error)) => eprint_line(&format!(
-                "warning: {} cannot be locked ({error}); never prune it while a backup runs",
-                root.display()
+                "warning: {folder} cannot be locked ({error}); never prune it while a backup runs"
             )),
         }
         Ok(Self {
@@ -170,16 +164,11 @@ impl BackupFolder {
     /// Reads a file and checks it against its hash.
     pub fn read(&self, file: BlobHash) -> anyhow::Result<Vec<u8>> {
         let path = self.path(file);
-        let length = fs::metadata(&path)
-            .with_context(|| format!("{} is missing", path.display()))?
-            .len();
-        ensure!(length <= BLOB_BYTES_MAX, "{} is damaged", path.display());
-        let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        ensure!(
-            BlobHash::of(&bytes) == file,
-            "{} is damaged",
-            path.display()
-        );
+        let name = path.display();
+        let metadata = fs::metadata(&path).with_context(|| format!("{name} is missing"))?;
+        ensure!(metadata.len() <= BLOB_BYTES_MAX, "{name} is damaged");
+        let bytes = fs::read(&path).with_context(|| format!("cannot read {name}"))?;
+        ensure!(BlobHash::of(&bytes) == file, "{name} is damaged");
         Ok(bytes)
     }
 
@@ -211,12 +200,8 @@ impl BackupFolder {
 
     /// Like [`Self::names`], but fails if there are none.
     pub fn finished_names(&self) -> anyhow::Result<Vec<String>> {
-        let names = self.names()?;
-        ensure!(
-            !names.is_empty(),
-            "{} has no finished backup",
-            self.root.display()
-        );
+        let (names, root) = (self.names()?, self.root.display());
+        ensure!(!names.is_empty(), "{root} has no finished backup");
         Ok(names)
     }
 
@@ -251,25 +236,21 @@ impl BackupFolder {
         let date = DateTime::<Utc>::from_timestamp_millis(manifest.created.0.try_into()?)
             .context("the clock is wrong")?;
         let name = date.format(NAME_FORMAT).to_string();
-        write_file(
-            &self.manifest_path(&name),
-            &serde_json::to_vec_pretty(manifest)?,
-            Replace::Nothing,
-        )?;
+        let text = serde_json::to_vec_pretty(manifest)?;
+        write_file(&self.manifest_path(&name), &text, Replace::Nothing)?;
         Ok(name)
     }
 }
 
 impl BackupManifest {
     /// Says what the backup lacks. An earlier release called backups complete that lack the files of tasks.
-    pub fn faults(&self, loss: &FileLoss) -> Vec<String> {
+    pub fn faults(&self, state: &State) -> Vec<String> {
+        let loss = lacking(state, &self.files, self.has_games, &BTreeSet::new());
         if loss.is_empty() && !self.is_complete {
             return vec!["the backup was incomplete when it was made".to_owned()];
         }
-        let parts = loss.parts.iter();
-        parts
-            .map(|part| format!("the backup lacks {part}"))
-            .collect()
+        let fault = |part| format!("the backup lacks {part}");
+        loss.parts.iter().map(fault).collect()
     }
 
     fn from_bytes(bytes: &[u8]) -> anyhow::Result<Self> {

@@ -1,18 +1,17 @@
 //! `backup restore`: creates a single-voter cluster with the state and the files of a backup.
 
-use std::collections::BTreeSet;
-
 use anyhow::Context;
 use clap::Args;
+use riftmesh_base::HostAddress;
 use riftmesh_node::runtime::config::reach::own_address;
 use riftmesh_storage::BlobStore;
 use serde::Serialize;
 
-use super::folder::{ChosenBackup, lacking};
+use super::folder::ChosenBackup;
 use crate::cli::Exit;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::snapshot::{RestoreAnswer, RestoreTarget, RestoredNode, SavedState};
-use crate::output::{count, eprint_line, json, print_line};
+use crate::output::{count, eprint_line, print_answer, print_line};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -58,12 +57,7 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         .read(manifest.snapshot)
         .context("choose an older backup with --backup")?;
     let saved = SavedState::read(&snapshot)?;
-    let loss = lacking(
-        &saved.state,
-        &manifest.files,
-        manifest.has_games,
-        &BTreeSet::new(),
-    );
+    let lacks = manifest.faults(&saved.state);
     let node = RestoredNode::begin(dir)?;
     let (blobs, mut faults) = (BlobStore::open(&node.home.blobs())?, Vec::new());
     let mut bytes = 0;
@@ -84,7 +78,7 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         rows_left_out = state.retire_lost_games();
     })?;
     let files = manifest.files.len() - faults.len();
-    faults.extend(manifest.faults(&loss));
+    faults.extend(lacks);
     let answer = BackupRestoreAnswer {
         backup,
         node,
@@ -94,29 +88,25 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         rows_left_out,
         faults,
     };
-    if args.target.json {
-        json(&answer)?;
-    } else {
-        let left_out = if rows_left_out > 0 {
-            format!(", without {rows_left_out} rows of games")
-        } else {
-            String::new()
-        };
-        print_line(&format!(
-            "restored backup {} with {}{left_out}",
-            answer.backup,
-            count(files, "file")
-        ));
-        for fault in &answer.faults {
-            eprint_line(&format!("error: {fault}"));
-        }
-        answer.node.print(listen);
-        if answer.store_mib > 1_024 {
-            eprint_line(&format!(
-                "add --store {}MiB or more, or the node may have no room for new files",
-                answer.store_mib
-            ));
-        }
-    }
+    print_answer(args.target.json, &answer, || print(&answer, listen))?;
     Ok(Exit::of(answer.faults.is_empty()))
+}
+
+fn print(answer: &BackupRestoreAnswer, listen: &HostAddress) {
+    let files = count(answer.files, "file");
+    let mut line = format!("restored backup {} with {files}", answer.backup);
+    if answer.rows_left_out > 0 {
+        line += &format!(", without {} rows of games", answer.rows_left_out);
+    }
+    print_line(&line);
+    for fault in &answer.faults {
+        eprint_line(&format!("error: {fault}"));
+    }
+    answer.node.print(listen);
+    if answer.store_mib > 1_024 {
+        eprint_line(&format!(
+            "add --store {}MiB or more, or the node may have no room for new files",
+            answer.store_mib
+        ));
+    }
 }

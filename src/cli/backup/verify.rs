@@ -1,6 +1,5 @@
 //! `backup verify`: checks a backup without a cluster.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -10,7 +9,7 @@ use riftmesh_transport::ClusterAuthority;
 use serde::Serialize;
 
 use super::drill::{ChampionGame, drill};
-use super::folder::{ChosenBackup, lacking};
+use super::folder::ChosenBackup;
 use crate::cli::Exit;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::units::megabytes;
@@ -54,11 +53,11 @@ struct VerifyAnswer {
 
 pub fn run(args: &VerifyArgs) -> anyhow::Result<Exit> {
     let (folder, backup, manifest) = args.chosen.open()?;
-    let (created, has_games) = (rfc3339(manifest.created), manifest.has_games);
+
     let mut answer = VerifyAnswer {
         backup,
-        created,
-        has_games,
+        created: rfc3339(manifest.created),
+        has_games: manifest.has_games,
         ..VerifyAnswer::default()
     };
     let bar = progress_bar(manifest.files.len() as u64 + 1, "files")?;
@@ -74,14 +73,12 @@ pub fn run(args: &VerifyArgs) -> anyhow::Result<Exit> {
     let has_damage = !answer.faults.is_empty();
     if let Ok(snapshot) = folder.read(manifest.snapshot) {
         let saved = SavedState::read(&snapshot)?;
-        let loss = lacking(&saved.state, &manifest.files, has_games, &BTreeSet::new());
-        answer.faults.extend(manifest.faults(&loss));
+        answer.faults.extend(manifest.faults(&saved.state));
         if let Some(path) = &args.credential {
             let authority = ClusterAuthority::read(path).context("--credential")?;
-            let fault = credential_fault(&authority, &saved);
-            answer
-                .faults
-                .extend(fault.map(|fault| format!("{} {fault}", path.display())));
+            if let Some(fault) = credential_fault(&authority, &saved) {
+                answer.faults.push(format!("{} {fault}", path.display()));
+            }
         }
         if args.drill {
             match drill(&folder, saved) {
