@@ -26,10 +26,7 @@ Exit codes: 0 written, 1 the file is there already or cannot be written")]
 Example:
   riftmesh cluster upgrade             raise the feature level by one
 Exit codes: 0 done, 1 refused: a voter does not know the next level, 3 no node answered, 4 outcome unknown")]
-    Upgrade {
-        #[command(flatten)]
-        ask: OrderArgs,
-    },
+    Upgrade(OrderArgs),
 }
 
 pub fn run(command: &ClusterCommand) -> anyhow::Result<Exit> {
@@ -42,6 +39,6 @@ pub fn run(command: &ClusterCommand) -> anyhow::Result<Exit> {
             ));
             Ok(Exit::Ok)
         }
-        ClusterCommand::Upgrade { ask } => order(ask, Order::RaiseLevel, outcome_text),
+        ClusterCommand::Upgrade(ask) => order(ask, Order::RaiseLevel, outcome_text),
     }
 }

@@ -45,10 +45,8 @@ impl Inspection {
         self.moves = games.iter().map(|game| game.moves.len()).sum();
         let configuration = Configuration::try_from(&header.configuration)?;
         let mut gate = GameValidator::new();
-        if gate
-            .admit_segment(header, games.len(), configuration)
-            .is_ok()
-        {
+        let admitted = gate.admit_segment(header, games.len(), configuration);
+        if admitted.is_ok() {
             for game in games {
                 // The gate counts the result.
                 drop(gate.admit_game(header, configuration, game));
@@ -57,10 +55,6 @@ impl Inspection {
         self.wins = gate.wins[..configuration.players()].to_vec();
         (self.accepted, self.rejected, self.flagged) = (gate.accepted, gate.rejected, gate.flagged);
         Ok(())
-    }
-
-    fn is_good(&self) -> bool {
-        self.error.is_none() && self.rejected.is_empty()
     }
 
     fn print(&self) {
@@ -109,7 +103,8 @@ impl Inspection {
 pub fn run(given: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
     let found = Vec::from_iter(segments(given)?.into_iter().map(inspect));
     print_answer(as_json, &found, || found.iter().for_each(Inspection::print))?;
-    Ok(Exit::of(found.iter().all(Inspection::is_good)))
+    let is_good = |it: &Inspection| it.error.is_none() && it.rejected.is_empty();
+    Ok(Exit::of(found.iter().all(is_good)))
 }
 
 fn inspect(file: PathBuf) -> Inspection {

@@ -9,7 +9,7 @@ mod risk;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::data::{DataSummary, GameFile};
 use riftmesh_api::files::ScrubAnswer;
@@ -26,7 +26,14 @@ use crate::output::{Table, count, or_dash};
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
     /// Count a cluster's games, or list the files of one configuration
-    List(DataListArgs),
+    #[command(after_help = LIST_EXAMPLES)]
+    List {
+        /// List the available files of this configuration, oldest first
+        #[arg(long, value_parser = parse_configuration)]
+        configuration: Option<ConfigurationName>,
+        #[command(flatten)]
+        ask: AskArgs,
+    },
     /// Download a cluster's newest games
     Pull(pull::PullArgs),
     /// Upload games to a cluster, which checks them against the rules and trains on them
@@ -34,9 +41,11 @@ pub enum DataCommand {
     /// List the stores, and say which files would be lost without some nodes
     Risk(risk::RiskArgs),
     /// Stop listing the games and networks that are lost for good
-    WriteOff(risk::WriteOffArgs),
+    #[command(after_help = risk::WRITE_OFF_EXAMPLES)]
+    WriteOff(AskArgs),
     /// Have a node compare its files with their hashes now
-    Scrub(ScrubArgs),
+    #[command(after_help = SCRUB_EXAMPLES)]
+    Scrub(AskArgs),
     /// Export recorded games as arrays for numpy and PyTorch
     #[command(
         after_help = "docs/programming/python.md describes the arrays, with scripts that read them.\n\n\
@@ -56,40 +65,28 @@ pub enum DataCommand {
 
 pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
     match command {
-        DataCommand::List(args) => list(args),
+        DataCommand::List { configuration, ask } => match configuration {
+            None => ask_and_list(ask, "/v1/data", print_summaries),
+            Some(name) => ask_and_list(ask, &format!("/v1/data/{name}"), print_files),
+        },
         DataCommand::Pull(args) => pull::run(args),
         DataCommand::Push(args) => push::run(args),
         DataCommand::Risk(args) => risk::run(args),
-        DataCommand::WriteOff(args) => risk::write_off(args),
-        DataCommand::Scrub(args) => scrub(args),
+        DataCommand::WriteOff(ask) => risk::write_off(ask),
+        DataCommand::Scrub(ask) => scrub(ask),
         DataCommand::Export(args) => export::run(args),
         DataCommand::Inspect { segments, json } => inspect::run(segments, *json),
     }
 }
 
-#[derive(Debug, Args)]
-#[command(after_help = "\
+const LIST_EXAMPLES: &str = "\
 GAMES and ROWS count everything ever accepted. AVAILABLE counts the rows that
 can be pulled or trained on now.
 
 Examples:
   riftmesh data list
   riftmesh data list --configuration hex8_2p --json
-Exit codes: 0 listed, 3 no node answered")]
-pub struct DataListArgs {
-    /// List the available files of this configuration, oldest first
-    #[arg(long, value_parser = parse_configuration)]
-    configuration: Option<ConfigurationName>,
-    #[command(flatten)]
-    ask: AskArgs,
-}
-
-fn list(args: &DataListArgs) -> anyhow::Result<Exit> {
-    match &args.configuration {
-        None => ask_and_list(&args.ask, "/v1/data", print_summaries),
-        Some(name) => ask_and_list(&args.ask, &format!("/v1/data/{name}"), print_files),
-    }
-}
+Exit codes: 0 listed, 3 no node answered";
 
 fn print_summaries(all: &[DataSummary]) {
     Table::of(all)
@@ -116,20 +113,15 @@ fn print_files(files: &[GameFile]) {
 const PATH: &str = "/v1/files/scrub";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-#[derive(Debug, Args)]
-#[command(after_help = "\
+const SCRUB_EXAMPLES: &str = "\
 Example:
   riftmesh data scrub --addr 127.0.0.1:7701
 The node that answers reads all its files. It sets damaged ones aside, and stores
 copy them again. Every node also does this by itself: `config show blobs.scrub-every`.
-Exit codes: 0 none is damaged, 1 some were damaged or it failed, 3 no node answered")]
-pub struct ScrubArgs {
-    #[command(flatten)]
-    ask: AskArgs,
-}
+Exit codes: 0 none is damaged, 1 some were damaged or it failed, 3 no node answered";
 
-fn scrub(args: &ScrubArgs) -> anyhow::Result<Exit> {
-    let (_, node) = args.ask.client().get_and_pin::<ScrubAnswer>(PATH)?;
+fn scrub(ask: &AskArgs) -> anyhow::Result<Exit> {
+    let (_, node) = ask.client().get_and_pin::<ScrubAnswer>(PATH)?;
     let mut scrub: Envelope<ScrubAnswer> = node.post(PATH, &())?;
     let bar = progress_bar(0, "files")?;
     while scrub.answer.is_running {
@@ -150,6 +142,6 @@ fn scrub(args: &ScrubArgs) -> anyhow::Result<Exit> {
         0 => format!("{read}; none is damaged"),
         damaged => format!("{read} and set {damaged} aside; see `riftmesh data risk`"),
     };
-    print_done(&args.ask, &scrub, &line)?;
+    print_done(ask, &scrub, &line)?;
     Ok(Exit::of(scrub.answer.damaged == 0))
 }

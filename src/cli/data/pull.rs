@@ -87,15 +87,12 @@ struct Download<'a> {
 }
 
 pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
-    let client = args.ask.client();
+    let (client, name) = (args.ask.client(), &args.configuration);
     // The totals come first, so that games that arrive during the download do not count as missing.
     let mut totals: Vec<DataSummary> = client.get("/v1/data")?.answer;
-    totals.retain(|totals| totals.configuration == args.configuration && totals.games > 0);
+    totals.retain(|totals| totals.configuration == *name && totals.games > 0);
     let Some(totals) = totals.pop() else {
-        bail!(
-            "the cluster has no games of {}; see `riftmesh data list`",
-            args.configuration
-        );
+        bail!("the cluster has no games of {name}; see `riftmesh data list`");
     };
     let mut download = Download {
         args,
@@ -113,7 +110,7 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
     }
     let rows = download.segments.values().map(|(_, rows)| rows).sum();
     let pulled = Pulled {
-        configuration: &args.configuration,
+        configuration: name,
         folder: args.out.clone(),
         segments: download.segments.len(),
         games: download.segments.values().map(|(games, _)| games).sum(),
@@ -129,7 +126,7 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
     }
     let games = count(pulled.games, "game");
     let segments = count(pulled.segments, "segment");
-    let (name, folder) = (pulled.configuration, pulled.folder.display());
+    let folder = args.out.display();
     let line = format!("{games} of {name}, {rows} rows, {segments} in {folder}");
     print_done(&args.ask, &pulled, &line)?;
     let is_unlisted = |part: &LeftOutRows| matches!(part.cause, LeftOutCause::Unlisted);
@@ -138,19 +135,14 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
 
 impl Pulled<'_> {
     fn warn(&self, wanted: Option<u64>, totals: &DataSummary) {
-        match wanted {
-            Some(wanted) if wanted > self.rows => eprint_line(&format!(
-                "warning: got only {} of the {wanted} rows",
-                self.rows
-            )),
-            None if !self.left_out.is_empty() => {
-                let missing = totals.games.saturating_sub(self.games as u64);
-                eprint_line(&format!(
-                    "warning: left out {missing} of the cluster's {} games",
-                    totals.games
-                ));
-            }
-            _ => {}
+        let (rows, all) = (self.rows, totals.games);
+        if let Some(wanted) = wanted.filter(|wanted| *wanted > rows) {
+            eprint_line(&format!("warning: got only {rows} of the {wanted} rows"));
+        } else if wanted.is_none() && !self.left_out.is_empty() {
+            let missing = all.saturating_sub(self.games as u64);
+            eprint_line(&format!(
+                "warning: left out {missing} of the cluster's {all} games"
+            ));
         }
         for part in &self.left_out {
             eprint_line(&format!("  {} rows {}", part.rows, part.reason));
@@ -167,33 +159,27 @@ impl Download<'_> {
     /// Explains the difference between the rows that were asked for and the `pulled` ones.
     fn left_out(&self, totals: &DataSummary, pulled: u64) -> Vec<LeftOutRows> {
         let mut parts = Vec::new();
-        let mut add = |rows, cause, reason: &str| {
-            parts.extend((rows > 0).then(|| LeftOutRows {
+        let mut add = |rows, cause, reason| {
+            parts.push(LeftOutRows {
                 rows,
                 cause,
-                reason: reason.to_owned(),
-            }));
+                reason,
+            })
         };
         let failed = self.failed.iter().map(|(rows, _)| u64::from(*rows)).sum();
         if let Some((_, error)) = self.failed.first() {
-            add(
-                failed,
-                LeftOutCause::Failed,
-                &format!("could not be downloaded: {error}"),
-            );
+            let reason = format!("could not be downloaded: {error}");
+            add(failed, LeftOutCause::Failed, reason);
         }
         if self.args.rows.is_none_or(|wanted| wanted > pulled + failed) {
-            add(
-                totals.rows_listed.saturating_sub(totals.rows_available),
-                LeftOutCause::Unavailable,
-                "are on no running node, or come from a faulty node",
-            );
-            add(
-                totals.rows.saturating_sub(totals.rows_listed),
-                LeftOutCause::Unlisted,
-                "are older than the files that the cluster still lists",
-            );
+            let rows = totals.rows_listed.saturating_sub(totals.rows_available);
+            let reason = "are on no running node, or come from a faulty node";
+            add(rows, LeftOutCause::Unavailable, reason.to_owned());
+            let rows = totals.rows.saturating_sub(totals.rows_listed);
+            let reason = "are older than the files that the cluster still lists";
+            add(rows, LeftOutCause::Unlisted, reason.to_owned());
         }
+        parts.retain(|part| part.rows > 0);
         parts
     }
 

@@ -115,57 +115,45 @@ fn print_losses(risk: &RiskAnswer) {
         print_line(&format!("  {}, {}", loss.said, megabytes(loss.bytes)));
     }
     for loss in &risk.configurations {
-        describe(loss)
-            .iter()
-            .for_each(|part| print_line(&format!("  {}: {part}", loss.configuration)));
+        for part in describe(loss) {
+            print_line(&format!("  {}: {part}", loss.configuration));
+        }
     }
     if risk.copying > 0 {
-        print_line(&format!(
-            "stores are about to copy {}",
-            count(risk.copying as usize, "file")
-        ));
+        let files = count(risk.copying as usize, "file");
+        print_line(&format!("stores are about to copy {files}"));
     }
 }
 
 fn describe(loss: &ConfigurationLoss) -> Vec<String> {
-    let others = loss
-        .lost_networks
-        .iter()
-        .rev()
-        .filter(|number| Some(**number) != loss.lost_champion);
-    let mut others: Vec<_> = others.map(ToString::to_string).collect();
-    let networks = count(others.len(), "other network");
-    if others.len() > 8 {
-        others.splice(8.., ["...".to_owned()]);
+    let champion = loss.lost_champion;
+    let mut parts = Vec::from_iter(champion.map(|it| format!("the champion, network {it}")));
+    let mut others = loss.lost_networks.clone();
+    others.retain(|number| Some(*number) != champion);
+    if !others.is_empty() {
+        let networks = count(others.len(), "other network");
+        let newest = joined(others.iter().rev().take(8), ", ");
+        let more = if others.len() > 8 { ", ..." } else { "" };
+        parts.push(format!("{networks}: {newest}{more}"));
     }
-    let parts = [
-        loss.lost_champion
-            .map(|number| format!("the champion, network {number}")),
-        (!others.is_empty()).then(|| format!("{networks}: {}", others.join(", "))),
-        (loss.lost_window_rows > 0).then(|| {
-            format!(
-                "{} of the {} rows in the training window",
-                loss.lost_window_rows, loss.window_rows
-            )
-        }),
-        (loss.lost_old_rows > 0).then(|| format!("{} older rows", loss.lost_old_rows)),
-    ];
-    parts.into_iter().flatten().collect()
+    if loss.lost_window_rows > 0 {
+        let (lost, all) = (loss.lost_window_rows, loss.window_rows);
+        parts.push(format!("{lost} of the {all} rows in the training window"));
+    }
+    if loss.lost_old_rows > 0 {
+        parts.push(format!("{} older rows", loss.lost_old_rows));
+    }
+    parts
 }
 
-#[derive(Debug, Args)]
-#[command(after_help = "\
+pub const WRITE_OFF_EXAMPLES: &str = "\
 Example, after `riftmesh data risk` has shown what no running node has:
   riftmesh data write-off
 `status` and backups then stop missing those files, and they cannot be put back.
 It spares the files of a store that is down, until you retire that store, and
 the champion, its predecessor, the latest network and candidates. The files of a
 task go with `riftmesh job delete`.
-Exit codes: 0 nothing is lost any more, 1 something still is, 3 no node answered")]
-pub struct WriteOffArgs {
-    #[command(flatten)]
-    ask: AskArgs,
-}
+Exit codes: 0 nothing is lost any more, 1 something still is, 3 no node answered";
 
 #[derive(Serialize)]
 struct WrittenOff {
@@ -173,7 +161,7 @@ struct WrittenOff {
     still_lost: Vec<OwnerLoss>,
 }
 
-pub fn write_off(WriteOffArgs { ask }: &WriteOffArgs) -> anyhow::Result<Exit> {
+pub fn write_off(ask: &AskArgs) -> anyhow::Result<Exit> {
     let risk = || ask.client().get::<RiskAnswer>(&risk_path(&[]));
     let files = |losses: &[OwnerLoss]| losses.iter().map(|loss| loss.files).sum::<u64>();
     let mut still_lost = risk()?.answer.losses;
