@@ -14,7 +14,7 @@ use crate::cli::common::address::ignoring_login;
 use crate::cli::common::dates::relative_time;
 use crate::cli::common::order::{OrderArgs, order};
 use crate::cli::common::query::{AskArgs, ask_and_print, print_of_node};
-use crate::output::{Table, print_answer, print_line, print_text};
+use crate::output::{Table, joined, print_answer, print_line, print_text};
 
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
@@ -107,6 +107,7 @@ fn print_known(known: &CertificatesAnswer) {
 
 fn print_own(certificate: &CertificateAnswer) {
     let now = wall_clock();
+    let when = |time| relative_time(time, now);
     print_text(&format!(
         "{} of cluster {}, certified by authority {}",
         certificate.role,
@@ -118,24 +119,17 @@ fn print_own(certificate: &CertificateAnswer) {
     } else {
         "by the voters"
     };
-    print_text(&format!(
-        "expires {}, is renewed {} {who}",
-        relative_time(certificate.expires, now),
-        relative_time(certificate.renews, now),
-    ));
+    let (expires, renews) = (when(certificate.expires), when(certificate.renews));
+    print_text(&format!("expires {expires}, is renewed {renews} {who}"));
     if let Some(end) = certificate.authority_expires {
-        print_text(&format!(
-            "the authority expires {}",
-            relative_time(end, now)
-        ));
+        print_text(&format!("the authority expires {}", when(end)));
     }
     if let [_, others @ ..] = certificate.trusted.as_slice()
         && !others.is_empty()
     {
-        let names: Vec<_> = others.iter().map(|other| other.short()).collect();
         print_text(&format!(
             "the authority is being replaced: {} is trusted too (`cert rotate-ca --status`)",
-            names.join(", ")
+            joined(others.iter().map(|other| other.short()), ", ")
         ));
     }
     print_text(&format!("key {}", certificate.key.short()));
@@ -143,7 +137,7 @@ fn print_own(certificate: &CertificateAnswer) {
         let verb = if end <= now { "expired" } else { "expires" };
         print_text(&format!(
             "the certificate of --api-cert {verb} {}; riftmesh does not renew it",
-            relative_time(end, now)
+            when(end)
         ));
     }
     for (reason, count) in &certificate.refused {

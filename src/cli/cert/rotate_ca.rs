@@ -48,22 +48,18 @@ pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
     let end = Instant::now() + args.wait;
     let fetch = || client.get::<AuthorityAnswer>("/v1/authority");
     let before = fetch()?;
-    match (&before.answer.rotation, args.status) {
-        (_, true) => return print_progress(&args.ask, &before),
-        (None, false) if args.abort || args.force => {
-            anyhow::bail!("the authority is not being replaced");
-        }
-        (Some(_), false) if args.abort => {
+    match &before.answer.rotation {
+        _ if args.status => return print_progress(&args.ask, &before),
+        None if args.abort || args.force => anyhow::bail!("the authority is not being replaced"),
+        None => drop(client.post::<CertificateAnswer>("/v1/authority/rotate", &())?),
+        Some(_) if args.abort => {
             send_order(&args.ask, Order::AbortRotation)?;
             return print_progress(&args.ask, &fetch()?);
         }
-        (Some(rotation), false) if args.force => {
+        Some(rotation) if args.force => {
             send_order(&args.ask, Order::ForceRotation(rotation.phase))?;
         }
-        (Some(_), false) => {}
-        (None, false) => {
-            client.post::<CertificateAnswer>("/v1/authority/rotate", &())?;
-        }
+        Some(_) => {}
     }
     let mut last_line = String::new();
     loop {

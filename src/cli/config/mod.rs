@@ -12,7 +12,6 @@ use clap::Subcommand;
 
 use self::set::{SET_EXAMPLES, WriteArgs};
 use crate::cli::Exit;
-use crate::cli::common::order::OrderArgs;
 use crate::cli::common::query::AskArgs;
 
 #[derive(Debug, Subcommand)]
@@ -58,8 +57,6 @@ Exit codes: 0 shown, 1 there is no such setting, 3 no node answered")]
         value: OsString,
         #[command(flatten)]
         write: WriteArgs,
-        #[command(flatten)]
-        ask: OrderArgs,
     },
     /// Delete a setting
     #[command(after_help = SET_EXAMPLES)]
@@ -68,8 +65,6 @@ Exit codes: 0 shown, 1 there is no such setting, 3 no node answered")]
         key: String,
         #[command(flatten)]
         write: WriteArgs,
-        #[command(flatten)]
-        ask: OrderArgs,
     },
     /// List recent changes, newest first
     #[command(after_help = "\
@@ -97,13 +92,8 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
         ConfigCommand::List(ask) => show::list(&ask),
         ConfigCommand::Show { key, ask } => show::run(&key, &ask),
         ConfigCommand::Get { key, ask } => get::run(key.as_deref(), &ask),
-        ConfigCommand::Set {
-            key,
-            value,
-            write,
-            ask,
-        } => set::run(key, Some(value), &write, &ask),
-        ConfigCommand::Unset { key, write, ask } => set::run(key, None, &write, &ask),
+        ConfigCommand::Set { key, value, write } => set::run(key, Some(value), &write),
+        ConfigCommand::Unset { key, write } => set::run(key, None, &write),
         ConfigCommand::History { key, ask } => get::history(key, &ask),
         ConfigCommand::TestWebhook(ask) => webhook::test(&ask),
     }

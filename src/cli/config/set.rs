@@ -41,14 +41,12 @@ pub struct WriteArgs {
     /// Author to record in the history
     #[arg(long, default_value = "operator")]
     by: String,
+    #[command(flatten)]
+    ask: OrderArgs,
 }
 
-pub fn run(
-    key: String,
-    value: Option<OsString>,
-    write: &WriteArgs,
-    ask: &OrderArgs,
-) -> anyhow::Result<Exit> {
+pub fn run(key: String, value: Option<OsString>, write: &WriteArgs) -> anyhow::Result<Exit> {
+    let ask = &write.ask;
     let guard = match (&write.lock, &write.token) {
         (Some(name), Some(token)) => Some(LockGuard {
             name: name.clone(),

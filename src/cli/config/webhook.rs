@@ -34,10 +34,9 @@ pub fn read(source: &SecretOrFile) -> anyhow::Result<String> {
 }
 
 pub fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
-    let envelope = ask
-        .client()
-        .post::<SealAnswer>("/v1/webhook/seal", &SealRequest { address })?;
-    Ok(envelope.answer.sealed)
+    let request = SealRequest { address };
+    let answer: SealAnswer = ask.client().post("/v1/webhook/seal", &request)?.answer;
+    Ok(answer.sealed)
 }
 
 pub fn test(ask: &AskArgs) -> anyhow::Result<Exit> {

@@ -84,7 +84,8 @@ fn check(
         let walked = walk(Some(link), 1, |hash| {
             let here = read(hash)?;
             alone = here.is_none();
-            let whole = here.or_else(|| in_state(state, hash));
+            let in_state = || state.archive_outbox().find(|(link, ..)| link.hash == *hash);
+            let whole = here.or_else(|| Some(in_state()?.1.to_vec()));
             let whole = whole.ok_or_else(|| "the file is missing".to_owned())?;
             bytes = whole.len() as u64;
             Ok(whole)
@@ -110,12 +111,6 @@ fn check(
         at = walked.next;
     }
     found
-}
-
-fn in_state(state: &State, hash: &BlobHash) -> Option<Vec<u8>> {
-    let mut outbox = state.archive_outbox();
-    let kept = outbox.find(|(link, ..)| link.hash == *hash);
-    kept.map(|(_, bytes, _)| bytes.to_vec())
 }
 
 fn lines(report: &ArchiveReport) -> Vec<String> {

@@ -5,6 +5,7 @@ mod ping;
 
 use std::path::PathBuf;
 
+use anyhow::bail;
 use clap::{Args, Subcommand};
 use riftmesh_api::answers::{CertificateAnswer, QuorumAnswer, TimingAnswer};
 use riftmesh_base::{Millis, NodeId, Role};
@@ -94,25 +95,22 @@ fn print_timing(timing: &TimingAnswer) {
 
 /// Asks the first node that responds to leave. Never falls back to another address, which would stop an unchecked node.
 fn leave(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let (own, node) = ask
-        .client()
-        .get_and_pin::<CertificateAnswer>("/v1/certificate")?;
+    const FORCE: &str = "use --force to leave anyway";
+    let client = ask.client();
+    let (own, node) = client.get_and_pin::<CertificateAnswer>("/v1/certificate")?;
     if !force && own.answer.role == Role::Voter {
         // A voter may leave only if the other voters form a quorum.
         let quorum: QuorumAnswer = node.get("/v1/quorum")?.answer;
-        let obstacle = match quorum.failure_tolerance {
-            _ if quorum.voters.iter().all(|voter| voter.node != own.node) => None,
-            Some(1..) => None,
-            Some(0) => Some(format!(
-                "{} is a voter, and the others do not form a quorum without it",
+        let is_voter = quorum.voters.iter().any(|voter| voter.node == own.node);
+        match quorum.failure_tolerance {
+            Some(0) if is_voter => bail!(
+                "{} is a voter, and the others do not form a quorum without it; {FORCE}",
                 own.name
-            )),
-            None => {
-                Some("no quorum could be confirmed, so the cluster may need this voter".to_owned())
+            ),
+            None if is_voter => {
+                bail!("no quorum could be confirmed, so the cluster may need this voter; {FORCE}")
             }
-        };
-        if let Some(obstacle) = obstacle {
-            anyhow::bail!("{obstacle}; use --force to leave anyway");
+            _ => {}
         }
     }
     let envelope = node.post::<NodeId>("/v1/mesh/leave", &())?;

@@ -42,8 +42,8 @@ struct PingReport {
     to: String,
     node: NodeId,
     address: String,
-    sent: u32,
-    lost: u32,
+    sent: usize,
+    lost: usize,
     min_us: Option<u64>,
     median_us: Option<u64>,
     max_us: Option<u64>,
@@ -55,14 +55,14 @@ impl PingReport {
     fn new(from: &str, to: &str, pings: &[PingAnswer], first: &PingAnswer) -> Self {
         let mut answered: Vec<_> = pings.iter().filter_map(|ping| ping.rtt_us).collect();
         answered.sort_unstable();
-        let lost = pings.len() - answered.len();
+
         Self {
             from: from.to_owned(),
             to: to.to_owned(),
             node: first.node,
             address: first.address.clone(),
-            sent: u32::try_from(pings.len()).unwrap_or(u32::MAX),
-            lost: u32::try_from(lost).unwrap_or(u32::MAX),
+            sent: pings.len(),
+            lost: pings.len() - answered.len(),
             min_us: answered.first().copied(),
             median_us: answered.get(answered.len() / 2).copied(),
             max_us: answered.last().copied(),
@@ -71,7 +71,7 @@ impl PingReport {
     }
 
     fn lines(&self) -> Vec<String> {
-        let percent = 100 * u64::from(self.lost) / u64::from(self.sent.max(1));
+        let percent = 100 * self.lost / self.sent.max(1);
         let counts = format!("{} sent, {} lost ({percent} %)", self.sent, self.lost);
         let times = match (self.min_us, self.median_us, self.max_us) {
             (Some(min), Some(median), Some(max)) => {

@@ -50,10 +50,8 @@ pub fn run(args: &InspectArgs) -> anyhow::Result<Exit> {
     let files = ModelFiles::find(&args.path, args.weights.as_deref())?;
     let checkpoint = files.read()?;
     let fit = || {
-        anyhow::Ok(check_compatible(
-            &checkpoint,
-            (&checkpoint.manifest.configuration).try_into()?,
-        )?)
+        let configuration = (&checkpoint.manifest.configuration).try_into()?;
+        anyhow::Ok(check_compatible(&checkpoint, configuration)?)
     };
     let found = Inspection {
         parameters: checkpoint.parameters(),
@@ -75,9 +73,7 @@ fn tensors(checkpoint: &Checkpoint) -> Vec<TensorLine> {
             name: tensor.name.clone(),
             shape: tensor.shape.clone(),
             rms: (squares / values.len().max(1) as f64).sqrt(),
-            largest: values
-                .iter()
-                .fold(0.0, |largest, value| value.abs().max(largest)),
+            largest: values.iter().map(|it| it.abs()).fold(0.0, f32::max),
         }
     };
     checkpoint.stored_tensors().iter().map(line).collect()

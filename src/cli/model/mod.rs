@@ -129,10 +129,29 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
         ModelCommand::Lineage(args) => show::lineage(&args.model, &args.ask),
         ModelCommand::Import { path, weights, ask } => import(ask, path, weights.as_deref()),
         ModelCommand::Export(args) => export::run(args),
-        ModelCommand::Promote { model, ask } => promote(model, ask),
-        ModelCommand::Reject { model, reason, ask } => reject(model, reason, ask),
+        ModelCommand::Promote { model, ask } => {
+            decide(ask, model, |model, expected| Order::JudgeModel {
+                configuration: model.configuration,
+                model: model.entry.record.hash,
+                expected,
+            })
+        }
+        ModelCommand::Reject { model, reason, ask } => {
+            decide(ask, model, |model, _| Order::RejectModel {
+                configuration: model.configuration,
+                model: model.entry.record.hash,
+                reason: reason.clone(),
+            })
+        }
         ModelCommand::Inspect(args) => inspect::run(args),
-        ModelCommand::Rollback { model, reason, ask } => rollback(model, reason, ask),
+        ModelCommand::Rollback { model, reason, ask } => {
+            decide(ask, model, |model, expected| Order::RollBackModel {
+                configuration: model.configuration,
+                model: model.entry.record.hash,
+                expected,
+                reason: reason.clone(),
+            })
+        }
     }
 }
 
@@ -173,7 +192,7 @@ Exit codes: 0 done, 1 refused: the match results are insufficient, or the champi
 fn decide(
     ask: &OrderArgs,
     wanted: &str,
-    make: impl FnOnce(&ModelAnswer, Option<BlobHash>) -> Order,
+    make: impl FnOnce(ModelAnswer, Option<BlobHash>) -> Order,
 ) -> anyhow::Result<Exit> {
     let is_alias = matches!(wanted.split(':').next(), Some("champion" | "latest"));
     ensure!(
@@ -183,41 +202,15 @@ fn decide(
     let client = ask.ask.client();
     let model: ModelAnswer = client.get(&model_path(wanted))?.answer;
     let models: Vec<ModelAnswer> = client.get("/v1/models")?.answer;
-    let mut champions = models
-        .iter()
-        .filter(|other| other.configuration == model.configuration && other.champion);
-    let expected = champions.next().map(|champion| champion.entry.record.hash);
-    let exit = order(ask, make(&model, expected), outcome_text)?;
+    let is_champion = |it: &&ModelAnswer| it.configuration == model.configuration && it.champion;
+    let champion = models.iter().find(is_champion);
+    let expected = champion.map(|champion| champion.entry.record.hash);
+    let hash = model.entry.record.hash.short();
+    let exit = order(ask, make(model, expected), outcome_text)?;
     if exit == Exit::NotKnown && is_alias {
         eprint_line(&format!(
-            "`{wanted}` was {}: use that hash with --repeat",
-            model.entry.record.hash.short()
+            "`{wanted}` was {hash}: use that hash with --repeat"
         ));
     }
     Ok(exit)
-}
-
-fn promote(model: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
-    decide(ask, model, |model, expected| Order::JudgeModel {
-        configuration: model.configuration.clone(),
-        model: model.entry.record.hash,
-        expected,
-    })
-}
-
-fn reject(model: &str, reason: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
-    decide(ask, model, |model, _| Order::RejectModel {
-        configuration: model.configuration.clone(),
-        model: model.entry.record.hash,
-        reason: reason.to_owned(),
-    })
-}
-
-fn rollback(model: &str, reason: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
-    decide(ask, model, |model, expected| Order::RollBackModel {
-        configuration: model.configuration.clone(),
-        model: model.entry.record.hash,
-        expected,
-        reason: reason.to_owned(),
-    })
 }

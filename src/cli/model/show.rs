@@ -28,19 +28,15 @@ fn print_model(model: &ModelAnswer) {
     let (number, hash, configuration) = (entry.number, record.hash, &model.configuration);
     print_text(format!("#{number} {hash} of {configuration}: {word}{comma}{reason}").trim_end());
     let say = |name: &str, value: &str| print_text(&format!("  {name:<10}{value}"));
-    say(
-        "shape",
-        &format!("{}, {} bytes", record.shape, record.bytes),
-    );
+    let shape = format!("{}, {} bytes", record.shape, record.bytes);
+    say("shape", &shape);
     say("parent", &shown_or(record.parent, "none"));
     let date = |date: &Option<String>, at| format_date(date.as_deref(), at);
     say("entered", &date(&model.registered_date, entry.registered));
     say("changed", &date(&model.changed_date, entry.changed));
     let (steps, rows) = (record.steps, record.rows);
-    say(
-        "trained",
-        &format!("{steps} steps, {rows} training rows available"),
-    );
+    let trained = format!("{steps} steps, {rows} training rows available");
+    say("trained", &trained);
     let score = MatchScore::new(evidence.wins, evidence.losses, &evidence.openings.0);
     if score.games() > 0 {
         let score = score_text(&score, 0.5);
