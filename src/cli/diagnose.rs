@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use riftmesh_api::answers::{Envelope, MemberAnswer};
-use riftmesh_api::client::{ApiClient, AskError, RatePatience};
+use riftmesh_api::client::{ApiClient, RatePatience};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::diagnosis::NodeDiagnosis;
 use riftmesh_base::text::printable;
@@ -25,6 +25,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::Exit;
+use crate::cli::common::nodes::MemberList;
 use crate::cli::common::query::AskArgs;
 use crate::output::{count, eprint_line, print_answer, print_line};
 /// The number of reasons for missing parts that are printed. The archive lists all.
@@ -46,8 +47,14 @@ pub struct DiagnoseArgs {
 
 pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
     let began = Instant::now();
-    let mut archive = DiagnosisArchive::create(&args.out)?;
-    let (members, voter) = list_members(&args.ask)?;
+    // The file gets its name when it is complete, and only its owner may read it.
+    let file = OutputFile::create_private(&args.out, Replace::Nothing)?;
+    let file = GzEncoder::new(file, Compression::fast());
+    let mut archive = DiagnosisArchive(tar::Builder::new(file));
+    let (mut members, voter): (MemberList, _) = args.ask.client().get_and_pin("/v1/members")?;
+    // A worker passes on a voter's list, but every node answers this route itself.
+    let own = voter.get::<serde::de::IgnoredAny>("/v1/certificate")?;
+    (members.node, members.name) = (own.node, own.name);
     let nodes = count(members.answer.len(), "node");
     eprint_line(&format!(
         "asking {nodes} through {}, for at most {} s",
@@ -60,18 +67,9 @@ pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
         eprint_line("warning: a worker describes no other node; ask a voter with --addr");
     }
     let summary = collect(&voter, members, began, &mut archive)?;
-    archive.finish()?;
+    archive.0.into_inner()?.finish()?.finish()?;
     print_answer(args.ask.json, &summary, || print(args, &summary))?;
     Ok(Exit::Ok)
-}
-
-/// Returns the members under the name of the node that was asked, and a client for that node.
-fn list_members(ask: &AskArgs) -> Result<(Envelope<Vec<MemberAnswer>>, ApiClient), AskError> {
-    let (mut members, client) = ask.client().get_and_pin("/v1/members")?;
-    // A worker passes on a voter's list, but every node answers this route itself.
-    let own = client.get::<serde::de::IgnoredAny>("/v1/certificate")?;
-    (members.node, members.name) = (own.node, own.name);
-    Ok((members, client))
 }
 
 fn print(args: &DiagnoseArgs, summary: &DiagnosisSummary) {
@@ -97,23 +95,12 @@ fn print(args: &DiagnoseArgs, summary: &DiagnosisSummary) {
     }
 }
 
-/// A gzipped tar file that gets its name when it is complete. Only its owner may read it.
-pub struct DiagnosisArchive(tar::Builder<GzEncoder<OutputFile>>);
+/// A gzipped tar file whose text is redacted.
+struct DiagnosisArchive(tar::Builder<GzEncoder<OutputFile>>);
 
 impl DiagnosisArchive {
-    /// Starts an archive next to `out`, which must not exist.
-    pub fn create(out: &Path) -> io::Result<Self> {
-        let file = OutputFile::create_private(out, Replace::Nothing)?;
-        let file = GzEncoder::new(file, Compression::fast());
-        Ok(Self(tar::Builder::new(file)))
-    }
-
-    pub fn add_lines<L: AsRef<str>>(
-        &mut self,
-        path: &str,
-        lines: impl IntoIterator<Item = L>,
-    ) -> io::Result<()> {
-        let lines = lines.into_iter().map(|line| redact(line.as_ref()) + "\n");
+    fn add_lines(&mut self, path: &str, lines: &[impl AsRef<str>]) -> io::Result<()> {
+        let lines = lines.iter().map(|line| redact(line.as_ref()) + "\n");
         let text: String = lines.collect();
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
@@ -125,12 +112,8 @@ impl DiagnosisArchive {
         self.0.append_data(&mut header, path, text.as_bytes())
     }
 
-    pub fn add_json(&mut self, path: &str, value: &impl Serialize) -> io::Result<()> {
-        self.add_lines(path, [serde_json::to_string_pretty(value)?])
-    }
-
-    pub fn finish(self) -> io::Result<()> {
-        self.0.into_inner()?.finish()?.finish().map(drop)
+    fn add_json(&mut self, path: &str, value: &impl Serialize) -> io::Result<()> {
+        self.add_lines(path, &[serde_json::to_string_pretty(value)?])
     }
 }
 
@@ -151,14 +134,14 @@ const CLUSTER_PARTS: [&str; 7] = [
 ];
 
 #[derive(Debug, Serialize)]
-pub struct DiagnosisSummary {
-    pub date: Option<String>,
+struct DiagnosisSummary {
+    date: Option<String>,
     /// The name of the node that was asked.
-    pub through: String,
-    pub nodes: usize,
-    pub answered: usize,
+    through: String,
+    nodes: usize,
+    answered: usize,
     /// The reason for each part that could not be fetched.
-    pub missing: BTreeMap<String, String>,
+    missing: BTreeMap<String, String>,
 }
 
 enum Part<'a> {
@@ -174,7 +157,7 @@ enum Content {
 /// Fills the archive. Only a failure to write it is an error.
 fn collect(
     voter: &ApiClient,
-    mut members: Envelope<Vec<MemberAnswer>>,
+    mut members: MemberList,
     began: Instant,
     archive: &mut DiagnosisArchive,
 ) -> io::Result<DiagnosisSummary> {
@@ -211,16 +194,14 @@ fn collect(
 
 impl Part<'_> {
     fn fetch(&self, voter: &ApiClient, began: Instant) -> Result<Content, String> {
-        let left = DEADLINE
-            .saturating_sub(began.elapsed())
-            .min(REQUEST_DEADLINE);
+        let remaining = DEADLINE.saturating_sub(began.elapsed());
+        let left = remaining.min(REQUEST_DEADLINE);
         if left.is_zero() {
             return Err("not asked, because the time was up".to_owned());
         }
-        let spare = DEADLINE.saturating_sub(began.elapsed() + left);
-        let voter = voter
-            .clone()
-            .with_patience(Some(RatePatience::new(spare, spare, |_| ())));
+        let spare = remaining - left;
+        let patience = RatePatience::new(spare, spare, |_| ());
+        let voter = voter.clone().with_patience(Some(patience));
         let content = match self {
             Self::Cluster(name) => voter
                 .get_within(&format!("/v1/{name}"), left)
@@ -258,31 +239,23 @@ impl Part<'_> {
                 if let Some(error) = node.events_error.clone() {
                     summary.missing.insert(format!("{path}/events"), error);
                 }
-                store_node(&path, &node, archive)
+                archive.add_json(&format!("{path}/state.json"), &node.state)?;
+                archive.add_json(&format!("{path}/options.json"), &node.options)?;
+                archive.add_lines(&format!("{path}/metrics.txt"), &[node.metrics.trim_end()])?;
+                archive.add_lines(&format!("{path}/log.txt"), &node.log)?;
+                let events = Vec::from_iter(node.events.iter().map(|it| json!(it).to_string()));
+                if !events.is_empty() {
+                    archive.add_lines(&format!("{path}/events.ndjson"), &events)?;
+                }
+                Ok(())
             }
             Err(reason) => {
-                archive.add_lines(&format!("{path}/missing.txt"), [&reason])?;
+                archive.add_lines(&format!("{path}/missing.txt"), &[&reason])?;
                 summary.missing.insert(path, reason);
                 Ok(())
             }
         }
     }
-}
-
-fn store_node(
-    folder: &str,
-    node: &NodeDiagnosis,
-    archive: &mut DiagnosisArchive,
-) -> io::Result<()> {
-    archive.add_json(&format!("{folder}/state.json"), &node.state)?;
-    archive.add_json(&format!("{folder}/options.json"), &node.options)?;
-    archive.add_lines(&format!("{folder}/metrics.txt"), [node.metrics.trim_end()])?;
-    archive.add_lines(&format!("{folder}/log.txt"), &node.log)?;
-    if !node.events.is_empty() {
-        let events = node.events.iter().map(|event| json!(event).to_string());
-        archive.add_lines(&format!("{folder}/events.ndjson"), events)?;
-    }
-    Ok(())
 }
 
 /// Nodes choose their own names, which need be neither unique nor safe in a path.

@@ -21,53 +21,39 @@ fn variable(position: usize) -> String {
     format!("RIFTMESH_ARGUMENT_{position}")
 }
 
-/// A command line without secrets, and the variables that hold them.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Hidden {
-    words: Vec<OsString>,
-    variables: Vec<(String, OsString)>,
-}
-
-impl Hidden {
-    fn of(typed: &[OsString]) -> Self {
-        let is_node = [["node", "run"], ["service", "install"]]
-            .iter()
-            .any(|command| typed.iter().skip(1).take(2).eq(command));
-        let (mut hidden, mut before) = (Self::default(), "");
-        for word in typed {
-            let text = word.to_str().unwrap_or_default();
-            let joined = text.split_once('=').filter(|_| text.starts_with("--"));
-            let (option, value) = joined.unwrap_or((before, text));
-            before = text;
-            let is_literal =
-                !value.trim().is_empty() && !value.starts_with(['@', '-']) && value != PLACEHOLDER;
-            if is_literal && is_node && option == JOIN_OPTION {
-                // A rollout passes the arguments on to any build, and all of them read this variable.
-                hidden
-                    .words
-                    .truncate(hidden.words.len() - usize::from(joined.is_none()));
-                hidden
-                    .variables
-                    .push((JOIN_VARIABLE.to_owned(), value.into()));
-            } else if is_literal
-                && (ADDRESS_OPTIONS.contains(&option) || (!is_node && value.contains(KEY_PREFIX)))
-            {
-                hidden
-                    .variables
-                    .push((variable(hidden.words.len()), word.clone()));
-                hidden.words.push(PLACEHOLDER.into());
-            } else {
-                hidden.words.push(word.clone());
-            }
+/// Returns a command line without secrets, and the variables that hold them.
+fn without_secrets(typed: &[OsString]) -> (Vec<OsString>, Vec<(String, OsString)>) {
+    let is_node = [["node", "run"], ["service", "install"]]
+        .iter()
+        .any(|command| typed.iter().skip(1).take(2).eq(command));
+    let (mut words, mut variables, mut before) = (Vec::new(), Vec::new(), "");
+    for word in typed {
+        let text = word.to_str().unwrap_or_default();
+        let joined = text.split_once('=').filter(|_| text.starts_with("--"));
+        let (option, value) = joined.unwrap_or((before, text));
+        before = text;
+        let is_literal =
+            !value.trim().is_empty() && !value.starts_with(['@', '-']) && value != PLACEHOLDER;
+        if is_literal && is_node && option == JOIN_OPTION {
+            // A rollout passes the arguments on to any build, and all of them read this variable.
+            words.truncate(words.len() - usize::from(joined.is_none()));
+            variables.push((JOIN_VARIABLE.to_owned(), value.into()));
+        } else if is_literal
+            && (ADDRESS_OPTIONS.contains(&option) || (!is_node && value.contains(KEY_PREFIX)))
+        {
+            variables.push((variable(words.len()), word.clone()));
+            words.push(PLACEHOLDER.into());
+        } else {
+            words.push(word.clone());
         }
-        hidden
     }
+    (words, variables)
 }
 
 /// Returns the arguments as they were typed, in a process whose own arguments hold no secret.
 pub fn arguments() -> anyhow::Result<Vec<OsString>> {
     let typed: Vec<_> = std::env::args_os().collect();
-    let Hidden { words, variables } = Hidden::of(&typed);
+    let (words, variables) = without_secrets(&typed);
     if let Some((name, rest)) = words.split_first().filter(|_| !variables.is_empty()) {
         let mut command = Command::new(executable::running());
         let error = command.arg0(name).args(rest).envs(variables).exec();
@@ -85,15 +71,13 @@ mod tests {
     use super::*;
 
     fn hide(line: &str) -> (String, String) {
-        let hidden = Hidden::of(&Vec::from_iter(line.split(' ').map(OsString::from)));
-        let again = Hidden::of(&hidden.words);
-        assert!(
-            again.variables.is_empty(),
-            "it would execute itself for ever"
-        );
-        let variables = hidden.variables.iter();
+        let (words, variables) =
+            without_secrets(&Vec::from_iter(line.split(' ').map(OsString::from)));
+        let (_, again) = without_secrets(&words);
+        assert!(again.is_empty(), "it would execute itself for ever");
+        let variables = variables.iter();
         let variables = variables.map(|(name, value)| format!("{name}={}", value.display()));
-        let words = hidden.words.join(std::ffi::OsStr::new(" "));
+        let words = words.join(std::ffi::OsStr::new(" "));
         (
             Vec::from_iter(variables).join(" "),
             words.display().to_string(),

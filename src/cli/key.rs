@@ -77,16 +77,14 @@ pub fn run(command: KeyCommand) -> anyhow::Result<Exit> {
         KeyCommand::Create(args) => create(args),
         KeyCommand::List(store) => list(&store),
         KeyCommand::Owner(args) => print_owner_key(&args),
-        KeyCommand::Revoke { id, store } => revoke(&id, &store),
+        KeyCommand::Revoke { id, store } => {
+            let mut key = store.find(&id)?;
+            store.change(KeyVerb::Revoke(key.id))?;
+            key.revoked = true;
+            print_done(&store.ask, &key, &format!("key {} is revoked", key.id))
+        }
         KeyCommand::Rotate(args) => rotate(&args),
     }
-}
-
-fn revoke(wanted: &str, store: &KeyStore) -> anyhow::Result<Exit> {
-    let mut key = store.find(wanted)?;
-    store.change(KeyVerb::Revoke(key.id))?;
-    key.revoked = true;
-    print_done(&store.ask, &key, &format!("key {} is revoked", key.id))
 }
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
@@ -154,7 +152,7 @@ impl KeyStore {
         let id = whole.map(|key| key.id()).or_else(|| wanted.parse().ok());
         keys.retain(|key| Some(key.id) == id || (key.name == wanted && !wanted.is_empty()));
         // A rotation leaves the name on the old key too.
-        let now = riftmesh_base::time::wall_clock();
+        let now = wall_clock();
         if keys.iter().any(|key| key.check_active(now).is_ok()) {
             keys.retain(|key| key.check_active(now).is_ok());
         }
@@ -266,13 +264,12 @@ pub struct RotateKeyArgs {
 fn rotate(args: &RotateKeyArgs) -> anyhow::Result<Exit> {
     let old = args.store.find(&args.id)?;
     let (key, created) = (ApiKey::generate(), wall_clock());
+    let lifetime = old.expires.map(|expires| expires.since(old.created));
     let new = KeyRecord {
         id: key.id(),
         hash: key.hash(),
         created,
-        expires: old
-            .expires
-            .map(|expires| created + expires.since(old.created)),
+        expires: lifetime.map(|lifetime| created + lifetime),
         ..old
     };
     let verb = KeyVerb::Rotate {

@@ -70,8 +70,11 @@ pub fn run(command: LearnCommand) -> anyhow::Result<Exit> {
         LearnCommand::List(ask) => print(&ask, &listed(&ask)?, table),
         LearnCommand::Show { configuration, ask } => show(configuration.as_ref(), &ask),
         LearnCommand::Set(args) => set(args),
-        LearnCommand::Unset(args) => unset(&args),
-        LearnCommand::Add(args) => add(&args),
+        LearnCommand::Unset(args) => {
+            let key = setting_key(args.configuration.0.as_ref(), &args.key);
+            args.writer.write(vec![(key, None)])
+        }
+        LearnCommand::Add(args) => write_states(&args, ListState::Learning, None),
         LearnCommand::Resume(args) => set_state(&args, ListState::Learning),
         LearnCommand::Pause(args) => set_state(&args, ListState::Paused),
         LearnCommand::Remove(args) => set_state(&args, ListState::Removed),
@@ -80,10 +83,9 @@ pub fn run(command: LearnCommand) -> anyhow::Result<Exit> {
 
 fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressAnswer>>, AskError> {
     let mut envelope: Envelope<Vec<ProgressAnswer>> = ask.client().get("/v1/progress")?;
-    let is_listed = |learning: &LearningAnswer| learning.state != LearningState::Removed;
-    envelope
-        .answer
-        .retain(|progress| progress.learning.as_ref().is_some_and(is_listed));
+    let is_listed = |it: &LearningAnswer| it.state != LearningState::Removed;
+    let all = &mut envelope.answer;
+    all.retain(|it| it.learning.as_ref().is_some_and(is_listed));
     Ok(envelope)
 }
 
@@ -94,10 +96,10 @@ fn print(
     lines: fn(&[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String>,
 ) -> anyhow::Result<Exit> {
     print_envelope(ask, envelope, |all| {
-        let all = all.iter();
-        let all: Vec<_> = all
-            .filter_map(|progress| Some((progress, progress.learning.as_ref()?)))
-            .collect();
+        let learned = all
+            .iter()
+            .filter_map(|it| Some((it, it.learning.as_ref()?)));
+        let all = Vec::from_iter(learned);
         if all.is_empty() {
             print_line(
                 "no configuration is on the list; add one with `riftmesh learn add hex8_2p`",
@@ -128,23 +130,16 @@ fn table(all: &[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String> {
 fn show(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let mut envelope = listed(ask)?;
     if let Some(name) = only {
-        envelope
-            .answer
-            .retain(|progress| progress.configuration == *name);
+        envelope.answer.retain(|it| it.configuration == *name);
         ensure!(
             !envelope.answer.is_empty(),
             "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
         );
     }
-    print(ask, &envelope, |all| {
-        let each = all
-            .iter()
-            .map(|(progress, learning)| lines(progress, learning));
-        each.flatten().collect()
-    })
+    print(ask, &envelope, |all| all.iter().flat_map(lines).collect())
 }
 
-fn lines(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
+fn lines((progress, learning): &(&ProgressAnswer, &LearningAnswer)) -> Vec<String> {
     let values = Table::of(&learning.values)
         .whole("KEY", |it| &it.key)
         .cut("VALUE", |it| &it.value)
@@ -220,10 +215,8 @@ Exit codes: 0 done, 1 refused, 3 no node answered, 4 outcome unknown",
 struct OneOrAll(Option<ConfigurationName>);
 
 fn one_or_all(text: &str) -> Result<OneOrAll, UnknownConfiguration> {
-    (text != "all")
-        .then(|| parse_configuration(text))
-        .transpose()
-        .map(OneOrAll)
+    let name = (text != "all").then(|| parse_configuration(text));
+    name.transpose().map(OneOrAll)
 }
 
 #[derive(Debug, Args)]
@@ -281,46 +274,37 @@ fn set(args: SetValueArgs) -> anyhow::Result<Exit> {
     args.writer.write(settings.collect())
 }
 
-fn unset(args: &UnsetValueArgs) -> anyhow::Result<Exit> {
-    let key = setting_key(args.configuration.0.as_ref(), &args.key);
-    args.writer.write(vec![(key, None)])
-}
-
-fn add(args: &ListChangeArgs) -> anyhow::Result<Exit> {
-    let named: WeightedConfigurations = args.configurations.iter().cloned().collect();
-    let settings = named
-        .names()
-        .flat_map(|name| state_settings(name, named.weight(name), ListState::Learning));
-    args.writer.write(settings.collect())
-}
-
-fn state_settings(
-    name: &ConfigurationName,
-    weight: Option<u32>,
-    state: ListState,
-) -> Vec<(String, Option<String>)> {
-    let weight = weight.map(|weight| ("weight", weight.to_string()));
-    let values = weight.into_iter().chain([(STATE, word(&state))]);
-    values
-        .map(|(key, value)| (setting_key(Some(name), key), Some(value)))
-        .collect()
-}
-
 /// Runs `learn pause`, `resume` or `remove`, for which `all` means all that are on the list.
 fn set_state(args: &ListChangeArgs, state: ListState) -> anyhow::Result<Exit> {
+    write_states(args, state, Some(listed(&args.writer.ask)?.answer))
+}
+
+/// Writes the weights and the state of the named configurations. With `known`, it writes only to those.
+fn write_states(
+    args: &ListChangeArgs,
+    state: ListState,
+    known: Option<Vec<ProgressAnswer>>,
+) -> anyhow::Result<Exit> {
     let named: WeightedConfigurations = args.configurations.iter().cloned().collect();
-    let known = listed(&args.writer.ask)?.answer;
     let is_all = named.names().count() == Configuration::ALL.len();
     let mut settings = Vec::new();
     for name in named.names() {
-        if known.iter().all(|known| known.configuration != *name) {
+        if let Some(known) = &known
+            && known.iter().all(|known| known.configuration != *name)
+        {
             ensure!(
                 is_all,
                 "this cluster does not learn {name}; see `riftmesh learn list`"
             );
             continue;
         }
-        settings.extend(state_settings(name, named.weight(name), state));
+        let setting = |key, value| (setting_key(Some(name), key), Some(value));
+        settings.extend(
+            named
+                .weight(name)
+                .map(|it| setting("weight", it.to_string())),
+        );
+        settings.push(setting(STATE, word(&state)));
     }
     args.writer.write(settings)
 }

@@ -20,7 +20,7 @@ use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::terminal::page;
 use crate::output::{
-    Table, eprint_line, is_ansi_terminal, is_open, or_dash, print_line, staleness, write,
+    Table, eprint_line, is_ansi_terminal, is_open, or_dash, print_line, shown_or, staleness, write,
 };
 
 /// Member fields that change constantly and are not reported as changes.
@@ -155,13 +155,12 @@ enum ChangeKind {
 impl std::fmt::Display for MemberChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} ({})", self.name, self.node)?;
-        let text = |fields: &Option<Map<String, Value>>, name: &str| {
-            let value = fields.as_ref().and_then(|fields| fields.get(name));
-            match value {
-                Some(Value::String(text)) => text.clone(),
-                Some(other) => other.to_string(),
-                None => "nothing".to_owned(),
-            }
+        let text = |fields: &Option<Map<String, Value>>, name: &str| match fields
+            .as_ref()
+            .and_then(|fields| fields.get(name))
+        {
+            Some(Value::String(text)) => text.clone(),
+            other => shown_or(other, "nothing"),
         };
         match self.change {
             ChangeKind::Appeared => write!(f, " is there: {}", text(&self.now, "state")),
@@ -181,10 +180,8 @@ impl std::fmt::Display for MemberChange {
 
 /// Returns the fields whose changes are reported.
 fn fields(member: &MemberAnswer) -> Map<String, Value> {
-    let mut fields = serde_json::json!(member)
-        .as_object()
-        .cloned()
-        .unwrap_or_default();
+    let all = serde_json::json!(member);
+    let mut fields = all.as_object().cloned().unwrap_or_default();
     fields.retain(|name, _| !VOLATILE_FIELDS.contains(&name.as_str()));
     fields
 }

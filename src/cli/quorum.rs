@@ -15,12 +15,10 @@ Exit codes: 0 all voters are up, 1 one is down, 2 no quorum, 3 no node answered"
 
 pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_check(args, "/v1/quorum", print_quorum, |quorum: &QuorumAnswer| {
-        let missing = quorum.voters.iter().any(|voter| voter.up == Some(false));
-        match (quorum.confirmed, missing) {
-            (false, _) => Exit::NoQuorum,
-            (true, true) => Exit::Failed,
-            (true, false) => Exit::Ok,
+        if !quorum.confirmed {
+            return Exit::NoQuorum;
         }
+        Exit::of(quorum.voters.iter().all(|voter| voter.up != Some(false)))
     })
 }
 

@@ -8,17 +8,15 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::duration::parse_duration;
-use riftmesh_base::{LogIndex, Millis, NodeId};
-use riftmesh_raft::{
-    AutopilotReport, MemberOrder, MemberStatus, RaftRole, RaftStatus, would_have_quorum,
-};
+use riftmesh_base::{Millis, NodeId};
+use riftmesh_raft::{MemberOrder, MemberStatus, RaftRole, RaftStatus, would_have_quorum};
 
 use crate::cli::Exit;
 use crate::cli::common::nodes::{ResolvedNode, fetch_members, resolve};
 use crate::cli::common::query::{AskArgs, ask_and_check, print_done};
 use crate::cli::data::lose_last_copies;
 use crate::output::{
-    Colour, Table, age, eprint_line, or_dash, paint, print_answer, print_line, print_text,
+    Colour, Table, age, eprint_line, or_dash, paint, print_answer, print_line, print_text, shown_or,
 };
 
 #[derive(Debug, Subcommand)]
@@ -83,19 +81,13 @@ pub fn run(command: &RaftCommand) -> anyhow::Result<Exit> {
         }),
         RaftCommand::RemoveVoter(args) => remove_voter(args),
         RaftCommand::TransferLeader { node, ask } => transfer_leader(node.as_deref(), ask),
-        RaftCommand::Snapshot(ask) => snapshot(ask),
+        RaftCommand::Snapshot(ask) => {
+            let made: Envelope<SnapshotAnswer> = ask.client().post("/v1/raft/snapshot", &())?;
+            let (index, name) = (made.answer.index, &made.name);
+            let line = format!("snapshot up to entry {index} on {name}");
+            print_done(ask, &made, &line)
+        }
     }
-}
-
-fn snapshot(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let made = ask
-        .client()
-        .post::<SnapshotAnswer>("/v1/raft/snapshot", &())?;
-    let line = format!(
-        "snapshot up to entry {} on {}",
-        made.answer.index, made.name
-    );
-    print_done(ask, &made, &line)
 }
 
 /// The interval at which an unfinished membership change is resent.
@@ -122,28 +114,24 @@ fn change(
     let raft: RaftAnswer = client.get("/v1/raft")?.answer;
     let found = resolve(&args.node, &client.get("/v1/members")?)?;
     let order = order(&found).map_err(AskError::Refused)?;
-    let seen = raft.status.members_index;
-    let until = Instant::now() + args.wait;
-    send_until_done(&client, order, seen, until, args.ask.json)
+    let expected = raft.status.members_index;
+    let request = MemberRequest { order, expected };
+    send_until_done(&client, request, args.wait, args.ask.json)
 }
 
 fn send_until_done(
     client: &ApiClient,
-    order: MemberOrder,
-    seen: Option<LogIndex>,
-    until: Instant,
+    mut request: MemberRequest,
+    wait: Duration,
     as_json: bool,
 ) -> anyhow::Result<Exit> {
-    let mut request = MemberRequest {
-        order,
-        expected: seen,
-    };
+    let until = Instant::now() + wait;
     let mut last_printed = String::new();
     loop {
         let envelope: Envelope<MemberChangeAnswer> = client.post("/v1/raft/members", &request)?;
         let answer = &envelope.answer;
-        let over = Instant::now() >= until;
-        if answer.done || over {
+        let left = until.saturating_duration_since(Instant::now());
+        if answer.done || left.is_zero() {
             print_answer(as_json, &envelope, || print_line(&answer.said))?;
             if !answer.done {
                 eprint_line("not done yet; run the same command again to resume");
@@ -155,9 +143,7 @@ fn send_until_done(
             eprint_line(&last_printed);
         }
         request.expected = answer.members_index;
-        std::thread::park_timeout(
-            POLL_INTERVAL.min(until.saturating_duration_since(Instant::now())),
-        );
+        std::thread::park_timeout(POLL_INTERVAL.min(left));
     }
 }
 
@@ -203,13 +189,13 @@ fn lose_files(ask: &AskArgs, node: NodeId) -> Result<(), AskError> {
 
 fn transfer_leader(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let client = ask.client();
-    let to = node
-        .map(|wanted| resolve(wanted, &fetch_members(ask)?))
-        .transpose()?;
-    let order = MemberOrder::MoveLeader {
-        to: to.map(|found| found.node),
+    let to = match node {
+        Some(wanted) => Some(resolve(wanted, &fetch_members(ask)?)?.node),
+        None => None,
     };
-    send_until_done(&client, order, None, Instant::now(), ask.json)
+    let (order, expected) = (MemberOrder::MoveLeader { to }, None);
+    let request = MemberRequest { order, expected };
+    send_until_done(&client, request, Duration::ZERO, ask.json)
 }
 
 /// A voter that has not answered the leader for this long is missing.
@@ -232,7 +218,13 @@ fn health(answer: &RaftAnswer) -> Exit {
 
 fn print_status(answer: &RaftAnswer) {
     let status = &answer.status;
-    print_text(&headline(status));
+    let (role, term) = (status.role, status.term);
+    let voters = status.members.iter().filter(|member| member.voter).count();
+    let entry = status.members_index.map(|index| format!("entry {index}"));
+    let members = shown_or(entry, "none yet");
+    print_text(&format!(
+        "{role} of term {term} with {voters} voters, members of {members}"
+    ));
     if status.joint {
         let words = "a membership change is in progress: old and new voters both have to agree";
         print_text(&paint(Colour::Yellow, words));
@@ -260,35 +252,16 @@ fn print_status(answer: &RaftAnswer) {
         status.sync_p50_micros as f64 / 1e3,
         status.sync_p99_micros as f64 / 1e3,
     ));
-    print_autopilot(&answer.autopilot, status.role);
+    let autopilot = &answer.autopilot;
+    print_text(&match (&autopilot.problem, &autopilot.last) {
+        _ if !autopilot.enabled => "autopilot off (setting autopilot.enabled)".to_owned(),
+        _ if role != RaftRole::Leader => "autopilot on; ask the leader for details".to_owned(),
+        (Some(problem), _) => paint(Colour::Yellow, &format!("autopilot on; {problem}")),
+        (None, Some(last)) => format!("autopilot on; last: {last}"),
+        (None, None) => "autopilot on; nothing to do".to_owned(),
+    });
     if let Some(reason) = &status.dead {
-        print_text(&paint(
-            Colour::Red,
-            &format!("consensus has died there: {reason}"),
-        ));
+        let words = format!("consensus has died there: {reason}");
+        print_text(&paint(Colour::Red, &words));
     }
-}
-
-fn print_autopilot(report: &AutopilotReport, role: RaftRole) {
-    match (&report.problem, &report.last) {
-        _ if !report.enabled => print_text("autopilot off (setting autopilot.enabled)"),
-        _ if role != RaftRole::Leader => print_text("autopilot on; ask the leader for details"),
-        (Some(problem), _) => {
-            print_text(&paint(Colour::Yellow, &format!("autopilot on; {problem}")))
-        }
-        (None, Some(last)) => print_text(&format!("autopilot on; last: {last}")),
-        (None, None) => print_text("autopilot on; nothing to do"),
-    }
-}
-
-/// Formats a line such as `leader of term 12 with 3 voters, members of entry 40`.
-fn headline(status: &RaftStatus) -> String {
-    let voters = status.members.iter().filter(|member| member.voter).count();
-    let members = status
-        .members_index
-        .map_or_else(|| "none yet".to_owned(), |index| format!("entry {index}"));
-    format!(
-        "{} of term {} with {voters} voters, members of {members}",
-        status.role, status.term
-    )
 }

@@ -65,13 +65,9 @@ impl SilenceTarget {
     fn write(&self, value: Option<String>, outcome: &str) -> anyhow::Result<Exit> {
         let key = Silence::key(self.code, self.subject.as_deref());
         let write = Order::write_setting(&key, value, &self.by);
-        let of = self
-            .subject
-            .as_ref()
-            .map(|subject| format!(" of {subject}"));
-        order(&self.order, write, |_| {
-            format!("{}{} is {outcome}", self.code, of.unwrap_or_default())
-        })
+        let of = (self.subject.as_ref()).map_or_default(|subject| format!(" of {subject}"));
+        let done = format!("{}{of} is {outcome}", self.code);
+        order(&self.order, write, |_| done)
     }
 }
 
@@ -96,10 +92,8 @@ pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
                 reason,
                 for_ms: length.0,
             };
-            target.write(
-                Some(serde_json::to_string(&silence)?),
-                &format!("silenced for {length}"),
-            )
+            let value = serde_json::to_string(&silence)?;
+            target.write(Some(value), &format!("silenced for {length}"))
         }
         SilenceCommand::Remove(target) => target.write(None, "no longer silenced"),
         SilenceCommand::List(ask) => list(&ask),

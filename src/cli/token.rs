@@ -164,12 +164,10 @@ impl TokenTerms {
             "the node that answers is a worker; a voter makes tokens (--addr names another node)"
         );
         let (id, at, uses) = (JoinTokenId(rand::random()), wall_clock(), self.uses);
-        let (role, secret) = match self.role {
-            RoleArg::Worker => (Role::Worker, TokenSecret::generate()),
-            RoleArg::Voter => (
-                Role::Voter,
-                self.credential.read(known.authority)?.voter_secret(id),
-            ),
+        let role = Role::from(self.role);
+        let secret = match role {
+            Role::Worker => TokenSecret::generate(),
+            Role::Voter => self.credential.read(known.authority)?.voter_secret(id),
         };
         let (seeds, expires) = (voter_addresses(client)?, at + Millis::from(self.life));
         let order = Order::CreateToken(NewToken {
@@ -200,10 +198,8 @@ fn voter_addresses(client: &ApiClient) -> anyhow::Result<Vec<HostAddress>> {
     let members = client.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
     let mut addresses = Vec::new();
     for voter in &voters {
-        let further = members
-            .iter()
-            .filter(|it| it.node == voter.node)
-            .flat_map(|it| &it.advertised);
+        let listed = members.iter().filter(|it| it.node == voter.node);
+        let further = listed.flat_map(|it| &it.advertised);
         for address in [&voter.address].into_iter().chain(further) {
             addresses.push(address.parse()?);
         }
@@ -282,19 +278,6 @@ pub enum Invitation {
     Service,
 }
 
-impl Invitation {
-    fn lines(self, token: &JoinToken) -> String {
-        let token = token.to_text();
-        match self {
-            Self::Run => format!("  {JOIN_VARIABLE}={} riftmesh node run", *token),
-            Self::Service => format!(
-                "  sudo riftmesh service install    # and paste\n  {}",
-                *token
-            ),
-        }
-    }
-}
-
 /// Prints the commands for two more voters, each with a token of its own, and for workers.
 /// `dir` is the founder's data directory.
 pub fn invite(client: &ApiClient, dir: &Path, command: Invitation) -> anyhow::Result<()> {
@@ -320,6 +303,15 @@ pub fn invite(client: &ApiClient, dir: &Path, command: Invitation) -> anyhow::Re
         }
         .create(client)
     };
+    let lines = |token: &JoinToken| {
+        let token = &*token.to_text();
+        match command {
+            Invitation::Run => format!("  {JOIN_VARIABLE}={token} riftmesh node run"),
+            Invitation::Service => {
+                format!("  sudo riftmesh service install    # and paste\n  {token}")
+            }
+        }
+    };
     let began = Instant::now();
     let second = loop {
         match create(RoleArg::Voter, 1) {
@@ -328,7 +320,7 @@ pub fn invite(client: &ApiClient, dir: &Path, command: Invitation) -> anyhow::Re
         }
         std::thread::park_timeout(ASK_EVERY);
     };
-    let seeds: Vec<_> = second.seeds.iter().map(ToString::to_string).collect();
+
     print_line(&format!(
         "\nThe cluster is founded. Other machines must reach UDP {}.\n\n\
          On a second machine that you trust:\n{}\n\n\
@@ -336,10 +328,10 @@ pub fn invite(client: &ApiClient, dir: &Path, command: Invitation) -> anyhow::Re
          On up to {WORKERS} workers, for the learning loop:\n{}\n\n\
          The tokens are secret and last for {}. `riftmesh token create` makes more,\n\
          and with --tasks one for workers that run your programs.",
-        seeds.join(" or "),
-        command.lines(&second),
-        command.lines(&create(RoleArg::Voter, 1)?),
-        command.lines(&create(RoleArg::Worker, WORKERS)?),
+        joined(&second.seeds, " or "),
+        lines(&second),
+        lines(&create(RoleArg::Voter, 1)?),
+        lines(&create(RoleArg::Worker, WORKERS)?),
         Millis::from(LIFE),
     ));
     Ok(())
