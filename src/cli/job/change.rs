@@ -8,7 +8,7 @@ use clap::Args;
 use rayon::ThreadPoolBuilder;
 use rayon::iter::{ParallelBridge, ParallelIterator};
 use riftmesh_api::answers::{AnyJob, Envelope};
-use riftmesh_api::client::{ApiClient, AskError, CallFailure};
+use riftmesh_api::client::{AskError, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_statemachine::job::JobPhase;
@@ -26,7 +26,7 @@ const PARALLEL: usize = 32;
 
 /// Returns the end of the help of `job cancel`, `retry` or `release`.
 pub fn change_help(change: JobChange) -> String {
-    let examples = match change {
+    let [first, second] = match change {
         JobChange::Cancel => [
             "cancel j42 j43",
             "cancel --tenant lab --state ready    counts them and asks first",
@@ -40,7 +40,7 @@ pub fn change_help(change: JobChange) -> String {
             "release --node w1    counts that node's jobs and asks first",
         ],
     };
-    let [first, second] = examples;
+
     format!(
         "\
 Examples:
@@ -113,26 +113,8 @@ impl JobChange {
     }
 }
 
-struct Sent {
-    id: OrderId,
-    outcome: Result<Envelope<OrderAnswer>, AskError>,
-}
-
-impl Sent {
-    fn new(client: &ApiClient, order: &Order) -> Self {
-        let id = client.new_id(order);
-        let outcome = client.order(id, order);
-        Self { id, outcome }
-    }
-
-    fn is_refused(&self) -> bool {
-        matches!(self.outcome, Err(CallFailure::Refused(_)))
-    }
-
-    fn is_unanswered(&self) -> bool {
-        self.outcome.is_err() && !self.is_refused()
-    }
-}
+/// The id of an order, and its outcome.
+type Sent = (OrderId, Result<Envelope<OrderAnswer>, AskError>);
 
 pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
     let ask = &args.order.ask;
@@ -225,9 +207,12 @@ fn send(
 ) -> anyhow::Result<BTreeMap<usize, Sent>> {
     let (client, stop) = (order_client(ask), AtomicBool::new(false));
     let send_one = |(place, job): (usize, &TaskRef)| {
-        let one = Sent::new(&client, &change.order(*job));
-        stop.fetch_or(one.is_unanswered(), Ordering::Relaxed);
-        (place, one)
+        let order = change.order(*job);
+        let id = client.new_id(&order);
+        let outcome = client.order(id, &order);
+        let is_answered = matches!(outcome, Ok(_) | Err(CallFailure::Refused(_)));
+        stop.fetch_or(!is_answered, Ordering::Relaxed);
+        (place, (id, outcome))
     };
     // The threads take the jobs in order, so those that were not tried are the last.
     let due = jobs.iter().take_while(|_| !stop.load(Ordering::Relaxed));
@@ -235,14 +220,10 @@ fn send(
     let send_all = || due.enumerate().par_bridge().map(send_one).collect();
     let mut sent: BTreeMap<_, _> = threads.build()?.install(send_all);
     // A retry is refused if it overtakes that of a job on which it depends, so those are repeated in order.
-    if change == JobChange::Retry
-        && !stop.into_inner()
-        && sent.values().any(|one| one.outcome.is_ok())
-    {
-        for (place, one) in sent.iter_mut().filter(|(_, one)| one.is_refused()) {
-            *one = Sent::new(&client, &change.order(jobs[*place]));
-            if one.is_unanswered() {
-                break;
+    if change == JobChange::Retry && sent.values().any(|(_, outcome)| outcome.is_ok()) {
+        for (place, one) in &mut sent {
+            if matches!(one.1, Err(CallFailure::Refused(_))) && !stop.load(Ordering::Relaxed) {
+                *one = send_one((*place, &jobs[*place])).1;
             }
         }
     }
@@ -255,10 +236,10 @@ fn change_all(change: JobChange, args: &JobsArgs, jobs: &[TaskRef]) -> anyhow::R
     let sent = send(change, ask, jobs)?;
     let is_counted = args.ids.is_empty() && !ask.json;
     let mut undone = jobs[sent.len()..].to_vec();
-    let done = sent.values().filter(|one| one.outcome.is_ok()).count();
+    let done = sent.values().filter(|(_, outcome)| outcome.is_ok()).count();
     let (mut exit, mut unavailable) = (Exit::Ok, None);
     let mut refusals = BTreeSet::new();
-    for (place, Sent { id, outcome }) in sent {
+    for (place, (id, outcome)) in sent {
         let job = jobs[place];
         match outcome {
             Ok(_) if is_counted => {}
@@ -282,11 +263,8 @@ fn change_all(change: JobChange, args: &JobsArgs, jobs: &[TaskRef]) -> anyhow::R
         }
     }
     if is_counted {
-        print_line(&format!(
-            "{} {done} of {}",
-            change.verb().1,
-            count(jobs.len(), "job")
-        ));
+        let all = count(jobs.len(), "job");
+        print_line(&format!("{} {done} of {all}", change.verb().1));
     }
     let unreachable = unavailable.map(|error| report_failure(&error));
     if !undone.is_empty() {
@@ -298,9 +276,8 @@ fn change_all(change: JobChange, args: &JobsArgs, jobs: &[TaskRef]) -> anyhow::R
         };
         eprint_line(&format!("not tried: {which}"));
     }
-    Ok(unreachable
-        .filter(|_| exit != Exit::NotKnown)
-        .unwrap_or(exit))
+    let unreachable = unreachable.filter(|_| exit != Exit::NotKnown);
+    Ok(unreachable.unwrap_or(exit))
 }
 
 #[cfg(test)]

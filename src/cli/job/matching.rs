@@ -67,9 +67,8 @@ fn search(
             let list = fetch_page(client, filter, before, LISTED_MAX)?;
             list.answer.iter().map(JobRow::from).collect()
         };
-        before = page
-            .get(LISTED_MAX as usize - 1)
-            .map(|last| last.id.own_id());
+        let last = page.get(LISTED_MAX as usize - 1);
+        before = last.map(|last| last.id.own_id());
         found.extend(page.into_iter().filter(|job| {
             change.phases().contains(&job.phase) && (!must_be_held || job.is_held())
         }));
@@ -99,21 +98,18 @@ pub fn summary(found: &[JobRow]) -> String {
 
 /// Counts equal values, as in `10 ready, 2 running`.
 fn counts<T: Ord>(values: impl Iterator<Item = T>, name: impl Fn(T) -> String) -> String {
-    let counts = tally(values).into_iter();
-    joined(
-        counts.map(|(value, jobs)| format!("{jobs} {}", name(value))),
-        ", ",
-    )
+    let text = |(value, jobs)| format!("{jobs} {}", name(value));
+    joined(tally(values).into_iter().map(text), ", ")
 }
 
 /// Asks the user at the terminal, and fails if there is none.
 pub fn confirm(verb: &str, jobs: usize) -> anyhow::Result<bool> {
+    let question = format!("{verb} {}", count(jobs, "job"));
     ensure!(
         stdin().is_terminal(),
-        "there is no terminal to confirm on; add --yes to {verb} {}",
-        count(jobs, "job")
+        "there is no terminal to confirm on; add --yes to {question}"
     );
-    eprint_line(&format!("{verb} {}? [y/N]", count(jobs, "job")));
+    eprint_line(&format!("{question}? [y/N]"));
     let mut answer = String::new();
     stdin()
         .read_line(&mut answer)

@@ -17,6 +17,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use riftmesh_api::tasks::TaskRef;
 use riftmesh_learning::DeviceChoice;
 use riftmesh_learning::device::choice::Gpu;
+use riftmesh_selfplay::runner::exec;
 use riftmesh_selfplay::runner::warm::WarmSettings;
 use riftmesh_statemachine::job::JobKind;
 
@@ -157,7 +158,11 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Fetch(args) => task::files::fetch(&args),
         JobCommand::Delete(args) => task::delete(&args),
         JobCommand::Reap => Ok(riftmesh_tasks::process::reaper::run().map(|()| Exit::Ok)?),
-        JobCommand::Exec(args) => exec(args),
+        JobCommand::Exec(ExecArgs { gpu, kernels }) => {
+            let warm = gpu.zip(kernels);
+            let warm = warm.map(|(gpu, kernels)| WarmSettings { gpu, kernels });
+            Ok(Exit::of(exec::run(warm.as_ref())))
+        }
     }
 }
 
@@ -174,16 +179,6 @@ pub struct ExecArgs {
 fn parse_gpu(text: &str) -> Result<Gpu, String> {
     match text.parse() {
         Ok(DeviceChoice::Gpu(gpu)) => Ok(gpu),
-        Ok(DeviceChoice::Auto | DeviceChoice::Cpu) | Err(_) => {
-            Err("expected a GPU, such as cuda:0".to_owned())
-        }
+        _ => Err("expected a GPU, such as cuda:0".to_owned()),
     }
-}
-
-fn exec(args: ExecArgs) -> anyhow::Result<Exit> {
-    let warm = args.gpu.zip(args.kernels);
-    let warm = warm.map(|(gpu, kernels)| WarmSettings { gpu, kernels });
-    Ok(Exit::of(riftmesh_selfplay::runner::exec::run(
-        warm.as_ref(),
-    )))
 }

@@ -86,7 +86,7 @@ fn read_payload(text: &OsStr) -> anyhow::Result<Payload> {
 
 pub fn run(mut args: SubmitArgs) -> anyhow::Result<Exit> {
     args.order.ask.access.take_key(&mut args.job.key)?;
-    if args.task.is_given() {
+    if args.task.task.is_some() {
         return args.task.submit(args.job, args.gives_way, &args.order.ask);
     }
     if args.file.is_some() && args.job.key.is_some() {

@@ -25,44 +25,16 @@ fn line(args: &[&str]) -> Result<SubmitArgs, String> {
 /// Every job setting can be given as an option or as a JSON field, with the same result.
 #[test]
 fn options_and_fields_mean_the_same() {
-    let options = [
-        "--configuration",
-        "hex8_2p",
-        "--payload",
-        PAYLOAD,
-        "--priority",
-        "200",
-        "--key",
-        "nightly",
-        "--scope",
-        "configuration",
-        "--after",
-        "j1,j2",
-        "--after-policy",
-        "any-done",
-        "--delay",
-        "10m",
-        "--every",
-        "1h",
-        "--slots",
-        "2",
-        "--device",
-        "cuda",
-        "--gpu-memory-mib",
-        "4096",
-        "--label",
-        "quiet,big,quiet",
-        "--tenant",
-        "ana",
-        "--time-limit",
-        "45m",
-        "--attempts",
-        "7",
-        "--backoff",
-        "5s",
-        "--backoff-max",
-        "2m",
-    ];
+    let options = format!(
+        "--configuration hex8_2p --payload {PAYLOAD} --priority 200 --key nightly --scope configuration --after j1,j2
+        --after-policy any-done --delay 10m --every 1h --slots 2 --device cuda --gpu-memory-mib 4096
+        --label quiet,big,quiet --tenant ana --time-limit 45m --attempts 7 --backoff 5s --backoff-max 2m"
+    );
+    let job_of = |options: &str| {
+        line(&Vec::from_iter(options.split_whitespace()))
+            .unwrap()
+            .job
+    };
     let fields = format!(
         r#"{{"configuration":"hex8_2p","payload":{PAYLOAD},"priority":200,"key":"nightly","scope":"configuration",
         "after":["j1","j2"],"after-policy":"any-done","delay":"10m","every":"1h","slots":2,"device":"cuda",
@@ -71,7 +43,7 @@ fn options_and_fields_mean_the_same() {
     );
     let now = Millis::from_secs(1_000);
     let order_of = |texts| submission(texts, now, false).unwrap();
-    let from_options = order_of(vec![line(&options).unwrap().job]);
+    let from_options = order_of(vec![job_of(&options)]);
     assert_eq!(order_of(parse_jobs(&fields).unwrap()), from_options);
     let Order::SubmitJobsWith { jobs, .. } = &from_options else {
         panic!("{from_options:?} has no time limit")
@@ -81,9 +53,7 @@ fn options_and_fields_mean_the_same() {
         let memory = text.replace("gpu-memory-mib", "gpu-memory");
         memory.replace("label", "labels")
     };
-    let options = options.map(older);
-    let options: Vec<_> = options.iter().map(String::as_str).collect();
-    let by_older_names = order_of(vec![line(&options).unwrap().job]);
+    let by_older_names = order_of(vec![job_of(&older(&options))]);
     assert_eq!(by_older_names, from_options, "scripts know these names");
     let by_older_names = order_of(parse_jobs(&older(&fields)).unwrap());
     assert_eq!(by_older_names, from_options);
@@ -120,94 +90,49 @@ fn errors_name_job_position_and_field() {
     let job = format!(r#"{{"configuration":"hex8_2p","payload":{PAYLOAD}}}"#);
     let of = |file: &str| submission(parse_jobs(file)?, Millis(0), false);
     let with = |more: &str| job.replace("}}", &format!("}},{more}}}"));
-    let cases: [(&str, &[&str]); 16] = [
-        ("", &["0 jobs; one submission takes 1 to 256"]),
-        ("[]", &["0 jobs; one submission takes 1 to 256"]),
-        ("[{}]", &["job 1 of 1: `payload` is missing"]),
-        (
-            &format!(r#"{job} {{"configuration":"hex8_2p"}}"#),
-            &["job 2 of 2: `payload` is missing"],
-        ),
-        (
-            &with(r#""prio":1"#),
-            &[
-                "job 1: line 1, column ",
-                "unknown field `prio`, expected one of",
-            ],
-        ),
-        (
-            &with(r#""delay":"soon""#),
-            &[
-                "job 1: line 1, column ",
-                "`delay`: `soon` is invalid: expected a duration",
-            ],
-        ),
-        (
-            &with(r#""scope":"world""#),
-            &["`scope`: unknown variant `world`, expected one of `cluster`"],
-        ),
-        (
-            &job.replace("games", "gmaes"),
-            &["unknown field `gmaes`, expected one of"],
-        ),
-        (
-            &job.replace("tiny", "tinyy"),
-            &["`payload`: unknown variant `tinyy`, expected one of `tiny`"],
-        ),
-        (
-            &format!(
-                "[{job},\n {}]",
-                job.replace(r#""games":16"#, r#""games":"16""#)
-            ),
-            &[
-                "job 2: line 2, column ",
-                r#"`payload`: invalid type: string "16""#,
-            ],
-        ),
-        (
-            &format!("{job}\n// the next one\n{job}"),
-            &["line 2, column 1: JSON has no comments"],
-        ),
-        (
-            &job.repeat(SUBMIT_JOBS_MAX + 1),
-            &["257 jobs; one submission takes 1 to 256"],
-        ),
-        (
-            &format!("{job}{}", with(r#""label":["big memory"]"#)),
-            &[
-                "job 2: line 1, column ",
-                "`label`: `big memory` is invalid: a label must be printable ASCII",
-            ],
-        ),
-        (
-            &with(r#""tenant":"a b""#),
-            &["job 1: line 1, column ", "`tenant`: `a b` is invalid"],
-        ),
-        (
-            &format!("{job}{}", job.replace(r#""games":16"#, r#""games":0"#)),
-            &["job 2 of 2: payload: `games` is 0"],
-        ),
-        (
-            &job.replace("hex8_2p", "hex9_9p"),
-            &["job 1 of 1: ", "hex9_9p"],
-        ),
-    ];
-    for (file, parts) in cases {
+    let fails = |file: &str, parts: &[&str]| {
         let error = of(file).unwrap_err();
         for part in parts {
             assert!(error.contains(part), "{part}: {error}");
         }
-    }
-    assert!(
-        line(&["--configuration", "hex8_2p"])
-            .unwrap_err()
-            .contains("--payload")
-    );
-    assert!(
-        line(&["--file", "-", "--priority", "1"])
-            .unwrap_err()
-            .contains("cannot be used")
-    );
+    };
+    let (first, second) = ("job 1: line 1, column ", "job 2: line 1, column ");
+    fails("", &["0 jobs; one submission takes 1 to 256"]);
+    fails("[]", &["0 jobs; one submission takes 1 to 256"]);
+    fails("[{}]", &["job 1 of 1: `payload` is missing"]);
+    let file = format!(r#"{job} {{"configuration":"hex8_2p"}}"#);
+    fails(&file, &["job 2 of 2: `payload` is missing"]);
+    let why = "unknown field `prio`, expected one of";
+    fails(&with(r#""prio":1"#), &[first, why]);
+    let why = "`delay`: `soon` is invalid: expected a duration";
+    fails(&with(r#""delay":"soon""#), &[first, why]);
+    let why = "`scope`: unknown variant `world`, expected one of `cluster`";
+    fails(&with(r#""scope":"world""#), &[why]);
+    let why = "unknown field `gmaes`, expected one of";
+    fails(&job.replace("games", "gmaes"), &[why]);
+    let why = "`payload`: unknown variant `tinyy`, expected one of `tiny`";
+    fails(&job.replace("tiny", "tinyy"), &[why]);
+    let games = |value: &str| job.replace(r#""games":16"#, &format!(r#""games":{value}"#));
+    let file = format!("[{job},\n {}]", games(r#""16""#));
+    let why = r#"`payload`: invalid type: string "16""#;
+    fails(&file, &["job 2: line 2, column ", why]);
+    let file = format!("{job}\n// the next one\n{job}");
+    fails(&file, &["line 2, column 1: JSON has no comments"]);
+    let file = job.repeat(SUBMIT_JOBS_MAX + 1);
+    fails(&file, &["257 jobs; one submission takes 1 to 256"]);
+    let file = format!("{job}{}", with(r#""label":["big memory"]"#));
+    let why = "`label`: `big memory` is invalid: a label must be printable ASCII";
+    fails(&file, &[second, why]);
+    let why = "`tenant`: `a b` is invalid";
+    fails(&with(r#""tenant":"a b""#), &[first, why]);
+    let file = format!("{job}{}", games("0"));
+    fails(&file, &["job 2 of 2: payload: `games` is 0"]);
+    let file = job.replace("hex8_2p", "hex9_9p");
+    fails(&file, &["job 1 of 1: ", "hex9_9p"]);
+    let error = line(&["--configuration", "hex8_2p"]).unwrap_err();
+    assert!(error.contains("--payload"));
+    let error = line(&["--file", "-", "--priority", "1"]).unwrap_err();
+    assert!(error.contains("cannot be used"));
     assert!(line(&["--file", "-"]).is_ok());
 }
 

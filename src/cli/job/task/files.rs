@@ -181,10 +181,8 @@ pub fn fetch(args: &FetchArgs) -> anyhow::Result<Exit> {
     }
     let failed = job.filter(|job| job.status == TaskStatus::Error);
     if let Some(job) = &failed {
-        eprint_line(&format!(
-            "error: {id} has failed: {}",
-            last_line(job.error.as_deref().unwrap_or_default())
-        ));
+        let cause = last_line(job.error.as_deref().unwrap_or_default());
+        eprint_line(&format!("error: {id} has failed: {cause}"));
     }
     let mut names = args.names.iter();
     let missing = names.find(|name| !wanted.iter().any(|(_, _, file)| is_asked_for(file, name)));

@@ -23,23 +23,19 @@ pub fn print(client: &TaskClient, job: &TaskJob, as_json: bool) -> anyhow::Resul
         return print_members(client, job, as_json);
     }
     let job = wait_for_end(client, job.id.into())?;
-    match (&job.result, &job.error) {
-        _ if as_json => json(&job)?,
-        (_, Some(error)) => eprint_line(&format!(
-            "error: {} has failed: {}",
-            job.id,
-            error.trim_end()
-        )),
-        (Some(result), None) => print_line(result.as_str()),
-        (None, None) => {}
+    let (id, exit) = (job.id, Exit::of(job.status == TaskStatus::Completed));
+    if as_json {
+        return json(&job).map(|()| exit);
     }
-    if job.has_files && !as_json {
-        eprint_line(&format!(
-            "`riftmesh job fetch {}` downloads its files",
-            job.id
-        ));
+    if let Some(error) = &job.error {
+        eprint_line(&format!("error: {id} has failed: {}", error.trim_end()));
+    } else if let Some(result) = &job.result {
+        print_line(result.as_str());
     }
-    Ok(Exit::of(job.status == TaskStatus::Completed))
+    if job.has_files {
+        eprint_line(&format!("`riftmesh job fetch {id}` downloads its files"));
+    }
+    Ok(exit)
 }
 
 fn print_members(client: &TaskClient, array: &TaskJob, as_json: bool) -> anyhow::Result<Exit> {
@@ -48,13 +44,7 @@ fn print_members(client: &TaskClient, array: &TaskJob, as_json: bool) -> anyhow:
     let mut cursor = 0;
     while is_open() {
         let page = client.results(array.id, cursor, WAIT)?;
-        let lines = page.results.iter().map(|result| {
-            if as_json {
-                serde_json::to_string(result)
-            } else {
-                Ok(line(result))
-            }
-        });
+        let lines = page.results.iter().map(|result| line(result, as_json));
         let lines = lines.collect::<Result<Vec<_>, _>>()?;
         if !lines.is_empty() {
             bar.suspend(|| print_line(&lines.join("\n")));
@@ -76,13 +66,14 @@ fn print_members(client: &TaskClient, array: &TaskJob, as_json: bool) -> anyhow:
     Ok(Exit::Ok)
 }
 
-fn line(member: &MemberResult) -> String {
+fn line(member: &MemberResult, as_json: bool) -> serde_json::Result<String> {
     let outcome = match (&member.error, &member.result) {
+        _ if as_json => return serde_json::to_string(member),
         (Some(error), _) => format!("failed: {}", last_line(error)),
         (None, Some(result)) => result.to_string(),
         (None, None) => "done".to_owned(),
     };
-    format!("{}\t{outcome}", member.index)
+    Ok(format!("{}\t{outcome}", member.index))
 }
 
 /// Returns the line of an error that names its cause.

@@ -37,7 +37,7 @@ const BUILT_IN: [&str; 6] = [
 pub struct TaskArgs {
     /// Run the program that workers offer under this name
     #[arg(long, value_name = "NAME")]
-    task: Option<String>,
+    pub task: Option<String>,
     /// One parameter, such as `width=800`. A value that is not JSON is text
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_param)]
     param: Vec<(String, JsonText)>,
@@ -130,10 +130,6 @@ fn upload(client: &TaskClient, paths: &[PathBuf]) -> anyhow::Result<Option<Uploa
 }
 
 impl TaskArgs {
-    pub fn is_given(&self) -> bool {
-        self.task.is_some()
-    }
-
     pub fn submit(self, job: JobText, gives_way: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
         if job.key.is_some() {
             eprint_line(
