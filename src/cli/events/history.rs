@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use chrono::Local;
 use clap::Args;
-use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::event_history::{EventKind, StoredEvent, StoredEventPage};
 use riftmesh_base::Millis;
 use riftmesh_base::text::printable;
@@ -47,14 +46,11 @@ impl EventFilterArgs {
             (None, Some(until)) => until.last_until(wall_clock(), &Local)?,
             (Some(since), Some(until)) => until.first_after(since, &Local)?,
         };
-        match self.since.filter(|since| *since > until) {
-            Some(since) => Err(format!(
-                "--since ({}) is later than --until ({})",
-                local_date(since),
-                local_date(until)
-            )),
-            None => Ok(Some(until)),
+        if let Some(since) = self.since.filter(|since| *since > until) {
+            let (since, until) = (local_date(since), local_date(until));
+            return Err(format!("--since ({since}) is later than --until ({until})"));
         }
+        Ok(Some(until))
     }
 
     fn path(&self, until: Option<Millis>, cursor: Option<u64>) -> String {
@@ -78,7 +74,17 @@ pub fn run(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow::Resul
     };
     exit_when_stdout_closes()?;
 
-    let (voter, mut cursor) = start(filter, ask)?;
+    // Cursors are valid at only one voter.
+    let path = format!("{PATH}?limit=0");
+    let (first, voter) = ask.client().get_and_pin::<StoredEventPage>(&path)?;
+    if let Some((since, kept)) = filter.since.zip(first.answer.kept_since)
+        && since < kept
+    {
+        let kept = local_date(kept);
+        eprint_line(&format!("{} has events since {kept}", first.name));
+    }
+    let only_new = filter.since.is_none() && filter.until.is_none();
+    let mut cursor = only_new.then_some(first.answer.end);
     let mut left = count;
     loop {
         let is_over = until.is_some_and(|until| until + POLL_INTERVAL <= wall_clock());
@@ -110,23 +116,6 @@ pub fn run(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow::Resul
         eprint_line("no event matches");
     }
     Ok(Exit::Ok)
-}
-
-/// Chooses a voter, because cursors are valid at only one, and the first cursor.
-fn start(filter: &EventFilterArgs, ask: &AskArgs) -> Result<(ApiClient, Option<u64>), AskError> {
-    let path = format!("{PATH}?limit=0");
-    let (first, voter) = ask.client().get_and_pin::<StoredEventPage>(&path)?;
-    if let Some((since, kept)) = filter.since.zip(first.answer.kept_since)
-        && since < kept
-    {
-        eprint_line(&format!(
-            "{} has events since {}",
-            first.name,
-            local_date(kept)
-        ));
-    }
-    let only_new = filter.since.is_none() && filter.until.is_none();
-    Ok((voter, only_new.then_some(first.answer.end)))
 }
 
 fn print(event: &StoredEvent, as_json: bool) {

@@ -6,7 +6,7 @@ mod publish;
 mod receivers;
 mod tail;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 use self::history::EventFilterArgs;
 use crate::cli::Exit;
@@ -25,37 +25,35 @@ Examples:
 Without a filter, each line is an entry of the log. With a filter, each line is an event from the voter's disk, which also has leader changes, the mesh and problems. Without --until, the command waits for more.
 A `gap` line marks missed events: the node installed a snapshot, or this program was too slow or disconnected for too long.
 Exit codes: 0 --count or --until was reached, 1 the node ended the stream or keeps no state, 3 no node answered")]
-    Tail {
-        /// Start after this log index, to resume an earlier tail at any voter; voters keep the last 1,024 lines
-        #[arg(long, conflicts_with = "EventFilterArgs")]
-        after: Option<u64>,
-        /// Exit after this many lines
-        #[arg(long)]
-        count: Option<u64>,
-        #[command(flatten)]
-        filter: EventFilterArgs,
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+    Tail(TailArgs),
     /// Send the events of tasks to an MQTT broker, a webhook or a file
     #[command(after_help = publish::EXAMPLES)]
     Publish(publish::PublishArgs),
 }
 
+#[derive(Debug, Args)]
+pub struct TailArgs {
+    /// Start after this log index, to resume an earlier tail at any voter; voters keep the last 1,024 lines
+    #[arg(long, conflicts_with = "EventFilterArgs")]
+    after: Option<u64>,
+    /// Exit after this many lines
+    #[arg(long)]
+    count: Option<u64>,
+    #[command(flatten)]
+    filter: EventFilterArgs,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
 pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
-    let (after, count, filter, ask) = match command {
+    let args = match command {
         EventsCommand::Publish(args) => return publish::run(args),
-        EventsCommand::Tail {
-            after,
-            count,
-            filter,
-            ask,
-        } => (after, count, filter, ask),
+        EventsCommand::Tail(args) => args,
     };
-    let count = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
-    if *filter == EventFilterArgs::default() {
-        tail::run(*after, count, ask)
+    let count = args.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
+    if args.filter == EventFilterArgs::default() {
+        tail::run(args.after, count, &args.ask)
     } else {
-        history::run(filter, count, ask)
+        history::run(&args.filter, count, &args.ask)
     }
 }

@@ -115,10 +115,8 @@ impl PublishArgs {
         }
         let path = self.jsonl.clone().context("no receiver is named")?;
         let unopened = || format!("--jsonl: cannot open {}", path.display());
-        Ok(Receiver::File(
-            open_lines(&path).with_context(unopened)?,
-            path,
-        ))
+        let file = open_lines(&path).with_context(unopened)?;
+        Ok(Receiver::File(file, path))
     }
 }
 
@@ -157,15 +155,12 @@ pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
     filter.task.clone_from(&args.task);
     let mut is_first = true;
     loop {
-        let wait = if is_first || args.once {
-            Duration::ZERO
-        } else {
-            WAIT_MAX
-        };
+        let may_wait = !is_first && !args.once;
+        let wait = if may_wait { WAIT_MAX } else { Duration::ZERO };
         let page = match client.events(&filter, wait) {
             Ok(page) => page,
             Err(error @ CallFailure::Refused(_)) => return Err(error.into()),
-            Err(error) if is_first || args.once => return Err(error.into()),
+            Err(error) if !may_wait => return Err(error.into()),
             Err(error) => {
                 eprint_line(&format!("{error}; trying again"));
                 continue;

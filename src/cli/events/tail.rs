@@ -23,10 +23,8 @@ pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<E
         let line = match line {
             Ok(line) => line,
             Err(error) => {
-                ending = format!(
-                    "the stream broke off: {}",
-                    HttpFailure::from(ureq::Error::from(error))
-                );
+                let failure = HttpFailure::from(ureq::Error::from(error));
+                ending = format!("the stream broke off: {failure}");
                 break;
             }
         };
