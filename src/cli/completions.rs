@@ -1,5 +1,8 @@
-//! `completions`: generates shell completion scripts.
+//! `completions` and `manual`: generate shell completion scripts and man pages.
 
+use std::path::PathBuf;
+
+use anyhow::Context;
 use clap::{Args, Command};
 use clap_complete::{Shell, generate};
 
@@ -26,6 +29,22 @@ fn script(shell: Shell, mut root: Command) -> anyhow::Result<String> {
     let mut script = Vec::new();
     generate(shell, &mut root, "riftmesh", &mut script);
     Ok(String::from_utf8(script)?)
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  riftmesh manual ~/.local/share/man/man1")]
+pub struct ManualArgs {
+    /// Folder for the pages, created if missing
+    dir: PathBuf,
+}
+
+pub fn manual(args: &ManualArgs, root: Command) -> anyhow::Result<Exit> {
+    let written =
+        std::fs::create_dir_all(&args.dir).and_then(|()| clap_mangen::generate_to(root, &args.dir));
+    written.with_context(|| format!("cannot write into {}", args.dir.display()))?;
+    Ok(Exit::Ok)
 }
 
 #[cfg(test)]

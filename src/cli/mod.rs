@@ -25,7 +25,6 @@ mod learn;
 mod local;
 mod lock;
 mod login;
-mod manual;
 mod members;
 mod mesh;
 mod model;
@@ -207,7 +206,7 @@ enum Command {
     /// Generate a shell completion script
     Completions(completions::CompletionsArgs),
     /// Write the man pages
-    Manual(manual::ManualArgs),
+    Manual(completions::ManualArgs),
     /// Explain a command, such as `riftmesh help job submit`
     Help {
         /// Command to explain; omit it to list the main commands
@@ -307,7 +306,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Rollout(args) => rollout::run(&args),
         Command::Login(args) => login::run(&args),
         Command::Logout(args) => login::logout(&args),
-        Command::Manual(args) => manual::run(&args, Cli::command()),
+        Command::Manual(args) => completions::manual(&args, Cli::command()),
         Command::Status(args) => status::run(&args),
         Command::Silence(command) => silence::run(command),
         Command::Leader(args) => quorum::leader(&args),

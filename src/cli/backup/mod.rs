@@ -1,7 +1,6 @@
 //! `backup`: saves a cluster's state and files in a folder, checks that folder, and starts a new cluster from it.
 
 mod create;
-mod drill;
 mod folder;
 mod prune;
 mod restore;

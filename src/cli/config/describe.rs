@@ -12,7 +12,7 @@ use riftmesh_selfplay::workload::Selfplay;
 use riftmesh_statemachine::setting::is_leader_record;
 use serde::Serialize;
 
-use super::get::{SECRET, shown};
+use super::show::{SECRET, shown};
 
 /// A setting as the commands show it. It holds no secret.
 #[derive(Debug, Serialize)]

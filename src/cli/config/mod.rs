@@ -1,10 +1,8 @@
 //! `config`: reads and writes cluster-wide settings.
 
 mod describe;
-mod get;
 mod set;
 mod show;
-mod webhook;
 
 use std::ffi::OsString;
 
@@ -91,10 +89,10 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
     match command {
         ConfigCommand::List(ask) => show::list(&ask),
         ConfigCommand::Show { key, ask } => show::run(&key, &ask),
-        ConfigCommand::Get { key, ask } => get::run(key.as_deref(), &ask),
+        ConfigCommand::Get { key, ask } => show::get(key.as_deref(), &ask),
         ConfigCommand::Set { key, value, write } => set::run(key, Some(value), &write),
         ConfigCommand::Unset { key, write } => set::run(key, None, &write),
-        ConfigCommand::History { key, ask } => get::history(key, &ask),
-        ConfigCommand::TestWebhook(ask) => webhook::test(&ask),
+        ConfigCommand::History { key, ask } => show::history(key, &ask),
+        ConfigCommand::TestWebhook(ask) => set::test_webhook(&ask),
     }
 }

@@ -1,18 +1,21 @@
-//! `config set` and `config unset`: write or delete a setting.
+//! `config set`, `unset` and `test-webhook`. A voter encrypts the address of the webhook before it is stored.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
+use riftmesh_api::client::AskError;
 use riftmesh_api::orders::Order;
-use riftmesh_api::problem::WEBHOOK_SETTING;
+use riftmesh_api::problem::{SealAnswer, SealRequest, WEBHOOK_SETTING};
 use riftmesh_selfplay::workload::settings;
 use riftmesh_statemachine::lock::LockGuard;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
+use riftmesh_userio::text::read_text;
 
-use super::webhook;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, outcome_text};
+use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::common::secret::SecretOrFile;
 use crate::output::eprint_line;
 
@@ -62,7 +65,7 @@ pub fn run(key: String, value: Option<OsString>, write: &WriteArgs) -> anyhow::R
     let value = match value {
         Some(source) if key == WEBHOOK_SETTING => {
             let source = SecretOrFile::new(&source).map_err(|error| anyhow!("{key}: {error}"))?;
-            Some(webhook::seal(webhook::read(&source)?, &ask.ask)?)
+            Some(seal(read_webhook(&source)?, &ask.ask)?)
         }
         plain => (plain.map(OsString::into_string).transpose().ok())
             .context("the value is not UTF-8 text")?,
@@ -85,4 +88,39 @@ pub fn run(key: String, value: Option<OsString>, write: &WriteArgs) -> anyhow::R
         guard,
     };
     order(ask, Order::WriteSetting(write), outcome_text)
+}
+
+/// Far more than any address.
+const FILE_BYTES_MAX: u64 = 16 << 10;
+/// Longer than a voter waits for the webhook, so that its explanation arrives.
+const TEST_DEADLINE: Duration = Duration::from_secs(30);
+
+/// Reads the address from `@FILE` or `@-`. The address itself is refused, because other users can see command lines.
+fn read_webhook(source: &SecretOrFile) -> anyhow::Result<String> {
+    let path = match source {
+        SecretOrFile::File(path) if !path.to_string_lossy().contains("://") => path,
+        _ => bail!(
+            "the address is a secret, and other users can see command lines: give it as @FILE, or as @- on stdin"
+        ),
+    };
+    let address = read_text(path, FILE_BYTES_MAX)?;
+    ensure!(
+        !address.trim().is_empty(),
+        "@{} is empty; it should hold the webhook's address",
+        path.display()
+    );
+    Ok(address)
+}
+
+fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
+    let request = SealRequest { address };
+    let answer: SealAnswer = ask.client().post("/v1/webhook/seal", &request)?.answer;
+    Ok(answer.sealed)
+}
+
+pub fn test_webhook(ask: &AskArgs) -> anyhow::Result<Exit> {
+    let envelope = ask
+        .client()
+        .post_within::<String>("/v1/webhook/test", &(), TEST_DEADLINE)?;
+    print_done(ask, &envelope, &envelope.answer)
 }

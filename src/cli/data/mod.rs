@@ -1,10 +1,9 @@
 //! `data`: moves recorded games in and out of a cluster, inspects them and exports them for Python.
 
-mod export;
-mod inspect;
 mod pull;
 mod push;
 mod risk;
+mod segments;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -51,7 +50,7 @@ pub enum DataCommand {
         after_help = "docs/programming/python.md describes the arrays, with scripts that read them.\n\n\
                             Example:\n  riftmesh data export runs/games-1 --out games.npz"
     )]
-    Export(export::DataExportArgs),
+    Export(segments::DataExportArgs),
     /// Summarize recorded games and check them against the rules
     Inspect {
         /// Segments (files of recorded games) or folders of them
@@ -74,8 +73,8 @@ pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
         DataCommand::Risk(args) => risk::run(args),
         DataCommand::WriteOff(ask) => risk::write_off(ask),
         DataCommand::Scrub(ask) => scrub(ask),
-        DataCommand::Export(args) => export::run(args),
-        DataCommand::Inspect { segments, json } => inspect::run(segments, *json),
+        DataCommand::Export(args) => segments::export_games(args),
+        DataCommand::Inspect { segments, json } => segments::inspect_all(segments, *json),
     }
 }
 

@@ -1,14 +1,12 @@
 //! `events`: streams changes of the replicated state, and searches past events.
 
-mod history;
 mod mqtt;
 mod publish;
-mod receivers;
 mod tail;
 
 use clap::{Args, Subcommand};
 
-use self::history::EventFilterArgs;
+use self::tail::EventFilterArgs;
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 
@@ -52,8 +50,8 @@ pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
     };
     let count = args.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
     if args.filter == EventFilterArgs::default() {
-        tail::run(args.after, count, &args.ask)
+        tail::follow_log(args.after, count, &args.ask)
     } else {
-        history::run(&args.filter, count, &args.ask)
+        tail::follow_history(&args.filter, count, &args.ask)
     }
 }

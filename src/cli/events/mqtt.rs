@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use rumqttc_v5::mqttbytes::v5::{ConnectReturnCode, PubAckReason};
 use ureq::http::Uri;
 
-use super::receivers::{DEADLINE, PublishFailure, passing};
+use super::publish::{DEADLINE, PublishFailure, passing};
 
 /// The number of messages that a broker gets before it has confirmed any.
 const IN_FLIGHT_MAX: usize = 16;

@@ -2,12 +2,14 @@
 //!
 //! The position is written after the receiver has confirmed a page, so a crash repeats events and loses none.
 
+use std::collections::VecDeque;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::{ArgGroup, Args, ValueEnum};
-use riftmesh_api::client::{CallFailure, TaskClient};
+use riftmesh_api::client::{CallFailure, TaskClient, policy};
 use riftmesh_api::events::EventId;
 use riftmesh_api::tasks::{TaskEvent, TaskEventFilter, TaskRef, WAIT_MAX};
 use riftmesh_base::{BlobHash, LogIndex};
@@ -15,11 +17,11 @@ use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::path::if_present;
 use riftmesh_userio::text::read_ascii;
 use serde_json::json;
+use ureq::http::Uri;
 
 use super::mqtt::{MqttPublisher, MqttVersion};
-use super::receivers::{PublishFailure, Receiver, parse_url};
 use crate::cli::Exit;
-use crate::cli::common::files::open_lines;
+use crate::cli::common::files::{append_lines, open_lines};
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::secret::{SecretOrFile, SecretParser};
 use crate::output::{eprint_line, print_line};
@@ -191,5 +193,72 @@ pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
             return Ok(Exit::Ok);
         }
         is_first = false;
+    }
+}
+
+pub const DEADLINE: Duration = Duration::from_secs(15);
+
+pub enum PublishFailure {
+    /// Another try may work.
+    Passing(String),
+    /// Somebody has to change the receiver or the command.
+    Denied(String),
+}
+
+/// Parses the address of a receiver. Errors do not quote it, because it often holds a secret.
+fn parse_url(text: &str, scheme: &str) -> Result<Uri, String> {
+    let has_scheme = |url: &Uri| url.scheme_str().map(|it| it.trim_suffix('s')) == Some(scheme);
+    let url = text.trim().parse::<Uri>().ok();
+    url.filter(|url| has_scheme(url) && url.host().is_some())
+        .ok_or_else(|| format!("expected a URL that starts with {scheme}:// or {scheme}s://"))
+}
+
+pub fn passing(error: impl std::fmt::Display) -> PublishFailure {
+    PublishFailure::Passing(error.to_string())
+}
+
+/// A receiver confirms events in their order.
+enum Receiver {
+    Mqtt(MqttPublisher),
+    Webhook(Uri),
+    File(File, PathBuf),
+}
+
+impl Receiver {
+    /// Returns a text that tells this receiver from others.
+    fn identity(&self) -> String {
+        match self {
+            Self::Mqtt(MqttPublisher { url, topic, .. }) => {
+                format!("{:?} {:?} {topic}", url.host(), url.port_u16())
+            }
+            Self::Webhook(url) => url.to_string(),
+            Self::File(_, path) => path.display().to_string(),
+        }
+    }
+
+    /// Sends the events, and removes each when it is confirmed.
+    fn deliver(&mut self, events: &mut VecDeque<String>) -> Result<(), PublishFailure> {
+        while let Some(first) = events.front() {
+            match self {
+                Self::Mqtt(publisher) => publisher.publish(events)?,
+                Self::Webhook(url) => {
+                    let json = [("content-type", "application/json")];
+                    let receipt = policy::post(url, &json, first, DEADLINE).map_err(passing)?;
+                    if !receipt.status.is_success() {
+                        return Err(passing(format!("the webhook answered {}", receipt.status)));
+                    }
+                    events.pop_front();
+                }
+                Self::File(file, _) => {
+                    let lines = String::from_iter(events.iter().flat_map(|event| [event, "\n"]));
+                    append_lines(file, &lines).map_err(passing)?;
+                    if file.metadata().map_err(passing)?.is_file() {
+                        file.sync_data().map_err(passing)?;
+                    }
+                    events.clear();
+                }
+            }
+        }
+        Ok(())
     }
 }

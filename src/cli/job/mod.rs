@@ -1,9 +1,7 @@
 //! `job`: submits, inspects and controls jobs. The hidden `job exec` is the entry point of a worker's child processes.
 
 mod change;
-mod history;
 mod list;
-mod matching;
 mod row;
 mod select;
 mod show;
@@ -22,8 +20,7 @@ use riftmesh_selfplay::runner::warm::WarmSettings;
 use riftmesh_statemachine::job::JobKind;
 
 use self::change::{JobChange, JobsArgs, change_help};
-use self::history::HistoryArgs;
-use self::list::JobListArgs;
+use self::list::{HistoryArgs, JobListArgs};
 use self::submit::SubmitArgs;
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
@@ -48,7 +45,7 @@ Exit codes: 0 shown, 1 there is no such job (`job history` may have it), 3 no no
         ask: AskArgs,
     },
     /// List finished jobs, most recent first, including archived jobs that `job list` omits
-    #[command(after_help = history::EXAMPLES)]
+    #[command(after_help = list::HISTORY_EXAMPLES)]
     History(HistoryArgs),
     /// Add jobs to the queue
     #[command(after_help = submit::EXAMPLES)]
@@ -90,8 +87,8 @@ It waits until the job has ended. After a retry, a member's last line counts.
 Exit codes: 0 all are done, 1 one has failed, or there is no such task, 3 no voter answered")]
     Results(task::JobArgs),
     /// Print what a task has printed
-    #[command(after_help = task::logs::EXAMPLES)]
-    Logs(task::logs::TaskLogsArgs),
+    #[command(after_help = task::results::LOGS_EXAMPLES)]
+    Logs(task::results::TaskLogsArgs),
     /// List the files that a task has made
     #[command(after_help = task::files::LIST_EXAMPLES)]
     Files(task::files::FilesArgs),
@@ -144,16 +141,16 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
     match command {
         JobCommand::List(args) => list::run(&args),
         JobCommand::Show { id, ask } => show::run(id, &ask),
-        JobCommand::History(args) => history::run(&args),
+        JobCommand::History(args) => list::history(&args),
         JobCommand::Submit(args) => submit::run(*args),
         JobCommand::Cancel(args) => change::run(JobChange::Cancel, &args),
         JobCommand::Retry(args) => change::run(JobChange::Retry, &args),
         JobCommand::Release(args) => change::run(JobChange::Release, &args),
         JobCommand::Watch { ids, ask } => watch::run(&ids, &ask),
         JobCommand::Tasks(args) => list::run_tasks(args),
-        JobCommand::Why(args) => task::show::why(&args),
+        JobCommand::Why(args) => show::why(args.id, &args.ask),
         JobCommand::Results(args) => task::results::run(&args),
-        JobCommand::Logs(args) => task::logs::run(&args),
+        JobCommand::Logs(args) => task::results::logs(&args),
         JobCommand::Files(args) => task::files::list(&args),
         JobCommand::Fetch(args) => task::files::fetch(&args),
         JobCommand::Delete(args) => task::delete(&args),

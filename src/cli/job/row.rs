@@ -5,8 +5,7 @@ use riftmesh_api::dates::rfc3339;
 use riftmesh_api::tasks::{TaskJob, TaskRef};
 use riftmesh_statemachine::job::JobPhase;
 
-use super::show::{node_name, progress};
-use super::task;
+use super::show::{node_name, progress, task_progress};
 use super::task::results::last_line;
 use crate::cli::common::dates::{format_date, local_date};
 use crate::output::non_empty;
@@ -84,7 +83,7 @@ impl From<&TaskJob> for JobRow {
             configuration: None,
             phase: job.state,
             is_array: job.array.is_some(),
-            progress: task::show::progress(job),
+            progress: task_progress(job),
             priority: job.priority,
             failures: job.failures,
             losses: job.losses,

@@ -1,17 +1,18 @@
-//! `job show`: prints the details of one job.
+//! `job show` and `job why`: the details of one job, and what keeps it waiting.
 
 use riftmesh_api::answers::{AnyJob, AttemptAnswer, JobAnswer};
-use riftmesh_api::tasks::TaskRef;
-use riftmesh_base::Millis;
+use riftmesh_api::tasks::{ArrayCounts, JsonText, TaskJob, TaskRef};
+use riftmesh_base::{JobId, Millis};
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 
 use super::select::find;
 use super::task;
 use crate::cli::Exit;
-use crate::cli::common::dates::format_date;
+use crate::cli::common::dates::{format_date, local_date};
 use crate::cli::common::query::AskArgs;
 use crate::output::{
-    count, job_state, joined, json, non_empty, print_freshness, print_line, wrapped,
+    Table, count, job_state, joined, json, non_empty, print_freshness, print_line, print_text,
+    wrapped,
 };
 
 /// The output width, that of a standard terminal.
@@ -23,7 +24,7 @@ pub fn run(job: TaskRef, ask: &AskArgs) -> anyhow::Result<Exit> {
         AnyJob::BuiltIn(_) if ask.json => return json(&found).map(|()| Exit::Ok),
         AnyJob::Task(job) if ask.json => return json(job).map(|()| Exit::Ok),
         AnyJob::BuiltIn(job) => lines(job),
-        AnyJob::Task(job) => task::show::lines(job),
+        AnyJob::Task(job) => task_lines(job),
     };
     lines.iter().for_each(|line| print_line(line));
     print_freshness(&found);
@@ -31,7 +32,7 @@ pub fn run(job: TaskRef, ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 /// Lays out the details of any job. Fields without a value are left out.
-pub fn layout(
+fn layout(
     title: String,
     fields: impl IntoIterator<Item = (&'static str, Option<String>)>,
     attempts: &[AttemptAnswer],
@@ -129,6 +130,87 @@ pub fn progress(job: &JobRecord) -> String {
         (_, 0) => "-".to_owned(),
         (done, total) => format!("{done}/{total}"),
     }
+}
+
+/// The characters of the parameters and the result that are shown.
+const SHOWN_MAX: usize = 200;
+
+/// Returns a job's progress, if that says more than its state.
+pub fn task_progress(job: &TaskJob) -> Option<String> {
+    match job.array {
+        Some(counts) => Some(format!("{}/{}", counts.completed, counts.count)),
+        None => (1..100)
+            .contains(&job.progress)
+            .then(|| format!("{} %", job.progress)),
+    }
+}
+
+fn members(counts: ArrayCounts) -> String {
+    let parts = [
+        (counts.completed, "done"),
+        (counts.failed, "failed"),
+        (counts.processing, "running"),
+        (counts.queued, "not run yet"),
+    ];
+    let parts = parts.iter().filter(|(count, _)| *count > 0);
+    let parts = parts.map(|(count, what)| format!("{count} {what}"));
+    format!("{}: {}", counts.count, joined(parts, ", "))
+}
+
+fn shortened(json: &JsonText) -> String {
+    match json.as_str().char_indices().nth(SHOWN_MAX) {
+        Some((end, _)) => format!("{}... (--json has all)", &json.as_str()[..end]),
+        None => json.to_string(),
+    }
+}
+
+fn task_lines(job: &TaskJob) -> Vec<String> {
+    let id = TaskRef::new(job.id, job.index);
+    let retries = format!("{} of {}", job.retry_count, job.max_retries);
+    let command = |name| format!("riftmesh job {name} {id}");
+    let lost = count(job.lost_files as usize, "stored file") + "; see `riftmesh data risk`";
+    let fields = [
+        ("name", job.name.clone()),
+        ("tenant", non_empty(&job.tenant)),
+        ("parameters", Some(shortened(&job.params))),
+        ("submitted", Some(local_date(job.created_at))),
+        ("started", job.started_at.map(local_date)),
+        ("ended", job.completed_at.map(local_date)),
+        ("node", job.node.clone()),
+        ("members", job.array.map(members)),
+        (
+            "progress",
+            task_progress(job).filter(|_| job.array.is_none()),
+        ),
+        ("retries", (job.retry_count > 0).then_some(retries)),
+        ("result", job.result.as_ref().map(shortened)),
+        ("files", job.has_files.then(|| command("fetch"))),
+        ("lost", (job.lost_files > 0).then_some(lost)),
+        ("log", job.has_log.then(|| command("logs"))),
+        ("note", non_empty(&job.note).filter(|_| job.error.is_none())),
+    ];
+    let title = format!("{id} task {}: {}", job.task, job_state(job.state));
+    let mut lines = layout(title, fields, &job.attempts);
+    if let Some(error) = &job.error {
+        lines.push("  error".to_owned());
+        lines.extend(error.lines().map(|line| format!("    {line}")));
+    }
+    lines
+}
+
+pub fn why(id: JobId, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let answer = task::client(ask).why(id)?;
+    if ask.json {
+        return json(&answer).map(|()| Exit::Ok);
+    }
+    print_text(&answer.summary);
+    if !answer.workers.is_empty() {
+        Table::of(&answer.workers)
+            .whole("WORKER", |it| &it.node)
+            .cut("REASON", |it| &it.reason)
+            .print();
+    }
+    Ok(Exit::Ok)
 }
 
 #[cfg(test)]

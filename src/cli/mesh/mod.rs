@@ -1,22 +1,27 @@
 //! `mesh`: diagnoses the SWIM membership from one node's point of view.
 
-mod events;
 mod ping;
 
+use std::io::BufRead;
 use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use riftmesh_api::answers::{CertificateAnswer, QuorumAnswer, TimingAnswer};
+use riftmesh_api::answers::{CertificateAnswer, MeshLine, QuorumAnswer, TimingAnswer};
+use riftmesh_api::client::ApiClient;
 use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
 
 use self::ping::PingArgs;
 use crate::cli::Exit;
 use crate::cli::common::address::ignoring_login;
+use crate::cli::common::dates::local_date;
+use crate::cli::common::nodes::find;
 use crate::cli::common::query::{AskArgs, print_done, print_of_node};
 use crate::cli::node::config_file;
-use crate::output::{eprint_line, json, print_line, print_text};
+use crate::interrupt::exit_when_stdout_closes;
+use crate::output::{eprint_line, is_open, json, print_line, print_text};
+
 #[derive(Debug, Subcommand)]
 pub enum MeshCommand {
     /// Measure QUIC round-trip times from the node at --addr to another node
@@ -34,7 +39,7 @@ Examples:
   riftmesh mesh events --follow --node gpu-1 --json
 Each node reports its own observations since it started. A `gap` line marks missed events.
 Exit codes: 0 shown, or the count was reached, 1 the node ended the stream, 3 no node answered")]
-    Events(events::EventsArgs),
+    Events(EventsArgs),
     /// Show how long it takes to detect a failed node and requeue its jobs
     #[command(after_help = "\
 Example:
@@ -69,7 +74,7 @@ Exit codes: 0 a member was notified, 1 none was, the node is still running, or n
 pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
     match command {
         MeshCommand::Ping(args) => ping::run(args),
-        MeshCommand::Events(args) => events::run(args),
+        MeshCommand::Events(args) => events(args),
         MeshCommand::Timing(ask) => {
             print_of_node(ask, &ask.client().get("/v1/mesh/timing")?, print_timing)
         }
@@ -155,4 +160,103 @@ fn testify(args: &TestifyArgs) -> anyhow::Result<Exit> {
         )),
     }
     Ok(Exit::of(heard > 0))
+}
+
+#[derive(Debug, Args)]
+pub struct EventsArgs {
+    /// Keep printing new events until Ctrl-C
+    #[arg(long)]
+    follow: bool,
+    /// Only events about the node with this name or id prefix
+    #[arg(long)]
+    node: Option<String>,
+    /// Exit after this many lines
+    #[arg(long)]
+    count: Option<u64>,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+fn events(args: &EventsArgs) -> anyhow::Result<Exit> {
+    let (ask, follow, client) = (&args.ask, args.follow, args.ask.client());
+    // Filter by id, because a node's first events are recorded before its name is known.
+    let id = args.node.as_ref().map(|wanted| resolve_id(&client, wanted));
+    let path = format!("/v1/mesh/events?follow={follow}");
+    let lines = client.stream(&path)?;
+    exit_when_stdout_closes()?;
+    let mut left = args.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
+    for text in lines.lines() {
+        let text = text?;
+        let line: MeshLine = serde_json::from_str(&text)?;
+        if !id.as_ref().is_none_or(|id| concerns(&line, id)) {
+            continue;
+        }
+        print_line(&if ask.json { text } else { format_event(&line) });
+        left -= 1;
+        if left == 0 || !is_open() {
+            return Ok(Exit::Ok);
+        }
+    }
+    if follow {
+        eprint_line("the node ended the stream; ask another one with --addr, or try again");
+    }
+    Ok(Exit::of(!follow))
+}
+
+/// Resolves a node name to its id. Falls back to the text itself, which may be an id prefix or the name of a former
+/// member.
+fn resolve_id(client: &ApiClient, wanted: &str) -> String {
+    let members = client.get("/v1/members").ok();
+    let found = members.and_then(|members| find(wanted, members.answer).ok());
+    found.map_or_else(|| wanted.to_lowercase(), |found| found.node.to_string())
+}
+
+/// True if `line` is about the node `id`. A gap matches every node.
+fn concerns(line: &MeshLine, id: &str) -> bool {
+    match line {
+        MeshLine::Gap => true,
+        MeshLine::Seen { node, name, .. } => name == id || node.to_string().starts_with(id),
+    }
+}
+
+fn format_event(line: &MeshLine) -> String {
+    match line {
+        MeshLine::Gap => "gap: some events were missed".to_owned(),
+        MeshLine::Seen {
+            at,
+            node,
+            name,
+            what,
+            ..
+        } => format!("{}: {name} ({node}) {what}", local_date(*at)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_api::answers::MeshHappening;
+    use riftmesh_base::{Millis, NodeId};
+
+    use super::*;
+
+    #[test]
+    fn events_are_filtered_by_node() {
+        let line = MeshLine::Seen {
+            at: Millis(1),
+            node: NodeId(0x4f1c_0000_0000_0000),
+            name: "gpu-1".to_owned(),
+            generation: 1,
+            what: MeshHappening::Suspected,
+        };
+        for (wanted, expected) in [
+            ("gpu-1", true),
+            ("4f1c", true),
+            ("gpu", false),
+            ("4f1d", false),
+        ] {
+            assert_eq!(concerns(&line, wanted), expected, "{wanted}");
+        }
+        assert!(concerns(&MeshLine::Gap, "gpu-1"));
+        assert!(format_event(&line).ends_with("0: gpu-1 (4f1c000000000000) is suspected"));
+    }
 }

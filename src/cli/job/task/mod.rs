@@ -1,10 +1,7 @@
 //! The `job` commands for users' own programs.
 
 pub mod files;
-mod items;
-pub mod logs;
 pub mod results;
-pub mod show;
 pub mod submit;
 
 use std::time::Duration;
@@ -24,9 +21,9 @@ use crate::output::job_state;
 #[derive(Debug, Args)]
 pub struct JobArgs {
     /// Job id, such as `j42`
-    id: JobId,
+    pub id: JobId,
     #[command(flatten)]
-    ask: AskArgs,
+    pub ask: AskArgs,
 }
 
 #[derive(Debug, Args)]

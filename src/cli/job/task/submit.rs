@@ -1,23 +1,24 @@
 //! `job submit --task`: uploads a job's files, and submits it or an array.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use riftmesh_api::client::TaskClient;
 use riftmesh_api::job_text::JobText;
-use riftmesh_api::tasks::{JsonText, OutputOf, TaskText, UploadedFolder};
+use riftmesh_api::tasks::{ItemReader, JsonText, OutputOf, TaskText, UploadedFolder};
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
 use riftmesh_tasks::folder::FolderListing;
 use riftmesh_userio::path::parse_path;
-use riftmesh_userio::text::{named_file, read_text};
+use riftmesh_userio::text::{named_file, open_text, read_text};
 use serde_json::Value;
 
-use super::{byte_bar, client, items, results};
+use super::{byte_bar, client, results};
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, print_done};
 use crate::output::{eprint_line, joined, non_empty};
@@ -161,7 +162,7 @@ impl TaskArgs {
             }
         }
         text.check().map_err(anyhow::Error::msg)?;
-        let items = self.items.as_deref().map(items::checked).transpose()?;
+        let items = self.items.as_deref().map(checked_items).transpose()?;
         text.input = upload(&client, &paths)?;
         if let Some(mut lines) = items {
             text.items_upload = Some(client.upload_items(&mut lines)?);
@@ -180,6 +181,42 @@ impl TaskArgs {
         }
         print_done(ask, &job, &job.id.to_string())
     }
+}
+
+/// Returns the lines of a file, or of stdin for `-`. All of them are checked before any is uploaded.
+fn checked_items(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
+    check_and_reopen(path).with_context(|| format!("--items {}", path.display()))
+}
+
+fn check_and_reopen(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
+    let is_stdin = path == Path::new("-");
+    let open = || open_text(path).context("cannot read it");
+    if !is_stdin && path.is_file() {
+        check_items(open()?, io::sink())?;
+        return open();
+    }
+    // A pipe can be read only once.
+    let mut copy = tempfile::tempfile().context("cannot create a temporary file")?;
+    check_items(open()?, BufWriter::new(&copy))?;
+    copy.rewind()?;
+    Ok(Box::new(BufReader::new(copy)))
+}
+
+fn check_items(lines: impl BufRead, mut copy: impl Write) -> anyhow::Result<()> {
+    const UNWRITABLE: &str = "cannot copy it to a temporary file";
+    let (mut items, mut is_list) = (ItemReader::new(lines), false);
+    while let Some(item) = items.next_item().map_err(|why| anyhow!(why))? {
+        is_list = item.trim_start().starts_with('[');
+        writeln!(copy, "{item}").context(UNWRITABLE)?;
+    }
+    ensure!(items.count() > 0, "it has no items");
+    if items.count() == 1 && is_list {
+        eprint_line(
+            "warning: --items has one line, so one member gets the whole list; for a member per element, pass the \
+             file through `jq -c '.[]'`",
+        );
+    }
+    copy.flush().context(UNWRITABLE)
 }
 
 #[cfg(test)]
