@@ -9,7 +9,7 @@ use riftmesh_api::answers::{
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{Millis, NodeId};
-use riftmesh_raft::{MemberOrder, MemberStatus, RaftRole, RaftStatus, would_have_quorum};
+use riftmesh_raft::{MemberOrder, MemberStatus, RaftRole, would_have_quorum};
 
 use crate::cli::Exit;
 use crate::cli::common::nodes::{ResolvedNode, fetch_members, resolve};
