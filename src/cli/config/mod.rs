@@ -1,6 +1,5 @@
 //! `config`: reads and writes cluster-wide settings.
 
-mod describe;
 mod set;
 mod show;
 

@@ -1,15 +1,21 @@
-//! `config show`, `list`, `get` and `history`: the settings, their defaults and their recent changes.
+//! `config show`, `list`, `get` and `history`: the stored settings, joined with their declarations, and their changes.
+
+use std::collections::BTreeSet;
 
 use anyhow::ensure;
 use riftmesh_api::answers::{Envelope, SettingAnswer, SettingChangeAnswer};
+use riftmesh_base::Millis;
 use riftmesh_base::text::printable;
 use riftmesh_node::runtime::logging::redact::redact;
-use riftmesh_node::runtime::settings::SettingRegistry;
+use riftmesh_node::runtime::settings::{SettingRegistry, SettingRole};
+use riftmesh_node::workload::Workload;
+use riftmesh_selfplay::planner::list::LearningList;
 use riftmesh_selfplay::workload;
+use riftmesh_selfplay::workload::Selfplay;
 use riftmesh_statemachine::setting::is_leader_record;
 use riftmesh_userio::spelling::nearest;
+use serde::Serialize;
 
-use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{
@@ -94,7 +100,7 @@ fn print_table(title: &str, settings: Vec<&DescribedSetting>) {
         .print();
 }
 
-pub const SECRET: &str = "(secret)";
+const SECRET: &str = "(secret)";
 
 /// Prints all settings, or the bare value of one. A setting that does not exist is a failure, not an empty value.
 pub fn get(key: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -131,7 +137,7 @@ fn print_settings(settings: &[SettingAnswer]) {
         .print();
 }
 
-pub fn shown(registry: &SettingRegistry, key: &str, value: &str) -> String {
+fn shown(registry: &SettingRegistry, key: &str, value: &str) -> String {
     if registry.get(key).is_some_and(|spec| spec.is_secret) {
         SECRET.to_owned()
     } else if registry.problem(key, value).is_some() {
@@ -160,4 +166,164 @@ fn print_changes(changes: &[SettingChangeAnswer]) {
         .spare("BY", 2, |(it, _)| &it.author)
         .spare("AT", 1, |(it, date)| format_date(date, it.at))
         .print();
+}
+
+/// A setting as the commands show it. It holds no secret.
+#[derive(Debug, Serialize)]
+struct DescribedSetting {
+    key: String,
+    /// The stored value, or else the default. A secret is `None`.
+    value: Option<String>,
+    default: Option<String>,
+    #[serde(rename = "type")]
+    takes: Option<&'static str>,
+    help: Option<&'static str>,
+    secret: bool,
+    /// True for an operator's own key, which riftmesh does not read.
+    free: bool,
+    /// The reason why the stored value cannot be used.
+    problem: Option<String>,
+    /// The last write, unless the setting is not set.
+    set: Option<LastWrite>,
+}
+
+#[derive(Debug, Serialize)]
+struct LastWrite {
+    author: String,
+    revision: u64,
+    changed: Millis,
+    changed_date: Option<String>,
+}
+
+impl DescribedSetting {
+    fn shown(&self) -> &str {
+        match &self.value {
+            Some(value) => value,
+            None if self.set.is_some() => SECRET,
+            None => "-",
+        }
+    }
+}
+
+/// A cluster's stored settings, and those that this build knows.
+struct SettingCatalogue<'a> {
+    registry: SettingRegistry,
+    stored: &'a [SettingAnswer],
+}
+
+impl<'a> SettingCatalogue<'a> {
+    /// The defaults of learning follow from the start options among `stored`.
+    fn new(stored: &'a [SettingAnswer]) -> Self {
+        let start = LearningList::new(stored.iter().map(|setting| &setting.record)).start();
+        let workload = Selfplay {
+            start: start.unwrap_or_default(),
+        };
+        Self {
+            registry: SettingRegistry::new(workload.settings()),
+            stored,
+        }
+    }
+
+    fn stored(&self, key: &str) -> Option<&SettingAnswer> {
+        self.stored.iter().find(|setting| setting.record.key == key)
+    }
+
+    /// Lists the keys that can be described, some of them twice.
+    fn keys(&self) -> impl Iterator<Item = &str> {
+        let stored = self.stored.iter().map(|it| it.record.key.as_str());
+        // Below level 9 the leader's records are stored among the settings.
+        let keys = self.registry.keys().chain(stored);
+        keys.filter(|key| !is_leader_record(key))
+    }
+
+    /// Describes the general settings and all that are set, in the order of their keys.
+    fn list(&self) -> Vec<DescribedSetting> {
+        let is_general =
+            |key| (self.registry.get(key)).is_some_and(|spec| spec.role == SettingRole::General);
+        let mut keys = BTreeSet::from_iter(self.keys());
+        keys.retain(|key| self.stored(key).is_some() || is_general(key));
+        keys.iter().filter_map(|key| self.describe(key)).collect()
+    }
+
+    /// Describes a key, unless it is neither known nor set.
+    fn describe(&self, key: &str) -> Option<DescribedSetting> {
+        let (spec, stored) = (self.registry.get(key), self.stored(key));
+        if spec.is_none() && stored.is_none() {
+            return None;
+        }
+        let default =
+            spec.and_then(|spec| self.inherited(&spec.role).or_else(|| spec.default.clone()));
+        let secret = spec.is_some_and(|spec| spec.is_secret);
+        let problem = stored.and_then(|setting| self.registry.problem(key, &setting.record.value));
+        let value = match stored.map(|setting| &setting.record.value) {
+            None => default.clone(),
+            Some(_) if secret => None,
+            Some(value) => Some(shown(&self.registry, key, value)),
+        };
+        Some(DescribedSetting {
+            key: key.to_owned(),
+            value,
+            default,
+            takes: spec.map(|spec| spec.takes),
+            help: spec.map(|spec| spec.help),
+            secret,
+            free: self.registry.is_free(key),
+            problem: problem.as_deref().map(redact),
+            set: stored.map(|setting| LastWrite {
+                author: setting.record.author.clone(),
+                revision: setting.record.revision,
+                changed: setting.record.changed,
+                changed_date: setting.changed_date.clone(),
+            }),
+        })
+    }
+
+    /// Returns the value for all configurations, if it is set and valid.
+    fn inherited(&self, role: &SettingRole) -> Option<String> {
+        let SettingRole::Specific { general } = role else {
+            return None;
+        };
+        let general = &self.stored(general.as_ref()?)?.record;
+        let problem = self.registry.problem(&general.key, &general.value);
+        problem.is_none().then(|| general.value.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_statemachine::setting::SettingRecord;
+
+    use super::*;
+
+    /// Only an older build stores such settings.
+    #[test]
+    fn addresses_in_clear_and_records_among_the_settings_are_not_listed() {
+        let keys = [
+            "notify.webhook",
+            "notify.webhok",
+            "learning.batch",
+            "health.told.x",
+        ];
+        let stored = keys.map(|key| SettingAnswer {
+            record: SettingRecord {
+                key: key.to_owned(),
+                value: "https://hooks.example/s3cret".to_owned(),
+                revision: 1,
+                author: "ana".to_owned(),
+                changed: Millis(0),
+            },
+            changed_date: None,
+        });
+        let catalogue = SettingCatalogue::new(&stored);
+        let list = catalogue.list();
+        let invalid = list.iter().filter(|setting| setting.problem.is_some());
+        assert!(invalid.map(|it| &it.key).eq([
+            "learning.batch",
+            "notify.webhok",
+            "notify.webhook"
+        ]));
+        assert!(!serde_json::to_string(&list).unwrap().contains("s3cret"));
+        let own = catalogue.describe("learning.hex8_2p.batch").unwrap();
+        assert_eq!(own.shown(), "64");
+    }
 }

@@ -1,9 +1,8 @@
 //! `data`: moves recorded games in and out of a cluster, inspects them and exports them for Python.
 
-mod pull;
-mod push;
 mod risk;
 mod segments;
+mod transfer;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,9 +33,9 @@ pub enum DataCommand {
         ask: AskArgs,
     },
     /// Download a cluster's newest games
-    Pull(pull::PullArgs),
+    Pull(transfer::PullArgs),
     /// Upload games to a cluster, which checks them against the rules and trains on them
-    Push(push::PushArgs),
+    Push(transfer::PushArgs),
     /// List the stores, and say which files would be lost without some nodes
     Risk(risk::RiskArgs),
     /// Stop listing the games and networks that are lost for good
@@ -68,8 +67,8 @@ pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
             None => ask_and_list(ask, "/v1/data", print_summaries),
             Some(name) => ask_and_list(ask, &format!("/v1/data/{name}"), print_files),
         },
-        DataCommand::Pull(args) => pull::run(args),
-        DataCommand::Push(args) => push::run(args),
+        DataCommand::Pull(args) => transfer::pull(args),
+        DataCommand::Push(args) => transfer::push(args),
         DataCommand::Risk(args) => risk::run(args),
         DataCommand::WriteOff(ask) => risk::write_off(ask),
         DataCommand::Scrub(ask) => scrub(ask),

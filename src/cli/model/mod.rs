@@ -1,7 +1,6 @@
 //! `model`: inspects and changes the model registry.
 
-mod export;
-mod inspect;
+mod files;
 
 use std::path::{Path, PathBuf};
 
@@ -79,7 +78,7 @@ Examples:
   riftmesh model export ./runs/net --format onnx --out net.onnx
 The optimiser state is not exported.
 Exit codes: 0 written, 1 there is no such model, or the output exists, 3 no node answered")]
-    Export(export::ExportArgs),
+    Export(files::ExportArgs),
     /// Apply the promotion rule to a candidate now; it becomes champion only if it passes
     #[command(after_help = DECIDE_EXAMPLES)]
     Promote {
@@ -116,7 +115,7 @@ Examples:
   riftmesh model inspect runs/net
   riftmesh model inspect runs/net --json
 Exit codes: 0 all is well, 1 something is wrong with the files")]
-    Inspect(inspect::InspectArgs),
+    Inspect(files::InspectArgs),
 }
 
 #[derive(Debug, Args)]
@@ -133,7 +132,7 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
         ModelCommand::Show(args) => ask_and_print(&args.ask, &model_path(&args.model), print_model),
         ModelCommand::Lineage(args) => lineage(&args.model, &args.ask),
         ModelCommand::Import { path, weights, ask } => import(ask, path, weights.as_deref()),
-        ModelCommand::Export(args) => export::run(args),
+        ModelCommand::Export(args) => files::export(args),
         ModelCommand::Promote { model, ask } => {
             decide(ask, model, |model, expected| Order::JudgeModel {
                 configuration: model.configuration,
@@ -148,7 +147,7 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
                 reason: reason.clone(),
             })
         }
-        ModelCommand::Inspect(args) => inspect::run(args),
+        ModelCommand::Inspect(args) => files::inspect(args),
         ModelCommand::Rollback { model, reason, ask } => {
             decide(ask, model, |model, expected| Order::RollBackModel {
                 configuration: model.configuration,
