@@ -15,7 +15,6 @@ mod diagnose;
 mod engine;
 mod events;
 mod exit;
-mod headings;
 mod help;
 mod hidden;
 mod inspect;
@@ -29,6 +28,7 @@ mod members;
 mod mesh;
 mod model;
 mod node;
+mod options;
 mod play;
 mod queue;
 mod quorum;
@@ -44,7 +44,6 @@ mod silence;
 mod snapshot;
 mod status;
 mod token;
-mod wide;
 
 use std::ffi::OsString;
 
@@ -80,8 +79,7 @@ const BUILD: BuildFacts = BuildFacts {
     after_help = help::first_page(),
     disable_help_subcommand = true,
     mut_subcommands(common::parsers::with_value_parsers),
-    mut_subcommands(wide::with_wide_option),
-    mut_subcommands(headings::with_headings)
+    mut_subcommands(|command| options::complete_options("", command))
 )]
 struct Cli {
     #[command(subcommand)]
@@ -278,7 +276,7 @@ fn fail(error: &anyhow::Error, exit: Exit) -> Exit {
 
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     let matches = Cli::command().try_get_matches_from(words)?;
-    wide::apply(&matches);
+    options::apply_wide(&matches);
     Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut Cli::command()))
 }
 

@@ -1,7 +1,11 @@
-//! The headings under which the help groups long lists of options. Options that are not named here stay under
-//! "Options".
+//! Options that tables give to commands: the headings that group them in the help, and `--wide`.
+//!
+//! Options without a heading stay under "Options". Only a command that has `--wide` fits its output to the terminal,
+//! so what it leaves out is always one option away.
 
-use clap::Command;
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
+use crate::output::terminal::start_fitting;
 
 /// A heading, and the long names of its options.
 type Group = (&'static str, &'static str);
@@ -86,13 +90,13 @@ const GROUPS: [(&str, &[Group]); 7] = [
     ),
 ];
 
-/// Groups the options of a top-level command and of the commands below it.
-pub fn with_headings(command: Command) -> Command {
-    group_below("", command)
-}
-
-fn group_below(parents: &str, mut command: Command) -> Command {
+/// Adds `--wide` and the headings to a command and to those below it. `parents` is the path of the command above.
+pub fn complete_options(parents: &str, mut command: Command) -> Command {
     let path = format!("{parents}{}", command.get_name());
+    if FITTED.contains(&path.as_str()) {
+        let option = Arg::new(WIDE).long(WIDE).action(ArgAction::SetTrue);
+        command = command.arg(option.help("Show every column uncut, as a pipe gets them"));
+    }
     let own = GROUPS.iter().filter(|(name, _)| *name == path);
     let has_address = command.get_arguments().any(|it| it.get_id() == "addr");
     let connection = has_address.then_some(&CONNECTION);
@@ -108,7 +112,46 @@ fn group_below(parents: &str, mut command: Command) -> Command {
             }
         }
     }
-    command.mut_subcommands(|below| group_below(&format!("{path} "), below))
+    command.mut_subcommands(|below| complete_options(&format!("{path} "), below))
+}
+
+const WIDE: &str = "wide";
+
+const FITTED: [&str; 25] = [
+    "cert list",
+    "config get",
+    "config history",
+    "config list",
+    "data risk",
+    "job history",
+    "job list",
+    "key list",
+    "learn list",
+    "learn show",
+    "lock list",
+    "members",
+    "model lineage",
+    "model list",
+    "node list",
+    "queue status",
+    "quorum",
+    "raft status",
+    "ratings",
+    "rules show",
+    "silence list",
+    "status",
+    "tactics score",
+    "token list",
+    "tournament",
+];
+
+/// Fits the output to the terminal if the command takes the option and it is not given.
+pub fn apply_wide(matches: &ArgMatches) {
+    match matches.subcommand() {
+        Some((_, below)) => apply_wide(below),
+        None if matches!(matches.try_get_one(WIDE), Ok(Some(false))) => start_fitting(),
+        None => {}
+    }
 }
 
 #[cfg(test)]
@@ -118,16 +161,30 @@ mod tests {
     use super::*;
     use crate::cli::Cli;
 
+    fn command_at<'a>(root: &'a Command, path: &str) -> &'a Command {
+        let mut words = path.split(' ');
+        words
+            .try_fold(root, |above, name| above.find_subcommand(name))
+            .expect(path)
+    }
+
+    #[test]
+    fn every_fitted_command_takes_wide() {
+        let root = Cli::command();
+        for path in FITTED {
+            let mut options = command_at(&root, path).get_arguments();
+            assert!(options.any(|option| option.get_id() == WIDE), "{path}");
+        }
+    }
+
     #[test]
     fn every_listed_option_stands_under_its_heading() {
         let root = Cli::command();
         let status: (&str, &[Group]) = ("status", &[("Connection", "addr key ca")]);
         for (path, groups) in GROUPS.into_iter().chain([status]) {
-            let mut words = path.split(' ');
-            let command = words.try_fold(&root, |above, name| above.find_subcommand(name));
             for (heading, names) in groups {
                 for name in names.split(' ') {
-                    let mut options = command.expect(path).get_arguments();
+                    let mut options = command_at(&root, path).get_arguments();
                     let option = options.find(|it| it.get_long() == Some(name));
                     let found = option.and_then(|it| it.get_help_heading());
                     assert_eq!(found, Some(*heading), "{path} --{name}");
