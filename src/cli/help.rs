@@ -3,10 +3,10 @@
 use clap::{Parser, Subcommand};
 
 use crate::cli::{Cli, Command, Exit, exit};
-use crate::output::{eprint_line, print_line, record_write};
+use crate::output::{print_line, record_write};
 
 /// Printed for `riftmesh` without a command.
-const WELCOME: &str = "\
+pub const WELCOME: &str = "\
 riftmesh: a self-play training cluster for the board game RingRift.
 
   riftmesh up              start a cluster on this machine and watch it learn
@@ -104,11 +104,6 @@ fn all_commands() -> String {
         text.push('\n');
     }
     text + &[VARIANTS, EXAMPLES, exit::EXIT_CODES_HELP].join("\n\n")
-}
-
-pub fn welcome() -> Exit {
-    eprint_line(WELCOME);
-    Exit::Usage
 }
 
 /// Prints help to stdout, or a usage error to stderr.

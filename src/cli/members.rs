@@ -209,9 +209,8 @@ fn differences(before: &[MemberAnswer], now: &[MemberAnswer], at: Millis) -> Vec
             changes.push(change(member, ChangeKind::Changed, Some(old), Some(new)));
         }
     }
-    let gone = before
-        .iter()
-        .filter(|known| !now.iter().any(|member| member.node == known.node));
+    let is_listed = |known: &MemberAnswer| now.iter().any(|member| member.node == known.node);
+    let gone = before.iter().filter(|known| !is_listed(known));
     changes.extend(gone.map(|member| change(member, ChangeKind::Gone, None, None)));
     changes
 }

@@ -237,7 +237,8 @@ fn parse_and_run() -> Exit {
         Err(error) => return fail(&error, Exit::Failed),
     };
     if typed.len() < 2 {
-        return help::welcome();
+        eprint_line(help::WELCOME);
+        return Exit::Usage;
     }
     if let Some(child) = job::child_command(&typed[1..]) {
         return run_to_exit(Command::Job(child));

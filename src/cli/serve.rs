@@ -125,12 +125,10 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
     let fault = wait_for_end(state.pool.backend, &interrupts);
     let is_drained = drain(&state, &interrupts);
     runtime.shutdown_background();
-    match fault {
-        None => Ok(Exit::of(is_drained)),
-        Some(fault) => {
-            Err(fault).context("the server has stopped; check the GPU and start it again")
-        }
+    if let Some(fault) = fault {
+        return Err(fault).context("the server has stopped; check the GPU and start it again");
     }
+    Ok(Exit::of(is_drained))
 }
 
 /// Waits for an interrupt or a fault. Only a new process can use a GPU after a fault, so the server must end.
@@ -256,9 +254,8 @@ fn announce(args: &ServeArgs, state: &ServeState, url: &str, api_url: Option<Str
     let models = state.ready_models().unwrap_or_default();
     if args.ask.json {
         let players: Vec<_> = models.labels().collect();
-        return print_line(
-            &serde_json::json!({ "url": url, "api_url": api_url, "players": players }).to_string(),
-        );
+        let facts = serde_json::json!({ "url": url, "api_url": api_url, "players": players });
+        return print_line(&facts.to_string());
     }
     print_line(&format!("serving at {url}; play at {url}/play"));
     if let Some(url) = api_url {

@@ -138,7 +138,7 @@ struct FileAnswer {
 }
 
 impl FileAnswer {
-    pub fn of(file: &Path, bytes: &[u8]) -> anyhow::Result<Self> {
+    fn of(file: &Path, bytes: &[u8]) -> anyhow::Result<Self> {
         let damaged = || format!("{} is not an intact saved snapshot", file.display());
         let saved = SnapshotFile::from_bytes(bytes).with_context(damaged)?;
         let stopped = inspect::snapshot(&saved.snapshot).with_context(damaged)?;
@@ -153,7 +153,7 @@ impl FileAnswer {
         })
     }
 
-    pub fn print(&self, as_json: bool) -> anyhow::Result<()> {
+    fn print(&self, as_json: bool) -> anyhow::Result<()> {
         print_answer(as_json, self, || {
             print_line(&format!(
                 "{}: {}, made by {} in epoch {}",
@@ -258,15 +258,9 @@ impl RestoredNode {
             self.home.join_cluster(cluster)?;
         }
         let store = RaftStore::on_disk(&self.home.raft(), None)?;
-        let last = recovery::restore(
-            &store,
-            &file.snapshot,
-            file.origin.epoch,
-            node,
-            address,
-            rand::rng().random(),
-            wall_clock(),
-        )?;
+        let (snapshot, epoch) = (&file.snapshot, file.origin.epoch);
+        let (random, now) = (rand::rng().random(), wall_clock());
+        let last = recovery::restore(&store, snapshot, epoch, node, address, random, now)?;
         self.home.finish()?;
         Ok(RestoreAnswer {
             node,

@@ -125,11 +125,9 @@ fn lines(envelope: &Envelope<StatusAnswer>, client: Option<&ApiClient>, all: boo
         None => vec![line],
     };
     let head = wrapped(headline(status, client.and_then(cluster_name).as_deref()));
-    let mut tail: Vec<_> = cluster_lines(status)
-        .into_iter()
-        .chain(client.and_then(mixed_builds))
-        .flat_map(wrapped)
-        .collect();
+    let facts = cluster_lines(status).into_iter();
+    let facts = facts.chain(client.and_then(mixed_builds));
+    let mut tail = Vec::from_iter(facts.flat_map(wrapped));
     tail.extend(progress_table(&status.progress, room));
     tail.extend(staleness(envelope).into_iter().flat_map(wrapped));
 

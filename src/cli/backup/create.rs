@@ -135,9 +135,9 @@ pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     let parts = loss.parts.iter().map(|part| format!("it lacks {part}"));
     answer.failures.extend(parts);
     (answer.files, answer.is_complete) = (files.len() + 1, answer.failures.is_empty());
-    answer
-        .failures
-        .extend(error.filter(|_| !answer.is_complete));
+    if !answer.is_complete {
+        answer.failures.extend(error);
+    }
     answer.backup = folder.commit(&BackupManifest {
         version: VERSION,
         created,
@@ -176,10 +176,8 @@ impl Download<'_> {
         let wanted = state.loss(|file, record| {
             self.files.contains(&file) || (!has_games && holds_only_games(record))
         });
-        let wanted = wanted.files.into_iter();
-        let mut wanted: Vec<_> = wanted
-            .filter_map(|file| Some((file, table.get(file)?)))
-            .collect();
+        let with_record = |file| Some((file, table.get(file)?));
+        let mut wanted = Vec::from_iter(wanted.files.into_iter().filter_map(with_record));
         wanted.sort_by_key(|(_, record)| std::cmp::Reverse((record.class(), record.made)));
         let bar = progress_bar(wanted.len() as u64, "files")?;
         for (file, record) in bar.wrap_iter(wanted.into_iter()) {

@@ -43,10 +43,9 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 fn print(setting: &DescribedSetting) {
-    let free = setting
-        .free
-        .then_some("Your own key, which riftmesh does not read.");
-    let help = setting.help.or(free).map(|help| vec![help.to_owned()]);
+    let own = "Your own key, which riftmesh does not read.";
+    let help = setting.help.or(setting.free.then_some(own));
+    let help = help.map(|help| vec![help.to_owned()]);
     let value = match &setting.set {
         Some(_) => setting.shown(),
         None => "not set",
@@ -108,9 +107,7 @@ pub fn get(key: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
         return ask_and_list(ask, "/v1/settings", print_settings);
     };
     let envelope: Envelope<Vec<SettingAnswer>> = ask.client().get("/v1/settings")?;
-    let mut settings = envelope.answer.iter();
-    let found = settings.find(|setting| setting.record.key == key);
-    let Some(setting) = found.cloned() else {
+    let Some(setting) = envelope.answer.iter().find(|it| it.record.key == key) else {
         let why = if is_leader_record(key) {
             format!("`{key}` is a record of the leader; `config history {key}` shows it")
         } else if workload::settings().get(key).is_some() {
@@ -120,6 +117,7 @@ pub fn get(key: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
         };
         return Err(missing(&envelope, why).into());
     };
+    let setting = setting.clone();
     print_done(ask, &envelope.with(&setting), &setting.record.value)
 }
 

@@ -298,7 +298,17 @@ pub fn push(args: &PushArgs) -> anyhow::Result<Exit> {
     let mut pushed = Pushed::default();
     let total = files.len();
     for (sent, file) in files.into_iter().enumerate() {
-        if let Err(error) = for_each_piece(&file, |piece| pushed.upload(&client, piece)) {
+        let outcome = for_each_piece(&file, |piece| {
+            let answer: PushAnswer = client.upload("/v1/data", piece)?.answer;
+            if answer.is_new {
+                pushed.games += answer.games as usize;
+                pushed.rows += u64::from(answer.rows);
+            } else {
+                pushed.games_known += answer.games as usize;
+            }
+            Ok(())
+        });
+        if let Err(error) = outcome {
             if !matches!(error.downcast_ref(), None | Some(AskError::Refused(_))) {
                 drop(bar);
                 eprint_line(&format!(
@@ -324,19 +334,6 @@ pub fn push(args: &PushArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(pushed.refused.is_empty()))
 }
 
-impl Pushed {
-    fn upload(&mut self, client: &ApiClient, segment: &[u8]) -> anyhow::Result<()> {
-        let answer: PushAnswer = client.upload("/v1/data", segment)?.answer;
-        if answer.is_new {
-            self.games += answer.games as usize;
-            self.rows += u64::from(answer.rows);
-        } else {
-            self.games_known += answer.games as usize;
-        }
-        Ok(())
-    }
-}
-
 /// Passes a file's games to `send` as segments that fit one request. The same file always gives the same pieces.
 fn for_each_piece(
     file: &Path,
@@ -354,10 +351,9 @@ fn for_each_piece(
         let mut games = segment.read_games(|_| true)?.peekable();
         while games.peek().is_some() {
             let mut writer = SegmentWriter::create(&piece, &segment.header)?;
-            games
-                .by_ref()
-                .take(per_piece)
-                .try_for_each(|game| writer.push(&game?))?;
+            for game in games.by_ref().take(per_piece) {
+                writer.push(&game?)?;
+            }
             writer.finish()?;
             send(&fs::read(&piece)?)?;
         }

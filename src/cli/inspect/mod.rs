@@ -170,13 +170,10 @@ fn print_log(answer: &LogAnswer) {
         answer.entry_bytes_max
     ));
     for entry in &answer.shown {
+        let (index, term, leader, bytes) = (entry.index, entry.term, entry.leader, entry.bytes);
+        let content = describe_entry(&entry.content);
         print_line(&format!(
-            "{} term {} of {} ({} bytes): {}",
-            entry.index,
-            entry.term,
-            entry.leader,
-            entry.bytes,
-            describe_entry(&entry.content)
+            "{index} term {term} of {leader} ({bytes} bytes): {content}"
         ));
     }
 }
@@ -188,9 +185,7 @@ fn describe_entry(content: &EntryContent) -> String {
             let voters = joined(voters.iter().map(|nodes| joined(nodes, ", ")), " and ");
             format!("voters {voters}; learners {}", joined(learners, ", "))
         }
-        EntryContent::Commands { now, commands } => {
-            format!("at {now}: {}", commands.join("; "))
-        }
+        EntryContent::Commands { now, commands } => format!("at {now}: {}", commands.join("; ")),
     }
 }
 

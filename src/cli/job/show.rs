@@ -137,11 +137,10 @@ const SHOWN_MAX: usize = 200;
 
 /// Returns a job's progress, if that says more than its state.
 pub fn task_progress(job: &TaskJob) -> Option<String> {
+    let is_under_way = (1..100).contains(&job.progress);
     match job.array {
         Some(counts) => Some(format!("{}/{}", counts.completed, counts.count)),
-        None => (1..100)
-            .contains(&job.progress)
-            .then(|| format!("{} %", job.progress)),
+        None => is_under_way.then(|| format!("{} %", job.progress)),
     }
 }
 
