@@ -96,10 +96,8 @@ fn print(
     lines: fn(&[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String>,
 ) -> anyhow::Result<Exit> {
     print_envelope(ask, envelope, |all| {
-        let learned = all
-            .iter()
-            .filter_map(|it| Some((it, it.learning.as_ref()?)));
-        let all = Vec::from_iter(learned);
+        let all = all.iter();
+        let all = Vec::from_iter(all.filter_map(|it| Some((it, it.learning.as_ref()?))));
         if all.is_empty() {
             print_line(
                 "no configuration is on the list; add one with `riftmesh learn add hex8_2p`",
@@ -299,11 +297,8 @@ fn write_states(
             continue;
         }
         let setting = |key, value| (setting_key(Some(name), key), Some(value));
-        settings.extend(
-            named
-                .weight(name)
-                .map(|it| setting("weight", it.to_string())),
-        );
+        let weight = named.weight(name);
+        settings.extend(weight.map(|weight| setting("weight", weight.to_string())));
         settings.push(setting(STATE, word(&state)));
     }
     args.writer.write(settings)

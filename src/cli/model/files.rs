@@ -7,7 +7,6 @@ use clap::{Args, ValueEnum};
 use riftmesh_api::answers::ModelAnswer;
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, unpack};
 use riftmesh_base::{BlobHash, ConfigurationName};
-use riftmesh_learning::Checkpoint;
 use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::onnx::to_onnx;
