@@ -1,4 +1,4 @@
-//! Options that tables give to commands: the headings that group them in the help, and `--wide`.
+//! Adds `--wide` to the commands that take it, and groups long lists of options under headings in the help.
 //!
 //! Options without a heading stay under "Options". Only a command that has `--wide` fits its output to the terminal,
 //! so what it leaves out is always one option away.
@@ -117,6 +117,7 @@ pub fn complete_options(parents: &str, mut command: Command) -> Command {
 
 const WIDE: &str = "wide";
 
+/// The commands that take `--wide`.
 const FITTED: [&str; 25] = [
     "cert list",
     "config get",
