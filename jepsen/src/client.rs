@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::cluster::NodePlan;
+use crate::history::FENCED;
 
 const DEADLINE: Duration = Duration::from_secs(3);
 /// The maximum response size. All requested lists are bounded.
@@ -18,8 +19,19 @@ pub const NO_LEADER: &str = "no leader could be reached";
 pub enum RequestFailure {
     /// The request definitely had no effect: the connection failed or the node rejected it.
     Refused(String),
+    /// The request had no effect, because its fencing token was stale.
+    Fenced,
     /// The request may have taken effect, or may do so later.
     Unknown(String),
+}
+
+impl std::fmt::Display for RequestFailure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Refused(why) | Self::Unknown(why) => f.write_str(why),
+            Self::Fenced => f.write_str(FENCED),
+        }
+    }
 }
 
 impl RequestFailure {
@@ -142,6 +154,8 @@ fn read_bytes(outcome: Outcome) -> Result<Vec<u8>, RequestFailure> {
     Err(match status {
         // The cluster no longer remembers the outcome.
         410 => RequestFailure::Unknown(text),
+        // The API has one code for all refusals, so only the first word tells this one apart.
+        409 if response_text.starts_with("fenced:") => RequestFailure::Fenced,
         400..=499 => RequestFailure::Refused(text),
         503 if response_text.starts_with(NO_LEADER) => RequestFailure::Refused(text),
         _ => RequestFailure::Unknown(text),
@@ -256,6 +270,10 @@ pub(crate) mod tests {
             get("HTTP/1.1 503 No\r\ncontent-length: 0\r\n\r\n"),
             Err(RequestFailure::Unknown(_))
         ));
+        let refusal = |text| get(format!("HTTP/1.1 409 No\r\n\r\n{text}").leak());
+        assert_eq!(refusal("fenced: lock `a`"), Err(RequestFailure::Fenced));
+        let other = RequestFailure::refused("409 lock `fenced` is held");
+        assert_eq!(refusal("lock `fenced` is held"), Err(other));
         let nobody =
             "HTTP/1.1 503 No\r\ncontent-length: 32\r\n\r\nno leader could be reached: none";
         assert!(matches!(get(nobody), Err(RequestFailure::Refused(_))));

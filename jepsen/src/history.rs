@@ -12,6 +12,9 @@ mod text_log;
 
 pub use text_log::MISMATCH;
 
+/// The whole error of an operation that was refused for its stale fencing token.
+pub const FENCED: &str = "fenced";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Invoke,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::clocks::FastClocks;
 use super::repeats::changes;
-use crate::history::{History, Kind, Operation};
+use crate::history::{FENCED, History, Kind, Operation};
 use crate::verdict::Finding;
 
 /// One acquisition of a lock, as seen by its client.
@@ -153,8 +153,7 @@ pub fn guarded_settings_follow_tokens(history: &History) -> Finding {
         }
     }
     let stale = history.events.iter().filter(|event| {
-        let error = event.error.as_deref().unwrap_or_default();
-        event.f == "guarded" && event.kind == Kind::Fail && error.contains("fenced")
+        event.f == "guarded" && event.kind == Kind::Fail && event.error.as_deref() == Some(FENCED)
     });
     match (writes, stale.count()) {
         (0, _) => Finding::unknown(PROPERTY, "no guarded setting was seen to change"),

@@ -3,7 +3,7 @@
 use super::builder::{HistoryBuilder, job};
 use super::*;
 use crate::edn::Edn;
-use crate::history::{Actor, Event, Kind};
+use crate::history::{Actor, Event, FENCED, Kind};
 use crate::nemesis::HEAL;
 use crate::observed::ObservedJob;
 use crate::verdict::Validity::{Invalid, Unknown, Valid};
@@ -427,9 +427,8 @@ fn changed(changes: &[(i64, &str, &str)]) -> Edn {
 /// A former holder must not write. The violation spans two overlapping change lists.
 #[test]
 fn a_setting_written_by_a_former_holder_is_found() {
-    let lists = |last| {
+    let lists = |last, error: &str| {
         let first = changed(&[(5, "guarded-a", "10"), (6, "once-1", "77")]);
-        let fenced = Some("400 fenced: lock `a` is not held under this token".to_owned());
         let mut builder = HistoryBuilder::default()
             .ok("changes", first)
             .ok(
@@ -438,12 +437,13 @@ fn a_setting_written_by_a_former_holder_is_found() {
             )
             .event(Actor::Client(3), Kind::Fail, "guarded", Edn::Nil);
         if let Some(event) = builder.0.events.last_mut() {
-            event.error = fenced;
+            event.error = Some(error.to_owned());
         }
-        builder
+        validity_of(builder, "guarded settings")
     };
-    assert_eq!(validity_of(lists("20"), "guarded settings"), Valid);
-    assert_eq!(validity_of(lists("9"), "guarded settings"), Invalid);
+    assert_eq!(lists("20", FENCED), Valid);
+    assert_eq!(lists("9", FENCED), Invalid);
+    assert_eq!(lists("20", "400 `fenced` is no key"), Unknown);
 }
 
 #[test]

@@ -198,9 +198,9 @@ impl Process<'_> {
                     Err(RequestFailure::Refused(why)) if !why.contains(NO_LEADER) => {
                         return Err(RequestFailure::Unknown(why));
                     }
-                    Err(RequestFailure::Refused(why) | RequestFailure::Unknown(why)) => {
+                    Err(why) => {
                         begun = true;
-                        why
+                        why.to_string()
                     }
                 };
                 if !phase.wait(Duration::from_millis(250)) || began.elapsed() > ORDER_MAX {

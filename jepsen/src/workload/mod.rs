@@ -261,8 +261,8 @@ impl Process<'_> {
                 recorder.record(actor, Kind::Ok, f, result.clone(), None)?;
                 return Ok(Some(result));
             }
-            Err(RequestFailure::Refused(why)) => {
-                recorder.record(actor, Kind::Fail, f, value, Some(why))?;
+            Err(why @ (RequestFailure::Refused(_) | RequestFailure::Fenced)) => {
+                recorder.record(actor, Kind::Fail, f, value, Some(why.to_string()))?;
             }
             Err(RequestFailure::Unknown(why)) => {
                 recorder.record(actor, Kind::Info, f, value, Some(why))?;

@@ -121,7 +121,7 @@ impl Process<'_> {
         let request = json!({"order": order, "expected": null});
         match self.api.post(node, "/v1/raft/members", &request) {
             Ok(mut answer) => Ok(answer["answer"].take()),
-            Err(RequestFailure::Refused(why) | RequestFailure::Unknown(why)) => Err(why),
+            Err(why) => Err(why.to_string()),
         }
     }
 
