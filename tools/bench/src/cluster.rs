@@ -89,10 +89,8 @@ impl BenchCluster {
         }
         let client = cluster.user()?;
         for voter in &mut cluster.voters {
-            let founded = async || match client
-                .ask_one(*voter, &Request::Level, deadlines::QUERY)
-                .await
-            {
+            let ask = || client.ask_one(*voter, &Request::Level, deadlines::QUERY);
+            let founded = async || match ask().await {
                 Some(Response::Level {
                     node, at: LEVEL, ..
                 }) => Ok(node),
@@ -145,11 +143,8 @@ impl BenchCluster {
                 devices: Arc::new(WorkerDevices::new(&[])),
                 save_within: Duration::ZERO,
             };
-            let agent = WorkerAgent::new(
-                config,
-                self.client(id, Role::Worker)?,
-                InProcess(Arc::clone(flow)),
-            );
+            let client = self.client(id, Role::Worker)?;
+            let agent = WorkerAgent::new(config, client, InProcess(Arc::clone(flow)));
             tokio::spawn(agent.run(CancellationToken::new()));
             // Real machines do not send their keep-alives in step.
             sleep(Duration::from_millis(2)).await;

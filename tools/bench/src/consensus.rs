@@ -116,23 +116,18 @@ fn voter_command(plan: &Plan, client: &VoterClient, number: usize) -> anyhow::Re
 async fn start(plan: &Plan, folder: &Path) -> anyhow::Result<(Servers, Arc<VoterClient>)> {
     let authority = ClusterAuthority::create(ClusterId(rand::random()), wall_clock())?;
     let issue = |node| authority.issue(node, Role::Voter, Millis::from_secs(86_400), wall_clock());
-    let links = (0..CONNECTIONS).map(|_| {
-        let credential = issue(NodeId(rand::random()))?;
-        anyhow::Ok(QuicLink::bind(
-            local(0),
-            &credential,
-            QuicSettings::default(),
-        )?)
-    });
+    let mut links = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let (credential, settings) = (issue(NodeId(rand::random()))?, QuicSettings::default());
+        links.push(QuicLink::bind(local(0), &credential, settings)?);
+    }
     let voters = free_ports(VOTERS).into_iter().enumerate();
     let voters = voters.map(|(number, port)| Target {
         node: Some(node_id(number)),
         address: local(port),
     });
-    let client = Arc::new(VoterClient {
-        links: links.collect::<anyhow::Result<_>>()?,
-        voters: voters.collect(),
-    });
+    let voters = voters.collect();
+    let client = Arc::new(VoterClient { links, voters });
     let mut servers = Servers::default();
     for number in 0..VOTERS {
         // A restarted voter needs the same key to reset its peers' old connections.

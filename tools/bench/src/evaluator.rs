@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use riftmesh_base::Seed;
 use riftmesh_learning::encode::codec::Codec;
 use riftmesh_learning::encode::frame::Frame;
-use riftmesh_learning::encode::{GLOBALS, PLANES, PackedSquare, planes_of, squares_of};
+use riftmesh_learning::encode::{GLOBALS, PLANES, planes_of, squares_of};
 use riftmesh_learning::measure::NetBenchmark;
 use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::train::untrained;
@@ -52,7 +52,7 @@ pub fn run(command: &EvaluatorCommand) -> anyhow::Result<()> {
             } else {
                 CpuPrecision::F32
             };
-            Server::load(folder, precision)?.serve()
+            serve(folder, precision)
         }
     }
 }
@@ -84,96 +84,61 @@ fn make(configuration: Configuration, shape: NetShape, folder: &Path) -> anyhow:
         "taps": frame.taps(),
         "actions": actions(configuration),
     });
-    Ok(fs::write(
-        folder.join("frame.json"),
-        description.to_string(),
-    )?)
+    fs::write(folder.join("frame.json"), description.to_string())?;
+    Ok(())
 }
 
-struct Server {
-    net: CpuNet,
-    batch: Positions,
+fn serve(folder: &Path, precision: CpuPrecision) -> anyhow::Result<()> {
+    let model = Checkpoint::read(&folder.join("manifest"), &folder.join("weights"))?;
+    let configuration: Configuration = model.manifest.configuration.as_str().parse()?;
+    let frame = Frame::of(configuration.board());
+    // Each position is its planes and then its globals, as little-endian `f32`.
+    let bytes = fs::read(folder.join("inputs"))?;
+    let numbers = bytes.as_chunks::<4>().0.iter();
+    let numbers: Vec<f32> = numbers.map(|four| f32::from_le_bytes(*four)).collect();
+    let (planes, actions) = (PLANES * frame.area(), actions(configuration));
+    let positions = numbers.chunks_exact(planes + GLOBALS);
+    let encoded = Vec::from_iter(positions.map(|one| (squares_of(&one[..planes]), &one[planes..])));
+    let inputs = Vec::from_iter(encoded.iter().map(|(squares, globals)| PositionInput {
+        squares,
+        globals,
+        actions: &actions,
+        players: configuration.players(),
+    }));
+    let first = |batch: &str| {
+        let inputs = inputs.get(..batch.parse::<usize>()?);
+        inputs.context("there are fewer positions than that")
+    };
+    let mut net = CpuNet::with_precision(&model.weights, frame, precision);
+    for line in std::io::stdin().lock().lines() {
+        let line = line?;
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let answer = match words[..] {
+            ["run", batch, seconds] => measure(&mut net, first(batch)?, seconds.parse()?),
+            ["outputs", batch] => {
+                let results = net.infer(first(batch)?);
+                let logits: Vec<_> = results.iter().map(|result| result.logits).collect();
+                let values: Vec<_> = results.iter().map(|result| result.values).collect();
+                json!({ "logits": logits, "values": values })
+            }
+            _ => bail!("unknown request `{line}`"),
+        };
+        let mut out = std::io::stdout().lock();
+        writeln!(out, "{answer}")?;
+        out.flush()?;
+    }
+    Ok(())
 }
 
-struct Positions {
-    encoded: Vec<(Vec<PackedSquare>, Vec<f32>)>,
-    actions: Vec<u32>,
-    players: usize,
-}
-
-impl Server {
-    fn load(folder: &Path, precision: CpuPrecision) -> anyhow::Result<Self> {
-        let model = Checkpoint::read(&folder.join("manifest"), &folder.join("weights"))?;
-        let configuration: Configuration = model.manifest.configuration.as_str().parse()?;
-        let frame = Frame::of(configuration.board());
-        // Each position is its planes and then its globals, as little-endian `f32`.
-        let bytes = fs::read(folder.join("inputs"))?;
-        let numbers = bytes.as_chunks::<4>().0.iter();
-        let numbers: Vec<f32> = numbers.map(|four| f32::from_le_bytes(*four)).collect();
-        let planes = PLANES * frame.area();
-        let encoded =
-            |numbers: &[f32]| (squares_of(&numbers[..planes]), numbers[planes..].to_vec());
-        Ok(Self {
-            net: CpuNet::with_precision(&model.weights, frame, precision),
-            batch: Positions {
-                encoded: numbers
-                    .chunks_exact(planes + GLOBALS)
-                    .map(encoded)
-                    .collect(),
-                actions: actions(configuration),
-                players: configuration.players(),
-            },
-        })
+fn measure(net: &mut CpuNet, inputs: &[PositionInput<'_>], seconds: f64) -> Value {
+    let wanted = Duration::from_secs_f64(seconds);
+    net.infer(inputs);
+    let (begin, busy, mut done) = (Instant::now(), own_seconds(), 0);
+    while begin.elapsed() < wanted {
+        net.infer(inputs);
+        done += inputs.len();
     }
-
-    fn serve(mut self) -> anyhow::Result<()> {
-        for line in std::io::stdin().lock().lines() {
-            let line = line?;
-            let words: Vec<&str> = line.split_whitespace().collect();
-            let answer = match words[..] {
-                ["run", batch, seconds] => self.run(batch.parse()?, seconds.parse()?)?,
-                ["outputs", batch] => self.outputs(batch.parse()?)?,
-                _ => bail!("unknown request `{line}`"),
-            };
-            let mut out = std::io::stdout().lock();
-            writeln!(out, "{answer}")?;
-            out.flush()?;
-        }
-        Ok(())
-    }
-
-    fn run(&mut self, batch: usize, seconds: f64) -> anyhow::Result<Value> {
-        let inputs = self.batch.inputs(batch)?;
-        let wanted = Duration::from_secs_f64(seconds);
-        self.net.infer(&inputs);
-        let (begin, busy, mut done) = (Instant::now(), own_seconds(), 0);
-        while begin.elapsed() < wanted {
-            self.net.infer(&inputs);
-            done += batch;
-        }
-        let (elapsed, busy) = (begin.elapsed().as_secs_f64(), own_seconds() - busy);
-        let done = done as f64;
-        Ok(json!({ "per_processor_second": done / busy, "per_second": done / elapsed }))
-    }
-
-    fn outputs(&mut self, batch: usize) -> anyhow::Result<Value> {
-        let results = self.net.infer(&self.batch.inputs(batch)?);
-        let logits: Vec<_> = results.iter().map(|result| result.logits).collect();
-        let values: Vec<_> = results.iter().map(|result| result.values).collect();
-        Ok(json!({ "logits": logits, "values": values }))
-    }
-}
-
-impl Positions {
-    fn inputs(&self, batch: usize) -> anyhow::Result<Vec<PositionInput<'_>>> {
-        let encoded = self.encoded.get(..batch);
-        let encoded = encoded.context("there are fewer positions than that")?;
-        let positions = encoded.iter().map(|(squares, globals)| PositionInput {
-            squares,
-            globals,
-            actions: &self.actions,
-            players: self.players,
-        });
-        Ok(positions.collect())
-    }
+    let (elapsed, busy) = (begin.elapsed().as_secs_f64(), own_seconds() - busy);
+    let done = done as f64;
+    json!({ "per_processor_second": done / busy, "per_second": done / elapsed })
 }

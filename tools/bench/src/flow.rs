@@ -73,40 +73,23 @@ impl QueueLoad {
         length: Duration,
         servers: &Servers,
     ) -> anyhow::Result<Figures> {
-        let used = || {
-            anyhow::Ok(
-                servers
-                    .usage()?
-                    .iter()
-                    .map(|one| one.processor_seconds)
-                    .sum::<f64>(),
-            )
-        };
+        let used = || servers.usage().map(|usage| usage.processor_seconds);
         let (before, begin, mut megabytes) = (used()?, Instant::now(), 0.0);
         let own_before = own_seconds();
         self.flow.room.add_permits(AHEAD);
         while begin.elapsed() < length || self.flow.run() == 0 {
             sleep(Duration::from_secs(1)).await;
             self.check()?;
-            ensure!(
-                begin.elapsed() < length + Duration::from_secs(60),
-                "no job runs"
-            );
-            megabytes = servers
-                .usage()?
-                .iter()
-                .map(|one| one.megabytes)
-                .fold(megabytes, f64::max);
+            let is_late = begin.elapsed() >= length + Duration::from_secs(60);
+            ensure!(!is_late, "no job runs");
+            megabytes = servers.usage()?.megabytes.max(megabytes);
         }
-        let jobs = self.flow.run() as f64;
+        let (jobs, own) = (self.flow.run() as f64, own_seconds() - own_before);
         Ok(Figures::from([
             ("jobs", jobs),
             ("jobs_per_second", jobs / begin.elapsed().as_secs_f64()),
             ("servers_micros_per_job", (used()? - before) * 1e6 / jobs),
-            (
-                "load_micros_per_job",
-                (own_seconds() - own_before) * 1e6 / jobs,
-            ),
+            ("load_micros_per_job", own * 1e6 / jobs),
             ("largest_server_mb", megabytes),
         ]))
     }

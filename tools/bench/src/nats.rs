@@ -21,11 +21,8 @@ use crate::{Figures, Plan};
 
 pub async fn rate(plan: &Plan, slots: u16, folder: &Path) -> anyhow::Result<Figures> {
     let (mut servers, ports) = (Servers::default(), free_ports(6));
-    let routes = Vec::from_iter(
-        ports[3..]
-            .iter()
-            .map(|port| format!("nats://127.0.0.1:{port}")),
-    );
+    let route = |port| format!("nats://127.0.0.1:{port}");
+    let routes = Vec::from_iter(ports[3..].iter().map(route));
     for (port, route) in ports.iter().zip(&routes) {
         let line = format!(
             "--jetstream --store_dir {port} --name {port} --addr 127.0.0.1 --port {port} \
@@ -42,18 +39,12 @@ pub async fn rate(plan: &Plan, slots: u16, folder: &Path) -> anyhow::Result<Figu
     let consumer = create(ports[0], "CONSUMER.DURABLE.CREATE.jobs.workers", &consumer).await?;
     let mut load = QueueLoad::new();
     for _ in 0..plan.workers {
-        load.tasks.spawn(
-            Connection::open(consumer)
-                .await?
-                .work(slots, Arc::clone(&load.flow)),
-        );
+        let (worker, flow) = (Connection::open(consumer).await?, Arc::clone(&load.flow));
+        load.tasks.spawn(worker.work(slots, flow));
     }
     for _ in 0..SUBMITTERS {
-        load.tasks.spawn(
-            Connection::open(stream)
-                .await?
-                .submit(Arc::clone(&load.flow)),
-        );
+        let (submitter, flow) = (Connection::open(stream).await?, Arc::clone(&load.flow));
+        load.tasks.spawn(submitter.submit(flow));
     }
     let figures = load.measure(plan.length(), &servers).await?;
     load.finish().await.map(|_| figures)
@@ -131,10 +122,8 @@ impl Connection {
                 ["MSG", _, _, reply @ .., bytes] => {
                     let mut body = vec![0; bytes.parse::<usize>()? + 2];
                     self.socket.read_exact(&mut body).await?;
-                    return Ok((
-                        reply.first().map(ToString::to_string),
-                        String::from_utf8(body)?,
-                    ));
+                    let reply = reply.first().map(ToString::to_string);
+                    return Ok((reply, String::from_utf8(body)?));
                 }
                 _ => bail!("NATS says `{line}`"),
             }

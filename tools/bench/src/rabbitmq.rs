@@ -45,25 +45,19 @@ const CONSUMER: &[u8] = b"\x01w";
 pub async fn rate(plan: &Plan, slots: u16, folder: &Path) -> anyhow::Result<Figures> {
     let (servers, port) = start(folder).await?;
     // The node that declares the queue leads it.
-    let (durable, quorum) = (
-        &[2],
-        long(&[&b"\x0cx-queue-typeS"[..], &long(b"quorum")].concat()),
-    );
-    Connection::open(port)
-        .await?
-        .call(DECLARE, &[RESERVED, QUEUE, durable, &quorum])
-        .await?;
+    let quorum = long(&[&b"\x0cx-queue-typeS"[..], &long(b"quorum")].concat());
+    let (mut first, durable) = (Connection::open(port).await?, &[2]);
+    let fields = [RESERVED, QUEUE, durable, &quorum];
+    first.call(DECLARE, &fields).await?;
+    drop(first);
     let mut load = QueueLoad::new();
     for _ in 0..plan.workers {
-        load.tasks.spawn(
-            Connection::open(port)
-                .await?
-                .work(slots, Arc::clone(&load.flow)),
-        );
+        let (worker, flow) = (Connection::open(port).await?, Arc::clone(&load.flow));
+        load.tasks.spawn(worker.work(slots, flow));
     }
     for _ in 0..SUBMITTERS {
-        load.tasks
-            .spawn(Connection::open(port).await?.submit(Arc::clone(&load.flow)));
+        let (submitter, flow) = (Connection::open(port).await?, Arc::clone(&load.flow));
+        load.tasks.spawn(submitter.submit(flow));
     }
     let figures = load.measure(plan.length(), &servers).await?;
     for node in 0..3 {
@@ -128,15 +122,9 @@ impl Connection {
             unsent: b"AMQP\0\0\x09\x01".to_vec(),
         };
         connection.receive(START).await?;
-        connection.send(
-            START_OK,
-            &[
-                NO_ARGUMENTS,
-                b"\x05PLAIN",
-                &long(b"\0guest\0guest"),
-                b"\x05en_US",
-            ],
-        );
+        let login = long(b"\0guest\0guest");
+        let fields = [NO_ARGUMENTS, b"\x05PLAIN", &login, b"\x05en_US"];
+        connection.send(START_OK, &fields);
         let (limits, no_heartbeat) = (connection.receive(TUNE).await?, &[0; 2]);
         connection.send(TUNE_OK, &[&limits[..6], no_heartbeat]);
         connection.call(OPEN, &[b"\x01/", RESERVED]).await?;

@@ -18,9 +18,11 @@ const START_MAX: Duration = Duration::from_secs(120);
 #[derive(Default)]
 pub struct Servers(Vec<Child>);
 
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub struct ServerUsage {
+    /// The sum over all servers.
     pub processor_seconds: f64,
+    /// The memory of the largest server.
     pub megabytes: f64,
 }
 
@@ -48,25 +50,26 @@ impl Servers {
         Ok(())
     }
 
-    /// Returns each server's usage. Its children count, because a script may have started the real server.
-    pub fn usage(&self) -> anyhow::Result<Vec<ServerUsage>> {
+    /// Returns the servers' usage. Their children count, because a script may have started the real server.
+    pub fn usage(&self) -> anyhow::Result<ServerUsage> {
         let mut system = System::new()?;
         let wanted = ProcessRefreshKind::nothing()
             .with_cpu()
             .with_memory()
             .without_tasks();
         system.refresh_processes_specifics(ProcessesToUpdate::All, true, wanted);
-        let usage = self.0.iter().map(|child| {
-            let (pid, mut usage) = (sysinfo::Pid::from_u32(child.id()), ServerUsage::default());
+        let mut usage = ServerUsage::default();
+        for child in &self.0 {
+            let (pid, mut megabytes) = (sysinfo::Pid::from_u32(child.id()), 0.0);
             for process in system.processes().values() {
                 if process.pid() == pid || process.parent() == Some(pid) {
                     usage.processor_seconds += process.accumulated_cpu_time() as f64 / 1e3;
-                    usage.megabytes += process.memory() as f64 / 1e6;
+                    megabytes += process.memory() as f64 / 1e6;
                 }
             }
-            usage
-        });
-        Ok(usage.collect())
+            usage.megabytes = usage.megabytes.max(megabytes);
+        }
+        Ok(usage)
     }
 }
 
@@ -79,12 +82,9 @@ impl Drop for Servers {
 fn spawn(number: usize, command: &mut Command, folder: &Path) -> anyhow::Result<Child> {
     let path = folder.join(format!("{number}.log"));
     let log = File::options().create(true).append(true).open(path)?;
+    command.stdout(log.try_clone()?).stderr(log);
     command.current_dir(folder).process_group(0);
-    command
-        .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log);
-    let child = command.spawn();
+    let child = command.stdin(Stdio::null()).spawn();
     let name = command.get_program().display();
     child.with_context(|| format!("cannot start {name}; install it, or name other trials"))
 }
