@@ -40,10 +40,8 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
 /// Lists the binary's dependencies, one per line, as `name version [features]`.
 fn resolved(root: &Path, options: &[&str]) -> anyhow::Result<String> {
     let tree = "tree --locked --package riftmesh --edges normal --prefix none --format";
-    let mut arguments: Vec<&str> = tree.split(' ').collect();
-    arguments.push("{p} [{f}]");
-    arguments.extend(options);
-    shell::capture(root, "cargo", &arguments)
+    let mut cargo = shell::command(root, "cargo", tree);
+    shell::capture(cargo.arg("{p} [{f}]").args(options))
 }
 
 fn burn_packages(resolved: &str) -> Vec<String> {

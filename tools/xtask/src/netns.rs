@@ -23,10 +23,7 @@ pub fn run(root: &Path, arguments: &NetnsArguments) -> anyhow::Result<()> {
     }
     let folder = match &arguments.binaries {
         Some(folder) => std::path::absolute(folder)?,
-        None => {
-            let own = std::env::current_exe()?;
-            own.parent().context("no folder")?.to_path_buf()
-        }
+        None => std::env::current_exe()?.with_file_name(""),
     };
     let program = |name: &str| {
         let path = folder.join(name);
@@ -35,26 +32,19 @@ pub fn run(root: &Path, arguments: &NetnsArguments) -> anyhow::Result<()> {
             "{} is not there: run `cargo test` or `cargo build` first, or name another folder with --binaries",
             path.display()
         );
-        path.to_str()
-            .map(str::to_owned)
-            .context("the path is not UTF-8")
+        anyhow::Ok(path)
     };
     let (node, harness) = (program("riftmesh")?, program("riftmesh-jepsen")?);
     let store = std::env::temp_dir().join(format!("riftmesh-netns-{}", std::process::id()));
-    let files = store.to_str().context("the path is not UTF-8")?;
     eprintln!("== eight machines, one of them behind NAT");
-    let eight = ["mesh", "--binary", &node, "--folder", files];
+    let mut eight = shell::command(root, harness, "mesh --binary");
     // On failure, the directory is kept for its logs.
-    shell::run(root, &harness, &eight, &[], "")?;
-    std::fs::remove_dir_all(&store).with_context(|| format!("cannot remove {files}"))?;
+    shell::execute(eight.arg(&node).arg("--folder").arg(&store), "")?;
+    let removed = std::fs::remove_dir_all(&store);
+    removed.with_context(|| format!("cannot remove {}", store.display()))?;
     eprintln!("== four machines, as the setup page has it");
-    shell::run(
-        root,
-        "bash",
-        &["tools/bench/three_machines.sh", &node],
-        &[],
-        "",
-    )
+    let mut four = shell::command(root, "bash", "tools/bench/three_machines.sh");
+    shell::execute(four.arg(node), "")
 }
 
 /// Returns the reason that this machine cannot run the tests, if any.
@@ -72,10 +62,8 @@ fn missing(root: &Path) -> Option<String> {
             return Some(format!("`{tool}` does not work here (package {package})"));
         }
     }
-    let attempt = [
-        "--mount", "--net", "--pid", "--fork", "ip", "tuntap", "add", "dev", "try0", "mode", "tap",
-    ];
-    let permitted = shell::capture(root, "unshare", &attempt);
+    let attempt = "--mount --net --pid --fork ip tuntap add dev try0 mode tap";
+    let permitted = shell::output(root, "unshare", attempt);
     permitted.err().map(|_| {
         "this process may not make namespaces with TAP devices in them (it needs root and /dev/net/tun)".to_owned()
     })

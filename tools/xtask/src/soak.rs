@@ -23,9 +23,6 @@ pub fn run(root: &Path, SoakSubject::Sim { options }: &SoakSubject) -> anyhow::R
 
 /// Checks that the simulation detects each deliberate bug.
 pub fn mutants(root: &Path) -> anyhow::Result<()> {
-    shell::cargo(
-        root,
-        &format!("{SIMULATION} --features mutants -- mutants"),
-        &[],
-    )
+    let line = format!("{SIMULATION} --features mutants -- mutants");
+    shell::cargo(root, &line, &[])
 }

@@ -46,10 +46,10 @@ impl Architecture {
 
     fn check_tools(self, root: &Path) -> anyhow::Result<()> {
         let (target, gcc) = (self.target(), self.tool("gcc"));
-        let libraries = shell::capture(
+        let libraries = shell::output(
             root,
             "rustc",
-            &["--print", "target-libdir", "--target", &target],
+            &format!("--print target-libdir --target {target}"),
         )?;
         ensure!(
             Path::new(libraries.trim()).is_dir() && shell::succeeds(&gcc, &["--version"]),
@@ -66,11 +66,7 @@ pub fn build(root: &Path, only_native: bool) -> anyhow::Result<Vec<PathBuf>> {
         .into_iter()
         .filter(|it| !only_native && !it.is_native());
     foreign.clone().try_for_each(|it| it.check_tools(root))?;
-    let changes = shell::capture(
-        root,
-        "git",
-        &["status", "--porcelain", "--untracked-files=no"],
-    )?;
+    let changes = shell::output(root, "git", "status --porcelain --untracked-files=no")?;
     ensure!(
         changes.is_empty(),
         "the packages would name a revision that they are not; commit these first:\n{changes}"
@@ -99,39 +95,20 @@ pub struct LinuxBinary {
 
 impl LinuxBinary {
     pub fn read(root: &Path, file: &Path) -> anyhow::Result<Self> {
-        let file = file.to_string_lossy();
-        let facts = shell::capture(
-            root,
-            "readelf",
-            &["--file-header", "--version-info", "--wide", &file],
-        )?;
+        let mut readelf = shell::command(root, "readelf", "--file-header --version-info --wide");
+        let facts = shell::capture(readelf.arg(file))?;
         let architecture = ARCHITECTURES
             .into_iter()
             .find(|it| facts.contains(it.readelf));
         let architecture = architecture.context("it is for neither x86-64 nor 64-bit ARM")?;
-        let minor = |rest: &str| {
-            rest.split(|c: char| !c.is_ascii_digit())
-                .next()?
-                .parse()
-                .ok()
-        };
-        let glibc_minor = facts
-            .split("GLIBC_2.")
-            .skip(1)
-            .filter_map(minor)
-            .max()
-            .context("it does not use glibc")?;
+        let versions = facts.split("GLIBC_2.").skip(1);
+        let minors = versions.filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
+        let glibc_minor = minors.filter_map(|minor| minor.parse().ok()).max();
+        let glibc_minor = glibc_minor.context("it does not use glibc")?;
         let stripped = tempfile::NamedTempFile::new()?.into_temp_path();
-        shell::capture(
-            root,
-            &architecture.tool("strip"),
-            &[
-                "--remove-section=.comment",
-                "-o",
-                &stripped.to_string_lossy(),
-                &file,
-            ],
-        )?;
+        let strip = architecture.tool("strip");
+        let mut strip = shell::command(root, strip, "--remove-section=.comment -o");
+        shell::capture(strip.arg(&stripped).arg(file))?;
         Ok(Self {
             bytes: std::fs::read(stripped)?,
             architecture,

@@ -12,7 +12,7 @@ use anyhow::Context;
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 
-use self::binary::{Architecture, LinuxBinary};
+use self::binary::LinuxBinary;
 use self::tree::PackageTree;
 use crate::shell;
 
@@ -53,12 +53,11 @@ pub fn run(root: &Path, arguments: &DistArguments) -> anyhow::Result<()> {
             .map(std::path::absolute)
             .collect::<Result<_, _>>()?,
     };
+    let date = shell::output(root, "git", "log -1 --format=%ct")?;
     let release = Release {
         root,
         out: std::path::absolute(&arguments.out)?,
-        date: shell::capture(root, "git", &["log", "-1", "--format=%ct"])?
-            .trim()
-            .to_owned(),
+        date: date.trim().to_owned(),
         help: help_files(root, &files[0].to_string_lossy())?,
     };
     fs::create_dir_all(&release.out)?;
@@ -83,13 +82,11 @@ fn help_files(root: &Path, program: &str) -> anyhow::Result<PackageTree> {
         ("zsh", "share/zsh/vendor-completions/_riftmesh"),
         ("fish", "share/fish/vendor_completions.d/riftmesh.fish"),
     ] {
-        tree.add(
-            path,
-            shell::capture(root, program, &["completions", shell_name])?,
-        );
+        let words = format!("completions {shell_name}");
+        tree.add(path, shell::output(root, program, &words)?);
     }
     let pages = tempfile::tempdir()?;
-    shell::capture(root, program, &["manual", &pages.path().to_string_lossy()])?;
+    shell::capture(shell::command(root, program, "manual").arg(pages.path()))?;
     for (name, page) in tree::files_in(pages.path())? {
         tree.add_compressed(&format!("share/man/man1/{name}.gz"), &page)?;
     }
@@ -101,33 +98,17 @@ fn tarball(release: &Release, binary: &LinuxBinary) -> anyhow::Result<String> {
     let mut tree = release.help.clone();
     tree.add_program("bin/riftmesh", binary.bytes.clone());
     for name in ["README.md", "CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT"] {
-        tree.add(
-            &format!("share/doc/riftmesh/{name}"),
-            fs::read(release.root.join(name))?,
-        );
+        let text = fs::read(release.root.join(name))?;
+        tree.add(format!("share/doc/riftmesh/{name}"), text);
     }
     for (name, unit) in tree::files_in(&release.root.join("deploy/systemd"))? {
-        tree.add(&format!("share/doc/riftmesh/systemd/{name}"), unit);
+        tree.add(format!("share/doc/riftmesh/systemd/{name}"), unit);
     }
-    let Architecture { debian, .. } = binary.architecture;
-    let top = format!("riftmesh-{VERSION}-linux-{debian}");
+    let top = format!("riftmesh-{VERSION}-linux-{}", binary.architecture.debian);
     let (name, stage) = (format!("{top}.tar.gz"), tree.below(&top).stage()?);
-    let (date, file) = (
-        format!("--mtime=@{}", release.date),
-        release.out.join(&name),
-    );
-    shell::capture(
-        stage.path(),
-        "tar",
-        &[
-            "--sort=name",
-            "--owner=0",
-            "--group=0",
-            &date,
-            "-czf",
-            &file.to_string_lossy(),
-            &top,
-        ],
-    )?;
+    let date = &release.date;
+    let options = format!("--sort=name --owner=0 --group=0 --mtime=@{date} -czf");
+    let mut tar = shell::command(stage.path(), "tar", &options);
+    shell::capture(tar.arg(release.out.join(&name)).arg(top))?;
     Ok(name)
 }

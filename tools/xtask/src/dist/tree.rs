@@ -15,8 +15,8 @@ use tempfile::TempDir;
 pub struct PackageTree(pub BTreeMap<String, (u32, Vec<u8>)>);
 
 impl PackageTree {
-    pub fn add(&mut self, path: &str, bytes: impl Into<Vec<u8>>) {
-        self.0.insert(path.to_owned(), (0o644, bytes.into()));
+    pub fn add(&mut self, path: impl Into<String>, bytes: impl Into<Vec<u8>>) {
+        self.0.insert(path.into(), (0o644, bytes.into()));
     }
 
     pub fn add_program(&mut self, path: &str, bytes: Vec<u8>) {
@@ -31,12 +31,8 @@ impl PackageTree {
     }
 
     pub fn below(self, folder: &str) -> Self {
-        Self(
-            self.0
-                .into_iter()
-                .map(|(path, file)| (format!("{folder}/{path}"), file))
-                .collect(),
-        )
+        let moved = |(path, file)| (format!("{folder}/{path}"), file);
+        Self(self.0.into_iter().map(moved).collect())
     }
 
     /// Writes the files into a scratch folder, with modes that do not depend on the umask.
@@ -61,10 +57,8 @@ pub fn files_in(folder: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         if entry.file_type()?.is_file() {
-            files.insert(
-                entry.file_name().to_string_lossy().into_owned(),
-                fs::read(entry.path())?,
-            );
+            let name = entry.file_name().to_string_lossy().into_owned();
+            files.insert(name, fs::read(entry.path())?);
         }
     }
     Ok(files)

@@ -19,44 +19,30 @@ const REGULAR_FILE: u32 = 0o100_000;
 
 /// Writes the wheel, and returns its name.
 pub(super) fn pack(release: &Release, binary: &LinuxBinary) -> anyhow::Result<String> {
-    let tag = format!(
-        "py3-none-manylinux_2_{}_{}",
-        binary.glibc_minor, binary.architecture.gnu
-    );
+    let (glibc, architecture) = (binary.glibc_minor, binary.architecture.gnu);
+    let tag = format!("py3-none-manylinux_2_{glibc}_{architecture}");
     let (root, info) = (release.root, format!("riftmesh-{VERSION}.dist-info"));
     let mut tree = PackageTree::default();
     for (name, source) in files_in(&root.join("python/riftmesh"))? {
-        tree.add(&format!("riftmesh/{name}"), source);
+        tree.add(format!("riftmesh/{name}"), source);
     }
     for name in ["LICENSE-APACHE", "LICENSE-MIT"] {
-        tree.add(
-            &format!("{info}/licenses/{name}"),
-            fs::read(root.join(name))?,
-        );
+        let text = fs::read(root.join(name))?;
+        tree.add(format!("{info}/licenses/{name}"), text);
     }
-    tree.add_program(
-        &format!("riftmesh-{VERSION}.data/scripts/riftmesh"),
-        binary.bytes.clone(),
-    );
-    tree.add(
-        &format!("{info}/METADATA"),
-        metadata(&fs::read_to_string(root.join("python/pyproject.toml"))?)?,
-    );
-    tree.add(
-        &format!("{info}/WHEEL"),
-        format!(
-            "Wheel-Version: 1.0\nGenerator: riftmesh-xtask\nRoot-Is-Purelib: false\nTag: {tag}\n"
-        ),
-    );
+    let script = format!("riftmesh-{VERSION}.data/scripts/riftmesh");
+    tree.add_program(&script, binary.bytes.clone());
+    let pyproject = fs::read_to_string(root.join("python/pyproject.toml"))?;
+    tree.add(format!("{info}/METADATA"), metadata(&pyproject)?);
+    let head = "Wheel-Version: 1.0\nGenerator: riftmesh-xtask\nRoot-Is-Purelib: false";
+    tree.add(format!("{info}/WHEEL"), format!("{head}\nTag: {tag}\n"));
     let mut record = String::new();
     for (path, (_, bytes)) in &tree.0 {
         let sum = BASE64URL_NOPAD.encode(digest(&SHA256, bytes).as_ref());
         record += &format!("{path},sha256={sum},{}\n", bytes.len());
     }
-    tree.add(
-        &format!("{info}/RECORD"),
-        format!("{record}{info}/RECORD,,\n"),
-    );
+    record += &format!("{info}/RECORD,,\n");
+    tree.add(format!("{info}/RECORD"), record);
 
     let name = format!("riftmesh-{VERSION}-{tag}.whl");
     let mut archive = ZipArchiveWriter::new(File::create(release.out.join(&name))?);
@@ -81,10 +67,8 @@ fn metadata(pyproject: &str) -> anyhow::Result<String> {
         .get("project")
         .context("pyproject.toml has no [project]")?;
     let text = |key: &str| {
-        project
-            .get(key)
-            .and_then(toml::Value::as_str)
-            .with_context(|| format!("pyproject.toml has no {key}"))
+        let text = project.get(key).and_then(toml::Value::as_str);
+        text.with_context(|| format!("pyproject.toml has no {key}"))
     };
     ensure!(
         text("version")? == VERSION,
@@ -96,19 +80,11 @@ fn metadata(pyproject: &str) -> anyhow::Result<String> {
         text("requires-python")?,
         text("license")?
     );
-    for (extra, needs) in project
-        .get("optional-dependencies")
-        .and_then(toml::Value::as_table)
-        .into_iter()
-        .flatten()
-    {
+    let extras = project.get("optional-dependencies");
+    for (extra, needs) in extras.and_then(toml::Value::as_table).into_iter().flatten() {
         lines += &format!("Provides-Extra: {extra}\n");
-        for need in needs
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(toml::Value::as_str)
-        {
+        let needs = needs.as_array().into_iter().flatten();
+        for need in needs.filter_map(toml::Value::as_str) {
             lines += &format!("Requires-Dist: {need}; extra == \"{extra}\"\n");
         }
     }

@@ -157,18 +157,20 @@ impl CheckedNode {
             }
             if let Some(status) = self.process.borrow_mut().try_wait()? {
                 let log = fs::read_to_string(&self.log)?;
-                bail!(
-                    "the node ended ({status}) before {what}: {}",
-                    log.lines().last().unwrap_or_default()
-                );
+                let last = log.lines().last().unwrap_or_default();
+                bail!("the node ended ({status}) before {what}: {last}");
             }
-            ensure!(
-                begin.elapsed() < self.timeout,
-                "waited {:?} in vain for {what}",
-                self.timeout
-            );
+            let most = self.timeout;
+            ensure!(begin.elapsed() < most, "waited {most:?} in vain for {what}");
             std::thread::park_timeout(POLL_INTERVAL);
         }
+    }
+
+    pub fn wait_for_champion(&self) -> anyhow::Result<Value> {
+        self.wait_for("a champion", || {
+            let models = self.list("/v1/models").ok()?;
+            models.into_iter().find(|model| model["champion"] == true)
+        })
     }
 
     /// Returns the body of the answer to a request that needs no key.
@@ -179,10 +181,8 @@ impl CheckedNode {
     fn get_with(&self, path: &str, headers: &str) -> anyhow::Result<String> {
         let mut stream = TcpStream::connect(self.address)?;
         stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-        let request = format!(
-            "GET {path} HTTP/1.1\r\nHost: {}\r\n{headers}Connection: close\r\n\r\n",
-            self.address
-        );
+        let (host, last) = (self.address, "Connection: close\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}{last}");
         stream.write_all(request.as_bytes())?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
@@ -237,8 +237,6 @@ fn free_address() -> anyhow::Result<SocketAddr> {
     // The kernel takes the ports of outgoing connections from above this range.
     static NEXT: AtomicU16 = AtomicU16::new(21_000);
     let mut firsts = (0..100).map(|_| NEXT.fetch_add(NODES, Ordering::Relaxed));
-    let free = firsts
-        .find(|&first| (first..first + NODES).all(is_free))
-        .map(address);
-    free.context("no loopback port is free")
+    let free = firsts.find(|&first| (first..first + NODES).all(is_free));
+    free.map(address).context("no loopback port is free")
 }

@@ -24,35 +24,29 @@ pub struct GpuArguments {
 
 /// Builds and packs, or with `--cpu` builds and measures.
 pub fn run(root: &Path, arguments: &GpuArguments) -> anyhow::Result<()> {
-    let package = root.join(FOLDER).join(PACKAGE);
+    let folder = root.join(FOLDER);
+    let package = folder.join(PACKAGE);
     fs::create_dir_all(&package).with_context(|| package.display().to_string())?;
     if arguments.cpu {
-        let own = std::env::current_exe()?;
-        let built = own.parent().context("no folder")?.join("riftmesh");
-        let build = ["build", "--locked", "--package", "riftmesh"];
+        let built = std::env::current_exe()?.with_file_name("riftmesh");
         if !built.is_file() {
-            shell::run(root, "cargo", &build, &[], "")?;
+            shell::cargo(root, "build --locked --package riftmesh", &[])?;
         }
         fill(root, &package, &built)?;
-        let (script, out) = (text(&package.join("gpu.sh"))?, text(&root.join(FOLDER))?);
-        let options = [&script, "cpu", "--seconds", "0.2"];
-        return shell::run(root, "bash", &options, &[("OUT", &out)], "");
+        let mut bash = shell::command(root, "bash", "");
+        bash.arg(package.join("gpu.sh")).env("OUT", &folder);
+        return shell::execute(bash.args(["cpu", "--seconds", "0.2"]), "");
     }
-    let target = text(&root.join(FOLDER).join("build"))?;
+    let target = folder.join("build");
     let build = "build --locked --release --package riftmesh --features cuda --target-dir";
-    let build: Vec<&str> = build.split(' ').chain([target.as_str()]).collect();
-    let strip = [("CARGO_PROFILE_RELEASE_STRIP", "symbols")];
-    shell::run(root, "cargo", &build, &strip, "")?;
-    fill(root, &package, &Path::new(&target).join("release/riftmesh"))?;
-    let archive = root.join(FOLDER).join(format!("{PACKAGE}.tar.gz"));
-    let (file, folder) = (text(&archive)?, text(&root.join(FOLDER))?);
-    shell::run(
-        root,
-        "tar",
-        &["-czf", &file, "-C", &folder, PACKAGE],
-        &[],
-        "",
-    )?;
+    let mut build = shell::command(root, "cargo", build);
+    build.env("CARGO_PROFILE_RELEASE_STRIP", "symbols");
+    shell::execute(build.arg(&target), "")?;
+    fill(root, &package, &target.join("release/riftmesh"))?;
+    let archive = folder.join(format!("{PACKAGE}.tar.gz"));
+    let mut tar = shell::command(root, "tar", "-czf");
+    shell::execute(tar.arg(&archive).arg("-C").arg(folder).arg(PACKAGE), "")?;
+    let file = archive.display();
     let size = fs::metadata(&archive)?.len();
     let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     ensure!(
@@ -74,9 +68,4 @@ fn fill(root: &Path, package: &Path, program: &Path) -> anyhow::Result<()> {
         fs::copy(from, package.join(name)).with_context(|| from.display().to_string())?;
     }
     Ok(())
-}
-
-fn text(path: &Path) -> anyhow::Result<String> {
-    let text = path.to_str().map(str::to_owned);
-    text.with_context(|| format!("{} is not UTF-8", path.display()))
 }

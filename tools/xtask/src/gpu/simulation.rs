@@ -24,10 +24,8 @@ impl DeviceReading {
     /// Prints the figures since `earlier`. Returns the busy part of the time and the filled part of the batches.
     fn print_since(&self, earlier: &Self, label: &str) -> (f64, f64) {
         let seconds = (self.at - earlier.at).as_secs_f64();
-        let (batches, positions) = (
-            self.batches - earlier.batches,
-            self.positions - earlier.positions,
-        );
+        let batches = self.batches - earlier.batches;
+        let positions = self.positions - earlier.positions;
         let busy = (self.busy - earlier.busy) / seconds;
         // A small batch takes as long as a full one, so it counts as mostly empty.
         let fill = positions / (batches * FULL_BATCH);
@@ -48,13 +46,7 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
         .with("RIFTMESH_SIMULATED_BATCH_TIME", BATCH_TIME);
     program.run("cluster create --out credential")?;
     let cpu = CheckedNode::start(&program, "cpu", None, "--bootstrap-expect 1 --slots 1")?;
-    cpu.wait_for("a champion", || {
-        let models = cpu.list("/v1/models").ok()?;
-        models
-            .iter()
-            .any(|model| model["champion"] == true)
-            .then_some(())
-    })?;
+    cpu.wait_for_champion()?;
     for setting in ["budget 64", "verdict-rows 1000000", "selfplay-device cuda"] {
         program.run(&format!("learn set all {setting} --addr {}", cpu.address))?;
     }
@@ -77,7 +69,8 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
         }
     }
     let (busy, fill) = gpu.totals()?.print_since(&first, "in all");
-    let jobs = done_on_gpu(&cpu, "selfplay")?;
+    let mut jobs = cpu.list("/v1/jobs?kind=selfplay&state=done&limit=1000")?;
+    jobs.retain(|job| job["spec"]["needs"]["device"] == "cuda");
     let player = |job: &Value| job["outputs"][0]["segment"]["model"].to_string();
     let networks = jobs.iter().map(player).collect::<BTreeSet<_>>().len();
     eprintln!(
@@ -94,10 +87,4 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
     );
     ensure!(networks > 1, "the network did not change; run for longer");
     Ok(())
-}
-
-fn done_on_gpu(node: &CheckedNode, kind: &str) -> anyhow::Result<Vec<Value>> {
-    let mut jobs = node.list(&format!("/v1/jobs?kind={kind}&state=done&limit=1000"))?;
-    jobs.retain(|job| job["spec"]["needs"]["device"] == "cuda");
-    Ok(jobs)
 }

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use serde_json::Value;
 
 use super::node::{CheckedNode, Riftmesh};
 use super::stand_in_log::DriverCalls;
@@ -55,14 +56,12 @@ const LOST: DriverFault = DriverFault {
 fn toolkit(scratch: &Path) -> anyhow::Result<PathBuf> {
     let toolkit = scratch.join("packages/nvidia/cu13");
     if !toolkit.is_dir() {
-        let install = ["-m", "pip", "install", "--quiet", "--target", "packages"];
-        shell::run(
+        let mut pip = shell::command(
             scratch,
             "python3",
-            &[&install[..], &PACKAGES].concat(),
-            &[],
-            "install Python 3 with pip",
-        )?;
+            "-m pip install --quiet --target packages",
+        );
+        shell::execute(pip.args(PACKAGES), "install Python 3 with pip")?;
     }
     Ok(toolkit)
 }
@@ -82,30 +81,14 @@ fn behind_stand_in(
         ("driver.c", "libcuda.so", "-lc"),
         ("compiler.c", "libnvrtc.so", &compiler),
     ] {
-        let source = root
-            .join("tools/xtask/stand-in")
-            .join(source)
-            .display()
-            .to_string();
-        let options = [
-            "-O1",
-            "-Wall",
-            "-Werror",
-            "-shared",
-            "-fPIC",
-            "-Wl,--no-as-needed",
-            &source,
-            linked,
-            "-o",
-            library,
-        ];
-        shell::run(&folder, "cc", &options, &[], "install gcc")?;
+        let options = "-O1 -Wall -Werror -shared -fPIC -Wl,--no-as-needed";
+        let mut cc = shell::command(&folder, "cc", options);
+        cc.arg(root.join("tools/xtask/stand-in").join(source));
+        shell::execute(cc.args([linked, "-o", library]), "install gcc")?;
     }
+    let libraries = std::env::join_paths([&folder, &toolkit.join("lib")])?;
     Ok(program
-        .with(
-            "LD_LIBRARY_PATH",
-            std::env::join_paths([&folder, &toolkit.join("lib")])?,
-        )
+        .with("LD_LIBRARY_PATH", libraries)
         .with("CUDA_PATH", toolkit)
         .with("STAND_IN_CAPABILITY", capability.to_string())
         .with("STAND_IN_LOG", folder.join("driver.log"))
@@ -118,11 +101,8 @@ fn calls_of(program: &Riftmesh, line: &str) -> anyhow::Result<DriverCalls> {
     fs::write(&log, "")?;
     program.run(line)?;
     let calls = DriverCalls::parse(&fs::read_to_string(log)?);
-    eprintln!(
-        "{} kernels compiled, {} failed",
-        calls.compiled.len(),
-        calls.failed
-    );
+    let (compiled, failed) = (calls.compiled.len(), calls.failed);
+    eprintln!("{compiled} kernels compiled, {failed} failed");
     ensure!(calls.failed == 0, "a kernel did not compile");
     Ok(calls)
 }
@@ -144,16 +124,11 @@ pub fn kernels(
 fn inference(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
     let evaluate =
         format!("measure --device {device} --only evaluation --batches 64,512 --seconds 3");
-    ensure!(
-        !calls_of(program, &evaluate)?.compiled.is_empty(),
-        "nothing was compiled"
-    );
+    let first = calls_of(program, &evaluate)?;
+    ensure!(!first.compiled.is_empty(), "nothing was compiled");
     let second = calls_of(program, &evaluate)?;
-    ensure!(
-        second.compiled.is_empty(),
-        "the second process compiled {:?}",
-        second.compiled
-    );
+    let again = &second.compiled;
+    ensure!(again.is_empty(), "the second process compiled {again:?}");
     let batch = second.results.last().context("no batch was read")?;
     eprintln!("a batch of 512: {batch}");
     ensure!(batch.waits == 1, "a batch must wait for the device once");
@@ -321,12 +296,8 @@ fn inject(
             .all(|job| job["state"].get("leased").is_none())
             .then_some(jobs)
     })?;
-    ensure!(
-        !jobs.is_empty()
-            && jobs
-                .iter()
-                .all(|job| job["failures"] == 0 && job["losses"] == 0),
-        "a job lost an attempt"
-    );
+    let is_whole = |job: &Value| job["failures"] == 0 && job["losses"] == 0;
+    let are_whole = !jobs.is_empty() && jobs.iter().all(is_whole);
+    ensure!(are_whole, "a job lost an attempt");
     Ok(fs::remove_file(trigger)?)
 }

@@ -12,14 +12,9 @@ const DIFFERENCE_MAX: f64 = 1e-4;
 
 /// Installs lavapipe, unless it is there.
 fn install(scratch: &Path) -> anyhow::Result<()> {
-    let drivers = std::fs::read_dir("/usr/share/vulkan/icd.d")
-        .into_iter()
-        .flatten()
-        .flatten();
-    if drivers
-        .map(|driver| driver.file_name())
-        .any(|name| name.to_string_lossy().starts_with("lvp_"))
-    {
+    let drivers = std::fs::read_dir("/usr/share/vulkan/icd.d");
+    let mut drivers = drivers.into_iter().flatten().flatten();
+    if drivers.any(|driver| driver.file_name().to_string_lossy().starts_with("lvp_")) {
         return Ok(());
     }
     let setup = "install Mesa's Vulkan drivers and the Vulkan loader with your package manager";
@@ -53,10 +48,7 @@ pub fn learning(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = Riftmesh::new(binary, scratch.join("learning"))?;
     install(&program.folder)?;
     let cluster = CheckedNode::up(&program, "--preset smoke --device wgpu:0")?;
-    let champion = cluster.wait_for("a champion", || {
-        let models = cluster.list("/v1/models").ok()?;
-        models.into_iter().find(|model| model["champion"] == true)
-    })?;
+    let champion = cluster.wait_for_champion()?;
     eprintln!("champion: {}", champion["entry"]["verdict"]);
     for kind in ["selfplay", "train", "evaluate"] {
         let jobs = cluster.list(&format!("/v1/jobs?kind={kind}&state=done&limit=1000"))?;
@@ -64,13 +56,8 @@ pub fn learning(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
         ensure!(!jobs.is_empty(), "no {kind} job is done");
     }
     let log = std::fs::read_to_string(program.folder.join("cluster/nodes/w1.log"))?;
-    let mut grants = log
-        .lines()
-        .filter(|line| line.contains("granted"))
-        .peekable();
-    ensure!(
-        grants.peek().is_some() && grants.all(|line| line.contains("wgpu:0")),
-        "not every job ran on the GPU"
-    );
+    let grants = Vec::from_iter(log.lines().filter(|line| line.contains("granted")));
+    let on_gpu = !grants.is_empty() && grants.iter().all(|line| line.contains("wgpu:0"));
+    ensure!(on_gpu, "not every job ran on the GPU");
     Ok(())
 }

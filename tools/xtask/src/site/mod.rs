@@ -43,10 +43,7 @@ pub fn run(root: &Path, arguments: &SiteArguments) -> anyhow::Result<()> {
 
     let mut files = page_files(&root.join("game/selfplay/pages"))?;
     files.insert("riftmesh.wasm".to_owned(), fs::read(module)?);
-    let trained: Vec<_> = networks
-        .iter()
-        .map(|one| one.configuration.clone())
-        .collect();
+    let trained = Vec::from_iter(networks.iter().map(|one| one.configuration.clone()));
     add_networks_and_description(&mut files, networks);
     write(&out, &files, &earlier).with_context(|| format!("cannot write {}", out.display()))?;
 
@@ -91,10 +88,8 @@ fn page_files(pages: &Path) -> anyhow::Result<Files> {
         for entry in fs::read_dir(pages.join(from))? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            if [".js", ".css", ".svg"]
-                .iter()
-                .any(|end| name.ends_with(end))
-            {
+            let endings = [".js", ".css", ".svg"];
+            if endings.iter().any(|end| name.ends_with(end)) {
                 files.insert(format!("{to}{name}"), fs::read(entry.path())?);
             }
         }
@@ -130,12 +125,8 @@ fn add_networks_and_description(files: &mut Files, networks: Vec<SiteNetwork>) {
             json!({"configuration": network.configuration, "name": network.name, "hash": hash}),
         );
         let paths = ["json", "safetensors"].map(|extension| format!("networks/{hash}.{extension}"));
-        files.extend(
-            paths
-                .clone()
-                .into_iter()
-                .zip([network.manifest, network.weights]),
-        );
+        files.insert(paths[0].clone(), network.manifest);
+        files.insert(paths[1].clone(), network.weights);
         network_files.insert(hash, paths);
     }
     let mut build = json!({"files": stored, "networks": labels, "networkFiles": network_files});
@@ -145,10 +136,8 @@ fn add_networks_and_description(files: &mut Files, networks: Vec<SiteNetwork>) {
         version.update(blake3::hash(bytes).as_bytes());
     }
     build["version"] = version.finalize().to_hex().as_str().into();
-    files.insert(
-        BUILD_FILE.to_owned(),
-        format!("{BUILD_START}{build:#}\n").into_bytes(),
-    );
+    let description = format!("{BUILD_START}{build:#}\n");
+    files.insert(BUILD_FILE.to_owned(), description.into_bytes());
 }
 
 /// Returns the files of the earlier site in `out`. Others, such as those of a host or of git, are left alone.
@@ -172,13 +161,9 @@ fn earlier_files(out: &Path) -> anyhow::Result<Vec<String>> {
         );
         return Ok(Vec::new());
     };
-    let networks = build["networkFiles"]
-        .as_object()
-        .into_iter()
-        .flat_map(|all| all.values());
-    let lists = networks
-        .chain([&build["files"]])
-        .filter_map(|list| list.as_array());
+    let networks = build["networkFiles"].as_object().into_iter().flatten();
+    let lists = networks.map(|(_, list)| list).chain([&build["files"]]);
+    let lists = lists.filter_map(|list| list.as_array());
     let paths = lists.flatten().filter_map(|path| path.as_str());
     let is_inside = |path: &&str| !path.starts_with('/') && !path.contains("..");
     Ok(paths.filter(is_inside).map(str::to_owned).collect())

@@ -51,13 +51,10 @@ fn read(folder: &Path) -> anyhow::Result<SiteNetwork> {
         "`weights` is damaged or incomplete: it does not have the hash in `manifest`"
     );
     let folder = folder.canonicalize()?;
+    let name = folder.file_name().unwrap_or_default();
     Ok(SiteNetwork {
         configuration: text("configuration")?,
-        name: folder
-            .file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned(),
+        name: name.to_string_lossy().into_owned(),
         hash,
         manifest,
         weights,

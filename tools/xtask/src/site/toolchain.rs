@@ -23,8 +23,8 @@ impl WasmToolchain {
     /// Returns the toolchain in use if it has the target, or else conda-forge's, which is installed once. Returns
     /// `None` if that needs micromamba and there is none.
     pub fn find(root: &Path) -> anyhow::Result<Option<Self>> {
-        let libraries = ["--print", "target-libdir", "--target", TARGET];
-        if Path::new(shell::capture(root, "rustc", &libraries)?.trim()).is_dir() {
+        let libraries = format!("--print target-libdir --target {TARGET}");
+        if Path::new(shell::output(root, "rustc", &libraries)?.trim()).is_dir() {
             return Ok(Some(Self { programs: None }));
         }
         let tools = root.join("target/tools");
@@ -35,7 +35,7 @@ impl WasmToolchain {
         let prefix = tools.join(format!("rust-{CONDA_VERSION}"));
         let finished = prefix.join("installed");
         if !finished.exists() {
-            if shell::capture(root, "micromamba", &["--version"]).is_err() {
+            if shell::output(root, "micromamba", "--version").is_err() {
                 return Ok(None);
             }
             // An interrupted installation leaves a folder that micromamba may refuse.
@@ -54,24 +54,20 @@ impl WasmToolchain {
     pub fn cargo(&self, root: &Path, command: &str, options: &[&str]) -> anyhow::Result<()> {
         let module =
             format!("{command} --locked --package riftmesh-site --target {TARGET} --profile site");
-        let arguments: Vec<_> = module.split(' ').chain(options.iter().copied()).collect();
         let inherited = std::env::var_os("PATH").unwrap_or_default();
         let folders = self.programs.iter().cloned();
         let path = std::env::join_paths(folders.chain(std::env::split_paths(&inherited)))?;
-        let folder = build_folder(root);
-        let environment = [
-            ("PATH", &*path.to_string_lossy()),
-            // Clippy starts the cargo that this names.
-            ("CARGO", "cargo"),
-            ("CARGO_TARGET_DIR", &*folder.to_string_lossy()),
-        ];
         // Cargo would look for `cargo clippy` beside rustup first.
         let program = if command == "clippy" {
             "cargo-clippy"
         } else {
             "cargo"
         };
-        shell::run(root, program, &arguments, &environment, "")
+        let mut cargo = shell::command(root, program, &module);
+        cargo.env("CARGO_TARGET_DIR", build_folder(root));
+        // Clippy starts the cargo that this names.
+        cargo.env("CARGO", "cargo");
+        shell::execute(cargo.env("PATH", path).args(options), "")
     }
 }
 
@@ -81,7 +77,7 @@ pub fn build_folder(root: &Path) -> PathBuf {
 }
 
 fn install(root: &Path, prefix: &Path) -> anyhow::Result<()> {
-    let host = shell::capture(root, "rustc", &["--print", "host-tuple"])?;
+    let host = shell::output(root, "rustc", "--print host-tuple")?;
     let packages = [
         "rust".to_owned(),
         format!("rust-std-{}", host.trim()),
@@ -91,9 +87,6 @@ fn install(root: &Path, prefix: &Path) -> anyhow::Result<()> {
     // Their other dependency is a C compiler, which the ordinary build needs too.
     let create =
         "create --yes --quiet --no-deps --override-channels --channel conda-forge --prefix";
-    let prefix = prefix.to_string_lossy();
-    let mut arguments: Vec<&str> = create.split(' ').collect();
-    arguments.push(&prefix);
-    arguments.extend(packages.iter().map(String::as_str));
-    shell::run(root, "micromamba", &arguments, &[], "install it")
+    let mut create = shell::command(root, "micromamba", create);
+    shell::execute(create.arg(prefix).args(packages), "install it")
 }

@@ -4,9 +4,9 @@ use super::Finding;
 use super::tokens::{find, pattern};
 use super::tree::{SourceFile, SourceTree};
 
-/// A token sequence that must not occur in product code.
+/// Token sequences that must not occur in product code.
 struct Ban {
-    code: &'static str,
+    codes: &'static [&'static str],
     /// The reason for the ban, and the replacement.
     instead: &'static str,
     /// Path prefixes it applies to; empty for all.
@@ -27,35 +27,29 @@ const PURE: &[&str] = &[
 ];
 const REPLICATED: &[&str] = &["cluster/statemachine/src/"];
 
-const fn everywhere(code: &'static str, instead: &'static str) -> Ban {
-    Ban {
-        code,
-        instead,
-        within: EVERYWHERE,
-        except: EVERYWHERE,
-    }
-}
+/// The crates that take their settings as arguments.
+const CONFIGURED: &[&str] = &[
+    "cluster/base/",
+    "game/rules/src/",
+    "game/search/src/",
+    "game/learning/src/",
+    "cluster/statemachine/src/",
+    "storage/src/",
+    "cluster/transport/src/",
+    "membership/src/",
+    "raft/src/",
+];
 
-const fn within(paths: &'static [&'static str], code: &'static str, instead: &'static str) -> Ban {
+const fn ban(
+    within: &'static [&'static str],
+    codes: &'static [&'static str],
+    instead: &'static str,
+) -> Ban {
     Ban {
-        code,
+        codes,
         instead,
-        within: paths,
-        except: EVERYWHERE,
-    }
-}
-
-/// Bans a name that only the code that replays or raises an old level may use.
-const fn old_level(code: &'static str) -> Ban {
-    Ban {
-        code,
-        instead: "no cluster runs below level 9; older levels are only replayed and raised",
-        within: EVERYWHERE,
-        except: &[
-            "cluster/statemachine/src/",
-            "cluster/node/src/voter/old_levels.rs",
-            "tests/src/operator.rs",
-        ],
+        within,
+        except: &[],
     }
 }
 
@@ -65,55 +59,56 @@ const UNBOUNDED: &str =
     "an unbounded queue hides overload until memory ends; use a bounded channel";
 const CLOCK: &str = "take a Millis or a Clock as an argument";
 const ENTROPY: &str = "take a Seed or a generator as an argument";
+const LAZY: &str = "pass state by argument, or use std's LazyLock for constant tables";
+const SETTINGS: &str = "settings come from the configuration, which alone reads the environment";
 
 /// Clippy denies more: see `Cargo.toml` and `clippy.toml`.
 const BANS: &[Ban] = &[
-    everywhere("unbounded_channel", UNBOUNDED),
-    everywhere("mpsc::unbounded", UNBOUNDED),
-    everywhere("flume::unbounded", UNBOUNDED),
-    everywhere("std::sync::mpsc::channel", UNBOUNDED),
-    everywhere("mpsc::channel()", UNBOUNDED),
-    everywhere("static mut", "pass state by argument"),
-    everywhere(
-        "lazy_static!",
-        "pass state by argument, or use std's LazyLock for constant tables",
+    ban(
+        EVERYWHERE,
+        &["unbounded_channel", "mpsc::unbounded", "flume::unbounded"],
+        UNBOUNDED,
     ),
-    everywhere("thread_rng", ENTROPY),
-    Ban {
-        code: "env::var",
-        instead: "settings come from the configuration, which alone reads the environment",
-        within: &[
-            "cluster/base/",
-            "game/rules/src/",
-            "game/search/src/",
-            "game/learning/src/",
-            "cluster/statemachine/src/",
-            "storage/src/",
-            "cluster/transport/src/",
-            "membership/src/",
-            "raft/src/",
-        ],
-        except: EVERYWHERE,
-    },
-    within(PURE, "Instant::now", CLOCK),
-    within(PURE, "rand::rng()", ENTROPY),
-    within(PURE, "rand::random", ENTROPY),
-    within(PURE, "from_os_rng", ENTROPY),
-    within(
+    ban(
+        EVERYWHERE,
+        &["std::sync::mpsc::channel", "mpsc::channel()"],
+        UNBOUNDED,
+    ),
+    ban(EVERYWHERE, &["static mut"], "pass state by argument"),
+    ban(EVERYWHERE, &["lazy_static!"], LAZY),
+    ban(EVERYWHERE, &["thread_rng"], ENTROPY),
+    ban(CONFIGURED, &["env::var"], SETTINGS),
+    ban(PURE, &["Instant::now"], CLOCK),
+    ban(
         PURE,
-        "std::fs",
+        &["rand::rng()", "rand::random", "from_os_rng"],
+        ENTROPY,
+    ),
+    ban(
+        PURE,
+        &["std::fs"],
         "a pure crate does no I/O; return the bytes",
     ),
-    within(PURE, "std::net::TcpStream", "a pure crate does no I/O"),
-    within(PURE, "std::thread", "a pure crate starts no threads"),
-    within(REPLICATED, "HashMap", HASHED),
-    within(REPLICATED, "HashSet", HASHED),
-    within(REPLICATED, "f32", FLOAT),
-    within(REPLICATED, "f64", FLOAT),
-    old_level("BASE_LEVEL"),
-    old_level("has_level_9"),
-    old_level("OLDEST_RUNNING_LEVEL"),
+    ban(PURE, &["std::net::TcpStream"], "a pure crate does no I/O"),
+    ban(PURE, &["std::thread"], "a pure crate starts no threads"),
+    ban(REPLICATED, &["HashMap", "HashSet"], HASHED),
+    ban(REPLICATED, &["f32", "f64"], FLOAT),
+    Ban {
+        codes: &["BASE_LEVEL", "has_level_9", "OLDEST_RUNNING_LEVEL"],
+        instead: "no cluster runs below level 9; older levels are only replayed and raised",
+        within: EVERYWHERE,
+        except: &[
+            "cluster/statemachine/src/",
+            "cluster/node/src/voter/old_levels.rs",
+            "tests/src/operator.rs",
+        ],
+    },
 ];
+
+fn banned() -> impl Iterator<Item = (&'static Ban, &'static str)> {
+    BANS.iter()
+        .flat_map(|ban| ban.codes.iter().map(move |code| (ban, *code)))
+}
 
 /// Markers of unfinished work, split in two so that this file does not match them.
 const REMINDERS: &[&str] = &[
@@ -132,12 +127,11 @@ impl Ban {
 /// Reports banned identifiers in non-test code.
 pub fn banned_code(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for ban in BANS {
-        let code = pattern(ban.code);
+    for (ban, code) in banned() {
+        let (tokens, message) = (pattern(code), format!("`{code}`: {}", ban.instead));
         for file in tree.rust().filter(|file| ban.covers(file)) {
-            findings.extend(find(&file.tokens, &code).map(|line| {
-                Finding::error(&file.path, line, format!("`{}`: {}", ban.code, ban.instead))
-            }));
+            let lines = find(&file.tokens, &tokens);
+            findings.extend(lines.map(|line| Finding::error(&file.path, line, &message)));
         }
     }
     findings
@@ -145,18 +139,15 @@ pub fn banned_code(tree: &SourceTree) -> Vec<Finding> {
 
 /// Reports markers of unfinished work in sources and documents, and ignored tests.
 pub fn banned_text(tree: &SourceTree) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for file in &tree.files {
-        if !file.is_rust() && !file.path.ends_with(".md") && !file.path.ends_with(".toml") {
-            continue;
-        }
-        for (number, line) in file.text.lines().enumerate() {
-            if let Some(message) = text_finding(line, file.is_rust()) {
-                findings.push(Finding::error(&file.path, number + 1, message));
-            }
-        }
-    }
-    findings
+    let is_checked = |path: &str| {
+        [".rs", ".md", ".toml"]
+            .iter()
+            .any(|end| path.ends_with(end))
+    };
+    let files = tree.files.iter().filter(|file| is_checked(&file.path));
+    let findings =
+        files.flat_map(|file| file.check_lines(|line| text_finding(line, file.is_rust())));
+    findings.collect()
 }
 
 fn text_finding(line: &str, rust: bool) -> Option<String> {
@@ -179,16 +170,12 @@ mod tests {
 
     #[test]
     fn every_ban_fires() {
-        for ban in BANS {
+        for (ban, code) in banned() {
             let folder = ban.within.first().unwrap_or(&"src/").trim_end_matches('/');
-            let tree = SourceTree::of(&[(&format!("{folder}/a.rs"), &format!("\n{}", ban.code))]);
+            let tree = SourceTree::of(&[(&format!("{folder}/a.rs"), &format!("\n{code}"))]);
             let hits = banned_code(&tree);
-            assert!(
-                hits.iter()
-                    .any(|f| f.line == 2 && f.message.contains(ban.code)),
-                "`{}` was not found",
-                ban.code
-            );
+            let is_hit = |hit: &Finding| hit.line == 2 && hit.message.contains(code);
+            assert!(hits.iter().any(is_hit), "`{code}` was not found");
         }
     }
 

@@ -104,29 +104,24 @@ pub fn crate_edges(tree: &SourceTree) -> Vec<Finding> {
                 "`{folder}` is not in the allowed crate graph; add it to tools/xtask/src/tidy/graph.rs"
             ),
         };
-        findings.push(Finding::error(&manifest, 0, message));
+        findings.push(Finding::error(manifest, 0, message));
     }
     findings
 }
 
 /// Reports uses of [`IMPURE`] dependencies in pure crates and modules.
 pub fn pure_crates(tree: &SourceTree) -> Vec<Finding> {
-    let mut findings: Vec<_> = dependencies(tree)
-        .into_iter()
-        .filter(|(_, folder, name)| PURE.contains(&folder.as_str()) && IMPURE.contains(&name.as_str()))
-        .filter(|(_, folder, name)| (folder.as_str(), name.as_str()) != CLOCK_READER)
-        .map(|(manifest, folder, name)| {
-            let message = format!("`{folder}` is pure and may not depend on `{name}`; put the adapter in a driver crate");
-            Finding::error(&manifest, 0, message)
-        })
-        .collect();
-    for file in tree.rust() {
-        if !PURE_MODULES
-            .iter()
-            .any(|module| file.path.starts_with(module))
-        {
-            continue;
+    let mut findings = Vec::new();
+    for (manifest, folder, name) in dependencies(tree) {
+        if PURE.contains(&folder) && IMPURE.contains(&&*name) && (folder, &*name) != CLOCK_READER {
+            let message = format!(
+                "`{folder}` is pure and may not depend on `{name}`; put the adapter in a driver crate"
+            );
+            findings.push(Finding::error(manifest, 0, message));
         }
+    }
+    let is_pure = |path: &str| PURE_MODULES.iter().any(|module| path.starts_with(module));
+    for file in tree.rust().filter(|file| is_pure(&file.path)) {
         // The agent wraps foca and returns its effects as values, so foca is allowed.
         for name in IMPURE.iter().filter(|name| **name != "foca") {
             let ident = pattern(&name.replace('-', "_"));
@@ -141,7 +136,7 @@ pub fn pure_crates(tree: &SourceTree) -> Vec<Finding> {
 }
 
 /// `(manifest path, folder, dependency)` of every member.
-fn dependencies(tree: &SourceTree) -> Vec<(String, String, String)> {
+fn dependencies(tree: &SourceTree) -> Vec<(&str, &str, String)> {
     let mut out = Vec::new();
     for file in &tree.files {
         let Some(folder) = file.path.strip_suffix("Cargo.toml") else {
@@ -158,7 +153,7 @@ fn dependencies(tree: &SourceTree) -> Vec<(String, String, String)> {
             for table in ["dependencies", "dev-dependencies", "build-dependencies"] {
                 let names = section.get(table).and_then(toml::Value::as_table);
                 for name in names.into_iter().flat_map(|names| names.keys()) {
-                    out.push((file.path.clone(), folder.to_owned(), name.clone()));
+                    out.push((file.path.as_str(), folder, name.clone()));
                 }
             }
         }
@@ -177,11 +172,8 @@ mod tests {
             "[dev-dependencies]\nriftmesh-raft.workspace = true\nriftmesh-base.workspace = true";
         let findings = crate_edges(&SourceTree::of(&[("game/rules/Cargo.toml", manifest)]));
         assert_eq!(findings.len(), 1, "{findings:?}");
-        assert!(
-            findings[0]
-                .message
-                .contains("`rules` may not depend on `raft`")
-        );
+        let message = &findings[0].message;
+        assert!(message.contains("`rules` may not depend on `raft`"));
     }
 
     #[test]
@@ -195,10 +187,8 @@ mod tests {
     #[test]
     fn an_unknown_member_is_found() {
         let manifest = "[dependencies]\nriftmesh-base.workspace = true";
-        assert_eq!(
-            crate_edges(&SourceTree::of(&[("extra/Cargo.toml", manifest)])).len(),
-            1
-        );
+        let tree = SourceTree::of(&[("extra/Cargo.toml", manifest)]);
+        assert_eq!(crate_edges(&tree).len(), 1);
     }
 
     /// Every edge points to an earlier entry of the list.
@@ -206,10 +196,8 @@ mod tests {
     fn allowed_edges_are_acyclic() {
         for (i, (from, allowed)) in EDGES.iter().enumerate() {
             for to in allowed.split_whitespace() {
-                assert!(
-                    EDGES[..i].iter().any(|(name, _)| *name == to),
-                    "{from} -> {to}"
-                );
+                let is_earlier = EDGES[..i].iter().any(|(name, _)| *name == to);
+                assert!(is_earlier, "{from} -> {to}");
             }
         }
     }
@@ -231,25 +219,17 @@ mod tests {
     /// Neither a pure crate's manifest nor a pure module may name a runtime.
     #[test]
     fn a_runtime_in_a_pure_crate_or_module_is_found() {
+        let (manifest, module) = (
+            "cluster/statemachine/Cargo.toml",
+            "membership/src/agent/probe.rs",
+        );
         let tree = SourceTree::of(&[
-            (
-                "cluster/statemachine/Cargo.toml",
-                "[dependencies]\ntokio = \"1\"",
-            ),
-            (
-                "membership/src/agent/probe.rs",
-                "use foca::Foca;\nuse tokio::time::sleep;",
-            ),
+            (manifest, "[dependencies]\ntokio = \"1\""),
+            (module, "use foca::Foca;\nuse tokio::time::sleep;"),
             ("membership/src/driver.rs", "use tokio::time::sleep;"),
         ]);
         let findings = pure_crates(&tree);
         let places: Vec<_> = findings.iter().map(|f| (f.path.as_str(), f.line)).collect();
-        assert_eq!(
-            places,
-            [
-                ("cluster/statemachine/Cargo.toml", 0),
-                ("membership/src/agent/probe.rs", 2)
-            ]
-        );
+        assert_eq!(places, [(manifest, 0), (module, 2)]);
     }
 }

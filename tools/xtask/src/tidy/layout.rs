@@ -41,38 +41,25 @@ const ROOT: &[&str] = &[
 const MACHINE: &[&str] = &["/home/", "/root/", "/Users/", "C:\\Users\\"];
 
 pub fn root_entries(tree: &SourceTree) -> Vec<Finding> {
-    let entries: BTreeSet<_> = tree
-        .files
-        .iter()
-        .filter_map(|file| file.path.split('/').next())
-        .collect();
-    entries
-        .into_iter()
-        .filter(|entry| !ROOT.contains(entry))
-        .map(|entry| {
-            let message = "does not belong at the root: decisions go to docs/adr, history to CHANGELOG.md, code to a crate";
-            Finding::error(entry, 0, message)
-        })
-        .collect()
+    let paths = tree.files.iter().map(|file| &file.path);
+    let mut entries: BTreeSet<_> = paths.filter_map(|path| path.split('/').next()).collect();
+    entries.retain(|entry| !ROOT.contains(entry));
+    let message = "does not belong at the root: decisions go to docs/adr, history to CHANGELOG.md, code to a crate";
+    let error = |entry| Finding::error(entry, 0, message);
+    entries.into_iter().map(error).collect()
 }
 
 pub fn machine_paths(tree: &SourceTree) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let rule = |line: &str| {
+        let path = MACHINE.iter().find(|path| names_machine(line, path))?;
+        Some(format!(
+            "`{path}` is a path of one machine; make it relative, or an argument"
+        ))
+    };
     // Skip this file, which lists the prefixes.
-    let others = tree
-        .files
-        .iter()
-        .filter(|file| file.path != "tools/xtask/src/tidy/layout.rs");
-    for file in others {
-        for (number, line) in file.text.lines().enumerate() {
-            if let Some(path) = MACHINE.iter().find(|path| names_machine(line, path)) {
-                let message =
-                    format!("`{path}` is a path of one machine; make it relative, or an argument");
-                findings.push(Finding::error(&file.path, number + 1, message));
-            }
-        }
-    }
-    findings
+    let files = tree.files.iter();
+    let others = files.filter(|file| file.path != "tools/xtask/src/tidy/layout.rs");
+    others.flat_map(|file| file.check_lines(rule)).collect()
 }
 
 /// True if `path` starts a path in `line`, rather than being part of a longer path or a URL.

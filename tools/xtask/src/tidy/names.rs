@@ -10,10 +10,8 @@ use super::tree::SourceTree;
 pub fn unique_public_types(tree: &SourceTree) -> Vec<Finding> {
     let mut first: BTreeMap<&str, (&str, usize)> = BTreeMap::new();
     let mut findings = Vec::new();
-    for file in tree
-        .rust()
-        .filter(|file| is_product(&file.path) && !file.is_test())
-    {
+    let files = tree.rust().filter(|file| !file.is_test());
+    for file in files.filter(|file| is_product(&file.path)) {
         for (name, line) in public_types(&file.tokens) {
             match first.get(name) {
                 Some((path, at)) => {
@@ -38,15 +36,14 @@ fn is_product(path: &str) -> bool {
 
 /// Returns the name and the line of every `pub` type. `pub(crate)` types are ignored.
 fn public_types(tokens: &[SourceToken]) -> impl Iterator<Item = (&str, usize)> {
-    tokens.windows(3).filter_map(|window| {
-        let [public, keyword, name] = window else {
-            return None;
-        };
-        let keywords = ["struct", "enum", "trait", "union", "type"];
-        let is_type = public.text == "pub" && keywords.contains(&keyword.text.as_str());
-        // `pub struct $name` in a macro has no name yet.
-        (is_type && name.text != "$").then_some((name.text.as_str(), name.line))
-    })
+    tokens
+        .array_windows()
+        .filter_map(|[public, keyword, name]| {
+            let keywords = ["struct", "enum", "trait", "union", "type"];
+            let is_type = public.text == "pub" && keywords.contains(&keyword.text.as_str());
+            // `pub struct $name` in a macro has no name yet.
+            (is_type && name.text != "$").then_some((name.text.as_str(), name.line))
+        })
 }
 
 #[cfg(test)]

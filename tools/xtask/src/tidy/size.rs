@@ -43,32 +43,24 @@ pub fn function_length(tree: &SourceTree) -> Vec<Finding> {
 ///
 /// A comment line is one that starts with `//`. Its width is counted in characters and includes the indentation.
 pub fn comment_width(tree: &SourceTree) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for file in tree.rust() {
-        for (number, line) in (1..).zip(file.text.lines()) {
-            let columns = line.chars().count();
-            if columns > COMMENT_COLUMNS_MAX && line.trim_start().starts_with("//") {
-                let message =
-                    format!("comment has {columns} columns; wrap it at {COMMENT_COLUMNS_MAX}");
-                findings.push(Finding::error(&file.path, number, message));
-            }
-        }
-    }
-    findings
+    let rule = |line: &str| {
+        let columns = line.chars().count();
+        let is_wide = columns > COMMENT_COLUMNS_MAX && line.trim_start().starts_with("//");
+        is_wide.then(|| format!("comment has {columns} columns; wrap it at {COMMENT_COLUMNS_MAX}"))
+    };
+    let findings = tree.rust().flat_map(|file| file.check_lines(rule));
+    findings.collect()
 }
 
 /// Returns the name, first line and length of every function with a body.
 fn functions(tokens: &[SourceToken]) -> Vec<(&str, usize, usize)> {
     let mut out = Vec::new();
     for (at, pair) in tokens.windows(2).enumerate() {
-        if pair[0].text != "fn"
-            || !pair[1]
-                .text
-                .starts_with(|c: char| c.is_alphabetic() || c == '_')
+        let is_letter = |c: char| c.is_alphabetic() || c == '_';
+        if pair[0].text == "fn"
+            && pair[1].text.starts_with(is_letter)
+            && let Some(end) = body_end(&tokens[at..])
         {
-            continue;
-        }
-        if let Some(end) = body_end(&tokens[at..]) {
             out.push((pair[1].text.as_str(), pair[0].line, end - pair[0].line + 1));
         }
     }

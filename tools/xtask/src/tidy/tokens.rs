@@ -22,9 +22,7 @@ pub fn tokens(source: &str) -> Result<Vec<SourceToken>, String> {
 
 /// Splits a pattern such as `SystemTime::now` into the texts of its tokens.
 pub fn pattern(source: &str) -> Vec<String> {
-    let stream: TokenStream = source.parse().unwrap_or_default();
-    let mut flat = Vec::new();
-    flatten(stream, &mut flat);
+    let flat = tokens(source).unwrap_or_default();
     flat.into_iter().map(|token| token.text).collect()
 }
 
@@ -33,16 +31,9 @@ pub fn find<'a>(
     tokens: &'a [SourceToken],
     pattern: &'a [String],
 ) -> impl Iterator<Item = usize> + 'a {
-    tokens
-        .windows(pattern.len().max(1))
-        .filter(move |window| {
-            !pattern.is_empty()
-                && window
-                    .iter()
-                    .zip(pattern)
-                    .all(|(token, text)| token.text == *text)
-        })
-        .map(|window| window[0].line)
+    let windows = tokens.windows(pattern.len().max(1));
+    let found = windows.filter(move |window| window.iter().map(|token| &token.text).eq(pattern));
+    found.map(|window| window[0].line)
 }
 
 fn flatten(stream: TokenStream, out: &mut Vec<SourceToken>) {
@@ -99,20 +90,12 @@ fn is_cfg_test(attribute: &Group) -> bool {
 mod tests {
     use super::*;
 
-    fn texts(source: &str) -> Vec<String> {
-        tokens(source)
-            .unwrap()
-            .into_iter()
-            .map(|t| t.text)
-            .collect()
-    }
-
     /// Comments, string contents and test modules are skipped.
     #[test]
     fn only_product_code_is_seen() {
         let source =
             "// dbg!\nfn f() { g(\"dbg!\") }\n#[cfg(test)]\nmod tests { dbg!() }\nfn h() {}";
-        let texts = texts(source);
+        let texts = pattern(source);
         assert!(!texts.contains(&"dbg".to_owned()), "{texts:?}");
         assert!(
             texts.contains(&"h".to_owned()),

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::Finding;
 use super::tokens::{SourceToken, tokens};
 use crate::shell;
 
@@ -15,6 +16,23 @@ pub struct SourceFile {
 }
 
 impl SourceFile {
+    fn new(path: &str, text: String) -> anyhow::Result<Self> {
+        let source = if path.ends_with(".rs") { &text } else { "" };
+        let tokens = tokens(source).map_err(|error| anyhow::anyhow!("{path}: {error}"))?;
+        let path = path.to_owned();
+        Ok(Self { path, text, tokens })
+    }
+
+    /// Returns an error for each line about which `rule` complains.
+    pub(super) fn check_lines(
+        &self,
+        rule: impl Fn(&str) -> Option<String>,
+    ) -> impl Iterator<Item = Finding> {
+        let lines = (1..).zip(self.text.lines());
+        lines
+            .filter_map(move |(number, line)| Some(Finding::error(&self.path, number, rule(line)?)))
+    }
+
     pub fn is_rust(&self) -> bool {
         self.path.ends_with(".rs")
     }
@@ -37,43 +55,22 @@ pub struct SourceTree {
 
 impl SourceTree {
     pub fn read(root: &Path) -> anyhow::Result<Self> {
-        let listing = [
-            "ls-files",
-            "-z",
-            "--cached",
-            "--others",
-            "--exclude-standard",
-        ];
-        let paths = shell::capture(root, "git", &listing)?;
+        let listing = "ls-files -z --cached --others --exclude-standard";
+        let paths = shell::output(root, "git", listing)?;
         let mut files = Vec::new();
         for path in paths.split('\0').filter(|path| !path.is_empty()) {
             // Skip files that are deleted but still in the index.
-            let Ok(bytes) = std::fs::read(root.join(path)) else {
-                continue;
-            };
-            files.push((
-                path.to_owned(),
-                String::from_utf8(bytes).unwrap_or_default(),
-            ));
+            if let Ok(bytes) = std::fs::read(root.join(path)) {
+                let text = String::from_utf8(bytes).unwrap_or_default();
+                files.push(SourceFile::new(path, text)?);
+            }
         }
-        Self::new(files).map_err(anyhow::Error::msg)
+        Ok(Self::new(files))
     }
 
-    /// Builds a tree from `(path, text)` pairs.
-    pub fn new(files: Vec<(String, String)>) -> Result<Self, String> {
-        let mut files = files
-            .into_iter()
-            .map(|(path, text)| {
-                let tokens = if path.ends_with(".rs") {
-                    tokens(&text).map_err(|error| format!("{path}: {error}"))?
-                } else {
-                    Vec::new()
-                };
-                Ok(SourceFile { path, text, tokens })
-            })
-            .collect::<Result<Vec<_>, String>>()?;
+    fn new(mut files: Vec<SourceFile>) -> Self {
         files.sort_by(|a, b| a.path.cmp(&b.path));
-        Ok(Self { files })
+        Self { files }
     }
 
     pub fn rust(&self) -> impl Iterator<Item = &SourceFile> {
@@ -83,11 +80,8 @@ impl SourceTree {
     /// True if `path` is a file or a folder of the tree.
     pub fn has(&self, path: &str) -> bool {
         let folder = format!("{path}/");
-        path.is_empty()
-            || self
-                .files
-                .iter()
-                .any(|file| file.path == path || file.path.starts_with(&folder))
+        let is_it = |file: &SourceFile| file.path == path || file.path.starts_with(&folder);
+        path.is_empty() || self.files.iter().any(is_it)
     }
 }
 
@@ -95,7 +89,7 @@ impl SourceTree {
 impl SourceTree {
     /// A tree of literal files, for the tests of the rules.
     pub fn of(files: &[(&str, &str)]) -> Self {
-        let owned = |(path, text): &(&str, &str)| ((*path).to_owned(), (*text).to_owned());
-        Self::new(files.iter().map(owned).collect()).expect("the test's files are Rust")
+        let file = |&(path, text): &(&str, &str)| SourceFile::new(path, text.to_owned()).unwrap();
+        Self::new(files.iter().map(file).collect())
     }
 }
