@@ -17,10 +17,10 @@ use crate::verdict::Validity;
 pub struct Runner {
     program: PathBuf,
     binaries: Binaries,
-    store: PathBuf,
+    pub store: PathBuf,
     reaper: Reaper,
     /// The planted bug to enable, for a binary built with the `mutants` feature.
-    mutant: Option<&'static str>,
+    pub mutant: Option<&'static str>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,14 +45,6 @@ impl Runner {
         })
     }
 
-    pub fn store(&self) -> &Path {
-        &self.store
-    }
-
-    pub fn plant(&mut self, mutant: &'static str) {
-        self.mutant = Some(mutant);
-    }
-
     pub fn attempt(&self, plan: &RunPlan) -> anyhow::Result<Attempt> {
         let before = run_folders(&self.store)?;
         let (other, old) = (self.binaries.other.clone(), self.binaries.old.clone());
@@ -62,10 +54,9 @@ impl Runner {
             ..plan.clone()
         };
         let mut command = Command::new(&self.program);
+        command.args(plan.arguments());
+        command.arg("--binary").arg(&self.binaries.tested);
         command
-            .args(plan.arguments())
-            .arg("--binary")
-            .arg(&self.binaries.tested)
             .arg("--store")
             .arg(&self.store)
             .stdin(Stdio::null())
@@ -118,10 +109,8 @@ mod tests {
         for status in [9, 101 << 8, 3 << 8] {
             assert_eq!(validity_of(ExitStatus::from_raw(status)), None);
         }
-        assert_eq!(
-            validity_of(ExitStatus::from_raw(1 << 8)),
-            Some(Validity::Invalid)
-        );
+        let one = ExitStatus::from_raw(1 << 8);
+        assert_eq!(validity_of(one), Some(Validity::Invalid));
     }
 
     /// A run that failed before creating its folder must not be given the previous run's folder.

@@ -34,6 +34,13 @@ impl std::fmt::Display for RequestFailure {
     }
 }
 
+/// A read whose answer cannot be parsed has had no effect.
+impl From<anyhow::Error> for RequestFailure {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Refused(format!("{error:#}"))
+    }
+}
+
 impl RequestFailure {
     pub fn refused(why: impl ToString) -> Self {
         Self::Refused(why.to_string())
@@ -106,10 +113,8 @@ impl Api {
             let body = body.with_config().limit(BODY_BYTES_MAX);
             if !(200..300).contains(&status) {
                 let response_text = body.read_to_string().unwrap_or_default();
-                return Err(RequestFailure::Refused(format!(
-                    "{status} {}",
-                    response_text.trim()
-                )));
+                let text = format!("{status} {}", response_text.trim());
+                return Err(RequestFailure::Refused(text));
             }
             let mut lines = BufReader::new(body.reader());
             let mut line = String::new();
@@ -155,7 +160,7 @@ fn read_bytes(outcome: Outcome) -> Result<Vec<u8>, RequestFailure> {
         // The cluster no longer remembers the outcome.
         410 => RequestFailure::Unknown(text),
         // The API has one code for all refusals, so only the first word tells this one apart.
-        409 if response_text.starts_with("fenced:") => RequestFailure::Fenced,
+        400..=499 if response_text.starts_with("fenced:") => RequestFailure::Fenced,
         400..=499 => RequestFailure::Refused(text),
         503 if response_text.starts_with(NO_LEADER) => RequestFailure::Refused(text),
         _ => RequestFailure::Unknown(text),
@@ -179,6 +184,7 @@ fn trouble(error: &ureq::Error) -> RequestFailure {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use std::assert_matches;
     use std::io::{Read as _, Write as _};
     use std::net::{SocketAddr, TcpListener};
 
@@ -262,14 +268,10 @@ pub(crate) mod tests {
         let get = |answer| Api::default().get(&node(server(answer)), "/");
         let json = "HTTP/1.1 200 OK\r\ncontent-length: 7\r\n\r\n{\"a\":1}";
         assert_eq!(get(json).unwrap()["a"], 1);
-        assert!(matches!(
-            get("HTTP/1.1 400 Bad\r\ncontent-length: 0\r\n\r\n"),
-            Err(RequestFailure::Refused(_))
-        ));
-        assert!(matches!(
-            get("HTTP/1.1 503 No\r\ncontent-length: 0\r\n\r\n"),
-            Err(RequestFailure::Unknown(_))
-        ));
+        let status =
+            |status| get(format!("HTTP/1.1 {status} No\r\ncontent-length: 0\r\n\r\n").leak());
+        assert_matches!(status(400), Err(RequestFailure::Refused(_)));
+        assert_matches!(status(503), Err(RequestFailure::Unknown(_)));
         let refusal = |text| get(format!("HTTP/1.1 409 No\r\n\r\n{text}").leak());
         assert_eq!(refusal("fenced: lock `a`"), Err(RequestFailure::Fenced));
         let other = RequestFailure::refused("409 lock `fenced` is held");
@@ -277,20 +279,10 @@ pub(crate) mod tests {
         let nobody =
             "HTTP/1.1 503 No\r\ncontent-length: 32\r\n\r\nno leader could be reached: none";
         assert!(matches!(get(nobody), Err(RequestFailure::Refused(_))));
-        assert!(
-            matches!(get(""), Err(RequestFailure::Unknown(_))),
-            "the connection broke after the request"
-        );
-        let free = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap();
-        assert!(
-            matches!(
-                Api::default().get(&node(free), "/"),
-                Err(RequestFailure::Refused(_))
-            ),
-            "nobody listens"
-        );
+        let broken_after_the_request = get("");
+        assert_matches!(broken_after_the_request, Err(RequestFailure::Unknown(_)));
+        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr();
+        let nobody_listens = Api::default().get(&node(free.unwrap()), "/");
+        assert_matches!(nobody_listens, Err(RequestFailure::Refused(_)));
     }
 }

@@ -43,7 +43,19 @@ pub struct NodePlan {
 impl NodePlan {
     /// Returns the argument of an operation that only names this node.
     pub fn to_edn(&self) -> Edn {
-        Edn::map([("node", Edn::from(self.name.as_str()))])
+        self.with([])
+    }
+
+    /// Returns the result of an operation that names this node.
+    pub fn with<const N: usize>(&self, fields: [(&str, Edn); N]) -> Edn {
+        let fields = [("node", Edn::from(self.name.as_str()))]
+            .into_iter()
+            .chain(fields);
+        Edn::Map(
+            fields
+                .map(|(name, value)| (Edn::keyword(name), value))
+                .collect(),
+        )
     }
 
     pub fn within<T: Send>(&self, act: impl FnOnce() -> T + Send) -> std::io::Result<T> {
@@ -70,6 +82,13 @@ pub struct Binaries {
     pub other: Option<PathBuf>,
     /// A build of a lower level, from which a cluster is upgraded, or which one worker runs.
     pub old: Option<PathBuf>,
+}
+
+impl Binaries {
+    pub fn only(tested: PathBuf) -> Self {
+        let (other, old) = (None, None);
+        Self { tested, other, old }
+    }
 }
 
 pub struct Cluster {
@@ -152,6 +171,26 @@ impl Cluster {
         self.nodes().iter().filter(|plan| plan.voter).count()
     }
 
+    pub fn number_of(&self, name: &str) -> Option<usize> {
+        self.nodes().iter().position(|plan| plan.name == name)
+    }
+
+    pub fn directory(&self, number: usize) -> PathBuf {
+        self.folder.join(&self.nodes()[number].name)
+    }
+
+    /// Returns a command of the binary under test.
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.binaries.tested);
+        command.args(arguments).stdin(Stdio::null());
+        command
+    }
+
+    /// Starts the nodes that are not running.
+    pub fn start_all(&self) -> anyhow::Result<()> {
+        (0..self.nodes().len()).try_for_each(|number| self.start(number))
+    }
+
     /// Starts node `number` from its data directory, unless it is already running.
     pub fn start(&self, number: usize) -> anyhow::Result<()> {
         let plan = &self.nodes()[number];
@@ -161,24 +200,11 @@ impl Cluster {
         {
             return Ok(());
         }
-        let log_path = log_path(&self.folder, plan);
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&log_path)
-            .with_context(|| format!("cannot write {}", log_path.display()))?;
         let launch_mode = self.launch_mode(number);
         let mut command = launch_mode.command(&self.binaries.tested);
-        command
-            .args(self.arguments(number))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            // Jobs inherit the process group, so killing the group kills them too.
-            .process_group(0);
-        let child = plan
-            .within(|| command.spawn())?
-            .with_context(|| format!("cannot start {}", self.binaries.tested.display()))?;
+        command.args(self.arguments(number));
+        let log = log_path(&self.folder, plan);
+        let child = plan.within(|| spawn_node(&mut command, &log))??;
         if let Some(reaper) = &self.site.reaper {
             reaper.adopt(child.id())?;
         }
@@ -300,9 +326,8 @@ impl Cluster {
     /// Empties a stopped node's data directory. A wiped voter restarts with a new id and must be added again.
     pub fn wipe(&self, number: usize) -> anyhow::Result<()> {
         ensure!(!self.is_running(number), "cannot wipe a running node");
-        let folder = self.folder.join(&self.nodes()[number].name);
         // Keep the folder itself, because it may be a mount point.
-        for entry in std::fs::read_dir(&folder)? {
+        for entry in std::fs::read_dir(self.directory(number))? {
             let path = entry?.path();
             if path.is_dir() {
                 std::fs::remove_dir_all(&path)?
@@ -320,18 +345,15 @@ impl Cluster {
 
     /// Returns the output of `riftmesh inspect state` for a stopped voter.
     pub fn inspect_state(&self, number: usize) -> anyhow::Result<Value> {
-        let output = Command::new(&self.binaries.tested)
-            .args(["inspect", "state", "--json"])
-            .arg(self.folder.join(&self.nodes()[number].name))
-            .stdin(Stdio::null())
-            .output()?;
+        let mut command = self.command(&["inspect", "state", "--json"]);
+        let output = command.arg(self.directory(number)).output()?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         serde_json::from_slice(&output.stdout).with_context(|| stderr.trim().to_owned())
     }
 
     /// Returns the `/proc` state letter of node `number`, such as `T` for stopped, or `None` without a process.
     pub fn process_state(&self, number: usize) -> Option<char> {
-        let id = self.lock()[number].as_ref()?.id();
+        let id = self.process(number)?;
         let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
         // The state follows the parenthesised process name, which may contain any character.
         stat.rsplit_once(") ")?.1.chars().next()
@@ -352,12 +374,20 @@ impl Cluster {
 
     fn signal(&self, number: usize, signal: Signal) -> anyhow::Result<()> {
         let children = self.lock();
-        let child = children[number]
-            .as_ref()
-            .context("the node is not running")?;
+        let child = children[number].as_ref();
+        let child = child.context("the node is not running")?;
         kill_process(Pid::from_child(child), signal)?;
         Ok(())
     }
+}
+
+/// Starts a node that appends to `log`. Its jobs inherit its process group, so killing the group kills them too.
+pub fn spawn_node(command: &mut Command, log: &Path) -> anyhow::Result<Child> {
+    let file = OpenOptions::new().create(true).append(true).open(log);
+    let file = file.with_context(|| format!("cannot write {}", log.display()))?;
+    command.stdout(file.try_clone()?).stderr(file);
+    let child = command.stdin(Stdio::null()).process_group(0).spawn();
+    child.with_context(|| format!("cannot start {}", command.get_program().display()))
 }
 
 fn create_credential(binary: &Path, folder: &Path) -> anyhow::Result<()> {

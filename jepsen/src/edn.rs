@@ -17,21 +17,6 @@ pub enum Edn {
     Map(Vec<(Edn, Edn)>),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ParseEdnError {
-    /// Byte offset in the text.
-    pub at: usize,
-    pub expected: &'static str,
-}
-
-impl fmt::Display for ParseEdnError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "expected {} at byte {}", self.expected, self.at)
-    }
-}
-
-impl std::error::Error for ParseEdnError {}
-
 /// The nesting limit, which prevents stack overflow. Real histories stay far below it.
 const DEPTH_MAX: usize = 32;
 
@@ -112,7 +97,7 @@ impl Edn {
     }
 
     /// Parses `text` as exactly one value, ignoring surrounding whitespace.
-    pub fn parse(text: &str) -> Result<Self, ParseEdnError> {
+    pub fn parse(text: &str) -> anyhow::Result<Self> {
         let mut reader = Reader { text, at: 0 };
         let value = reader.value(0)?;
         reader.skip_space();
@@ -197,11 +182,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn expected(&self, expected: &'static str) -> ParseEdnError {
-        ParseEdnError {
-            at: self.at,
-            expected,
-        }
+    fn expected(&self, expected: &str) -> anyhow::Error {
+        anyhow::anyhow!("expected {expected} at byte {}", self.at)
     }
 
     fn peek(&self) -> Option<char> {
@@ -218,14 +200,12 @@ impl Reader<'_> {
     fn word(&mut self) -> &str {
         let start = self.at;
         let ends = |c: char| c.is_whitespace() || "\",[](){}:".contains(c);
-        let length = self.text[start..]
-            .find(ends)
-            .unwrap_or(self.text.len() - start);
-        self.at += length;
+        let length = self.text[start..].find(ends);
+        self.at = length.map_or(self.text.len(), |length| start + length);
         &self.text[start..self.at]
     }
 
-    fn value(&mut self, depth: usize) -> Result<Edn, ParseEdnError> {
+    fn value(&mut self, depth: usize) -> anyhow::Result<Edn> {
         if depth > DEPTH_MAX {
             return Err(self.expected("a value that is not nested so deep"));
         }
@@ -257,20 +237,20 @@ impl Reader<'_> {
         }
     }
 
-    fn literal(&mut self) -> Result<Edn, ParseEdnError> {
+    fn literal(&mut self) -> anyhow::Result<Edn> {
         let start = self.at;
         match self.word() {
             "nil" => Ok(Edn::Nil),
             "true" => Ok(Edn::Bool(true)),
             "false" => Ok(Edn::Bool(false)),
-            word => word.parse().map(Edn::Int).map_err(|_| ParseEdnError {
-                at: start,
-                expected: "a value",
-            }),
+            word => {
+                let number = word.parse().map(Edn::Int);
+                number.map_err(|_| anyhow::anyhow!("expected a value at byte {start}"))
+            }
         }
     }
 
-    fn sequence(&mut self, close: char, depth: usize) -> Result<Vec<Edn>, ParseEdnError> {
+    fn sequence(&mut self, close: char, depth: usize) -> anyhow::Result<Vec<Edn>> {
         self.at += 1;
         let mut items = Vec::new();
         loop {
@@ -286,7 +266,7 @@ impl Reader<'_> {
         }
     }
 
-    fn string(&mut self) -> Result<Edn, ParseEdnError> {
+    fn string(&mut self) -> anyhow::Result<Edn> {
         self.at += 1;
         let mut out = String::new();
         while let Some(c) = self.peek() {
@@ -300,7 +280,7 @@ impl Reader<'_> {
         Err(self.expected("a closing quote"))
     }
 
-    fn escape(&mut self) -> Result<char, ParseEdnError> {
+    fn escape(&mut self) -> anyhow::Result<char> {
         let c = match self.peek() {
             Some('n') => '\n',
             Some('r') => '\r',
@@ -359,7 +339,7 @@ mod tests {
     fn parse_errors_include_the_offset() {
         let error = Edn::parse("{:a [1 2}").unwrap_err();
         assert_eq!(error.to_string(), "expected a value at byte 8");
-        assert_eq!(Edn::parse("(1 2)"), Edn::parse("[1 2]"));
+        assert_eq!(Edn::parse("(1 2)").unwrap(), Edn::parse("[1 2]").unwrap());
         assert!(
             Edn::parse(&"[".repeat(100_000)).is_err(),
             "deep nesting is refused"

@@ -88,10 +88,7 @@ pub struct Event {
 impl Event {
     fn to_edn(&self) -> Edn {
         let mut map = vec![
-            (
-                "index",
-                Edn::Int(i64::try_from(self.index).unwrap_or(i64::MAX)),
-            ),
+            ("index", Edn::Int(self.index as i64)),
             ("time", Edn::Int(self.time_ns)),
             ("process", self.actor.to_edn()),
             ("type", Edn::keyword(self.kind.name())),
@@ -163,6 +160,13 @@ impl History {
     pub fn acknowledged(&self, f: &str) -> impl Iterator<Item = &Event> {
         let events = self.events.iter();
         events.filter(move |event| event.f == f && event.kind == Kind::Ok)
+    }
+
+    /// Returns the events of the fault injector.
+    pub fn nemesis(&self) -> impl DoubleEndedIterator<Item = &Event> {
+        self.events
+            .iter()
+            .filter(|event| event.actor == Actor::Nemesis)
     }
 
     /// Returns the operations named `f`, in invocation order.
@@ -291,15 +295,9 @@ mod tests {
         record(Actor::Client(1), Kind::Invoke, 2);
         record(Actor::Nemesis, Kind::Info, 9);
         record(Actor::Client(0), Kind::Ok, 1);
-        recorder
-            .record(
-                Actor::Client(1),
-                Kind::Info,
-                "write",
-                Edn::Nil,
-                Some("timed \"out\"\n".to_owned()),
-            )
-            .unwrap();
+        let error = Some("timed \"out\"\n".to_owned());
+        let recorded = recorder.record(Actor::Client(1), Kind::Info, "write", Edn::Nil, error);
+        recorded.unwrap();
         let history = History::parse(&std::fs::read_to_string(path.path()).unwrap()).unwrap();
         assert_eq!(history, recorder.history());
         let kinds: Vec<_> = history.operations().iter().map(Operation::kind).collect();
@@ -333,10 +331,8 @@ mod tests {
         let history = History::parse(tabs).unwrap();
         assert_eq!(history, History::parse(spaces).unwrap());
         let event = &history.events[0];
-        assert_eq!(
-            (event.kind, event.error.as_deref()),
-            (Kind::Fail, Some(MISMATCH))
-        );
+        assert_eq!(event.kind, Kind::Fail);
+        assert_eq!(event.error.as_deref(), Some(MISMATCH));
         assert_eq!(event.value.to_string(), "[1 2]");
     }
 

@@ -51,13 +51,10 @@ impl LaunchMode {
             Self::Plain => {}
             Self::Program(other) => command = Command::new(other),
             Self::Base(base) => {
+                let seconds = base.as_secs().to_string();
                 command = Command::new("unshare");
-                let seconds = base.as_secs();
-                command
-                    .arg("--time")
-                    .args(["--monotonic", &seconds.to_string()])
-                    .args(["--boottime", &seconds.to_string()])
-                    .arg(program);
+                command.args(["--time", "--monotonic", &seconds, "--boottime", &seconds]);
+                command.arg(program);
             }
             Self::Rate(per_mille) => {
                 let rate = format!("+0 x{:.3}", f64::from(*per_mille) / 1_000.0);

@@ -1,6 +1,6 @@
 //! A linearizability checker: Wing and Gong's search with Lowe's cache of visited configurations.
 //!
-//! A history is linearizable if its operations can be ordered so that a sequential object returns the observed results.
+//! A history is linearizable if its operations can be ordered so that a plain register returns the observed results.
 //! Each acknowledged operation must take effect between its call and its return. An operation with an unknown outcome
 //! may take effect at any time after its call, or never.
 //!
@@ -8,26 +8,14 @@
 //! another places it now. The search therefore branches only on writes, however many reads are concurrent.
 
 use std::collections::HashSet;
-use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-pub trait Sequential {
-    type State: Clone + Eq + Hash;
-    /// An operation together with the result that was seen.
-    type Op;
-
-    fn initial(&self) -> Self::State;
-
-    /// Returns the state after `op`, or `None` if the observed result is impossible in `state`.
-    fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
-
-    fn is_read_only(&self, op: &Self::Op) -> bool;
-}
+use crate::register::RegisterOp;
 
 /// An operation with its time interval. Only the ordering of times matters; equal times count as concurrent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Timed<Op> {
-    pub op: Op,
+pub struct Timed {
+    pub op: RegisterOp,
     pub called: i64,
     /// The time of the return, or `None` for an unknown outcome, which may take effect at any later time or never.
     pub returned: Option<i64>,
@@ -60,13 +48,20 @@ impl Default for Budget {
     }
 }
 
-pub fn check<M: Sequential>(
-    model: &M,
-    operations: &[Timed<M::Op>],
-    budget: Budget,
-) -> Linearizability {
-    Search::new(model, operations).run(budget)
+pub fn check(operations: &[Timed], budget: Budget) -> Linearizability {
+    let search = Search {
+        operations,
+        nodes: events(operations),
+        placed: vec![0; operations.len().div_ceil(64)],
+        state: None,
+        trail: Vec::new(),
+        seen: HashSet::new(),
+    };
+    search.run(budget)
 }
+
+/// The register's value. It is empty at first.
+type State = Option<i64>;
 
 /// The number of configurations between checks of the time limit.
 const CLOCK_STRIDE: usize = 4_096;
@@ -85,32 +80,19 @@ struct Node {
 /// The position of the sentinel, which is both the head and the end of the list.
 const HEAD: usize = 0;
 
-struct Search<'a, M: Sequential> {
-    model: &'a M,
-    operations: &'a [Timed<M::Op>],
+struct Search<'a> {
+    operations: &'a [Timed],
     nodes: Vec<Node>,
     /// A bit set of the placed operations.
     placed: Vec<u64>,
-    state: M::State,
+    state: State,
     /// The placed calls, each with the preceding state (`None` for read-only operations).
-    trail: Vec<(usize, Option<M::State>)>,
+    trail: Vec<(usize, Option<State>)>,
     /// The visited configurations: the placed operations and the state after each write.
-    seen: HashSet<(Vec<u64>, M::State)>,
+    seen: HashSet<(Vec<u64>, State)>,
 }
 
-impl<'a, M: Sequential> Search<'a, M> {
-    fn new(model: &'a M, operations: &'a [Timed<M::Op>]) -> Self {
-        Self {
-            model,
-            operations,
-            nodes: events(operations),
-            placed: vec![0; operations.len().div_ceil(64)],
-            state: model.initial(),
-            trail: Vec::new(),
-            seen: HashSet::new(),
-        }
-    }
-
+impl Search<'_> {
     fn run(mut self, budget: Budget) -> Linearizability {
         let began = Instant::now();
         let mut deepest = (0, 0);
@@ -150,9 +132,9 @@ impl<'a, M: Sequential> Search<'a, M> {
     /// Places a call if its observed result is possible and it leads to an unvisited configuration.
     fn place(&mut self, call: usize) -> bool {
         let operation = self.nodes[call].operation;
-        let after = self.model.step(&self.state, &self.operations[operation].op);
+        let after = self.operations[operation].op.step(self.state);
         flip(&mut self.placed, operation);
-        let new = after.filter(|after| self.seen.insert((self.placed.clone(), after.clone())));
+        let new = after.filter(|after| self.seen.insert((self.placed.clone(), *after)));
         let Some(after) = new else {
             flip(&mut self.placed, operation);
             return false;
@@ -167,21 +149,16 @@ impl<'a, M: Sequential> Search<'a, M> {
     fn place_reads(&mut self) {
         let mut at = self.nodes[HEAD].next;
         while at != HEAD && self.nodes[at].is_call {
-            let Node {
-                operation,
-                previous,
-                next,
-                ..
-            } = self.nodes[at];
-            let op = &self.operations[operation].op;
-            at = if self.model.is_read_only(op) && self.model.step(&self.state, op).is_some() {
-                flip(&mut self.placed, operation);
+            let node = self.nodes[at];
+            let op = self.operations[node.operation].op;
+            at = if op.is_read_only() && op.step(self.state).is_some() {
+                flip(&mut self.placed, node.operation);
                 self.trail.push((at, None));
                 self.lift(at);
                 // `next` may have been this call's return, which is now unlinked.
-                self.nodes[previous].next
+                self.nodes[node.previous].next
             } else {
-                next
+                node.next
             };
         }
     }
@@ -228,16 +205,14 @@ impl<'a, M: Sequential> Search<'a, M> {
 }
 
 /// Builds the chronological list of calls and returns, starting with the sentinel.
-fn events<Op>(operations: &[Timed<Op>]) -> Vec<Node> {
+fn events(operations: &[Timed]) -> Vec<Node> {
     // Calls before returns at equal times, so that touching intervals are concurrent.
     let mut events: Vec<(i64, bool, usize)> = Vec::new();
     for (i, operation) in operations.iter().enumerate() {
         events.push((operation.called, false, i));
-        events.extend(
-            operation
-                .returned
-                .map(|at| (at.max(operation.called), true, i)),
-        );
+        if let Some(at) = operation.returned {
+            events.push((at.max(operation.called), true, i));
+        }
     }
     events.sort_unstable();
     let count = events.len() + 1;

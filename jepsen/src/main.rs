@@ -16,7 +16,7 @@ use riftmesh_jepsen::attempt::Runner;
 use riftmesh_jepsen::campaign::{self, Campaign};
 use riftmesh_jepsen::cluster::Binaries;
 use riftmesh_jepsen::linear::Budget;
-use riftmesh_jepsen::mutants::{self, MUTANT_TESTS, MutantBudget, MutantTest};
+use riftmesh_jepsen::mutants::{self, MUTANT_TESTS, MutantTest};
 use riftmesh_jepsen::nemesis::Fault;
 use riftmesh_jepsen::net::{Isolation, sandbox};
 use riftmesh_jepsen::objects::{Keys, registers_are_linearizable};
@@ -116,15 +116,11 @@ fn mesh(folder: &Path, named: Option<PathBuf>, in_room: bool) -> anyhow::Result<
     let folder = std::path::absolute(folder)?;
     enter_sandbox(in_room)?;
     std::fs::create_dir(&folder).with_context(|| format!("--folder {}", folder.display()))?;
-    Ok(
-        match riftmesh_jepsen::mesh::run(&binary, &folder, &print_line) {
-            Ok(()) => Validity::Valid,
-            Err(error) => {
-                print_line(&format!("{error:#}"));
-                Validity::Invalid
-            }
-        },
-    )
+    if let Err(error) = riftmesh_jepsen::mesh::run(&binary, &folder, &print_line) {
+        print_line(&format!("{error:#}"));
+        return Ok(Validity::Invalid);
+    }
+    Ok(Validity::Valid)
 }
 
 fn check(args: &CheckArgs) -> anyhow::Result<Validity> {
@@ -152,11 +148,10 @@ fn check(args: &CheckArgs) -> anyhow::Result<Validity> {
     }
     if all.len() > 1 {
         let count = |validity| all.iter().filter(|of| **of == validity).count();
+        let [valid, invalid, unknown] =
+            [Validity::Valid, Validity::Invalid, Validity::Unknown].map(count);
         print_line(&format!(
-            "{} valid, {} invalid, {} unknown",
-            count(Validity::Valid),
-            count(Validity::Invalid),
-            count(Validity::Unknown)
+            "{valid} valid, {invalid} invalid, {unknown} unknown"
         ));
     }
     Ok(all.into_iter().max().unwrap_or(Validity::Unknown))
@@ -198,35 +193,24 @@ fn test_mutants(args: &MutantsArgs) -> anyhow::Result<Validity> {
     let known = |name: &String| MUTANT_TESTS.iter().any(|test| test.mutant == name);
     if let Some(name) = args.only.iter().find(|name| !known(name)) {
         let all: Vec<_> = MUTANT_TESTS.iter().map(|test| test.mutant).collect();
-        bail!(
-            "--only {name}: unknown mutant; expected one of {}",
-            all.join(", ")
-        );
+        let all = all.join(", ");
+        bail!("--only {name}: unknown mutant; expected one of {all}");
     }
-    let binaries = Binaries {
-        tested: std::path::absolute(&args.binary).context("--binary")?,
-        other: None,
-        old: None,
-    };
+    let binaries = Binaries::only(std::path::absolute(&args.binary).context("--binary")?);
     let mut runner = Runner::new(&binaries, &std::path::absolute(&args.store)?)?;
-    let budget = MutantBudget {
-        time: Duration::from_secs(args.seconds),
-        seed: args.seed,
-    };
+    let time = Duration::from_secs(args.seconds);
     print_line(mutants::HEAD);
-    let mut missed = false;
+    let mut validity = Validity::Valid;
     let wanted =
         |test: &&MutantTest| args.only.is_empty() || args.only.iter().any(|of| of == test.mutant);
     for test in MUTANT_TESTS.iter().filter(wanted) {
-        let row = test.run(&mut runner, budget)?;
-        missed |= row.is_missed();
-        print_line(&row.to_string());
+        let (is_detected, row) = test.run(&mut runner, time, args.seed)?;
+        if !is_detected {
+            validity = Validity::Invalid;
+        }
+        print_line(&row);
     }
-    Ok(if missed {
-        Validity::Invalid
-    } else {
-        Validity::Valid
-    })
+    Ok(validity)
 }
 
 fn list() {

@@ -1,17 +1,15 @@
 //! Mutation testing of the harness: runs a binary with a planted bug until a checker detects it.
 
-use std::fmt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use serde_json::Value;
 
-use crate::attempt::{Attempt, Runner};
+use crate::attempt::Runner;
 use crate::campaign::kinds::{RunKind, SETTINGS, kind};
 use crate::nemesis::{Fault, Schedule, length};
-use crate::plan::RunPlan;
-use crate::report::RESULTS_FILE;
+use crate::plan::{RunPlan, listed};
+use crate::report::{read_results, violations};
 use crate::verdict::Validity;
 use crate::workload::WorkloadKind;
 
@@ -82,125 +80,74 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
     test("no-token-check", 4, kind(3, 2, &[Queue, Lock], "drain")),
 ];
 
-pub struct MutantRow {
-    test: &'static MutantTest,
-    runs: usize,
-    /// The time of all runs, including their setup and checking.
-    time: Duration,
-    /// The violated properties. There are none if the mutant was missed.
-    properties: Vec<String>,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub struct MutantBudget {
-    /// The time limit. The last run is allowed to finish.
-    pub time: Duration,
-    /// The seed of the first run, incremented for each run.
-    pub seed: u64,
-}
-
 impl MutantTest {
     /// Plans a run long enough for three rounds of the faults and for each workload's minimum time.
     fn plan(&self, seed: u64) -> anyhow::Result<RunPlan> {
         let faults = Fault::parse_list(self.kind.faults)?;
-        let turns: Vec<_> = Schedule::new(&faults, seed)
-            .take(3 * faults.len())
-            .collect();
+        let turns = Vec::from_iter(Schedule::new(&faults, seed).take(3 * faults.len()));
         Ok(RunPlan {
             clients: self.clients,
             ..self.kind.plan(faults, length(&turns), seed)
         })
     }
 
-    /// Executes runs until the mutant is detected or the budget is spent. Fails if the binary does not enable the
-    /// mutant, or the harness fails three times in a row.
+    /// Executes runs, with seeds from `seed` on, until the mutant is detected or `time` is spent. Returns whether it
+    /// was detected, and its row below [`HEAD`]. Fails if the binary does not enable the mutant, or the harness fails
+    /// three times in a row.
     pub fn run(
-        &'static self,
+        &self,
         runner: &mut Runner,
-        budget: MutantBudget,
-    ) -> anyhow::Result<MutantRow> {
+        time: Duration,
+        seed: u64,
+    ) -> anyhow::Result<(bool, String)> {
         let (began, mut runs, mut failures) = (Instant::now(), 0, 0);
-        let mut properties = Vec::new();
-        runner.plant(self.mutant);
-        while properties.is_empty() && began.elapsed() < budget.time {
-            let plan = self.plan(budget.seed + runs as u64)?;
-            tracing::info!(
-                mutant = self.mutant,
-                command = plan.command(),
-                "testing mutant"
-            );
+        let (mutant, mut properties) = (self.mutant, Vec::new());
+        runner.mutant = Some(mutant);
+        while properties.is_empty() && began.elapsed() < time {
+            let plan = self.plan(seed + runs)?;
+            tracing::info!(mutant, command = plan.command(), "testing mutant");
             let attempt = runner.attempt(&plan)?;
             runs += 1;
-            failures = match attempt.validity {
-                None => failures + 1,
-                Some(_) => 0,
+            let Some(validity) = attempt.validity else {
+                failures += 1;
+                ensure!(failures < 3, "the harness failed three times in a row");
+                continue;
             };
-            ensure!(failures < 3, "the harness failed three times in a row");
-            ensure_mutant_enabled(runner.store(), &attempt)?;
-            if attempt.validity == Some(Validity::Invalid) {
-                properties = broken(runner.store(), &attempt)?;
+            failures = 0;
+            let folder = runner
+                .store
+                .join(attempt.folder.context("a verdict without a run")?);
+            ensure_mutant_enabled(&folder)?;
+            if validity == Validity::Invalid {
+                let results = read_results(&folder)?;
+                let names = violations(&results).filter_map(|finding| finding["property"].as_str());
+                properties.extend(names.map(str::to_owned));
             }
         }
-        Ok(MutantRow {
-            test: self,
-            runs,
-            time: began.elapsed(),
-            properties,
-        })
-    }
-}
-
-impl MutantRow {
-    pub fn is_missed(&self) -> bool {
-        self.properties.is_empty()
+        let noticed = match properties.as_slice() {
+            [] => "nothing",
+            names => &names.join(", "),
+        };
+        let (workloads, faults) = (listed(self.kind.workloads), self.kind.faults);
+        let seconds = began.elapsed().as_secs();
+        let row =
+            format!("| `{mutant}` | `{workloads}` | `{faults}` | {noticed} | {runs} | {seconds} |");
+        Ok((!properties.is_empty(), row))
     }
 }
 
 pub const HEAD: &str =
     "| Mutant | Workload | Faults | Noticed by | Runs | Seconds |\n|---|---|---|---|---|---|";
 
-impl fmt::Display for MutantRow {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let MutantTest { mutant, kind, .. } = self.test;
-        let workloads: Vec<_> = kind.workloads.iter().map(ToString::to_string).collect();
-        let noticed = if self.is_missed() {
-            "nothing".to_owned()
-        } else {
-            self.properties.join(", ")
-        };
-        let seconds = self.time.as_secs();
-        write!(
-            f,
-            "| `{mutant}` | `{}` | `{}` | {noticed} | {} | {seconds} |",
-            workloads.join(","),
-            kind.faults,
-            self.runs
-        )
-    }
-}
-
 /// Fails unless the first voter's log shows that the mutant was enabled.
-fn ensure_mutant_enabled(store: &Path, attempt: &Attempt) -> anyhow::Result<()> {
-    let (Some(folder), Some(_)) = (&attempt.folder, attempt.validity) else {
-        return Ok(());
-    };
-    let path = store.join(folder).join("v1.log");
+fn ensure_mutant_enabled(folder: &Path) -> anyhow::Result<()> {
+    let path = folder.join("v1.log");
     let log = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(
         String::from_utf8_lossy(&log).contains(MUTANT_LOG_MARKER),
         "the binary has no mutants: build it with `cargo build --release -p riftmesh --features mutants`"
     );
     Ok(())
-}
-
-fn broken(store: &Path, attempt: &Attempt) -> anyhow::Result<Vec<String>> {
-    let folder = attempt.folder.as_ref().context("a verdict without a run")?;
-    let text = std::fs::read_to_string(store.join(folder).join(RESULTS_FILE))?;
-    let results: Value = serde_json::from_str(&text)?;
-    let findings = results["findings"].as_array().into_iter().flatten();
-    let broken = findings.filter(|finding| finding["validity"] == "invalid");
-    let names = broken.filter_map(|finding| finding["property"].as_str().map(str::to_owned));
-    Ok(names.collect())
 }
 
 #[cfg(test)]

@@ -28,12 +28,11 @@ pub fn check(folder: &Path, cluster: &Cluster) -> anyhow::Result<[Finding; 2]> {
 /// Checks that the worker of the old build took part. Otherwise the other workers would hide that it cannot.
 pub fn old_worker_got_jobs(folder: &Path, worker: &NodePlan) -> anyhow::Result<Finding> {
     const PROPERTY: &str = "old worker gets jobs";
-    Ok(
-        match read(folder, worker)?.matches(" granted job=").count() {
-            0 => Finding::unknown(PROPERTY, format!("{} logged no grant", worker.name)),
-            grants => Finding::valid(PROPERTY, format!("{grants} grants to {}", worker.name)),
-        },
-    )
+    let grants = read(folder, worker)?.matches(" granted job=").count();
+    Ok(match grants {
+        0 => Finding::unknown(PROPERTY, format!("{} logged no grant", worker.name)),
+        _ => Finding::valid(PROPERTY, format!("{grants} grants to {}", worker.name)),
+    })
 }
 
 fn read(folder: &Path, node: &NodePlan) -> anyhow::Result<String> {

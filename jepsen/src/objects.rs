@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use crate::edn::Edn;
 use crate::history::{History, Kind, MISMATCH, Operation};
 use crate::linear::{Budget, Linearizability, Timed, check};
-use crate::register::{Register, RegisterOp};
+use crate::register::RegisterOp;
 use crate::verdict::Finding;
 
 const PROPERTY: &str = "linearizable registers";
@@ -17,7 +17,7 @@ const PROPERTY: &str = "linearizable registers";
 const EASY: usize = 100_000;
 
 /// Operations of each register, by the text of its key.
-type Registers = BTreeMap<String, Vec<Timed<RegisterOp>>>;
+type Registers = BTreeMap<String, Vec<Timed>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keys {
@@ -37,16 +37,15 @@ pub fn registers_are_linearizable(history: &History, keys: Keys, budget: Budget)
         Err(error) => return Finding::unknown(PROPERTY, format!("{error:#}")),
     };
     let began = Instant::now();
-    let returned =
-        |of: &Vec<Timed<RegisterOp>>| of.iter().filter(|op| op.returned.is_some()).count();
+    let returned = |of: &Vec<Timed>| of.iter().filter(|op| op.returned.is_some()).count();
     let operations: usize = registers.values().map(returned).sum();
-    let is_hard = |of: &[Timed<RegisterOp>]| !is_plainly_linearizable(of, budget);
+    let is_hard = |of: &[Timed]| !is_plainly_linearizable(of, budget);
     let hard: Vec<_> = registers.iter().filter(|(_, of)| is_hard(of)).collect();
     let mut undecided = Vec::new();
     for (done, (key, of)) in hard.iter().enumerate() {
         let left = budget.time.saturating_sub(began.elapsed());
         let time = left.div_f64((hard.len() - done) as f64);
-        match check(&Register, of, Budget { time, ..budget }) {
+        match check(of, Budget { time, ..budget }) {
             Linearizability::Linearizable => {}
             Linearizability::Exhausted => undecided.push(key.as_str()),
             Linearizability::Violated(at) => {
@@ -60,10 +59,8 @@ pub fn registers_are_linearizable(history: &History, keys: Keys, budget: Budget)
         }
     }
     if !undecided.is_empty() {
-        let detail = format!(
-            "the search ran out of its budget on {}",
-            undecided.join(", ")
-        );
+        let keys = undecided.join(", ");
+        let detail = format!("the search ran out of its budget on {keys}");
         return Finding::unknown(PROPERTY, detail);
     }
     if operations == 0 {
@@ -75,7 +72,7 @@ pub fn registers_are_linearizable(history: &History, keys: Keys, budget: Budget)
 
 /// True if the register is linearizable without the unacknowledged writes whose value was never observed. Each such
 /// write doubles the search space and rarely matters.
-fn is_plainly_linearizable(operations: &[Timed<RegisterOp>], budget: Budget) -> bool {
+fn is_plainly_linearizable(operations: &[Timed], budget: Budget) -> bool {
     let seen = operations
         .iter()
         .filter_map(|operation| match operation.op {
@@ -84,42 +81,33 @@ fn is_plainly_linearizable(operations: &[Timed<RegisterOp>], budget: Budget) -> 
             RegisterOp::Write(_) | RegisterOp::Mismatch(_) => None,
         });
     let seen: HashSet<i64> = seen.collect();
-    let matters = |operation: &&Timed<RegisterOp>| {
-        operation.returned.is_some()
-            || match operation.op {
-                RegisterOp::Write(new) | RegisterOp::CompareAndSet { new, .. } => {
-                    seen.contains(&new)
-                }
-                RegisterOp::Read(_) | RegisterOp::Mismatch(_) => false,
-            }
+    let matters = |operation: &&Timed| match operation.op {
+        _ if operation.returned.is_some() => true,
+        RegisterOp::Write(new) | RegisterOp::CompareAndSet { new, .. } => seen.contains(&new),
+        RegisterOp::Read(_) | RegisterOp::Mismatch(_) => false,
     };
     let plain: Vec<_> = operations.iter().filter(matters).cloned().collect();
     let easy = Budget {
         configurations: EASY,
         ..budget
     };
-    check(&Register, &plain, easy) == Linearizability::Linearizable
+    check(&plain, easy) == Linearizability::Linearizable
 }
 
 fn registers(history: &History, keys: Keys) -> anyhow::Result<Registers> {
     let mut registers = Registers::new();
     for operation in history.operations() {
         let index = operation.invoke.index;
-        let Some((key, timed)) =
-            timed(&operation, keys).with_context(|| format!("event {index}"))?
-        else {
-            continue;
-        };
-        registers.entry(key).or_default().push(timed);
+        let found = timed(&operation, keys).with_context(|| format!("event {index}"))?;
+        if let Some((key, timed)) = found {
+            registers.entry(key).or_default().push(timed);
+        }
     }
     Ok(registers)
 }
 
 /// Converts an operation for the register model. Returns `None` if it does not constrain any register.
-fn timed(
-    operation: &Operation<'_>,
-    keys: Keys,
-) -> anyhow::Result<Option<(String, Timed<RegisterOp>)>> {
+fn timed(operation: &Operation<'_>, keys: Keys) -> anyhow::Result<Option<(String, Timed)>> {
     let f = operation.invoke.f.as_str();
     if !["read", "write", "cas"].contains(&f) {
         return Ok(None);

@@ -345,30 +345,21 @@ mod tests {
             ],
         });
         let queue = ObservedQueue::from_json(&answer).unwrap();
-        let seen: Vec<_> = queue
-            .jobs
-            .iter()
-            .map(|j| (j.id, j.state.as_str(), j.token, j.games))
-            .collect();
-        assert_eq!(
-            seen,
-            [
-                (7, "leased", Some(65_536), 0),
-                (6, "done", Some(65_537), 4),
-                (5, "ready", None, 8)
-            ]
-        );
+        let seen = queue.jobs.iter();
+        let seen: Vec<_> = seen.map(|j| (j.id, &*j.state, j.token, j.games)).collect();
+        let expected = [
+            (7, "leased", Some(65_536), 0),
+            (6, "done", Some(65_537), 4),
+            (5, "ready", None, 8),
+        ];
+        assert_eq!(seen, expected);
         let [leased, done, ready] = &queue.jobs[..] else {
             panic!("{queue:?}");
         };
-        assert_eq!(
-            (leased.since, done.not_before, done.failures),
-            (Some(90), 5, 2)
-        );
-        assert_eq!(
-            (ready.holder().as_deref(), done.holder()),
-            (Some("0a"), None)
-        );
+        assert_eq!(leased.since, Some(90));
+        assert_eq!((done.not_before, done.failures), (5, 2));
+        assert_eq!(ready.holder().as_deref(), Some("0a"));
+        assert_eq!(done.holder(), None);
         assert_eq!(ObservedQueue::from_edn(&queue.to_edn("v1")), Some(queue));
     }
 

@@ -142,24 +142,16 @@ impl RunPlan {
 
     pub fn read(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(PLAN_FILE);
-        let text = std::fs::read_to_string(&path)
-            .with_context(|| format!("cannot read {}", path.display()))?;
+        let text = crate::report::read(&path)?;
         let plan = serde_json::from_str(&text).map_err(anyhow::Error::from);
         plan.and_then(|plan| Self::from_json(&plan))
             .with_context(|| path.display().to_string())
     }
 
     fn from_json(plan: &Value) -> anyhow::Result<Self> {
-        let text = |name: &str| {
-            plan[name]
-                .as_str()
-                .with_context(|| format!("`{name}` is not a string"))
-        };
-        let number = |name: &str| {
-            plan[name]
-                .as_u64()
-                .with_context(|| format!("`{name}` is not a number"))
-        };
+        let lacks = |name: &str, kind: &str| format!("`{name}` is not a {kind}");
+        let text = |name: &str| plan[name].as_str().with_context(|| lacks(name, "string"));
+        let number = |name: &str| plan[name].as_u64().with_context(|| lacks(name, "number"));
         let named = |name: &str| anyhow::anyhow!("`{name}` is not known");
         let net = text("net")?;
         let workloads = text("workload")?.split(',');
@@ -197,12 +189,8 @@ pub fn read_schedule(text: &str) -> anyhow::Result<Vec<Planned>> {
     faults.map(str::parse).collect()
 }
 
-fn listed(names: &[impl ToString]) -> String {
-    names
-        .iter()
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join(",")
+pub fn listed(names: &[impl ToString]) -> String {
+    Vec::from_iter(names.iter().map(ToString::to_string)).join(",")
 }
 
 #[cfg(test)]

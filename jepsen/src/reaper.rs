@@ -4,28 +4,22 @@
 //! of file, which occurs however the harness exits. Inside a sandbox, the kernel does this job.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, Write as _};
+use std::io::{BufRead, ErrorKind, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::Mutex;
+use std::process::{Child, Command, Stdio};
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::phase::lock;
-
 pub const COMMAND: &str = "reap";
 
-pub struct Reaper {
-    orders: Mutex<Option<ChildStdin>>,
-    process: Child,
-}
+pub struct Reaper(Child);
 
 impl Reaper {
     /// Starts the reaper. `program` is the path of the harness itself.
     pub fn start(program: &Path) -> anyhow::Result<Self> {
-        let mut process = Command::new(program)
+        let process = Command::new(program)
             .arg(COMMAND)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -33,10 +27,7 @@ impl Reaper {
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {}", program.display()))?;
-        Ok(Self {
-            orders: Mutex::new(process.stdin.take()),
-            process,
-        })
+        Ok(Self(process))
     }
 
     /// Registers the process group `leader` to be killed when the harness exits.
@@ -50,18 +41,16 @@ impl Reaper {
     }
 
     fn order(&self, sign: char, leader: u32) -> std::io::Result<()> {
-        let mut orders = lock(&self.orders);
-        match orders.as_mut() {
-            Some(orders) => writeln!(orders, "{sign}{leader}"),
-            None => Err(std::io::ErrorKind::BrokenPipe.into()),
-        }
+        let mut orders = self.0.stdin.as_ref().ok_or(ErrorKind::BrokenPipe)?;
+        // A single write keeps the lines of different threads apart.
+        orders.write_all(format!("{sign}{leader}\n").as_bytes())
     }
 }
 
 impl Drop for Reaper {
     fn drop(&mut self) {
-        drop(lock(&self.orders).take());
-        if let Err(error) = self.process.wait() {
+        // Waiting closes the reaper's stdin first.
+        if let Err(error) = self.0.wait() {
             tracing::warn!(%error, "failed to wait for the reaper");
         }
     }

@@ -1,7 +1,5 @@
 //! The sequential model of a compare-and-set register, used to check linearizability.
 
-use crate::linear::Sequential;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegisterOp {
     /// A read that returned this value, or `None` if the register was never written.
@@ -16,31 +14,19 @@ pub enum RegisterOp {
     Mismatch(i64),
 }
 
-/// A register that is initially empty.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Register;
-
-impl Sequential for Register {
-    type State = Option<i64>;
-    type Op = RegisterOp;
-
-    fn initial(&self) -> Self::State {
-        None
-    }
-
-    fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State> {
-        match *op {
-            RegisterOp::Read(value) => (*state == value).then_some(*state),
-            RegisterOp::Write(value) => Some(Some(value)),
-            RegisterOp::CompareAndSet { expected, new } => {
-                (*state == Some(expected)).then_some(Some(new))
-            }
-            RegisterOp::Mismatch(expected) => (*state != Some(expected)).then_some(*state),
+impl RegisterOp {
+    /// Returns the register's value afterwards, or `None` if the observed result is impossible with the value `state`.
+    pub fn step(self, state: Option<i64>) -> Option<Option<i64>> {
+        match self {
+            Self::Read(value) => (state == value).then_some(state),
+            Self::Write(value) => Some(Some(value)),
+            Self::CompareAndSet { expected, new } => (state == Some(expected)).then_some(Some(new)),
+            Self::Mismatch(expected) => (state != Some(expected)).then_some(state),
         }
     }
 
-    fn is_read_only(&self, op: &RegisterOp) -> bool {
-        matches!(op, RegisterOp::Read(_) | RegisterOp::Mismatch(_))
+    pub fn is_read_only(self) -> bool {
+        matches!(self, Self::Read(_) | Self::Mismatch(_))
     }
 }
 

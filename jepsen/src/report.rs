@@ -12,7 +12,7 @@ use crate::plan::RunPlan;
 use crate::verdict::{Finding, worst};
 
 pub const HISTORY_FILE: &str = "history.edn";
-pub const RESULTS_FILE: &str = "results.json";
+const RESULTS_FILE: &str = "results.json";
 /// Name of the link to the newest run, beside the runs.
 const LATEST: &str = "latest";
 const RUNS_MAX: u32 = 100_000;
@@ -66,11 +66,23 @@ pub fn write(
     std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
+pub fn read_results(folder: &Path) -> anyhow::Result<Value> {
+    Ok(serde_json::from_str(&read(&folder.join(RESULTS_FILE))?)?)
+}
+
+/// Returns the findings of a results file whose property was violated.
+pub fn violations(results: &Value) -> impl Iterator<Item = &Value> {
+    let findings = results["findings"].as_array().into_iter().flatten();
+    findings.filter(|finding| finding["validity"] == "invalid")
+}
+
+pub fn read(path: &Path) -> anyhow::Result<String> {
+    std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
 /// Returns the time of the first event named by an invalid finding (as `event N`), in nanoseconds of the run.
 pub fn violation_time(results: &Value, history: &History) -> Option<i64> {
-    let findings = results["findings"].as_array()?.iter();
-    let mut broken = findings.filter(|finding| finding["validity"] == "invalid");
-    let index = broken.find_map(|finding| {
+    let index = violations(results).find_map(|finding| {
         let behind = finding["detail"].as_str()?.split("event ").nth(1)?;
         let digits = behind.split(|c: char| !c.is_ascii_digit()).next()?;
         digits.parse::<usize>().ok()
@@ -115,9 +127,7 @@ pub fn read_history(path: &Path) -> anyhow::Result<History> {
     } else {
         path.to_owned()
     };
-    let text = std::fs::read_to_string(&path)
-        .with_context(|| format!("cannot read {}", path.display()))?;
-    History::parse(&text).with_context(|| path.display().to_string())
+    History::parse(&read(&path)?).with_context(|| path.display().to_string())
 }
 
 #[cfg(test)]

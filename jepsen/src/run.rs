@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -11,7 +10,7 @@ use crate::checker;
 use crate::cluster::{Binaries, Cluster};
 use crate::history::Recorder;
 use crate::launch_mode::LaunchMode;
-use crate::nemesis::{Fault, Nemesis, old_commands_still_read, reach_own_level};
+use crate::nemesis::{self, Fault, old_commands_still_read, reach_own_level};
 use crate::node_logs;
 use crate::phase::{RunPhase, join};
 use crate::plan::RunPlan;
@@ -41,17 +40,14 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     let history_path = folder.join(report::HISTORY_FILE);
     let file = File::create(&history_path)
         .with_context(|| format!("cannot write {}", history_path.display()))?;
-    let recorder = Arc::new(Recorder::new(Box::new(file)));
+    let recorder = Recorder::new(Box::new(file));
     let forgetful = plan.faults.iter().any(|fault| fault.cuts_power());
     let site = site::build(plan.layout, &folder, plan.seed, forgetful)?;
     let mut cluster = Cluster::create(binaries.clone(), &folder, site, plan.seed)?;
-    cluster.store = plan
-        .workloads
-        .contains(&WorkloadKind::Files)
-        .then_some(STORE);
+    let counts_files = plan.workloads.contains(&WorkloadKind::Files);
+    cluster.store = counts_files.then_some(STORE);
     let has_tasks = plan.workloads.contains(&WorkloadKind::Tasks);
     cluster.tasks = has_tasks.then(|| offer_tasks(&folder, false)).transpose()?;
-    let cluster = Arc::new(cluster);
     let upgrades = plan.faults.contains(&Fault::Upgrade);
     let old = binaries.old.as_deref().filter(|_| upgrades);
     if let Some(old) = old {
@@ -61,15 +57,10 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     if let Some(old) = plan.old.clone().filter(|_| plan.has_old_worker()) {
         cluster.set_launch_mode(last_worker, LaunchMode::Program(old));
     }
-    for number in 0..cluster.nodes().len() {
-        cluster.start(number)?;
-    }
-    let clients = Clients::new(
-        Arc::clone(&cluster),
-        Arc::clone(&recorder),
-        plan.configuration.clone(),
-    );
+    cluster.start_all()?;
+    let clients = Clients::new(cluster, recorder, plan.configuration.clone());
     let admin = clients.process(plan.seed);
+    let cluster = admin.cluster();
     if !RunPhase::default().wait_until(FORM_MAX, || admin.leader().is_some()) {
         bail!(
             "no leader within {FORM_MAX:?}; see the logs in {}",
@@ -78,15 +69,13 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     }
     tracing::info!(leader = admin.leader(), folder = %folder.display(), "the cluster has formed");
     if has_tasks {
-        reach_own_level(&cluster, &admin)?;
+        reach_own_level(cluster, &admin)?;
         admin.prepare_for_tasks(&plan.workloads)?;
     }
-    chaos(plan, &cluster, &recorder, &clients)?;
+    chaos(plan, cluster, &clients)?;
 
     tracing::info!("healing");
-    for number in 0..cluster.nodes().len() {
-        cluster.start(number)?;
-    }
+    cluster.start_all()?;
     if plan.workloads.contains(&WorkloadKind::Members)
         && !clients.process(plan.seed).restore_members()?
     {
@@ -99,7 +88,7 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     let mut last = clients.process(plan.seed);
     last.read_finally(&plan.workloads)?;
     if old.is_some() {
-        settled.push(old_commands_still_read(&cluster));
+        settled.push(old_commands_still_read(cluster));
     }
     if plan.has_old_worker() {
         let worker = &cluster.nodes()[last_worker];
@@ -112,8 +101,8 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
         last.lose_all_and_restore(&folder, &voters)?;
     }
     // Check the logs last, because the final job or read may cause a panic.
-    settled.extend(node_logs::check(&folder, &cluster)?);
-    let history = recorder.history();
+    settled.extend(node_logs::check(&folder, cluster)?);
+    let history = admin.recorder().history();
     let mut findings = checker::judge(&history, &plan.faults, &plan.workloads);
     findings.extend(settled);
     report::write(&folder, plan, &history, &findings)?;
@@ -146,17 +135,12 @@ fn check_recovery(admin: &Process<'_>) -> Finding {
     const PROPERTY: &str = "heals";
     let began = Instant::now();
     if admin.wait_until_caught_up(HEAL_MAX, None) {
-        let detail = format!(
-            "every voter has caught up after {:.1} s",
-            began.elapsed().as_secs_f64()
-        );
-        Finding::valid(PROPERTY, detail)
-    } else {
-        Finding::invalid(
-            PROPERTY,
-            format!("not every voter has caught up after {HEAL_MAX:?}"),
-        )
+        let seconds = began.elapsed().as_secs_f64();
+        let detail = format!("every voter has caught up after {seconds:.1} s");
+        return Finding::valid(PROPERTY, detail);
     }
+    let detail = format!("not every voter has caught up after {HEAL_MAX:?}");
+    Finding::invalid(PROPERTY, detail)
 }
 
 /// Waits until all jobs submitted by the harness have finished.
@@ -188,12 +172,7 @@ fn settle(admin: &Process<'_>) -> Finding {
 }
 
 /// Runs the clients and the nemesis concurrently. The nemesis stops first, so that no fault stays active.
-fn chaos(
-    plan: &RunPlan,
-    cluster: &Arc<Cluster>,
-    recorder: &Arc<Recorder>,
-    clients: &Clients,
-) -> anyhow::Result<()> {
+fn chaos(plan: &RunPlan, cluster: &Cluster, clients: &Clients) -> anyhow::Result<()> {
     let (faults_end, work_end) = (&RunPhase::default(), &RunPhase::default());
     std::thread::scope(|scope| {
         let mut workers = Vec::new();
@@ -207,10 +186,7 @@ fn chaos(
         }
         let admin = clients.process(plan.seed);
         let breaker = clients.process(plan.seed);
-        let schedule = plan.schedule();
-        let mut nemesis =
-            Nemesis::new(Arc::clone(cluster), Arc::clone(recorder), breaker, schedule);
-        let breaking = scope.spawn(move || nemesis.run_until(faults_end));
+        let breaking = scope.spawn(move || nemesis::run(&breaker, plan.schedule(), faults_end));
         // This sleep is never cancelled.
         RunPhase::default().wait(plan.time);
         faults_end.end();
@@ -220,7 +196,7 @@ fn chaos(
         let (began, mut back, mut started) = (Instant::now(), false, Ok(()));
         while !back && started.is_ok() && began.elapsed() < HEAL_MAX {
             // Also restart nodes that exit after their fault was healed.
-            started = (0..cluster.nodes().len()).try_for_each(|number| cluster.start(number));
+            started = cluster.start_all();
             back = admin.wait_until_caught_up(SUPERVISED_EVERY, None);
         }
         tracing::info!(back, "fault injection finished");

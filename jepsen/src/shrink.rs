@@ -5,14 +5,13 @@
 
 use std::path::Path;
 
-use anyhow::{Context, ensure};
-use serde_json::Value;
+use anyhow::ensure;
 
 use crate::attempt::Runner;
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::{Fault, Planned, length};
 use crate::plan::{RunPlan, faults_of};
-use crate::report::{self, RESULTS_FILE, violation_time};
+use crate::report::{self, violation_time};
 use crate::verdict::Validity;
 
 /// The maximum number of runs per shortened schedule.
@@ -77,10 +76,7 @@ pub fn shrink_run(
 ) -> anyhow::Result<Option<RunPlan>> {
     let plan = RunPlan::read(folder)?;
     let history = report::read_history(folder)?;
-    let path = folder.join(RESULTS_FILE);
-    let results = std::fs::read_to_string(&path)
-        .with_context(|| format!("cannot read {}", path.display()))?;
-    let results: Value = serde_json::from_str(&results)?;
+    let results = report::read_results(folder)?;
     ensure!(
         results["validity"] == "invalid",
         "{} is not invalid: there is nothing to shorten",
@@ -97,11 +93,8 @@ pub fn shrink_run(
     let shortest = shrink(&schedule, tries, |candidate| {
         let attempt = runner.attempt(&with(candidate))?;
         let failed = attempt.validity == Some(Validity::Invalid);
-        let faults = candidate.len();
-        print_line(&format!(
-            "{faults} faults: {}",
-            if failed { "failed" } else { "did not fail" }
-        ));
+        let outcome = if failed { "failed" } else { "did not fail" };
+        print_line(&format!("{} faults: {outcome}", candidate.len()));
         Ok(failed)
     })?;
     print_line("A schedule that did not fail may do so another time: real processes race.");

@@ -42,11 +42,7 @@ pub fn run(campaign: &Campaign, report: &dyn Fn(&str)) -> anyhow::Result<Validit
         let (kind, faults) = &kinds[seed.saturating_sub(1) as usize % kinds.len()];
         let plan = plan(campaign, kind, faults, seed);
         let attempt = runner.attempt(&plan)?;
-        failures = if attempt.validity.is_none() {
-            failures + 1
-        } else {
-            0
-        };
+        failures = attempt.validity.map_or(failures + 1, |_| 0);
         let verdict = attempt.validity.unwrap_or(Validity::Unknown);
         let folder = attempt.folder.unwrap_or_default();
         report(&format!("{verdict:8} {folder}: {}", plan.command()));

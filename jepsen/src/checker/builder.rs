@@ -29,25 +29,26 @@ impl HistoryBuilder {
 
     pub fn ok(self, f: &str, value: Edn) -> Self {
         let node = Edn::map([("node", value.get("node").cloned().unwrap_or(Edn::Nil))]);
-        self.event(Actor::Client(0), Kind::Invoke, f, node).event(
-            Actor::Client(0),
-            Kind::Ok,
-            f,
-            value,
-        )
+        let asked = self.event(Actor::Client(0), Kind::Invoke, f, node);
+        asked.event(Actor::Client(0), Kind::Ok, f, value)
+    }
+
+    pub fn nemesis(self, kind: Kind, fault: Fault) -> Self {
+        self.event(Actor::Nemesis, kind, &fault.to_string(), Edn::Nil)
     }
 
     /// Appends a fault that took effect and was healed.
     pub fn fault(self, fault: Fault) -> Self {
-        self.fault_that(fault, "installed")
+        self.fault_that(fault, "installed", "")
     }
 
-    pub fn fault_that(self, fault: Fault, outcome: &str) -> Self {
+    pub fn fault_that(self, fault: Fault, outcome: &str, detail: &str) -> Self {
         let healed = Edn::map([
             ("fault", Edn::keyword(fault.to_string())),
             ("outcome", Edn::keyword(outcome)),
+            ("detail", detail.into()),
         ]);
-        self.event(Actor::Nemesis, Kind::Info, &fault.to_string(), Edn::Nil)
+        self.nemesis(Kind::Info, fault)
             .event(Actor::Nemesis, Kind::Info, HEAL, healed)
     }
 
@@ -69,13 +70,8 @@ impl HistoryBuilder {
     }
 
     pub fn submitted(self, key: &str, job: i64) -> Self {
-        self.ok(
-            "submit",
-            Edn::map([
-                ("key", Edn::from(key)),
-                ("jobs", Edn::Vector(vec![Edn::Int(job)])),
-            ]),
-        )
+        let jobs = Edn::from_iter([job]);
+        self.ok("submit", Edn::map([("key", key.into()), ("jobs", jobs)]))
     }
 
     pub fn chained(self, parent: i64, child: i64) -> Self {
@@ -92,21 +88,17 @@ impl HistoryBuilder {
     }
 
     pub fn games(self, games: i64) -> Self {
-        self.ok(
-            "games",
-            Edn::map([
-                ("linearizable", Edn::Bool(true)),
-                ("configuration", Edn::from("hex8_2p")),
-                ("games", Edn::Int(games)),
-            ]),
-        )
+        let count = Edn::map([
+            ("linearizable", Edn::Bool(true)),
+            ("configuration", "hex8_2p".into()),
+            ("games", games.into()),
+        ]);
+        self.ok("games", count)
     }
 
     pub fn led(self) -> Self {
-        self.ok(
-            "leader",
-            Edn::map([("leader", Edn::from("v1")), ("confirmed", Edn::Bool(true))]),
-        )
+        let answer = Edn::map([("leader", "v1".into()), ("confirmed", Edn::Bool(true))]);
+        self.ok("leader", answer)
     }
 
     /// Appends an operation whose invocation and outcome both carry `value`.
@@ -147,10 +139,7 @@ impl HistoryBuilder {
         };
         let lines = (after + 1..).zip(observed).map(line);
         let lines = lines.map(|line| ObservedChange::to_edn(line.as_ref()));
-        let value = Edn::map([
-            ("after", Edn::Int(after)),
-            ("lines", Edn::Vector(lines.collect())),
-        ]);
+        let value = Edn::map([("after", after.into()), ("lines", lines.collect())]);
         self.ok("watch", value)
     }
 

@@ -11,13 +11,12 @@ use crate::verdict::Finding;
 /// Checks that any job list, even a stale one, that shows a child as no longer waiting shows its parent as done.
 pub fn parents_come_first(history: &History) -> Finding {
     const PROPERTY: &str = "parents before children";
-    let operations = history.operations();
     let pair = |value: &Edn| match value.items_at("jobs") {
         [Edn::Int(parent), Edn::Int(child)] => Some((*child, *parent)),
         _ => None,
     };
     let parents: BTreeMap<i64, i64> = history.results("chain").filter_map(pair).collect();
-    let all = all_reads(&operations);
+    let all = all_reads(history);
     let mut seen = 0;
     for (operation, queue) in &all {
         let jobs: BTreeMap<i64, &ObservedJob> =

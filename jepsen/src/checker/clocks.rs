@@ -1,6 +1,6 @@
 //! Bounds cluster time in terms of the harness's clock.
 
-use crate::history::{Actor, History, Kind};
+use crate::history::{History, Kind};
 use crate::nemesis::{Fault, HEAL, RATE_OFF_MAX};
 
 /// The intervals in which a voter's clock may have run fast. Cluster time follows the leader's clock, so it may have
@@ -18,8 +18,8 @@ impl FastClocks {
         };
         let is_rate = |name: &str| Fault::named(name).map(Fault::kind) == Some(Fault::ClockRate);
         let (mut began, mut all) = (None, Vec::new());
-        for event in &history.events {
-            if event.actor != Actor::Nemesis || !name(event).is_some_and(|name| is_rate(&name)) {
+        for event in history.nemesis() {
+            if !name(event).is_some_and(|name| is_rate(&name)) {
                 continue;
             }
             match event.kind {
@@ -49,13 +49,11 @@ impl FastClocks {
 mod tests {
     use super::*;
     use crate::checker::builder::HistoryBuilder;
-    use crate::edn::Edn;
 
     #[test]
     fn only_a_fast_clock_makes_time_pass_faster() {
         let rate = Fault::ClockRate;
-        let builder =
-            HistoryBuilder::default().event(Actor::Nemesis, Kind::Invoke, "clock-rate", Edn::Nil);
+        let builder = HistoryBuilder::default().nemesis(Kind::Invoke, rate);
         let clocks = FastClocks::of(&builder.seconds(10).fault(rate).0);
         let second = 1_000_000_000;
         assert_eq!(clocks.passed_max(0, 10 * second), 13 * second);

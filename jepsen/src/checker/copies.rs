@@ -51,15 +51,11 @@ mod tests {
     use super::*;
     use crate::checker::builder::HistoryBuilder;
     use crate::edn::Edn;
-    use crate::nemesis::Fault;
 
     use crate::verdict::Validity::{Invalid, Unknown, Valid};
 
     fn seen(voters: i64) -> Edn {
-        Edn::Vector(vec![Edn::map([
-            ("file", Edn::from("ab")),
-            ("voters", Edn::Int(voters)),
-        ])])
+        Edn::from_iter([Edn::map([("file", "ab".into()), ("voters", voters.into())])])
     }
 
     #[test]
@@ -67,7 +63,7 @@ mod tests {
         let verdict = |first, faults: &[Fault]| {
             let mut history = HistoryBuilder::default().ok("copies", seen(first));
             for fault in faults {
-                history = history.event(Actor::Nemesis, Kind::Invoke, &fault.to_string(), Edn::Nil);
+                history = history.nemesis(Kind::Invoke, *fault);
             }
             two_copies_survive(&history.ok("copies", seen(0)).0).validity
         };
@@ -78,16 +74,14 @@ mod tests {
 
     #[test]
     fn a_count_may_include_the_disk_that_is_being_wiped() {
-        let wipe = Fault::Wipe.to_string();
         let verdict = |is_wiped: bool| {
-            let mut history =
-                HistoryBuilder::default().event(Actor::Nemesis, Kind::Invoke, &wipe, Edn::Nil);
+            let mut history = HistoryBuilder::default().nemesis(Kind::Invoke, Fault::Wipe);
             if is_wiped {
-                history = history.event(Actor::Nemesis, Kind::Info, &wipe, Edn::Nil);
+                history = history.nemesis(Kind::Info, Fault::Wipe);
             }
             let history = history
                 .ok("copies", seen(2))
-                .event(Actor::Nemesis, Kind::Invoke, &wipe, Edn::Nil)
+                .nemesis(Kind::Invoke, Fault::Wipe)
                 .ok("copies", seen(0));
             two_copies_survive(&history.0).validity
         };

@@ -2,35 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Actor, Event, History, Kind};
+use crate::history::{Event, History, Kind};
 use crate::nemesis::{Fault, HEAL};
 use crate::verdict::Finding;
 use crate::workload::WorkloadKind;
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct FaultCounts {
-    installed: usize,
-    indeterminate: usize,
-    /// The reason for the last skip.
-    why: Option<String>,
-}
-
-fn fired(history: &History, fault: Fault) -> FaultCounts {
-    let (name, mut fired) = (fault.to_string(), FaultCounts::default());
-    let events = history.events.iter();
-    for event in events.filter(|event| event.actor == Actor::Nemesis) {
-        let says = |field: &str| event.value.text_at(field);
-        if event.f == name && event.kind == Kind::Fail {
-            fired.why.clone_from(&event.error);
-        }
-        if event.f == HEAL && says("fault") == Some(&name) {
-            match says("outcome") {
-                Some("installed") => fired.installed += 1,
-                _ => fired.indeterminate += 1,
-            }
-        }
-    }
-    fired
+/// Returns the events that record the healing of `fault`, each with its outcome.
+pub fn heals(history: &History, fault: Fault) -> impl Iterator<Item = &Event> {
+    let name = fault.to_string();
+    let events = history.nemesis();
+    events.filter(move |event| event.f == HEAL && event.value.text_at("fault") == Some(&name))
 }
 
 /// Checks that every requested fault took effect at least once.
@@ -38,13 +19,20 @@ pub fn faults_fired(history: &History, ordered: &[Fault]) -> Finding {
     const PROPERTY: &str = "faults fired";
     let (mut parts, mut missing) = (Vec::new(), Vec::new());
     for fault in ordered {
-        let fired = fired(history, *fault);
-        parts.push(format!("{} {fault}", fired.installed));
-        if fired.installed == 0 {
-            let why = fired.why.unwrap_or_else(|| match fired.indeterminate {
-                0 => "the run ended before its turn".to_owned(),
-                count => format!("{count} times indeterminate"),
-            });
+        let is_installed = |event: &&Event| event.value.text_at("outcome") == Some("installed");
+        let installed = heals(history, *fault).filter(is_installed).count();
+        parts.push(format!("{installed} {fault}"));
+        if installed == 0 {
+            let is_skip = |event: &&Event| event.f == fault.to_string() && event.kind == Kind::Fail;
+            let skip = history.nemesis().rfind(is_skip);
+            let why = match (
+                skip.and_then(|skip| skip.error.clone()),
+                heals(history, *fault).count(),
+            ) {
+                (Some(why), _) => why,
+                (None, 0) => "the run ended before its turn".to_owned(),
+                (None, count) => format!("{count} times indeterminate"),
+            };
             missing.push(format!("{fault} ({why})"));
         }
     }
@@ -59,10 +47,7 @@ pub fn faults_fired(history: &History, ordered: &[Fault]) -> Finding {
 
 /// Returns `[ok, failed, unknown]` counts, by name, of the operations that ended between the first and last fault.
 fn operations(history: &History, workloads: &[WorkloadKind]) -> BTreeMap<&'static str, [usize; 3]> {
-    let faults = || {
-        let events = history.events.iter();
-        events.filter(|event| event.actor == Actor::Nemesis && event.kind == Kind::Info)
-    };
+    let faults = || history.nemesis().filter(|event| event.kind == Kind::Info);
     let ordered = workloads.iter().flat_map(|workload| workload.operations());
     let names = ordered.chain(&["probe", "leader"]).copied();
     let mut counts: BTreeMap<_, _> = names.map(|f| (f, [0; 3])).collect();

@@ -12,7 +12,6 @@ use crate::verdict::Finding;
 /// in the first linearizable read after the grant was seen.
 pub fn nothing_begins_early(history: &History) -> Finding {
     const PROPERTY: &str = "nothing begins early";
-    let operations = history.operations();
     let delay = |value: &Edn| {
         let job = value.get("jobs")?.items()?.last()?.int()?;
         Some((job, value.int_at("not-before")?))
@@ -26,7 +25,7 @@ pub fn nothing_begins_early(history: &History) -> Finding {
             .then_some((look.invoke.index, position.now))
     });
     let looks: BTreeMap<usize, i64> = looks.collect();
-    let all = all_reads(&operations);
+    let all = all_reads(history);
     let (mut waited, mut begun) = (BTreeSet::new(), BTreeSet::new());
     for (operation, queue) in &all {
         let returned = operation.outcome.map_or(usize::MAX, |event| event.index);

@@ -8,18 +8,15 @@ use crate::verdict::Finding;
 /// Checks that the game count lies between the totals of finished self-play jobs listed before and after it was read.
 pub fn counted_once(history: &History) -> Finding {
     const PROPERTY: &str = "games counted once";
-    let operations = history.operations();
-    let mut queues = reads(&operations, "final-jobs");
+    let mut queues = reads(history, "final-jobs");
     queues.retain(|(_, queue)| queue.linearizable && queue.is_whole());
     let mut checked = Vec::new();
     for count in history.named("games") {
-        let Some(value) = count
-            .ok_value()
-            .filter(|value| value.is_true("linearizable"))
-        else {
+        let value = count.ok_value().filter(|it| it.is_true("linearizable"));
+        let (Some(value), Some(outcome)) = (value, count.outcome) else {
             continue;
         };
-        let (Some(games), Some(outcome)) = (value.int_at("games"), count.outcome) else {
+        let Some(games) = value.int_at("games") else {
             continue;
         };
         let configuration = value.text_at("configuration");

@@ -1,7 +1,7 @@
 //! Checks leader availability and term growth.
 
 use super::outages;
-use crate::history::{Actor, Event, History};
+use crate::history::{Event, History};
 use crate::nemesis::Fault;
 use crate::verdict::Finding;
 
@@ -25,11 +25,7 @@ pub fn leaderless_gaps(history: &History) -> Finding {
         return Finding::unknown(PROPERTY, "no two answers with a confirmed leader");
     };
     let over_second = gaps.iter().filter(|gap| **gap > 1_000_000_000).count();
-    let faults = history
-        .events
-        .iter()
-        .filter(|event| event.actor == Actor::Nemesis && event.f == "heal")
-        .count();
+    let faults = history.nemesis().filter(|event| event.f == "heal").count();
     let detail = format!(
         "longest gap {:.1} s, {over_second} over 1 s, with {faults} faults ({RESOLUTION})",
         longest as f64 / 1e9

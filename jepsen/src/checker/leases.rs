@@ -115,8 +115,7 @@ pub fn attempts_add_up(history: &History) -> Finding {
     let Ok(leases) = LeaseHistory::of(history) else {
         return Finding::unknown(PROPERTY, "the grants are inconsistent");
     };
-    let operations = history.operations();
-    let finals = reads(&operations, "final-jobs");
+    let finals = reads(history, "final-jobs");
     let shown = finals.iter().flat_map(|(_, queue)| &queue.jobs);
     let mut done: BTreeMap<i64, (&ObservedJob, &Grants)> = BTreeMap::new();
     for job in shown.filter(|job| job.state == "done") {
@@ -209,21 +208,16 @@ mod tests {
             attempts_add_up(&builder.0).validity
         };
         assert_eq!(of(&whole), Valid);
-        let uncounted = ObservedJob {
-            losses: 0,
-            ..whole.clone()
-        };
-        assert_eq!(of(&uncounted), Invalid);
-        let other = ObservedJob {
-            token: Some(5),
-            ..whole.clone()
-        };
-        assert_eq!(of(&other), Invalid);
-        let late = ObservedJob {
-            made: whole.made.replace("0a", "0b"),
-            ..whole
-        };
-        assert_eq!(of(&late), Invalid);
+        let changes: [fn(&mut ObservedJob); 3] = [
+            |job| job.losses = 0,
+            |job| job.token = Some(5),
+            |job| job.made = job.made.replace("0a", "0b"),
+        ];
+        for change in changes {
+            let mut job = whole.clone();
+            change(&mut job);
+            assert_eq!(of(&job), Invalid, "{job:?}");
+        }
         assert_eq!(of(&job(2, "done", 9)), Unknown);
     }
 }

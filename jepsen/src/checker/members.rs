@@ -1,6 +1,6 @@
 //! Checks acknowledged Raft membership changes against the voter sets that voters report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::edn::Edn;
 use crate::history::{History, Kind, Operation};
@@ -93,16 +93,14 @@ pub fn follow_orders(history: &History) -> Finding {
         return Finding::invalid(PROPERTY, detail);
     }
     let done = changes.iter().filter(|change| change.done_at().is_some());
-    let groups: BTreeMap<_, _> = shown.iter().map(|shown| (shown.index, ())).collect();
+    let groups: BTreeSet<_> = shown.iter().map(|shown| shown.index).collect();
+    let reads = shown.len();
     match (done.count(), groups.len()) {
         (0, _) => Finding::unknown(PROPERTY, "no change was acknowledged"),
         (_, 0 | 1) => Finding::unknown(PROPERTY, "no change was seen"),
         (done, groups) => Finding::valid(
             PROPERTY,
-            format!(
-                "{done} changes; {groups} memberships, {} reads",
-                shown.len()
-            ),
+            format!("{done} changes; {groups} memberships, {reads} reads"),
         ),
     }
 }
@@ -244,14 +242,10 @@ mod tests {
 
     #[test]
     fn an_order_that_was_acknowledged_and_not_carried_out_is_found() {
-        assert_eq!(
-            valid_history().remove("b", 12).shows(12, &[]).validity(),
-            Invalid
-        );
-        assert_eq!(
-            valid_history().remove("b", 12).shows(14, &[]).validity(),
-            Invalid
-        );
+        for index in [12, 14] {
+            let unchanged = valid_history().remove("b", 12).shows(index, &[]);
+            assert_eq!(unchanged.validity(), Invalid);
+        }
         // A refused order changes nothing. An order with an unknown outcome may take effect at any time.
         let contrary = |outcome| {
             let builder = valid_history().remove("b", 12);
@@ -271,10 +265,8 @@ mod tests {
     /// A deposed leader acknowledges an order based on its stale membership.
     #[test]
     fn stale_acknowledgement_is_found() {
-        assert_eq!(
-            valid_history().remove("b", 12).add("b", 9).validity(),
-            Invalid
-        );
+        let stale = valid_history().remove("b", 12).add("b", 9);
+        assert_eq!(stale.validity(), Invalid);
     }
 
     /// Only one of two changes that are conditional on the same membership may succeed.

@@ -22,9 +22,9 @@ mod tokens;
 mod watched_log;
 mod watches;
 
-use crate::history::{Event, History, Operation};
+use crate::history::{History, Operation};
 use crate::linear::Budget;
-use crate::nemesis::{Fault, HEAL};
+use crate::nemesis::Fault;
 use crate::objects::{Keys, registers_are_linearizable};
 use crate::observed::ObservedQueue;
 use crate::verdict::Finding;
@@ -93,34 +93,16 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[WorkloadKind]) ->
     findings
 }
 
-/// Returns the heal event's index and detail for each time that `fault` took effect.
-fn installed(history: &History, fault: Fault) -> Vec<(usize, &str)> {
-    let name = fault.to_string();
-    let took = |event: &&Event| {
-        let says = |field: &str| event.value.text_at(field);
-        event.f == HEAL && says("fault") == Some(&name) && says("outcome") == Some("installed")
-    };
-    let found = history.events.iter().filter(took);
-    let detailed = found.map(|event| {
-        let detail = event.value.text_at("detail");
-        (event.index, detail.unwrap_or_default())
-    });
-    detailed.collect()
-}
-
 /// Returns the successful reads of the queue, in invocation order.
-fn reads<'a>(operations: &[Operation<'a>], f: &str) -> Vec<(Operation<'a>, ObservedQueue)> {
-    operations
-        .iter()
-        .filter(|operation| operation.invoke.f == f)
-        .filter_map(|operation| Some((*operation, ObservedQueue::from_edn(operation.ok_value()?)?)))
-        .collect()
+fn reads<'a>(history: &'a History, f: &str) -> Vec<(Operation<'a>, ObservedQueue)> {
+    let parsed = |read: Operation<'a>| Some((read, ObservedQueue::from_edn(read.ok_value()?)?));
+    history.named(f).filter_map(parsed).collect()
 }
 
 /// Returns the successful reads of the queue during the run, and then those at its end.
-fn all_reads<'a>(operations: &[Operation<'a>]) -> Vec<(Operation<'a>, ObservedQueue)> {
+fn all_reads(history: &History) -> Vec<(Operation<'_>, ObservedQueue)> {
     let names = ["jobs", "final-jobs"].into_iter();
-    names.flat_map(|f| reads(operations, f)).collect()
+    names.flat_map(|f| reads(history, f)).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::reads;
 use super::watched_log::WatchedLog;
 use crate::history::{History, Operation};
-use crate::observed::{ObservedEffect, ObservedModel};
+use crate::observed::{ObservedEffect, ObservedModel, ObservedQueue};
 use crate::verdict::Finding;
 
 /// The champion history of all configurations, built from watch events.
@@ -109,7 +109,6 @@ pub fn promotions_have_evidence(history: &History) -> Finding {
     let Ok((all, _)) = Succession::of(history) else {
         return Finding::unknown(PROPERTY, "the champion history is inconsistent");
     };
-    let operations = history.operations();
     let shown: BTreeMap<String, ObservedModel> = history
         .results("models")
         .flat_map(|list| list.items_at("models"))
@@ -117,10 +116,10 @@ pub fn promotions_have_evidence(history: &History) -> Finding {
         .filter(|model| model.state != "candidate")
         .map(|model| (model.model.clone(), model))
         .collect();
-    let finals = reads(&operations, "final-jobs");
+    let finals = reads(history, "final-jobs");
     // A list that reached the size limit may omit the oldest matches.
     let is_whole = finals.iter().all(|(_, queue)| queue.is_whole());
-    let played = played(&operations);
+    let played = played(&finals);
     let mut earned = 0;
     for (model, previous) in &all.promoted {
         let Some(shown) = shown.get(model) else {
@@ -153,8 +152,7 @@ pub fn promotions_have_evidence(history: &History) -> Finding {
 }
 
 /// Sums the wins and losses of finished match jobs.
-fn played(operations: &[Operation<'_>]) -> BTreeMap<Pairing, (i64, i64)> {
-    let finals = reads(operations, "final-jobs");
+fn played(finals: &[(Operation<'_>, ObservedQueue)]) -> BTreeMap<Pairing, (i64, i64)> {
     let jobs = finals.iter().flat_map(|(_, queue)| &queue.jobs);
     let done: BTreeMap<i64, Vec<Value>> = jobs
         .filter(|job| job.state == "done")

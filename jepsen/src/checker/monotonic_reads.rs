@@ -105,20 +105,13 @@ mod tests {
         let shown = || HistoryBuilder::default().looked("0a", true, 50);
         assert_eq!(of(shown().looked("0b", true, 50)), Valid);
         assert_eq!(of(shown().looked("0b", true, 49)), Invalid);
-        assert_eq!(
-            of(shown().looked("0b", false, 40)),
-            Valid,
-            "the read is marked stale"
-        );
+        let marked_stale = shown().looked("0b", false, 40);
+        assert_eq!(of(marked_stale), Valid);
         assert_eq!(of(shown().looked("0a", false, 40)), Invalid);
         let restarted = shown().fault(Fault::KillAll).looked("0a", false, 40);
         assert_eq!(of(restarted), Valid);
-        for fault in ["rollout", "upgrade", "disk-full"] {
-            let rolling = || {
-                shown()
-                    .event(Actor::Nemesis, Kind::Info, fault, crate::edn::Edn::Nil)
-                    .looked("0a", false, 60)
-            };
+        for fault in [Fault::Rollout, Fault::Upgrade, Fault::DiskFull] {
+            let rolling = || shown().nemesis(Kind::Info, fault).looked("0a", false, 60);
             assert_eq!(of(rolling().looked("0a", false, 55)), Valid);
             assert_eq!(of(rolling().looked("0a", true, 55)), Invalid);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Actor, History, Kind};
+use crate::history::{History, Kind};
 use crate::nemesis::{Fault, HEAL};
 use crate::verdict::Finding;
 
@@ -39,15 +39,12 @@ pub fn outages(history: &History) -> Vec<Outage> {
     let measure = |(at, (fault, began, healed)): (usize, &(Fault, i64, i64))| {
         let until = next_fault(at);
         let after = |node: Option<&str>| {
-            let mut late = writes
-                .iter()
-                .filter(|(time, by)| *time >= *healed && node.is_none_or(|node| node == *by));
-            late.next().map(|(time, _)| time - healed)
+            let mut late = writes.iter().filter(|(time, _)| time >= healed);
+            let first = late.find(|(_, by)| node.is_none_or(|node| node == *by));
+            first.map(|(time, _)| time - healed)
         };
-        let all = voters.iter().map(|voter| after(Some(voter)));
-        let all = all
-            .collect::<Option<Vec<_>>>()
-            .and_then(|all| all.into_iter().max());
+        let all: Option<Vec<_>> = voters.iter().map(|voter| after(Some(voter))).collect();
+        let all = all.and_then(|all| all.into_iter().max());
         Outage {
             fault: fault.to_string(),
             began_ns: *began,
@@ -68,20 +65,16 @@ pub fn writes_go_on(history: &History) -> Finding {
     if outages.is_empty() || writes(history).is_empty() {
         return Finding::unknown(PROPERTY, "no fault, or no acknowledged write of a probe");
     }
-    let mut of_fault: BTreeMap<&str, (i64, i64, usize)> = BTreeMap::new();
+    let mut of_fault: BTreeMap<&str, (i64, i64)> = BTreeMap::new();
     for outage in &outages {
-        let (longest, recovery, count) = of_fault.entry(&outage.fault).or_default();
+        let (longest, recovery) = of_fault.entry(&outage.fault).or_default();
         *longest = outage.longest_ns.max(*longest);
         *recovery = outage.recovery_ns.unwrap_or(0).max(*recovery);
-        *count += 1;
     }
     let seconds = |ns: i64| ns as f64 / 1e9;
-    let parts: Vec<_> = of_fault
-        .iter()
-        .map(|(fault, (longest, recovery, _))| {
-            format!("{fault} {:.1}/{:.1}", seconds(*longest), seconds(*recovery))
-        })
-        .collect();
+    let parts = Vec::from_iter(of_fault.into_iter().map(|(fault, (longest, recovery))| {
+        format!("{fault} {:.1}/{:.1}", seconds(longest), seconds(recovery))
+    }));
     let detail = format!("longest outage/recovery in s: {}", parts.join(", "));
     let stuck = |outage: &&Outage| {
         (outage.had_majority && outage.longest_ns > OUTAGE_NS_MAX)
@@ -145,9 +138,7 @@ fn writes(history: &History) -> Vec<(i64, &str)> {
 fn windows(history: &History) -> Vec<(Fault, i64, i64)> {
     let mut windows = Vec::new();
     let mut began = None;
-    let done =
-        |event: &&crate::history::Event| event.actor == Actor::Nemesis && event.kind == Kind::Info;
-    for event in history.events.iter().filter(done) {
+    for event in history.nemesis().filter(|event| event.kind == Kind::Info) {
         if event.f != HEAL {
             began = Some(event.time_ns);
             continue;

@@ -1,6 +1,6 @@
 //! Checks how nodes react to a fault, from what the fault injector saw before it healed the fault.
 
-use super::installed;
+use super::coverage::heals;
 use crate::history::History;
 use crate::nemesis::Fault::{
     self, Copy, DiskFull, DiskFullLeader, HangJob, HeldVotes, Mtu, PowerCut, PowerCutAll,
@@ -39,8 +39,15 @@ const REACTIONS: &[(&str, &[Fault], &str)] = &[
 /// Checks each property that one of `planned` tests. A verdict is unknown if no such fault took effect.
 pub fn are_right(history: &History, planned: &[Fault]) -> Vec<Finding> {
     let judge = |&(property, faults, violation): &(&'static str, &[Fault], &str)| {
-        let met = faults.iter().flat_map(|fault| installed(history, *fault));
-        let met: Vec<_> = met.collect();
+        let healed = faults.iter().flat_map(|fault| heals(history, *fault));
+        let installed = healed.filter(|event| event.value.text_at("outcome") == Some("installed"));
+        let detailed = installed.map(|event| {
+            (
+                event.index,
+                event.value.text_at("detail").unwrap_or_default(),
+            )
+        });
+        let met: Vec<_> = detailed.collect();
         match met.iter().find(|(_, detail)| detail.ends_with(violation)) {
             Some((index, detail)) => Finding::invalid(property, format!("event {index}: {detail}")),
             None if met.is_empty() => Finding::unknown(property, "the fault never took effect"),

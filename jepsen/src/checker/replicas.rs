@@ -10,9 +10,8 @@ use crate::verdict::Finding;
 /// Checks that all voters report a done job identically at all times, because done jobs are immutable.
 pub fn agree_on_finished_jobs(history: &History) -> Finding {
     const PROPERTY: &str = "replicas agree";
-    let operations = history.operations();
     let mut known: BTreeMap<i64, (ObservedJob, BTreeSet<String>)> = BTreeMap::new();
-    let all = all_reads(&operations);
+    let all = all_reads(history);
     for (operation, queue) in all {
         let node = operation.invoke.value.text_at("node").unwrap_or_default();
         for job in queue.jobs.into_iter().filter(|job| job.state == "done") {

@@ -13,17 +13,14 @@ use crate::workload::KEY_PREFIX;
 /// submission. The run itself waits for the jobs and checks that they finish.
 pub fn acknowledged_jobs_exist(history: &History) -> Finding {
     const PROPERTY: &str = "no acked job lost";
-    let operations = history.operations();
-    let acknowledged = match acknowledged(&operations) {
+    let acknowledged = match acknowledged(history) {
         Ok(acknowledged) => acknowledged,
         Err(problem) => return Finding::invalid(PROPERTY, problem),
     };
-    let finals = reads(&operations, "final-jobs");
+    let finals = reads(history, "final-jobs");
     let Some((_, last)) = finals.iter().rfind(|(_, queue)| queue.linearizable) else {
-        return Finding::unknown(
-            PROPERTY,
-            "no linearizable read of the queue after the faults",
-        );
+        let detail = "no linearizable read of the queue after the faults";
+        return Finding::unknown(PROPERTY, detail);
     };
     let jobs: BTreeMap<i64, &ObservedJob> = last.jobs.iter().map(|job| (job.id, job)).collect();
     // A list that reached the size limit may omit old jobs, so ids below its oldest are not checked.
@@ -56,12 +53,9 @@ pub fn acknowledged_jobs_exist(history: &History) -> Finding {
 }
 
 /// Returns the job id and key of every acknowledged submission.
-fn acknowledged(operations: &[Operation<'_>]) -> Result<BTreeMap<i64, String>, String> {
+fn acknowledged(history: &History) -> Result<BTreeMap<i64, String>, String> {
     let mut jobs: BTreeMap<i64, String> = BTreeMap::new();
-    for operation in operations
-        .iter()
-        .filter(|operation| SUBMISSIONS.contains(&operation.invoke.f.as_str()))
-    {
+    for operation in submissions(history) {
         let Some(value) = operation.ok_value() else {
             continue;
         };
@@ -83,22 +77,22 @@ fn acknowledged(operations: &[Operation<'_>]) -> Result<BTreeMap<i64, String>, S
     Ok(jobs)
 }
 
-const SUBMISSIONS: [&str; 4] = ["submit", "parent", "chain", "delay"];
+fn submissions(history: &History) -> impl Iterator<Item = Operation<'_>> {
+    let names = ["submit", "parent", "chain", "delay"];
+    let operations = history.operations().into_iter();
+    operations.filter(move |operation| names.contains(&operation.invoke.f.as_str()))
+}
 
 /// Checks that every listed job with a harness key was submitted and not refused, and that a repeated order created
 /// only one job.
 pub fn no_job_is_invented(history: &History) -> Finding {
     const PROPERTY: &str = "no job invented";
-    let operations = history.operations();
     let key = |value: &Edn| value.text_at("key").map(str::to_owned);
-    let asked = operations
-        .iter()
-        .filter(|one| SUBMISSIONS.contains(&one.invoke.f.as_str()));
-    let asked: BTreeMap<String, Kind> = asked
+    let asked: BTreeMap<String, Kind> = submissions(history)
         .filter_map(|one| Some((key(&one.invoke.value)?, one.kind())))
         .collect();
     let mut made: BTreeMap<String, i64> = BTreeMap::new();
-    let all = all_reads(&operations);
+    let all = all_reads(history);
     for (operation, queue) in &all {
         for job in &queue.jobs {
             let Some(key) = job.key.as_deref().and_then(own_key) else {
@@ -145,19 +139,16 @@ fn own_key(key: &str) -> Option<&str> {
 /// Checks that a done job has exactly one output, stays done and never changes.
 pub fn jobs_finish_once(history: &History) -> Finding {
     const PROPERTY: &str = "jobs complete once";
-    let operations = history.operations();
     let mut done: BTreeMap<i64, ObservedJob> = BTreeMap::new();
     let mut states = BTreeSet::new();
-    for (operation, queue) in all_reads(&operations) {
+    for (operation, queue) in all_reads(history) {
         for job in queue.jobs {
+            let (id, at) = (job.id, operation.invoke.index);
             states.insert(job.state.clone());
             if job.state != "done" {
                 // A stale answer may lag behind a newer one.
                 if queue.linearizable && done.contains_key(&job.id) {
-                    let detail = format!(
-                        "j{} was done and is {} at {}",
-                        job.id, job.state, operation.invoke.index
-                    );
+                    let detail = format!("j{id} was done and is {} at {at}", job.state);
                     return Finding::invalid(PROPERTY, detail);
                 }
                 continue;
@@ -168,10 +159,7 @@ pub fn jobs_finish_once(history: &History) -> Finding {
             }
             let first = done.entry(job.id).or_insert_with(|| job.clone());
             if *first != job {
-                let detail = format!(
-                    "j{} was done as {first:?} and is {job:?} at {}",
-                    job.id, operation.invoke.index
-                );
+                let detail = format!("j{id} was done as {first:?} and is {job:?} at {at}");
                 return Finding::invalid(PROPERTY, detail);
             }
         }
@@ -201,12 +189,8 @@ mod tests {
             ..job(id, "ready", 7)
         };
         let list = |jobs: &[ObservedJob]| {
-            let asked = HistoryBuilder::default().event(
-                Actor::Client(7),
-                Kind::Invoke,
-                "submit",
-                key("jepsen-1"),
-            );
+            let (start, client) = (HistoryBuilder::default(), Actor::Client(7));
+            let asked = start.event(client, Kind::Invoke, "submit", key("jepsen-1"));
             asked.read("jobs", "v1", jobs)
         };
         assert_eq!(of(list(&[shown(4, "asked/jepsen-1/0")])), Valid);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::edn::Edn;
-use crate::history::{Actor, History, Kind, Operation};
+use crate::history::{History, Kind, Operation};
 use crate::nemesis::Fault;
 use crate::verdict::Finding;
 use crate::workload::{TaskSubmission, sha256};
@@ -141,10 +141,7 @@ pub fn backup_has_everything(history: &History) -> Finding {
 
 fn disks_lost(history: &History) -> usize {
     let loses = |name| Fault::named(name).is_some_and(Fault::replaces);
-    let faults = history
-        .events
-        .iter()
-        .filter(|event| event.actor == Actor::Nemesis && event.kind == Kind::Info);
+    let faults = history.nemesis().filter(|event| event.kind == Kind::Info);
     faults.filter(|event| loses(&event.f)).count()
 }
 
@@ -194,26 +191,21 @@ pub fn ids_never_repeat(history: &History) -> Finding {
         within.map(|(id, _)| *id)
     };
     // Ids are counted up, so those between the clients' went to members of arrays and to built-in jobs.
-    match ids_at(backup..restore)
-        .max()
-        .zip(ids_at(restore..usize::MAX).min())
-    {
-        None => Finding::unknown(
-            PROPERTY,
-            "no job was accepted after the backup, or after the restore",
-        ),
-        Some((lost, new)) if new < lost => {
-            let detail = format!("j{new} was given after the restore, but ids had reached j{lost}");
-            Finding::invalid(PROPERTY, detail)
-        }
-        Some((lost, new)) => {
-            let detail = format!(
-                "{} ids; j{lost} before the loss, j{new} after it",
-                given.len()
-            );
-            Finding::valid(PROPERTY, detail)
-        }
+    let (lost, new) = (
+        ids_at(backup..restore).max(),
+        ids_at(restore..usize::MAX).min(),
+    );
+    let Some((lost, new)) = lost.zip(new) else {
+        let detail = "no job was accepted after the backup, or after the restore";
+        return Finding::unknown(PROPERTY, detail);
+    };
+    if new < lost {
+        let detail = format!("j{new} was given after the restore, but ids had reached j{lost}");
+        return Finding::invalid(PROPERTY, detail);
     }
+    let count = given.len();
+    let detail = format!("{count} ids; j{lost} before the loss, j{new} after it");
+    Finding::valid(PROPERTY, detail)
 }
 
 #[cfg(test)]

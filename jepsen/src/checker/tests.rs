@@ -1,5 +1,7 @@
 //! Each checker accepts a correct history, detects its violation, and returns *unknown* without evidence.
 
+use clap::ValueEnum as _;
+
 use super::builder::{HistoryBuilder, job};
 use super::*;
 use crate::edn::Edn;
@@ -8,16 +10,6 @@ use crate::nemesis::HEAL;
 use crate::observed::ObservedJob;
 use crate::verdict::Validity::{Invalid, Unknown, Valid};
 use crate::verdict::{Validity, worst};
-
-const ALL: [WorkloadKind; 7] = [
-    WorkloadKind::Queue,
-    WorkloadKind::Register,
-    WorkloadKind::Lock,
-    WorkloadKind::Repeat,
-    WorkloadKind::Members,
-    WorkloadKind::Watch,
-    WorkloadKind::Model,
-];
 
 /// Returns job 3, a match that depends on job 1.
 fn child(state: &str) -> ObservedJob {
@@ -86,11 +78,17 @@ fn valid_history() -> HistoryBuilder {
 }
 
 fn validity_of(builder: HistoryBuilder, property: &str) -> Validity {
-    let findings = judge(&builder.0, &[Fault::KillLeader], &ALL);
+    under(Fault::KillLeader, builder, property)
+}
+
+fn under(fault: Fault, builder: HistoryBuilder, property: &str) -> Validity {
+    let findings = judge(&builder.0, &[fault], WorkloadKind::value_variants());
     let finding = findings.iter().find(|finding| finding.property == property);
-    finding
-        .unwrap_or_else(|| panic!("no finding is about {property}"))
-        .validity
+    finding.expect(property).validity
+}
+
+fn judge_queue(builder: HistoryBuilder, faults: &[Fault]) -> Vec<Finding> {
+    judge(&builder.0, faults, &[WorkloadKind::Queue])
 }
 
 /// Returns the verdict on `property` if the correct run ends with one more list of `jobs`.
@@ -100,43 +98,33 @@ fn ending_with(jobs: &[ObservedJob], property: &str) -> Validity {
 
 #[test]
 fn correct_history_is_valid() {
-    let findings = judge(
-        &valid_history().0,
-        &[Fault::KillLeader],
-        &[WorkloadKind::Queue],
-    );
+    let findings = judge_queue(valid_history(), &[Fault::KillLeader]);
     assert_eq!(worst(&findings), Valid, "{findings:#?}");
 }
 
 #[test]
 fn empty_history_is_unknown() {
-    for finding in judge(&History::default(), &[Fault::Pause], &ALL) {
+    let all = WorkloadKind::value_variants();
+    for finding in judge(&History::default(), &[Fault::Pause], all) {
         assert_eq!(finding.validity, Unknown, "{finding}");
     }
 }
 
 #[test]
 fn missing_fault_makes_the_verdict_unknown() {
-    let findings = judge(
-        &valid_history().0,
-        &[Fault::KillLeader, Fault::Pause],
-        &[WorkloadKind::Queue],
-    );
+    let findings = judge_queue(valid_history(), &[Fault::KillLeader, Fault::Pause]);
     assert_eq!(worst(&findings), Unknown);
 }
 
 #[test]
 fn a_lost_job_is_found() {
-    let lost = valid_history()
-        .submitted("b", 2)
-        .read("final-jobs", "v1", &[job(1, "done", 200)]);
-    assert_eq!(validity_of(lost, "no acked job lost"), Invalid);
-    let dead = valid_history().submitted("b", 2).read(
-        "final-jobs",
-        "v1",
-        &[job(2, "dead", 300), job(1, "done", 200)],
-    );
-    assert_eq!(validity_of(dead, "no acked job lost"), Invalid);
+    let lost = [job(1, "done", 200)];
+    let dead = [job(2, "dead", 300), job(1, "done", 200)];
+    for jobs in [&lost[..], &dead] {
+        let acknowledged = valid_history().submitted("b", 2);
+        let last = acknowledged.read("final-jobs", "v1", jobs);
+        assert_eq!(validity_of(last, "no acked job lost"), Invalid);
+    }
     let shared = valid_history().submitted("b", 1);
     assert_eq!(validity_of(shared, "no acked job lost"), Invalid);
 }
@@ -157,17 +145,8 @@ fn a_child_before_its_parent_is_found() {
 #[test]
 fn violations_in_fault_outcomes_are_found() {
     let healed = |fault: Fault, about: &str, detail: &str| {
-        let value = Edn::map([
-            ("fault", Edn::keyword(fault.to_string())),
-            ("outcome", Edn::keyword("installed")),
-            ("detail", Edn::from(detail)),
-        ]);
-        let builder = valid_history().event(Actor::Nemesis, Kind::Info, HEAL, value);
-        let findings = judge(&builder.0, &[fault], &[]);
-        let finding = findings
-            .into_iter()
-            .find(|finding| finding.property == about);
-        finding.unwrap().validity
+        let builder = valid_history().fault_that(fault, "installed", detail);
+        under(fault, builder, about)
     };
     let synced = |detail| healed(Fault::SyncError, "failed syncs end the process", detail);
     assert_eq!(synced("3 of them; it ended"), Valid);
@@ -200,9 +179,7 @@ fn missing_pre_vote_is_found() {
     };
     let after = |term| {
         let builder = acked(acked(valid_history(), 3).fault(Fault::Halves), term);
-        let findings = judge(&builder.0, &[Fault::Halves], &[]);
-        let about = |finding: &&Finding| finding.property == "terms are not wasted";
-        findings.iter().find(about).unwrap().validity
+        under(Fault::Halves, builder, "terms are not wasted")
     };
     assert_eq!(after(5), Valid);
     assert_eq!(after(25), Invalid);
@@ -254,25 +231,16 @@ fn a_diverged_replica_is_found() {
         made: "something else".to_owned(),
         ..job(1, "done", 200)
     };
-    assert_eq!(
-        validity_of(
-            valid_history().read("final-jobs", "v3", &[other]),
-            "replicas agree"
-        ),
-        Invalid
-    );
+    let diverged = valid_history().read("final-jobs", "v3", &[other]);
+    assert_eq!(validity_of(diverged, "replicas agree"), Invalid);
 }
 
 #[test]
 fn an_indeterminate_fault_does_not_count() {
     let builder = valid_history()
-        .fault_that(Fault::Pause, "indeterminate")
+        .fault_that(Fault::Pause, "indeterminate", "")
         .probed("v1");
-    let findings = judge(
-        &builder.0,
-        &[Fault::KillLeader, Fault::Pause],
-        &[WorkloadKind::Queue],
-    );
+    let findings = judge_queue(builder, &[Fault::KillLeader, Fault::Pause]);
     assert_eq!(findings[0].detail, "never: pause (1 times indeterminate)");
 }
 
@@ -280,8 +248,7 @@ fn an_indeterminate_fault_does_not_count() {
 #[test]
 fn a_long_outage_is_found() {
     let outage = |fault: Fault, before, after| {
-        let builder =
-            valid_history().event(Actor::Nemesis, Kind::Info, &format!("{fault}"), Edn::Nil);
+        let builder = valid_history().nemesis(Kind::Info, fault);
         let healed = Edn::map([("fault", Edn::keyword(fault.to_string()))]);
         let builder = builder
             .seconds(before)
@@ -371,12 +338,7 @@ fn failed_release_does_not_free_the_lock() {
 #[test]
 fn a_fast_clock_ends_a_lock_early() {
     let after = |ms: i64, fault: Fault| {
-        let mut builder = HistoryBuilder::default().event(
-            Actor::Nemesis,
-            Kind::Invoke,
-            &fault.to_string(),
-            Edn::Nil,
-        );
+        let mut builder = HistoryBuilder::default().nemesis(Kind::Invoke, fault);
         for mut event in [locked(10, 1, 1, None), locked(20, 1, 2, None)].concat() {
             if event.kind == Kind::Ok && event.actor == Actor::Client(20) {
                 event.time_ns = 1_000_000_000 + ms * 1_000_000;
@@ -414,12 +376,8 @@ fn lost_update_on_fenced_counter_is_found() {
 }
 
 fn changed(changes: &[(i64, &str, &str)]) -> Edn {
-    let change = |(revision, key, value): &(i64, &str, &str)| {
-        Edn::Vector(vec![
-            Edn::Int(*revision),
-            Edn::from(*key),
-            Edn::from(*value),
-        ])
+    let change = |&(revision, key, value): &(i64, &str, &str)| {
+        Edn::Vector(vec![revision.into(), key.into(), value.into()])
     };
     Edn::map([("changes", Edn::Vector(changes.iter().map(change).collect()))])
 }
@@ -429,16 +387,12 @@ fn changed(changes: &[(i64, &str, &str)]) -> Edn {
 fn a_setting_written_by_a_former_holder_is_found() {
     let lists = |last, error: &str| {
         let first = changed(&[(5, "guarded-a", "10"), (6, "once-1", "77")]);
+        let second = changed(&[(6, "once-1", "77"), (9, "guarded-a", last)]);
         let mut builder = HistoryBuilder::default()
             .ok("changes", first)
-            .ok(
-                "changes",
-                changed(&[(6, "once-1", "77"), (9, "guarded-a", last)]),
-            )
+            .ok("changes", second)
             .event(Actor::Client(3), Kind::Fail, "guarded", Edn::Nil);
-        if let Some(event) = builder.0.events.last_mut() {
-            event.error = Some(error.to_owned());
-        }
+        builder.0.events.last_mut().unwrap().error = Some(error.to_owned());
         validity_of(builder, "guarded settings")
     };
     assert_eq!(lists("20", FENCED), Valid);

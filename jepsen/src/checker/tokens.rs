@@ -11,8 +11,7 @@ use crate::verdict::Finding;
 /// Reads are compared in completion order, and only if they do not overlap.
 pub fn tokens_rise(history: &History) -> Finding {
     const PROPERTY: &str = "tokens rise";
-    let operations = history.operations();
-    let mut reads = all_reads(&operations);
+    let mut reads = all_reads(history);
     reads.retain(|(_, queue)| queue.linearizable);
     reads.sort_by_key(|(operation, _)| operation.outcome.map(|event| event.index));
 

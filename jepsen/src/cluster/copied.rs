@@ -1,14 +1,13 @@
 //! Runs a node from a copy of another node's data directory.
 
 use std::fs::{self, File};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 
-use super::{Cluster, exit_message_in};
+use super::{Cluster, exit_message_in, spawn_node};
 use crate::net::namespace::Namespace;
 use crate::reaper::end_group;
 
@@ -29,23 +28,16 @@ impl Cluster {
         let plan = &self.nodes()[host];
         let namespace = plan.namespace.clone();
         let namespace = namespace.context("the nodes are on one machine")?;
-        let (from, to) = (
-            self.folder.join(&self.nodes()[number].name),
-            self.harness_file(number, "copy"),
-        );
+        let (from, to) = (self.directory(number), self.harness_file(number, "copy"));
         if to.exists() {
             fs::remove_dir_all(&to)?;
         }
         copy_all(&from, &to).with_context(|| format!("cannot copy {}", from.display()))?;
-        let mut listen = plan.listen;
-        listen.set_port(PORT);
-        let mut http = plan.http;
-        http.set_port(PORT);
         let mut arguments = self.arguments(number);
         for (option, value) in [
             ("--dir", to.display().to_string()),
-            ("--listen", listen.to_string()),
-            ("--http", http.to_string()),
+            ("--listen", format!("{}:{PORT}", plan.listen.ip())),
+            ("--http", format!("{}:{PORT}", plan.http.ip())),
         ] {
             let at = arguments.iter().position(|argument| argument == option);
             arguments[at.context("an argument is missing")? + 1] = value;
@@ -63,14 +55,9 @@ impl Cluster {
 
 impl CopiedNode {
     pub fn start(&mut self) -> anyhow::Result<()> {
-        let log = File::create(&self.log)?;
-        self.command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .process_group(0);
-        let (namespace, command) = (&self.namespace, &mut self.command);
-        self.child = Some(namespace.within(|| command.spawn())??);
+        File::create(&self.log)?;
+        let spawn = || spawn_node(&mut self.command, &self.log);
+        self.child = Some(self.namespace.within(spawn)??);
         Ok(())
     }
 

@@ -86,14 +86,8 @@ impl ForgetfulDisk {
         );
         let options = CString::new(options)?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
-        mount(
-            "riftmesh-jepsen",
-            at,
-            "fuse",
-            flags,
-            Some(options.as_c_str()),
-        )
-        .with_context(|| format!("cannot mount a disk at {}", at.display()))?;
+        mount("riftmesh-jepsen", at, "fuse", flags, Some(&*options))
+            .with_context(|| format!("cannot mount a disk at {}", at.display()))?;
         let shared = Arc::new(Shared {
             connection,
             state: Mutex::new(State {
@@ -123,9 +117,8 @@ impl ForgetfulDisk {
         let shared = &self.0.0;
         let mut state = shared.lock();
         state.mode = Mode::Holds;
-        let waiting = shared
-            .changed
-            .wait_timeout_while(state, time, |state| state.held.is_empty());
+        let is_idle = |state: &mut State| state.held.is_empty();
+        let waiting = shared.changed.wait_timeout_while(state, time, is_idle);
         let (state, _) = waiting.unwrap_or_else(PoisonError::into_inner);
         !state.held.is_empty()
     }
@@ -195,17 +188,17 @@ impl Shared {
         let time = u64::try_from(clock_gettime(ClockId::Realtime).tv_sec).unwrap_or(0);
         let mut state = self.lock();
         let outcome = match (request.verb, state.mode) {
-            (Verb::Sync, Mode::Holds) => {
+            (Verb::SYNC, Mode::Holds) => {
                 state.held.push(request.number);
                 self.changed.notify_all();
                 return;
             }
-            (Verb::Sync, Mode::Lies) => {
+            (Verb::SYNC, Mode::Lies) => {
                 state.lies += usize::from(state.volume.unsynced() > 0);
                 Ok(Vec::new())
             }
-            (Verb::Write | Verb::Sync | Verb::Create | Verb::Read, Mode::Off)
-            | (Verb::Rename | Verb::Unlink | Verb::SetAttributes | Verb::Allocate, Mode::Off) => {
+            (Verb::WRITE | Verb::SYNC | Verb::CREATE | Verb::READ, Mode::Off)
+            | (Verb::RENAME | Verb::UNLINK | Verb::SET_ATTRIBUTES | Verb::ALLOCATE, Mode::Off) => {
                 Err(Errno::IO)
             }
             _ => request.execute(&mut state.volume, time),

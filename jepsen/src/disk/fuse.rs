@@ -18,70 +18,39 @@ const SET_MODIFIED_NOW: u32 = 1 << 8;
 const FOLDER: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 
+/// The code of an operation. Those without a name are answered with `ENOSYS`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verb {
-    LookUp,
-    Forget,
-    GetAttributes,
-    SetAttributes,
-    MakeFolder,
-    Unlink,
-    RemoveFolder,
-    Rename,
-    Open,
-    Read,
-    Write,
-    Space,
-    Release,
-    Sync,
-    Flush,
-    Init,
-    OpenFolder,
-    ReadFolder,
-    ReleaseFolder,
-    SyncFolder,
-    Create,
-    Interrupt,
-    ForgetMany,
-    Allocate,
-    /// An unsupported operation, answered with `ENOSYS`.
-    Other,
-}
+pub struct Verb(u32);
 
 impl Verb {
-    fn of(code: u32) -> Self {
-        match code {
-            1 => Self::LookUp,
-            2 => Self::Forget,
-            3 => Self::GetAttributes,
-            4 => Self::SetAttributes,
-            9 => Self::MakeFolder,
-            10 => Self::Unlink,
-            11 => Self::RemoveFolder,
-            12 => Self::Rename,
-            14 => Self::Open,
-            15 => Self::Read,
-            16 => Self::Write,
-            17 => Self::Space,
-            18 => Self::Release,
-            20 => Self::Sync,
-            25 => Self::Flush,
-            26 => Self::Init,
-            27 => Self::OpenFolder,
-            28 => Self::ReadFolder,
-            29 => Self::ReleaseFolder,
-            30 => Self::SyncFolder,
-            35 => Self::Create,
-            36 => Self::Interrupt,
-            42 => Self::ForgetMany,
-            43 => Self::Allocate,
-            _ => Self::Other,
-        }
-    }
+    pub const LOOK_UP: Self = Self(1);
+    pub const FORGET: Self = Self(2);
+    pub const GET_ATTRIBUTES: Self = Self(3);
+    pub const SET_ATTRIBUTES: Self = Self(4);
+    pub const MAKE_FOLDER: Self = Self(9);
+    pub const UNLINK: Self = Self(10);
+    pub const REMOVE_FOLDER: Self = Self(11);
+    pub const RENAME: Self = Self(12);
+    pub const OPEN: Self = Self(14);
+    pub const READ: Self = Self(15);
+    pub const WRITE: Self = Self(16);
+    pub const SPACE: Self = Self(17);
+    pub const RELEASE: Self = Self(18);
+    pub const SYNC: Self = Self(20);
+    pub const FLUSH: Self = Self(25);
+    pub const INIT: Self = Self(26);
+    pub const OPEN_FOLDER: Self = Self(27);
+    pub const READ_FOLDER: Self = Self(28);
+    pub const RELEASE_FOLDER: Self = Self(29);
+    pub const SYNC_FOLDER: Self = Self(30);
+    pub const CREATE: Self = Self(35);
+    pub const INTERRUPT: Self = Self(36);
+    pub const FORGET_MANY: Self = Self(42);
+    pub const ALLOCATE: Self = Self(43);
 
     /// True if the kernel expects no response.
     pub fn is_silent(self) -> bool {
-        matches!(self, Self::Forget | Self::ForgetMany | Self::Interrupt)
+        matches!(self, Self::FORGET | Self::FORGET_MANY | Self::INTERRUPT)
     }
 }
 
@@ -118,7 +87,7 @@ fn name(bytes: &[u8], at: usize) -> Result<&[u8], Errno> {
 impl<'a> DiskRequest<'a> {
     pub fn read(message: &'a [u8]) -> Result<Self, Errno> {
         Ok(Self {
-            verb: Verb::of(u32_at(message, 4)?),
+            verb: Verb(u32_at(message, 4)?),
             number: u64_at(message, 8)?,
             entry: u64_at(message, 16)?,
             body: message.get(HEADER_BYTES..).ok_or(Errno::INVAL)?,
@@ -131,30 +100,30 @@ impl<'a> DiskRequest<'a> {
         let Self { entry, body, .. } = *self;
         let empty = Ok(Vec::new());
         match self.verb {
-            Verb::LookUp => volume.look_up(entry, name(body, 0)?).map(known),
-            Verb::Forget => {
+            Verb::LOOK_UP => volume.look_up(entry, name(body, 0)?).map(known),
+            Verb::FORGET => {
                 volume.forget(entry, u64_at(body, 0)?);
                 empty
             }
-            Verb::ForgetMany => {
+            Verb::FORGET_MANY => {
                 for one in body.get(8..).unwrap_or_default().as_chunks::<16>().0 {
                     volume.forget(u64_at(one, 0)?, u64_at(one, 8)?);
                 }
                 empty
             }
-            Verb::GetAttributes => volume.attributes(entry).map(described),
-            Verb::SetAttributes => set_attributes(volume, entry, body, time),
-            Verb::MakeFolder => {
+            Verb::GET_ATTRIBUTES => volume.attributes(entry).map(described),
+            Verb::SET_ATTRIBUTES => set_attributes(volume, entry, body, time),
+            Verb::MAKE_FOLDER => {
                 let made = volume.create(entry, name(body, 8)?, u32_at(body, 0)?, true, time);
                 made.map(known)
             }
-            Verb::Create => {
+            Verb::CREATE => {
                 let made = volume.create(entry, name(body, 16)?, u32_at(body, 4)?, false, time)?;
                 Ok([known(made), OPENED.to_vec()].concat())
             }
-            Verb::Unlink => volume.remove(entry, name(body, 0)?, false).and(empty),
-            Verb::RemoveFolder => volume.remove(entry, name(body, 0)?, true).and(empty),
-            Verb::Rename => {
+            Verb::UNLINK => volume.remove(entry, name(body, 0)?, false).and(empty),
+            Verb::REMOVE_FOLDER => volume.remove(entry, name(body, 0)?, true).and(empty),
+            Verb::RENAME => {
                 let mut names = names(body, 8);
                 let (Some(from), Some(to)) = (names.next(), names.next()) else {
                     return Err(Errno::INVAL);
@@ -162,38 +131,36 @@ impl<'a> DiskRequest<'a> {
                 let folder = u64_at(body, 0)?;
                 volume.rename((entry, from), (folder, to)).and(empty)
             }
-            Verb::Open | Verb::OpenFolder => Ok(OPENED.to_vec()),
-            Verb::Read => {
+            Verb::OPEN | Verb::OPEN_FOLDER => Ok(OPENED.to_vec()),
+            Verb::READ => {
                 let bytes = u32_at(body, 16)? as usize;
-                volume
-                    .read(entry, u64_at(body, 8)?, bytes)
-                    .map(<[u8]>::to_vec)
+                Ok(volume.read(entry, u64_at(body, 8)?, bytes)?.to_vec())
             }
-            Verb::Write => {
+            Verb::WRITE => {
                 let length = u32_at(body, 16)?;
                 let bytes = body.get(40..40 + length as usize).ok_or(Errno::INVAL)?;
                 volume.write(entry, u64_at(body, 8)?, bytes, time)?;
                 Ok(fields(&[length, 0]))
             }
             // The other modes keep the length or punch holes.
-            Verb::Allocate if u32_at(body, 24)? != 0 => Err(Errno::OPNOTSUPP),
-            Verb::Allocate => {
+            Verb::ALLOCATE if u32_at(body, 24)? != 0 => Err(Errno::OPNOTSUPP),
+            Verb::ALLOCATE => {
                 let end = u64_at(body, 8)?.saturating_add(u64_at(body, 16)?);
                 volume.allocate(entry, end).and(empty)
             }
-            Verb::Space => Ok(space(volume)),
-            Verb::Sync => volume.sync(entry).and(empty),
-            Verb::ReadFolder => {
+            Verb::SPACE => Ok(space(volume)),
+            Verb::SYNC => volume.sync(entry).and(empty),
+            Verb::READ_FOLDER => {
                 let listed = volume.list(entry, u64_at(body, 8)?)?;
                 Ok(listing(listed, u32_at(body, 16)? as usize))
             }
-            Verb::Init => init(body),
-            Verb::Release
-            | Verb::Flush
-            | Verb::ReleaseFolder
-            | Verb::SyncFolder
-            | Verb::Interrupt => empty,
-            Verb::Other => Err(Errno::NOSYS),
+            Verb::INIT => init(body),
+            Verb::RELEASE
+            | Verb::FLUSH
+            | Verb::RELEASE_FOLDER
+            | Verb::SYNC_FOLDER
+            | Verb::INTERRUPT => empty,
+            _ => Err(Errno::NOSYS),
         }
     }
 }
@@ -255,14 +222,8 @@ fn set_attributes(
 
 fn attributes(of: Attributes) -> Vec<u8> {
     let kind = if of.is_folder { FOLDER } else { FILE };
-    let long = [
-        of.id,
-        of.bytes,
-        of.bytes.div_ceil(512),
-        of.modified,
-        of.modified,
-        of.modified,
-    ];
+    let (blocks, time) = (of.bytes.div_ceil(512), of.modified);
+    let long = [of.id, of.bytes, blocks, time, time, time];
     let mut out: Vec<u8> = long.into_iter().flat_map(u64::to_le_bytes).collect();
     // Nanoseconds of atime, mtime and ctime; then mode, nlink, uid, gid, rdev, blksize and flags.
     out.extend(fields(&[0, 0, 0, kind | of.mode, 1, 0, 0, 0, 4_096, 0]));

@@ -26,7 +26,7 @@ const BALLAST: &str = "ballast";
 pub struct NodeDisk {
     at: PathBuf,
     /// The FUSE disk, if power cuts are supported.
-    power: Option<ForgetfulDisk>,
+    pub power: Option<ForgetfulDisk>,
 }
 
 impl NodeDisk {
@@ -34,34 +34,16 @@ impl NodeDisk {
     /// Needs root or a sandbox.
     pub fn mount(at: &Path, forgetful: bool) -> anyhow::Result<Self> {
         std::fs::create_dir_all(at).with_context(|| format!("cannot create {}", at.display()))?;
-        if forgetful && missing().is_none() {
-            let power = Some(ForgetfulDisk::mount(at, Volume::new((MIB as usize) << 20))?);
-            return Ok(Self {
-                at: at.to_owned(),
-                power,
-            });
-        }
-        let size = CString::new(format!("size={MIB}m"))?;
-        mount(
-            "none",
-            at,
-            "tmpfs",
-            MountFlags::empty(),
-            Some(size.as_c_str()),
-        )
-        .with_context(|| format!("cannot mount a disk at {}", at.display()))?;
-        Ok(Self {
-            at: at.to_owned(),
-            power: None,
-        })
-    }
-
-    pub fn power(&self) -> Option<&ForgetfulDisk> {
-        self.power.as_ref()
-    }
-
-    pub fn at(&self) -> &Path {
-        &self.at
+        let power = if forgetful && missing().is_none() {
+            Some(ForgetfulDisk::mount(at, Volume::new((MIB as usize) << 20))?)
+        } else {
+            let size = CString::new(format!("size={MIB}m"))?;
+            mount("none", at, "tmpfs", MountFlags::empty(), Some(&*size))
+                .with_context(|| format!("cannot mount a disk at {}", at.display()))?;
+            None
+        };
+        let at = at.to_owned();
+        Ok(Self { at, power })
     }
 
     /// Fills the disk, except for a ballast that its voter releases meanwhile.

@@ -1,16 +1,15 @@
 //! A simulated machine: a network namespace in which a node and CLI commands run.
 
-use std::fs::OpenOptions;
 use std::net::Ipv4Addr;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
+use crate::cluster::spawn_node;
 use crate::net::namespace::{self, Namespace};
-use crate::reaper::kill_group;
+use crate::reaper::{end_group, kill_group};
 
 pub const PORT: u16 = 7_700;
 /// The timeout of a CLI command. Queries normally take under two seconds; the rest is margin for CPU load.
@@ -53,34 +52,18 @@ impl Machine {
 
     /// Starts `node run` with the machine's directory, name and address, plus `options`.
     pub fn start(&mut self, options: &[&str]) -> anyhow::Result<()> {
-        let path = self.folder.join("node.log");
-        let log = OpenOptions::new().create(true).append(true).open(&path);
-        let log = log.with_context(|| format!("cannot write {}", path.display()))?;
         let at = |address: Ipv4Addr| format!("{address}:{PORT}");
-        let (listen, advertise) = match self.unreachable_address {
-            Some(unreachable_address) => {
-                let both = format!("{},{}", at(unreachable_address), at(self.address));
-                (
-                    at(Ipv4Addr::UNSPECIFIED),
-                    vec!["--advertise".to_owned(), both],
-                )
-            }
-            None => (at(self.address), Vec::new()),
-        };
         let mut command = Command::new(&self.binary);
-        command
-            .args(["node", "run", "--dir", "data", "--name", &self.name])
-            .args(["--listen", &listen])
-            .args(advertise)
-            .args(options)
-            .current_dir(&self.folder)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .process_group(0);
-        let child = self.namespace.within(|| command.spawn())?;
-        let child = child.with_context(|| format!("cannot start {}", self.binary.display()))?;
-        self.child = Some(child);
+        command.args(["node", "run", "--dir", "data", "--name", &self.name]);
+        if let Some(unreachable) = self.unreachable_address {
+            let both = format!("{},{}", at(unreachable), at(self.address));
+            command.args(["--listen", &at(Ipv4Addr::UNSPECIFIED), "--advertise", &both]);
+        } else {
+            command.args(["--listen", &at(self.address)]);
+        }
+        command.args(options).current_dir(&self.folder);
+        let log = self.folder.join("node.log");
+        self.child = Some(self.namespace.within(|| spawn_node(&mut command, &log))??);
         Ok(())
     }
 
@@ -127,21 +110,14 @@ impl Machine {
     /// Runs a CLI command with `--json` and returns the `answer` field. Ignores the exit status, because an unhealthy
     /// cluster also answers.
     pub fn cli_json(&self, arguments: &[&str]) -> anyhow::Result<Value> {
-        let mut with_json = arguments.to_vec();
-        with_json.push("--json");
-        let output = self.run(&with_json)?;
+        let output = self.run(&[arguments, &["--json"]].concat())?;
         let answer: Value = serde_json::from_slice(&output.stdout).with_context(|| {
             let stderr = String::from_utf8_lossy(&output.stderr);
-            format!(
-                "`riftmesh {}` on {}: {stderr}",
-                arguments.join(" "),
-                self.name
-            )
+            let line = arguments.join(" ");
+            format!("`riftmesh {line}` on {}: {stderr}", self.name)
         })?;
-        answer
-            .get("answer")
-            .cloned()
-            .context("the output has no `answer` field")
+        let answer = answer.get("answer").cloned();
+        answer.context("the output has no `answer` field")
     }
 
     fn run(&self, arguments: &[&str]) -> anyhow::Result<Output> {
@@ -158,10 +134,8 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        if self.child.is_some()
-            && let Err(error) = self.kill()
-        {
-            tracing::warn!(name = self.name, %error, "failed to kill the process");
+        if let Some(child) = self.child.take() {
+            end_group(child);
         }
     }
 }

@@ -55,12 +55,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs the scenario and passes progress lines to `report`. Must be called inside a sandbox.
 pub fn run(binary: &Path, folder: &Path, report: &dyn Fn(&str)) -> anyhow::Result<()> {
-    let mut scenario = Scenario::build(binary, folder, report)?;
-    let outcome = scenario.run();
-    if outcome.is_err() {
-        report(&format!("the nodes' logs are in {}", folder.display()));
-    }
-    outcome
+    let outcome = Scenario::build(binary, folder, report)?.run();
+    outcome.inspect_err(|_| report(&format!("the nodes' logs are in {}", folder.display())))
 }
 
 struct Scenario<'a> {
@@ -238,11 +234,7 @@ impl<'a> Scenario<'a> {
         self.wait_for("a moved node keeps its id at its new address", |scenario| {
             scenario.everybody(|members| {
                 member(members, NAMES[MOVING]).is_some_and(|member| {
-                    (
-                        member["address"].as_str(),
-                        member["node"].as_str(),
-                        member["state"].as_str(),
-                    ) == (Some(&address), Some(&id), Some("up"))
+                    member["address"] == address && member["node"] == id && member["state"] == "up"
                 })
             })
         })
@@ -256,16 +248,14 @@ impl<'a> Scenario<'a> {
             .position(|machine| machine.is_at(&relay))
             .with_context(|| format!("{relay} is none of the eight"))?;
         self.machines[number].kill()?;
-        let living = |scenario: &Self, number: usize| {
-            let machines = scenario.machines.iter().enumerate();
-            let asked = machines.filter(|(other, _)| *other != number);
-            let members = |(_, machine): (_, &Machine)| machine.cli_json(&["members"]);
-            Vec::from_iter(asked.map(members).map(Result::unwrap_or_default))
-        };
         self.wait_for(
             "the node behind NAT has another relay, and all remaining nodes see it as up",
             |scenario| {
-                living(scenario, number).iter().all(|members| {
+                let living = scenario
+                    .machines
+                    .iter()
+                    .filter(|it| it.name != NAMES[number]);
+                Self::all_see(living, |members| {
                     let now = relay_of(members);
                     now.is_some_and(|now| now != relay)
                         && state(members, NAMES[BEHIND_NAT]) == Some("up")
@@ -285,9 +275,8 @@ impl<'a> Scenario<'a> {
         self.wait_for(
             "the node behind NAT is down everywhere, and has no session and no job",
             |scenario| {
-                scenario.machines[..BEHIND_NAT].iter().all(|machine| {
-                    let members = machine.cli_json(&["members"]).unwrap_or_default();
-                    member(&members, NAMES[BEHIND_NAT]).is_some_and(|member| {
+                Self::all_see(scenario.machines[..BEHIND_NAT].iter(), |members| {
+                    member(members, NAMES[BEHIND_NAT]).is_some_and(|member| {
                         member["state"] == "down"
                             && member["session"].is_null()
                             && member["jobs"] == 0
@@ -299,16 +288,9 @@ impl<'a> Scenario<'a> {
 
     fn nothing_was_readable(&mut self) -> anyhow::Result<()> {
         let sniffer = lock(&self.sniffer);
-        ensure!(
-            sniffer.found().is_empty(),
-            "FAILED  seen on the wire:\n{}",
-            sniffer.found().join("\n")
-        );
-        ensure!(
-            sniffer.quic() > 1_000,
-            "FAILED  only {} packets were seen",
-            sniffer.quic()
-        );
+        let (found, packets) = (sniffer.found().join("\n"), sniffer.quic());
+        ensure!(found.is_empty(), "FAILED  seen on the wire:\n{found}");
+        ensure!(packets > 1_000, "FAILED  only {packets} packets were seen");
         (self.report)(&format!(
             "ok      on the wire were only QUIC and probes, and nothing readable: {sniffer}"
         ));
@@ -325,6 +307,14 @@ impl<'a> Scenario<'a> {
         }
         options.extend(more);
         self.machines[number].start(&options)
+    }
+
+    /// True if the members that each of `machines` reports satisfy `sees`.
+    fn all_see<'m>(
+        mut machines: impl Iterator<Item = &'m Machine>,
+        sees: impl Fn(&Value) -> bool,
+    ) -> bool {
+        machines.all(|machine| machine.cli_json(&["members"]).is_ok_and(|it| sees(&it)))
     }
 
     fn all_are_up(&self) -> bool {
@@ -345,20 +335,13 @@ impl<'a> Scenario<'a> {
             }
             bail!("FAILED  {what}: not within {STEP_TIMEOUT:?}");
         }
-        (self.report)(&format!(
-            "ok      {what}: {:.1} s",
-            begin.elapsed().as_secs_f64()
-        ));
+        let seconds = begin.elapsed().as_secs_f64();
+        (self.report)(&format!("ok      {what}: {seconds:.1} s"));
         Ok(())
     }
 
     fn everybody(&self, sees: impl Fn(&Value) -> bool) -> bool {
-        let mut machines = self.machines.iter();
-        machines.all(|machine| {
-            machine
-                .cli_json(&["members"])
-                .is_ok_and(|members| sees(&members))
-        })
+        Self::all_see(self.machines.iter(), sees)
     }
 
     fn id_of(&self, number: usize) -> anyhow::Result<String> {

@@ -1,14 +1,13 @@
 //! Clock faults: offsets, rate changes and wall clock jumps.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use super::Fault;
+use super::{Fault, Injector};
 use crate::launch_mode::{LaunchMode, set_wall};
-use crate::phase::RunPhase;
 
 const JUMP_SECONDS_MAX: i64 = 2 * 86_400;
 
@@ -19,72 +18,40 @@ pub const RATE_OFF_MAX: u32 = 300;
 /// for all other nodes.
 const CERTIFICATE_SECONDS: i64 = 8 * 86_400;
 
-/// A wall clock that jumps during a fault.
-#[derive(Debug)]
-pub struct WallClock {
-    file: PathBuf,
-    /// True to jump back and forth repeatedly instead of once.
-    strobes: bool,
-}
-
-/// Returns the launch mode for `fault`, plus a [`WallClock`] if the clock is to jump.
-pub fn clock(
-    fault: Fault,
-    file: PathBuf,
-    rng: &mut StdRng,
-) -> anyhow::Result<(LaunchMode, Option<WallClock>)> {
+/// Returns the launch mode for `fault`. A wall clock takes its offset from `file`.
+pub fn clock(fault: Fault, file: PathBuf, rng: &mut StdRng) -> anyhow::Result<LaunchMode> {
     Ok(match fault.kind() {
         Fault::ClockBase => {
-            let base = Duration::from_secs(rng.random_range(3_600..30 * 86_400));
-            (LaunchMode::Base(base), None)
+            LaunchMode::Base(Duration::from_secs(rng.random_range(3_600..30 * 86_400)))
         }
         Fault::ClockRate => {
-            let off = rng.random_range(50..RATE_OFF_MAX);
-            let rate = if rng.random_bool(0.5) {
-                1_000 + off
-            } else {
-                1_000 - off
-            };
-            (LaunchMode::Rate(rate), None)
+            let (off, is_fast) = (rng.random_range(50..RATE_OFF_MAX), rng.random_bool(0.5));
+            LaunchMode::Rate(if is_fast { 1_000 + off } else { 1_000 - off })
         }
-        Fault::Expire => {
-            set_wall(&file, -CERTIFICATE_SECONDS)?;
-            (LaunchMode::Wall(file), None)
-        }
-        _ => {
-            set_wall(&file, 0)?;
-            let strobes = fault.kind() == Fault::ClockStrobe;
-            let wall = WallClock {
-                file: file.clone(),
-                strobes,
-            };
-            (LaunchMode::Wall(file), Some(wall))
+        kind => {
+            let is_behind = kind == Fault::Expire;
+            set_wall(&file, if is_behind { -CERTIFICATE_SECONDS } else { 0 })?;
+            LaunchMode::Wall(file)
         }
     })
 }
 
-impl WallClock {
-    /// Makes the clock jump during `time`, or until the phase ends.
-    pub fn drive(&self, time: Duration, phase: &RunPhase, rng: &mut StdRng) -> anyhow::Result<()> {
-        let began = Instant::now();
-        let mut jump = || rng.random_range(-JUMP_SECONDS_MAX..=JUMP_SECONDS_MAX);
-        if !self.strobes {
+impl Injector<'_> {
+    /// Holds the fault, and meanwhile moves the wall clock in `file` if it is to jump.
+    pub fn drive_clock(&mut self, file: &Path) -> anyhow::Result<()> {
+        let (began, phase, time) = (Instant::now(), self.phase, self.time);
+        let mut jump = || self.rng.random_range(-JUMP_SECONDS_MAX..=JUMP_SECONDS_MAX);
+        let show = |offset| set_wall(file, offset).map(|()| phase.wait(Duration::from_millis(300)));
+        match self.fault.kind() {
             // Jump at half time, when the node has finished starting.
-            if phase.wait(time / 2) {
-                set_wall(&self.file, jump())?;
-                phase.wait(time / 2);
+            Fault::ClockJump => {
+                if phase.wait(time / 2) {
+                    set_wall(file, jump())?;
+                    phase.wait(time / 2);
+                }
             }
-            return Ok(());
-        }
-        while began.elapsed() < time {
-            set_wall(&self.file, jump())?;
-            if !phase.wait(Duration::from_millis(300)) {
-                break;
-            }
-            set_wall(&self.file, 0)?;
-            if !phase.wait(Duration::from_millis(300)) {
-                break;
-            }
+            Fault::ClockStrobe => while began.elapsed() < time && show(jump())? && show(0)? {},
+            _ => _ = phase.wait(time),
         }
         Ok(())
     }

@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
-use super::power::{RestartOutcome, wait_for_restart};
-use super::{FaultOutcome, NOT_DETECTED};
-use crate::cluster::Cluster;
-use crate::cluster::copied::CopiedNode;
+use anyhow::{Context as _, ensure};
+
+use super::power::RestartOutcome;
+use super::{FaultOutcome, Injector, NOT_DETECTED, skip};
 use crate::net::rule::Rule;
-use crate::net::wire::Tally;
 use crate::phase::RunPhase;
-use crate::workload::Process;
 
 /// A process that finds itself to be the copy exits with these words.
 const DETECTED: &str = "a data directory was copied";
@@ -22,68 +20,53 @@ const ENDS_MAX: Duration = Duration::from_secs(10);
 /// only after the network heals.
 const SURVIVES_MIN: Duration = Duration::from_secs(2);
 
-pub struct CopiedVoter {
-    original: usize,
-    node: CopiedNode,
-    before: Tally,
-}
-
-/// Copies voter `number`, starts the copy in the namespace of voter `host`, and partitions it from the original.
-///
-/// The outer error is a harness failure. The inner one is the outcome if the original has to start first and does not
-/// come back.
-pub fn copy_voter(
-    cluster: &Cluster,
-    admin: &Process<'_>,
-    number: usize,
-    host: usize,
-) -> anyhow::Result<Result<CopiedVoter, FaultOutcome>> {
-    cluster.kill(number)?;
-    let mut node = cluster.copy(number, host)?;
-    cluster.start(number)?;
-    let disk = cluster.nodes()[number].disk.as_ref();
-    if disk.is_some_and(|disk| disk.power().is_some()) {
+impl Injector<'_> {
+    /// Copies a voter, starts the copy in the namespace of another, and reports whether only the copy exited.
+    pub fn copy(&mut self) -> anyhow::Result<FaultOutcome> {
+        let cluster = self.cluster;
+        let why = "nodes are on one machine on loopback; use --net namespaces";
+        ensure!(cluster.nodes()[0].namespace.is_some(), skip(why));
+        let too_few = || skip("needs two running voters");
+        let number = self.voter().ok().with_context(too_few)?;
+        let mut others = self.running(true);
+        others.retain(|other| *other != number);
+        let host = self.one_of(&others).ok().with_context(too_few)?;
+        cluster.kill(number)?;
+        let mut node = cluster.copy(number, host)?;
+        cluster.start(number)?;
         // A FUSE disk has no creation times, so the voters accept whichever process is first.
-        match wait_for_restart(cluster, admin, number) {
-            RestartOutcome::Back => {}
-            RestartOutcome::Ended(message) => return Ok(Err(judge(Some(message), None, 0))),
-            RestartOutcome::Late => {
-                let why = "the original did not catch up in time";
-                return Ok(Err(FaultOutcome::Indeterminate(why.to_owned())));
+        if self.power(number).is_ok() {
+            let failure = match self.wait_for_restart(number) {
+                RestartOutcome::Back => None,
+                RestartOutcome::Ended(message) => Some(judge(Some(message), None, 0)),
+                RestartOutcome::Late => {
+                    let why = "the original did not catch up in time";
+                    Some(FaultOutcome::Indeterminate(why.to_owned()))
+                }
+            };
+            if let Some(outcome) = failure {
+                return self.hold(&[number], "copied").map(|()| outcome);
             }
         }
-    }
-    node.start()?;
-    RunPhase::default().wait(PARTITION_DELAY);
-    let voters = cluster.voters();
-    // These voters form a majority together with the copy.
-    let others = (0..voters).filter(|voter| ![number, host].contains(voter));
-    let there: Vec<_> = others
-        .take((voters / 2).saturating_sub(1))
-        .chain([host])
-        .collect();
-    let before = cluster.wire().tally();
-    cluster.wire().set(|from, to| Rule {
-        cut: there.contains(&from) != there.contains(&to),
-        ..Rule::default()
-    });
-    Ok(Ok(CopiedVoter {
-        original: number,
-        node,
-        before,
-    }))
-}
-
-impl CopiedVoter {
-    /// Heals the network and reports whether only the copy exited.
-    pub fn end(mut self, cluster: &Cluster) -> FaultOutcome {
-        let tally = cluster.wire().tally().since(&self.before);
+        node.start()?;
+        RunPhase::default().wait(PARTITION_DELAY);
+        let voters = cluster.voters();
+        // These voters form a majority together with the copy.
+        let others = (0..voters).filter(|voter| ![number, host].contains(voter));
+        let others = others.take((voters / 2).saturating_sub(1));
+        let there: Vec<_> = others.chain([host]).collect();
+        let before = cluster.wire().tally();
+        cluster.wire().set(|from, to| Rule {
+            cut: there.contains(&from) != there.contains(&to),
+            ..Rule::default()
+        });
+        self.hold(&[number], "copied")?;
+        let frames = cluster.wire().tally().since(&before).cut;
         cluster.wire().heal();
-        let ended = RunPhase::default().wait_until(ENDS_MAX, || self.node.has_ended());
-        let has_exited =
-            RunPhase::default().wait_until(SURVIVES_MIN, || !cluster.is_running(self.original));
-        let original = has_exited.then(|| cluster.exit_message(self.original));
-        judge(original, ended.then(|| self.node.exit_message()), tally.cut)
+        let ended = RunPhase::default().wait_until(ENDS_MAX, || node.has_ended());
+        let exited = RunPhase::default().wait_until(SURVIVES_MIN, || !cluster.is_running(number));
+        let original = exited.then(|| cluster.exit_message(number));
+        Ok(judge(original, ended.then(|| node.exit_message()), frames))
     }
 }
 

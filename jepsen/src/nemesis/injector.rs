@@ -2,27 +2,22 @@
 
 use std::time::{Duration, Instant};
 
-use rand::rngs::StdRng;
+use anyhow::{Context as _, Result, bail, ensure};
+use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
-use super::clocks::{WallClock, clock};
-use super::copy::{CopiedVoter, copy_voter};
-use super::jobs::{FileLimit, HungJob};
-use super::long_writes::LongWrites;
-use super::network::{self, Links};
-use super::power::{BrokenDisk, break_disk};
+use super::FaultOutcome::{self, Indeterminate, Installed};
+use super::clocks::clock;
+use super::jobs::{HungJob, limit_files};
 use super::replace::{VOTERS_MIN, may_lose_a_disk, replace};
-use super::revoke::{readmit, revoke};
 use super::upgrade::{roll_out, upgrade};
-use super::{Fault, FaultOutcome, NOT_BACK, SURVIVED, missing};
-use crate::cluster::Cluster;
+use super::{Fault, Injector, NOT_BACK, SURVIVED, long_writes, missing, network, skip};
+use crate::edn::Edn;
+use crate::history::{Actor, Kind};
 use crate::launch_mode::LaunchMode;
-use crate::net::wire::Tally;
 use crate::phase::RunPhase;
 use crate::tamper::{SyncFate, Tampering};
-use crate::workload::Process;
 
 /// The paused and running time in each cycle of a starved node, which mimics a CPU quota.
 const STARVED: (Duration, Duration) = (Duration::from_millis(90), Duration::from_millis(10));
@@ -33,487 +28,302 @@ const DYING_MAX: Duration = Duration::from_secs(20);
 const BUSY_MAX: Duration = Duration::from_secs(10);
 /// The time allowed for undraining a worker, after which the fault is indeterminate.
 const UNDRAIN_MAX: Duration = Duration::from_secs(60);
+/// The longest wait for a revoked worker's rejection. Workers fetch revocations every 15 s, on a busy machine.
+const REJECTION_MAX: Duration = Duration::from_secs(45);
 
-const NO_VICTIM: &str = "no suitable node is running";
-const NO_ID: &str = "the node did not report its id";
-
-pub enum FaultStart {
-    Skipped(String),
-    Active(Active),
-}
-
-fn skipped(why: &str) -> anyhow::Result<FaultStart> {
-    Ok(FaultStart::Skipped(why.to_owned()))
-}
+pub const NO_VICTIM: &str = "no suitable node is running";
+pub const NO_DISKS: &str = "nodes have no disks of their own on loopback; use --net namespaces";
 
 /// Returns the outcome of a fault whose effect was seen, or else the reason for the doubt.
-fn outcome(was_seen: bool, what: String, doubt: &str) -> FaultOutcome {
+pub fn outcome(was_seen: bool, what: &str, doubt: &str) -> FaultOutcome {
     if was_seen {
-        FaultOutcome::Installed(what)
+        Installed(what.to_owned())
     } else {
-        FaultOutcome::Indeterminate(doubt.to_owned())
+        Indeterminate(doubt.to_owned())
     }
 }
 
-pub struct Active {
-    pub nodes: Vec<String>,
-    pub what: String,
-    undo: Undo,
-}
-
-enum Undo {
-    Start(Vec<usize>),
-    Resume(usize),
-    /// Pause and resume this node repeatedly during the fault.
-    Strobe(usize),
-    /// Heal the network. Holds the frame counters from before the fault.
-    Mend(Tally),
-    /// Toggle these links during the fault, then heal the network.
-    Flap(Tally, Links),
-    /// Send large writes during the fault, then heal the network.
-    RestoreMtu(Tally, LongWrites),
-    /// Restore the power or replace the disk.
-    RepairDisk(BrokenDisk),
-    Free(usize),
-    /// Add this wiped node as a voter in place of its old id.
-    Replace(usize, String),
-    /// Undrain the worker with this id.
-    Undrain(String),
-    /// Check whether the worker has killed the job.
-    Unhang(HungJob),
-    /// Let this worker open files again.
-    Unlimit(usize, FileLimit),
-    /// Replace this revoked worker with a new node.
-    Readmit(usize),
-    /// Detach `strace`. The flag is true if fsyncs were failed rather than delayed.
-    Untamper(usize, Tampering, bool),
-    /// Heal the partition between a voter and its copy.
-    Join(Box<CopiedVoter>),
-    /// Report the outcome of a fault that ended while it was being injected.
-    Report(FaultOutcome),
-    /// Restart the node normally. Holds the wall clock to move during the fault, if any.
-    Relaunch(usize, Option<WallClock>),
-    /// Move every node to the build under test.
-    Upgrade,
-    Rollout,
-}
-
-pub struct FaultInjector<'a> {
-    cluster: &'a Cluster,
-    admin: &'a Process<'a>,
-    rng: StdRng,
-}
-
-impl<'a> FaultInjector<'a> {
-    pub fn new(cluster: &'a Cluster, admin: &'a Process<'a>, seed: u64) -> Self {
-        Self {
-            cluster,
-            admin,
-            rng: StdRng::seed_from_u64(seed),
+impl Injector<'_> {
+    /// Injects the fault, heals it, and reports whether it took effect.
+    pub fn run(&mut self) -> Result<FaultOutcome> {
+        if let Some(why) = missing(self.fault, self.cluster.binaries()) {
+            bail!(skip(why));
         }
-    }
-
-    pub fn begin(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        if let Some(why) = missing(fault, self.cluster.binaries()) {
-            return Ok(FaultStart::Skipped(why));
-        }
-        match fault.kind() {
+        match self.fault.kind() {
             Fault::KillLeader
             | Fault::KillFollower
             | Fault::KillWorker
             | Fault::KillQuorum
-            | Fault::KillAll => self.kill(fault),
-            Fault::Pause | Fault::PauseLeader | Fault::PauseWorker | Fault::Starve => {
-                self.stop(fault)
-            }
-            Fault::DiskFull => self.fill_disk(fault),
-            _ if fault.cuts_power() => self.break_disk(fault),
-            Fault::Wipe => self.wipe(fault),
+            | Fault::KillAll => self.kill(),
+            Fault::Pause | Fault::PauseLeader | Fault::PauseWorker | Fault::Starve => self.stop(),
+            Fault::DiskFull => self.fill_disk(),
+            _ if self.fault.cuts_power() => self.break_disk(),
+            Fault::Wipe => self.wipe(),
             Fault::WipeWorker => self.wipe_worker(),
             Fault::Drain => self.drain(),
             Fault::HangJob => self.hang_job(),
             Fault::NoFiles => self.limit_files(),
-            Fault::SlowSync | Fault::SyncError => self.tamper(fault),
+            Fault::SlowSync | Fault::SyncError => self.tamper(),
             Fault::ClockBase | Fault::ClockRate | Fault::ClockJump | Fault::ClockStrobe => {
-                self.relaunch(fault)
+                self.relaunch()
             }
-            Fault::Expire | Fault::MixVersions => self.relaunch(fault),
-            Fault::Upgrade => Ok(self.active(&[], "on the old build", Undo::Upgrade)),
-            Fault::Rollout => Ok(self.active(&[], "of all nodes", Undo::Rollout)),
+            Fault::Expire | Fault::MixVersions => self.relaunch(),
+            Fault::Upgrade => {
+                self.hold(&[], "on the old build")?;
+                Ok(upgrade(self.cluster, self.admin))
+            }
+            Fault::Rollout => {
+                self.hold(&[], "of all nodes")?;
+                roll_out(self.cluster)
+            }
             Fault::Revoke => self.revoke(),
-            Fault::Copy => self.copy(fault),
-            _ => self.break_wire(fault),
+            Fault::Copy => self.copy(),
+            _ => self.break_wire(),
         }
     }
 
-    /// Keeps the fault active for `time`, or until the phase ends.
-    pub fn hold(
-        &mut self,
-        active: &mut Active,
-        time: Duration,
-        phase: &RunPhase,
-    ) -> anyhow::Result<()> {
-        let began = Instant::now();
-        match &mut active.undo {
-            Undo::Strobe(number) => {
-                while began.elapsed() < time && self.cluster.is_running(*number) {
-                    self.cluster.pause(*number)?;
-                    let goes_on = phase.wait(STARVED.0);
-                    self.cluster.resume(*number)?;
-                    if !goes_on || !phase.wait(STARVED.1) {
-                        break;
-                    }
-                }
-            }
-            Undo::Flap(_, links) => {
-                while began.elapsed() < time {
-                    links.install(self.cluster.wire());
-                    let down = Duration::from_millis(self.rng.random_range(200..1_500));
-                    let goes_on = phase.wait(down);
-                    self.cluster.wire().heal();
-                    let up = Duration::from_millis(self.rng.random_range(100..1_000));
-                    if !goes_on || !phase.wait(up) {
-                        break;
-                    }
-                }
-            }
-            Undo::Relaunch(_, Some(wall)) => wall.drive(time, phase, &mut self.rng)?,
-            Undo::RestoreMtu(_, writes) => writes.write_for(time, self.admin, &mut self.rng),
-            _ => {
-                phase.wait(time);
-            }
-        }
+    /// Records that the fault has started.
+    fn announce(&self, victims: &[usize], what: &str) -> Result<()> {
+        let name = |victim: &usize| self.cluster.nodes()[*victim].name.as_str();
+        let (fault, nodes) = (
+            self.fault.to_string(),
+            Vec::from_iter(victims.iter().map(name)),
+        );
+        tracing::info!(fault, ?nodes, active.what = what, "fault injected");
+        let value = Edn::map([("nodes", Edn::from_iter(nodes)), ("what", what.into())]);
+        let recorder = self.admin.recorder();
+        Ok(recorder.record(Actor::Nemesis, Kind::Info, &fault, value, None)?)
+    }
+
+    /// Records that the fault has started, and waits until it is to be healed.
+    pub fn hold(&self, victims: &[usize], what: &str) -> Result<()> {
+        self.announce(victims, what)?;
+        self.phase.wait(self.time);
         Ok(())
     }
 
-    /// Heals the fault and reports whether it took effect.
-    pub fn end(&mut self, active: Active) -> anyhow::Result<FaultOutcome> {
-        match active.undo {
-            Undo::Start(numbers) => {
-                for number in numbers {
-                    self.cluster.start(number)?;
-                }
-                Ok(FaultOutcome::Installed(active.what))
-            }
-            Undo::Resume(number) => {
-                let stopped = self.cluster.process_state(number) == Some('T');
-                self.cluster.resume(number)?;
-                Ok(outcome(stopped, active.what, "the process was not stopped"))
-            }
-            Undo::Strobe(number) => {
-                let runs = self.cluster.is_running(number);
-                self.cluster.start(number)?;
-                Ok(outcome(runs, active.what, "the process ended meanwhile"))
-            }
-            Undo::Mend(before) | Undo::Flap(before, _) => {
-                Ok(self.heal(&before, |tally| match tally.touched() {
-                    0 => {
-                        FaultOutcome::Indeterminate(format!("the rule affected no frame: {tally}"))
-                    }
-                    _ => FaultOutcome::Installed(tally.to_string()),
-                }))
-            }
-            Undo::RestoreMtu(before, writes) => {
-                Ok(self.heal(&before, |tally| writes.outcome(tally)))
-            }
-            Undo::RepairDisk(broken) => broken.heal(self.cluster, self.admin, &mut self.rng),
-            Undo::Free(number) => self.free_disk(number),
-            Undo::Replace(number, old) => replace(self.cluster, self.admin, number, &old),
-            Undo::Undrain(id) => {
-                let order = json!({"undrain-node": id});
-                let done =
-                    RunPhase::default().wait_until(UNDRAIN_MAX, || self.admin.send_order(&order));
-                // The checkers decide whether this is a violation.
-                let doubt = format!("no voter let {id} work again within {UNDRAIN_MAX:?}");
-                Ok(outcome(done, active.what, &doubt))
-            }
-            Undo::Unhang(job) => Ok(FaultOutcome::Installed(job.end(&active.what))),
-            Undo::Unlimit(number, limit) => {
-                let held = self.cluster.process(number) == Some(limit.process());
-                let lives = self.cluster.is_running(number);
-                // The node may have exited because it could not write to its disk. It is then restarted as usual.
-                if lives && held {
-                    limit.lift()?;
-                }
-                self.cluster.start(number)?;
-                Ok(FaultOutcome::Installed(format!(
-                    "{}; process ended: {}",
-                    active.what, !lives
-                )))
-            }
-            Undo::Rollout => roll_out(self.cluster),
-            Undo::Upgrade => Ok(upgrade(self.cluster, self.admin)),
-            Undo::Join(copied) => Ok(copied.end(self.cluster)),
-            Undo::Report(outcome) => Ok(outcome),
-            Undo::Readmit(number) => readmit(self.cluster, self.admin, number),
-            Undo::Untamper(number, tampering, failed) => {
-                self.untamper(number, tampering, failed, &active.what)
-            }
-            Undo::Relaunch(number, _) => {
-                let was_active = self.cluster.runs_in_launch_mode(number);
-                if self.cluster.is_running(number) {
-                    self.cluster.kill(number)?;
-                }
-                self.cluster.set_launch_mode(number, LaunchMode::Plain);
-                self.cluster.start(number)?;
-                Ok(outcome(
-                    was_active,
-                    active.what,
-                    "the process ended meanwhile",
-                ))
-            }
-        }
-    }
-
-    fn heal(&self, before: &Tally, judge: impl FnOnce(&Tally) -> FaultOutcome) -> FaultOutcome {
-        let wire = self.cluster.wire();
-        let tally = wire.tally().since(before);
-        wire.heal();
-        judge(&tally)
-    }
-
-    fn kill(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let voters = self.running(true);
-        let victims = match fault {
+    fn kill(&mut self) -> Result<FaultOutcome> {
+        let mut voters = self.running(true);
+        let victims = match self.fault {
             Fault::KillAll => [voters, self.running(false)].concat(),
             Fault::KillQuorum => {
-                let mut voters = voters;
                 voters.shuffle(&mut self.rng);
                 voters.truncate(self.cluster.voters() / 2 + 1);
                 voters
             }
-            Fault::KillWorker => Vec::from_iter(self.one_of(&self.running(false))),
+            Fault::KillWorker => vec![self.worker()?],
             _ => {
-                let Some(leader) = self.leader() else {
-                    return skipped("no leader is known");
-                };
-                let leads = fault == Fault::KillLeader;
-                let fit: Vec<_> = voters
-                    .into_iter()
-                    .filter(|voter| (*voter == leader) == leads)
-                    .collect();
-                Vec::from_iter(self.one_of(&fit))
+                let leader = self.leader().context(skip("no leader is known"))?;
+                voters.retain(|voter| (*voter == leader) == (self.fault == Fault::KillLeader));
+                vec![self.one_of(&voters)?]
             }
         };
-        if victims.is_empty() {
-            return skipped(NO_VICTIM);
-        }
+        ensure!(!victims.is_empty(), skip(NO_VICTIM));
         for victim in &victims {
             self.cluster.kill(*victim)?;
         }
-        Ok(self.active(&victims, "killed", Undo::Start(victims.clone())))
+        self.hold(&victims, "killed")?;
+        for victim in victims {
+            self.cluster.start(victim)?;
+        }
+        Ok(Installed("killed".to_owned()))
     }
 
-    fn stop(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let fit = match fault {
+    fn stop(&mut self) -> Result<FaultOutcome> {
+        let fit = match self.fault {
             Fault::PauseLeader | Fault::StarveLeader => self.leader().into_iter().collect(),
             Fault::PauseWorker => self.running(false),
             _ => [self.running(true), self.running(false)].concat(),
         };
-        let Some(victim) = self.one_of(&fit) else {
-            return skipped(NO_VICTIM);
-        };
-        if fault.kind() == Fault::Starve {
-            return Ok(self.active(&[victim], "starved", Undo::Strobe(victim)));
+        let victim = self.one_of(&fit)?;
+        if self.fault.kind() == Fault::Starve {
+            return self.starve(victim);
         }
         self.cluster.pause(victim)?;
-        Ok(self.active(&[victim], "stopped", Undo::Resume(victim)))
+        self.hold(&[victim], "stopped")?;
+        let stopped = self.cluster.process_state(victim) == Some('T');
+        self.cluster.resume(victim)?;
+        Ok(outcome(stopped, "stopped", "the process was not stopped"))
     }
 
-    fn break_wire(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let wire = self.cluster.wire();
-        let leader = self.leader();
-        let nodes = self.cluster.nodes().len();
-        let links = match network::links(fault, self.cluster.voters(), nodes, leader, &mut self.rng)
-        {
-            Ok(links) => links,
-            Err(why) => return Ok(FaultStart::Skipped(why)),
-        };
+    fn starve(&self, victim: usize) -> Result<FaultOutcome> {
+        self.announce(&[victim], "starved")?;
+        let began = Instant::now();
+        while began.elapsed() < self.time && self.cluster.is_running(victim) {
+            self.cluster.pause(victim)?;
+            let goes_on = self.phase.wait(STARVED.0);
+            self.cluster.resume(victim)?;
+            if !goes_on || !self.phase.wait(STARVED.1) {
+                break;
+            }
+        }
+        let runs = self.cluster.is_running(victim);
+        self.cluster.start(victim)?;
+        Ok(outcome(runs, "starved", "the process ended meanwhile"))
+    }
+
+    fn break_wire(&mut self) -> Result<FaultOutcome> {
+        let (wire, leader) = (self.cluster.wire(), self.leader());
+        let (voters, nodes) = (self.cluster.voters(), self.cluster.nodes().len());
+        let links = network::links(self.fault, voters, nodes, leader, &mut self.rng);
+        let links = links.map_err(|why| anyhow::anyhow!(skip(why)))?;
         let before = wire.tally();
         links.install(wire);
-        let what = links.what.clone();
-        let hit = links.hit.clone();
-        let undo = match fault {
-            Fault::Flapping => Undo::Flap(before, links),
-            Fault::Mtu => Undo::RestoreMtu(before, LongWrites::default()),
-            _ => Undo::Mend(before),
-        };
-        Ok(self.active(&hit, &what, undo))
-    }
-
-    fn fill_disk(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let Some(victim) = self.voter(fault) else {
-            return skipped(NO_VICTIM);
-        };
-        let Some(disk) = &self.cluster.nodes()[victim].disk else {
-            let why = "nodes have no disks of their own on loopback; use --net namespaces";
-            return skipped(why);
-        };
-        disk.fill()?;
-        Ok(self.active(&[victim], "its disk filled", Undo::Free(victim)))
-    }
-
-    fn free_disk(&self, number: usize) -> anyhow::Result<FaultOutcome> {
-        let plan = &self.cluster.nodes()[number];
-        let ended = !self.cluster.is_running(number);
-        let message = ended.then(|| self.cluster.exit_message(number));
-        let mut full = false;
-        if let Some(disk) = &plan.disk {
-            full = disk.is_full() || disk.has_released_ballast();
-            disk.free()?;
-        }
-        self.cluster.start(number)?;
-        Ok(match (message, full) {
-            (Some(message), _) => FaultOutcome::Installed(format!("{message}{NOT_BACK}")),
-            (None, true) => FaultOutcome::Installed("filled to the end".to_owned()),
-            (None, false) => {
-                FaultOutcome::Indeterminate("the disk had free space at the end".to_owned())
+        self.announce(&links.hit, &links.what)?;
+        let mut writes = None;
+        match self.fault {
+            Fault::Flapping => self.flap(&links),
+            Fault::Mtu => {
+                writes = Some(long_writes::write_for(self.time, self.admin, &mut self.rng))
             }
+            _ => _ = self.phase.wait(self.time),
+        }
+        let tally = wire.tally().since(&before);
+        wire.heal();
+        Ok(match (writes, tally.touched()) {
+            (Some(writes), _) => writes.outcome(&tally),
+            (None, 0) => Indeterminate(format!("the rule affected no frame: {tally}")),
+            (None, _) => Installed(tally.to_string()),
         })
     }
 
-    fn break_disk(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let victims = match fault {
-            Fault::PowerCutAll | Fault::HeldVotes => {
-                let leader = self.leader();
-                let mut voters = self.running(true);
-                // `held-votes` kills the first voter. A power cut takes entries from it that the last one keeps.
-                voters.sort_by_key(|voter| Some(*voter) != leader);
-                if fault == Fault::PowerCutAll && self.rng.random() {
-                    voters.reverse();
-                }
-                match (fault, leader) {
-                    (Fault::HeldVotes, None) => Vec::new(),
-                    _ => voters,
-                }
+    fn flap(&mut self, links: &network::Links) {
+        let began = Instant::now();
+        while began.elapsed() < self.time {
+            links.install(self.cluster.wire());
+            let down = Duration::from_millis(self.rng.random_range(200..1_500));
+            let goes_on = self.phase.wait(down);
+            self.cluster.wire().heal();
+            let up = Duration::from_millis(self.rng.random_range(100..1_000));
+            if !goes_on || !self.phase.wait(up) {
+                break;
             }
-            _ => Vec::from_iter(self.voter(fault)),
-        };
-        if victims.is_empty() {
-            return skipped(NO_VICTIM);
         }
-        let rng = &mut self.rng;
-        Ok(
-            match break_disk(fault.kind(), self.cluster, self.admin, &victims, rng)? {
-                Ok(broken) => self.active(&victims, broken.what(), Undo::RepairDisk(broken)),
-                Err(why) => FaultStart::Skipped(why),
-            },
-        )
     }
 
-    fn wipe(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        if !may_lose_a_disk(self.cluster, self.admin) {
-            return Ok(FaultStart::Skipped(format!(
-                "needs {VOTERS_MIN} or more voters, all caught up: a wipe could lose acknowledged writes"
-            )));
-        }
-        let Some(victim) = self.voter(fault) else {
-            return skipped(NO_VICTIM);
-        };
-        let Some(old) = self.admin.own_id(&self.cluster.nodes()[victim]) else {
-            return skipped(NO_ID);
-        };
+    fn fill_disk(&mut self) -> Result<FaultOutcome> {
+        let victim = self.voter()?;
+        let disk = self.cluster.nodes()[victim].disk.as_ref();
+        let disk = disk.context(skip(NO_DISKS))?;
+        disk.fill()?;
+        self.hold(&[victim], "its disk filled")?;
+        let ended = !self.cluster.is_running(victim);
+        let message = ended.then(|| self.cluster.exit_message(victim));
+        let full = disk.is_full() || disk.has_released_ballast();
+        disk.free()?;
+        self.cluster.start(victim)?;
+        let doubt = "the disk had free space at the end";
+        Ok(match message {
+            Some(message) => Installed(format!("{message}{NOT_BACK}")),
+            None => outcome(full, "filled to the end", doubt),
+        })
+    }
+
+    fn wipe(&mut self) -> Result<FaultOutcome> {
+        let why = format!(
+            "needs {VOTERS_MIN} or more voters, all caught up: a wipe could lose acknowledged writes"
+        );
+        ensure!(may_lose_a_disk(self.cluster, self.admin), skip(why));
+        let victim = self.voter()?;
+        let old = self.id_of(victim)?;
         self.cluster.kill(victim)?;
         self.cluster.wipe(victim)?;
-        Ok(self.active(&[victim], "killed and wiped", Undo::Replace(victim, old)))
+        self.hold(&[victim], "killed and wiped")?;
+        replace(self.cluster, self.admin, victim, &old)
     }
 
-    fn wipe_worker(&mut self) -> anyhow::Result<FaultStart> {
-        let Some(victim) = self.one_of(&self.running(false)) else {
-            return skipped(NO_VICTIM);
-        };
+    fn wipe_worker(&mut self) -> Result<FaultOutcome> {
+        let victim = self.worker()?;
         self.cluster.kill(victim)?;
         self.cluster.wipe(victim)?;
-        Ok(self.active(&[victim], "killed and wiped", Undo::Start(vec![victim])))
+        self.hold(&[victim], "killed and wiped")?;
+        self.cluster.start(victim)?;
+        Ok(Installed("killed and wiped".to_owned()))
     }
 
-    fn drain(&mut self) -> anyhow::Result<FaultStart> {
-        let Some(victim) = self.one_of(&self.running(false)) else {
-            return skipped(NO_VICTIM);
-        };
-        let Some(id) = self.admin.own_id(&self.cluster.nodes()[victim]) else {
-            return skipped(NO_ID);
-        };
+    fn drain(&mut self) -> Result<FaultOutcome> {
+        let victim = self.worker()?;
+        let id = self.id_of(victim)?;
         let within = self.rng.random_range(0..2_000);
         let order = json!({"drain-node": {"node": id, "within": within}});
-        if !self.admin.send_order(&order) {
-            // The order may still have taken effect.
-            return Ok(self.active(&[victim], "perhaps drained", Undo::Undrain(id)));
-        }
-        Ok(self.active(
-            &[victim],
-            &format!("drained within {within} ms"),
-            Undo::Undrain(id),
-        ))
+        // An unacknowledged order may still have taken effect.
+        let what = if self.admin.send_order(&order) {
+            &format!("drained within {within} ms")
+        } else {
+            "perhaps drained"
+        };
+        self.hold(&[victim], what)?;
+        let order = json!({"undrain-node": id});
+        let done = RunPhase::default().wait_until(UNDRAIN_MAX, || self.admin.send_order(&order));
+        // The checkers decide whether this is a violation.
+        let doubt = format!("no voter let {id} work again within {UNDRAIN_MAX:?}");
+        Ok(outcome(done, what, &doubt))
     }
 
-    fn hang_job(&mut self) -> anyhow::Result<FaultStart> {
+    fn hang_job(&self) -> Result<FaultOutcome> {
         let busy = |worker: usize| Some((worker, HungJob::of(self.cluster.process(worker)?)?));
         let mut found = None;
         RunPhase::default().wait_until(BUSY_MAX, || {
             found = self.running(false).into_iter().find_map(busy);
             found.is_some()
         });
-        let Some((worker, job)) = found else {
-            return skipped("no worker runs a job");
-        };
+        let (worker, job) = found.context(skip("no worker runs a job"))?;
         job.begin()?;
-        Ok(self.active(&[worker], "a job's process stopped", Undo::Unhang(job)))
+        let what = "a job's process stopped";
+        self.hold(&[worker], what)?;
+        Ok(Installed(job.end(what)))
     }
 
-    fn limit_files(&mut self) -> anyhow::Result<FaultStart> {
-        let victim = self.one_of(&self.running(false));
-        let process = victim.and_then(|victim| Some((victim, self.cluster.process(victim)?)));
-        let Some((victim, process)) = process else {
-            return skipped(NO_VICTIM);
-        };
-        let limit = FileLimit::begin(process)?;
+    fn limit_files(&mut self) -> Result<FaultOutcome> {
+        let victim = self.worker()?;
+        let process = self.cluster.process(victim).context(skip(NO_VICTIM))?;
+        let before = limit_files(process, None)?;
         let what = "open-file limit lowered";
-        Ok(self.active(&[victim], what, Undo::Unlimit(victim, limit)))
+        self.hold(&[victim], what)?;
+        let is_same = self.cluster.process(victim) == Some(process);
+        let ended = !self.cluster.is_running(victim);
+        // The node may have exited because it could not write to its disk. It is then restarted as usual.
+        if is_same && !ended {
+            limit_files(process, Some(before))?;
+        }
+        self.cluster.start(victim)?;
+        Ok(Installed(format!("{what}; process ended: {ended}")))
     }
 
-    fn revoke(&mut self) -> anyhow::Result<FaultStart> {
-        let Some(victim) = self.one_of(&self.running(false)) else {
-            return skipped(NO_VICTIM);
-        };
-        let Some(id) = self.admin.own_id(&self.cluster.nodes()[victim]) else {
-            return skipped(NO_ID);
-        };
+    /// Revokes a worker's certificate, waits until voters reject its queries, and replaces it with a new node.
+    fn revoke(&mut self) -> Result<FaultOutcome> {
+        let victim = self.worker()?;
+        let revocation = json!({"node": self.id_of(victim)?, "reason": "a fault of the harness"});
+        let order = json!({"revoke-certificate": revocation});
         // An unacknowledged order may still have taken effect.
-        let what = if revoke(self.admin, &id) {
+        let is_sure = self.admin.send_order(&order);
+        let what = if is_sure {
             "revoked"
         } else {
             "perhaps revoked"
         };
-        Ok(self.active(&[victim], what, Undo::Readmit(victim)))
+        self.hold(&[victim], what)?;
+        // A worker can confirm the leader only by forwarding the query to a voter. Require ten consecutive failures, so
+        // that brief overload is not mistaken for rejection.
+        let mut refused = 0;
+        let turned_away = RunPhase::default().wait_until(REJECTION_MAX, || {
+            let leader = self.admin.leader_by(&self.cluster.nodes()[victim]);
+            refused = if leader.is_some() { 0 } else { refused + 1 };
+            refused >= 10
+        });
+        self.cluster.end(victim)?;
+        self.cluster.wipe(victim)?;
+        self.cluster.start(victim)?;
+        let what = "rejected, then replaced by a new node";
+        let doubt = "voters still answered the revoked node";
+        Ok(outcome(turned_away, what, doubt))
     }
 
-    fn copy(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        if self.cluster.nodes()[0].namespace.is_none() {
-            let why = "nodes are on one machine on loopback; use --net namespaces";
-            return skipped(why);
-        }
-        let victim = self.voter(fault);
-        let mut others = self.running(true);
-        others.retain(|other| Some(*other) != victim);
-        let (Some(victim), Some(host)) = (victim, self.one_of(&others)) else {
-            return skipped("needs two running voters");
-        };
-        let undo = match copy_voter(self.cluster, self.admin, victim, host)? {
-            Ok(copied) => Undo::Join(Box::new(copied)),
-            Err(outcome) => Undo::Report(outcome),
-        };
-        Ok(self.active(&[victim], "copied", undo))
-    }
-
-    fn tamper(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let Some(victim) = self.voter(fault) else {
-            return skipped(NO_VICTIM);
-        };
-        let Some(id) = self.cluster.process(victim) else {
-            return skipped("it has just ended");
-        };
-        let fails = fault.kind() == Fault::SyncError;
+    fn tamper(&mut self) -> Result<FaultOutcome> {
+        let victim = self.voter()?;
+        let id = self.cluster.process(victim);
+        let id = id.context(skip("it has just ended"))?;
+        let fails = self.fault.kind() == Fault::SyncError;
         let (fate, what) = if fails {
             (SyncFate::Fails, "its syncs fail".to_owned())
         } else {
@@ -521,94 +331,76 @@ impl<'a> FaultInjector<'a> {
             let what = format!("its syncs take {late:?} longer");
             (SyncFate::Late(late), what)
         };
-        let log = self.cluster.harness_file(victim, "strace");
-        let tampering = Tampering::begin(id, fate, &log)?;
-        Ok(self.active(&[victim], &what, Undo::Untamper(victim, tampering, fails)))
-    }
-
-    fn untamper(
-        &self,
-        number: usize,
-        tampering: Tampering,
-        failed: bool,
-        what: &str,
-    ) -> anyhow::Result<FaultOutcome> {
+        let tampering = Tampering::begin(id, fate, &self.cluster.harness_file(victim, "strace"))?;
+        self.hold(&[victim], &what)?;
         let met = tampering.end()?;
-        let ended = || !self.cluster.is_running(number);
-        let lives = if failed && met > 0 {
-            !RunPhase::default().wait_until(DYING_MAX, ended)
+        let ended = || !self.cluster.is_running(victim);
+        let after = if !fails || met == 0 {
+            ""
+        } else if RunPhase::default().wait_until(DYING_MAX, ended) {
+            "; it ended"
         } else {
-            !ended()
+            SURVIVED
         };
-        self.cluster.start(number)?;
-        if met == 0 {
-            let why = "no sync was intercepted".to_owned();
-            return Ok(FaultOutcome::Indeterminate(why));
-        }
-        let after = match (failed, lives) {
-            (false, _) => "",
-            (true, false) => "; it ended",
-            (true, true) => SURVIVED,
-        };
-        Ok(FaultOutcome::Installed(format!(
-            "{what}, {met} of them{after}"
-        )))
+        self.cluster.start(victim)?;
+        let what = format!("{what}, {met} of them{after}");
+        Ok(outcome(met > 0, &what, "no sync was intercepted"))
     }
 
     /// Restarts a voter with a skewed clock or from another build.
-    fn relaunch(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        let Some(victim) = self.voter(fault) else {
-            return skipped(NO_VICTIM);
-        };
+    fn relaunch(&mut self) -> Result<FaultOutcome> {
+        let victim = self.voter()?;
         let file = self.cluster.harness_file(victim, "clock");
-        let (launch_mode, wall) = match (fault, self.cluster.binaries().other.as_deref()) {
-            (Fault::MixVersions, Some(other)) => (LaunchMode::Program(other.to_owned()), None),
-            _ => clock(fault, file, &mut self.rng)?,
+        let launch_mode = match (self.fault, &self.cluster.binaries().other) {
+            (Fault::MixVersions, Some(other)) => LaunchMode::Program(other.clone()),
+            _ => clock(self.fault, file.clone(), &mut self.rng)?,
         };
         let what = format!("restarted with {launch_mode:?}");
         self.cluster.kill(victim)?;
         self.cluster.set_launch_mode(victim, launch_mode);
         self.cluster.start(victim)?;
-        Ok(self.active(&[victim], &what, Undo::Relaunch(victim, wall)))
-    }
-
-    fn active(&self, victims: &[usize], what: &str, undo: Undo) -> FaultStart {
-        let name = |victim: &usize| self.cluster.nodes()[*victim].name.clone();
-        FaultStart::Active(Active {
-            nodes: victims.iter().map(name).collect(),
-            what: what.to_owned(),
-            undo,
-        })
+        self.announce(&[victim], &what)?;
+        self.drive_clock(&file)?;
+        let was_active = self.cluster.runs_in_launch_mode(victim);
+        if self.cluster.is_running(victim) {
+            self.cluster.kill(victim)?;
+        }
+        self.cluster.set_launch_mode(victim, LaunchMode::Plain);
+        self.cluster.start(victim)?;
+        Ok(outcome(was_active, &what, "the process ended meanwhile"))
     }
 
     /// Returns the running voters, or the running workers if `voters` is false.
-    fn running(&self, voters: bool) -> Vec<usize> {
-        let nodes = self.cluster.nodes().iter().enumerate();
-        let fit =
-            nodes.filter(|(number, plan)| plan.voter == voters && self.cluster.is_running(*number));
-        fit.map(|(number, _)| number).collect()
+    pub fn running(&self, voters: bool) -> Vec<usize> {
+        let nodes = self.cluster.nodes();
+        let fits = |node: &usize| nodes[*node].voter == voters && self.cluster.is_running(*node);
+        (0..nodes.len()).filter(fits).collect()
     }
 
-    fn leader(&self) -> Option<usize> {
-        let name = self.admin.leader()?;
-        let leads = self
-            .cluster
-            .nodes()
-            .iter()
-            .position(|plan| plan.name == name)?;
-        self.cluster.is_running(leads).then_some(leads)
+    pub fn leader(&self) -> Option<usize> {
+        let leader = self.cluster.number_of(&self.admin.leader()?)?;
+        self.cluster.is_running(leader).then_some(leader)
     }
 
-    /// Picks the victim: the leader for a leader fault (none if unknown), otherwise a random running voter.
-    fn voter(&mut self, fault: Fault) -> Option<usize> {
-        if fault.hits_leader() {
-            self.leader()
+    /// Picks the victim: the leader for a leader fault, otherwise a random running voter.
+    pub fn voter(&mut self) -> Result<usize> {
+        if self.fault.hits_leader() {
+            self.leader().context(skip(NO_VICTIM))
         } else {
             self.one_of(&self.running(true))
         }
     }
 
-    fn one_of(&mut self, fit: &[usize]) -> Option<usize> {
-        fit.choose(&mut self.rng).copied()
+    fn worker(&mut self) -> Result<usize> {
+        self.one_of(&self.running(false))
+    }
+
+    pub fn one_of(&mut self, fit: &[usize]) -> Result<usize> {
+        fit.choose(&mut self.rng).copied().context(skip(NO_VICTIM))
+    }
+
+    pub fn id_of(&self, number: usize) -> Result<String> {
+        let id = self.admin.own_id(&self.cluster.nodes()[number]);
+        id.context(skip("the node did not report its id"))
     }
 }

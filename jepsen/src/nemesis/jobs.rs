@@ -52,36 +52,15 @@ impl HungJob {
     }
 }
 
-/// A process that can open no more files.
-pub struct FileLimit {
-    process: u32,
-    before: Rlimit,
-}
-
-impl FileLimit {
-    /// Lowers the process's open-file limit. Files that are already open stay open.
-    pub fn begin(process: u32) -> anyhow::Result<Self> {
-        let limit = Rlimit {
-            current: Some(FILES),
-            maximum: getrlimit(Resource::Nofile).maximum,
-        };
-        let before = prlimit(Some(pid(process)?), Resource::Nofile, limit)?;
-        Ok(Self { process, before })
-    }
-
-    pub fn process(&self) -> u32 {
-        self.process
-    }
-
-    pub fn lift(self) -> anyhow::Result<()> {
-        prlimit(Some(pid(self.process)?), Resource::Nofile, self.before)?;
-        Ok(())
-    }
-}
-
-fn pid(process: u32) -> anyhow::Result<Pid> {
+/// Sets a process's open-file limit, by default so low that it can open no more. Returns the limit that it had.
+pub fn limit_files(process: u32, limit: Option<Rlimit>) -> anyhow::Result<Rlimit> {
+    let low = Rlimit {
+        current: Some(FILES),
+        maximum: getrlimit(Resource::Nofile).maximum,
+    };
     let pid = i32::try_from(process).ok().and_then(Pid::from_raw);
-    pid.context("the process has no usable id")
+    let pid = pid.context("the process has no usable id")?;
+    Ok(prlimit(Some(pid), Resource::Nofile, limit.unwrap_or(low))?)
 }
 
 #[cfg(test)]

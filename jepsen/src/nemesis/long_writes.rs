@@ -21,24 +21,22 @@ pub struct LongWrites {
     acknowledged: u32,
 }
 
-impl LongWrites {
-    /// Sends large writes for `time`.
-    pub fn write_for(&mut self, time: Duration, admin: &Process<'_>, rng: &mut StdRng) {
-        let (began, phase) = (Instant::now(), RunPhase::default());
-        while began.elapsed() < time {
-            let letters = (0..VALUE_BYTES).map(|_| char::from(rng.random_range(b'a'..=b'z')));
-            self.given += 1;
-            self.acknowledged += u32::from(admin.write_long(&letters.collect::<String>()));
-            phase.wait(EVERY);
-        }
+/// Writes large values to an otherwise unused setting for `time`.
+pub fn write_for(time: Duration, admin: &Process<'_>, rng: &mut StdRng) -> LongWrites {
+    let (began, mut writes) = (Instant::now(), LongWrites::default());
+    while began.elapsed() < time {
+        let letters = (0..VALUE_BYTES).map(|_| char::from(rng.random_range(b'a'..=b'z')));
+        writes.given += 1;
+        writes.acknowledged += u32::from(admin.set("long", &letters.collect::<String>()));
+        RunPhase::default().wait(EVERY);
     }
+    writes
+}
 
+impl LongWrites {
     /// Returns the outcome: installed if oversized packets were dropped, marked [`BLOCKED`] if no write succeeded.
     pub fn outcome(&self, tally: &Tally) -> FaultOutcome {
-        let Self {
-            given,
-            acknowledged,
-        } = self;
+        let (given, acknowledged) = (self.given, self.acknowledged);
         let detail = format!("{tally}; {acknowledged} of {given} long writes acknowledged");
         match (tally.too_long, acknowledged) {
             (0, _) => FaultOutcome::Indeterminate(detail),

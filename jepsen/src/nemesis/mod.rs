@@ -10,21 +10,23 @@ mod network;
 mod power;
 mod prerequisites;
 mod replace;
-mod revoke;
 mod schedule;
 mod upgrade;
 
-use std::sync::Arc;
+use std::fmt;
+use std::time::Duration;
+
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 
 use crate::cluster::Cluster;
 use crate::edn::Edn;
-use crate::history::{Actor, Kind, Recorder};
+use crate::history::{Actor, Kind};
 use crate::phase::RunPhase;
 use crate::workload::Process;
 
 pub use clocks::RATE_OFF_MAX;
 pub use fault::Fault;
-use injector::{FaultInjector, FaultStart};
 pub use prerequisites::missing;
 pub use replace::replace;
 pub use schedule::{Planned, Schedule, length};
@@ -62,92 +64,87 @@ pub enum FaultOutcome {
     Indeterminate(String),
 }
 
-pub struct Nemesis<'a> {
-    cluster: Arc<Cluster>,
-    recorder: Arc<Recorder>,
-    /// The client used to find the leader and send orders.
-    admin: Process<'a>,
-    schedule: Schedule,
+/// The error that says why a fault was not injected. All other errors are failures of the harness.
+#[derive(Debug)]
+struct Skipped(String);
+
+impl fmt::Display for Skipped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
 }
 
-impl<'a> Nemesis<'a> {
-    pub fn new(
-        cluster: Arc<Cluster>,
-        recorder: Arc<Recorder>,
-        admin: Process<'a>,
-        schedule: Schedule,
-    ) -> Self {
-        Self {
-            cluster,
-            recorder,
-            admin,
-            schedule,
+fn skip(why: impl Into<String>) -> Skipped {
+    Skipped(why.into())
+}
+
+/// One turn of a fault. Each kind has a method that picks the victims, starts the fault, holds it and heals it.
+struct Injector<'a> {
+    cluster: &'a Cluster,
+    /// The client used to find the leader and send orders.
+    admin: &'a Process<'a>,
+    fault: Fault,
+    /// The fault is held for this time, or until `phase` ends.
+    time: Duration,
+    phase: &'a RunPhase,
+    rng: StdRng,
+}
+
+/// Injects faults until the phase ends, and heals the last fault before returning.
+pub fn run(admin: &Process<'_>, schedule: Schedule, phase: &RunPhase) -> anyhow::Result<()> {
+    for planned in schedule {
+        if !phase.wait(planned.quiet / 2) {
+            break;
         }
-    }
-
-    /// Injects faults until the phase ends, and heals the last fault before returning.
-    pub fn run_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
-        while let Some(planned) = self.schedule.next() {
-            if !phase.wait(planned.quiet / 2) {
-                break;
-            }
-            // A node may exit some time after its fault was healed.
-            self.supervise()?;
-            if !phase.wait(planned.quiet / 2) {
-                break;
-            }
-            self.inject(planned, phase)?;
-            self.supervise()?;
+        // A node may exit some time after its fault was healed. The logs are checked at the end of the run.
+        admin.cluster().start_all()?;
+        if !phase.wait(planned.quiet / 2) {
+            break;
         }
-        Ok(())
+        inject(admin, planned, phase)?;
+        admin.cluster().start_all()?;
     }
+    Ok(())
+}
 
-    /// Restarts nodes that have exited. Their logs are checked at the end of the run.
-    fn supervise(&self) -> anyhow::Result<()> {
-        (0..self.cluster.nodes().len()).try_for_each(|number| self.cluster.start(number))
-    }
-
-    /// Injects, holds and heals one fault. Heals it even if the phase ends first.
-    fn inject(&mut self, planned: Planned, phase: &RunPhase) -> anyhow::Result<()> {
-        let name = planned.fault.to_string();
-        self.record(Kind::Invoke, &name, Edn::Nil, None)?;
-        let mut injector = FaultInjector::new(&self.cluster, &self.admin, planned.seed);
-        let mut active = match injector.begin(planned.fault)? {
-            FaultStart::Skipped(why) => return self.record(Kind::Fail, &name, Edn::Nil, Some(why)),
-            FaultStart::Active(active) => active,
-        };
-        let nodes = active.nodes.iter().map(|node| Edn::from(node.as_str()));
-        let value = Edn::map([
-            ("nodes", Edn::Vector(nodes.collect())),
-            ("what", Edn::from(active.what.as_str())),
-        ]);
-        self.record(Kind::Info, &name, value, None)?;
-        tracing::info!(fault = name, nodes = ?active.nodes, active.what, "fault injected");
-        // These faults are meaningful only if they outlast a timeout (lease, path MTU detection, job silence), so they
-        // run in full even if the phase ends.
-        let whole = RunPhase::default();
-        let phase = match planned.fault {
-            Fault::PauseWorker | Fault::Mtu | Fault::HangJob => &whole,
-            _ => phase,
-        };
-        injector.hold(&mut active, planned.hold, phase)?;
-        let outcome = injector.end(active)?;
-        let (word, detail) = match outcome {
-            FaultOutcome::Installed(detail) => ("installed", detail),
-            FaultOutcome::Indeterminate(detail) => ("indeterminate", detail),
-        };
-        tracing::info!(fault = name, outcome = word, detail, "fault healed");
-        let value = Edn::map([
-            ("fault", Edn::keyword(name)),
-            ("outcome", Edn::keyword(word)),
-            ("detail", Edn::from(detail.as_str())),
-        ]);
-        self.record(Kind::Info, HEAL, value, None)
-    }
-
-    fn record(&self, kind: Kind, f: &str, value: Edn, error: Option<String>) -> anyhow::Result<()> {
-        Ok(self
-            .recorder
-            .record(Actor::Nemesis, kind, f, value, error)?)
-    }
+/// Injects, holds and heals one fault. Heals it even if the phase ends first.
+fn inject(admin: &Process<'_>, planned: Planned, phase: &RunPhase) -> anyhow::Result<()> {
+    let name = planned.fault.to_string();
+    let record = |kind, f, value, error| {
+        anyhow::Ok(
+            admin
+                .recorder()
+                .record(Actor::Nemesis, kind, f, value, error)?,
+        )
+    };
+    record(Kind::Invoke, name.as_str(), Edn::Nil, None)?;
+    // These faults are meaningful only if they outlast a timeout (lease, path MTU detection, job silence), so they
+    // run in full even if the phase ends.
+    let phase = match planned.fault {
+        Fault::PauseWorker | Fault::Mtu | Fault::HangJob => &RunPhase::default(),
+        _ => phase,
+    };
+    let mut injector = Injector {
+        cluster: admin.cluster(),
+        admin,
+        fault: planned.fault,
+        time: planned.hold,
+        phase,
+        rng: StdRng::seed_from_u64(planned.seed),
+    };
+    let (word, detail) = match injector.run() {
+        Ok(FaultOutcome::Installed(detail)) => ("installed", detail),
+        Ok(FaultOutcome::Indeterminate(detail)) => ("indeterminate", detail),
+        Err(error) => {
+            let Skipped(why) = error.downcast()?;
+            return record(Kind::Fail, &name, Edn::Nil, Some(why));
+        }
+    };
+    tracing::info!(fault = name, outcome = word, detail, "fault healed");
+    let value = Edn::map([
+        ("fault", Edn::keyword(&name)),
+        ("outcome", Edn::keyword(word)),
+        ("detail", Edn::Str(detail)),
+    ]);
+    record(Kind::Info, HEAL, value, None)
 }

@@ -25,23 +25,6 @@ impl Links {
     pub fn install(&self, wire: &Wire) {
         wire.set(|from, to| self.rules[from * self.nodes + to]);
     }
-
-    fn new(
-        nodes: usize,
-        hit: Vec<usize>,
-        what: String,
-        rule: impl Fn(usize, usize) -> Rule,
-    ) -> Self {
-        let rules = (0..nodes * nodes)
-            .map(|at| rule(at / nodes, at % nodes))
-            .collect();
-        Self {
-            nodes,
-            rules,
-            hit,
-            what,
-        }
-    }
 }
 
 /// Returns the link rules for `fault` among `nodes` nodes, of which the first `voters` are voters, or the reason why
@@ -58,11 +41,20 @@ pub fn links(
     let place = |node: usize| order.iter().position(|of| *of == node);
     let needs_leader = || leader.ok_or_else(|| "no leader is known".to_owned());
     let needs_voters = |least| (voters >= least).ok_or_else(|| format!("needs {least} voters"));
+    let with = |hit, what: &str, rule: &dyn Fn(usize, usize) -> Rule| {
+        let rules = (0..nodes * nodes).map(|at| rule(at / nodes, at % nodes));
+        Ok(Links {
+            nodes,
+            rules: rules.collect(),
+            hit,
+            what: what.to_owned(),
+        })
+    };
     let cutting = |hit, what: &str, cut: &dyn Fn(usize, usize) -> bool| {
-        Ok(Links::new(nodes, hit, what.to_owned(), |from, to| Rule {
+        with(hit, what, &|from, to| Rule {
             cut: cut(from, to),
             ..Rule::default()
-        }))
+        })
     };
     // Workers are assigned to a side by the parity of their number.
     let side =
@@ -86,11 +78,8 @@ pub fn links(
                 order.swap(at, 0);
             }
             let bridge = voters / 2;
-            let half = |node: usize| {
-                order
-                    .iter()
-                    .position(|of| *of == node)
-                    .map_or(node.is_multiple_of(2), |at| at < bridge)
+            let half = |node| {
+                order[..bridge].contains(&node) || (node >= voters && node.is_multiple_of(2))
             };
             let on_bridge = order[bridge];
             let cut = |a, b| a != on_bridge && b != on_bridge && half(a) != half(b);
@@ -133,51 +122,29 @@ pub fn links(
         }
         _ => {
             let rule = frames(fault, rng)?;
-            let (all, what) = ((0..nodes).collect(), format!("{rule:?}"));
-            Ok(Links::new(nodes, all, what, |_, _| rule))
+            with((0..nodes).collect(), &format!("{rule:?}"), &|_, _| rule)
         }
     }
 }
 
 /// Returns the rule of a fault that affects all links equally.
 fn frames(fault: Fault, rng: &mut StdRng) -> Result<Rule, String> {
-    let whole = Rule::default();
-    Ok(match fault {
-        Fault::Loss => Rule {
-            loss: rng.random_range(50..300),
-            ..whole
-        },
+    let mut rule = Rule::default();
+    match fault {
+        Fault::Loss => rule.loss = rng.random_range(50..300),
         Fault::Delay => {
-            let delay = Duration::from_millis(rng.random_range(20..150));
-            Rule {
-                delay,
-                jitter: delay / 2,
-                ..whole
-            }
+            rule.delay = Duration::from_millis(rng.random_range(20..150));
+            rule.jitter = rule.delay / 2;
         }
-        Fault::Duplicate => Rule {
-            duplicate: rng.random_range(100..400),
-            ..whole
-        },
-        Fault::Reorder => Rule {
-            reorder: rng.random_range(100..400),
-            ..whole
-        },
-        Fault::Corrupt => Rule {
-            corrupt: rng.random_range(10..100),
-            ..whole
-        },
-        Fault::Rate => Rule {
-            rate: Some(rng.random_range(32..256) << 10),
-            ..whole
-        },
-        Fault::Mtu => Rule {
-            // QUIC needs at least 1,200 bytes plus UDP and IP headers.
-            mtu: Some(rng.random_range(1_240..1_400)),
-            ..whole
-        },
+        Fault::Duplicate => rule.duplicate = rng.random_range(100..400),
+        Fault::Reorder => rule.reorder = rng.random_range(100..400),
+        Fault::Corrupt => rule.corrupt = rng.random_range(10..100),
+        Fault::Rate => rule.rate = Some(rng.random_range(32..256) << 10),
+        // QUIC needs at least 1,200 bytes plus UDP and IP headers.
+        Fault::Mtu => rule.mtu = Some(rng.random_range(1_240..1_400)),
         other => return Err(format!("{other} is not a network fault")),
-    })
+    }
+    Ok(rule)
 }
 
 #[cfg(test)]

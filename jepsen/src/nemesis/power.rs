@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, Result, ensure};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
+use super::FaultOutcome::{self, Indeterminate, Installed};
+use super::injector::{NO_DISKS, NO_VICTIM, outcome};
 use super::replace::{CATCH_UP_MAX, VOTERS_MIN, may_lose_a_disk, replace};
-use super::{ELECTED, Fault, FaultOutcome, NOT_BACK};
-use crate::cluster::Cluster;
+use super::{ELECTED, Fault, Injector, NOT_BACK, skip};
 use crate::disk::{ForgetfulDisk, PowerCut, SectorLoss};
 use crate::phase::RunPhase;
-use crate::workload::Process;
 
 /// The longest wait for an fsync to start before the power is cut anyway.
 const SYNC_MAX: Duration = Duration::from_secs(2);
@@ -26,17 +26,6 @@ const BACK_MAX: Duration = Duration::from_secs(60);
 /// The number of bits to flip. Most of a log file is obsolete, so it takes many flips to hit live data.
 const BITS: usize = 64;
 
-pub enum BrokenDisk {
-    /// The voters that lost power, and the data lost.
-    Off(Vec<usize>, PowerCut),
-    /// The killed leader followed by the voters whose fsyncs block, and the highest term that those voters knew.
-    Held(Vec<usize>, i64),
-    /// The number and node id of the voter whose fsyncs falsely report success.
-    Lying(usize, String),
-    /// The number and node id of the stopped voter whose disk had bits flipped.
-    Decayed(usize, String),
-}
-
 pub enum RestartOutcome {
     /// The node is a voter, has a leader and has caught up.
     Back,
@@ -46,270 +35,188 @@ pub enum RestartOutcome {
     Late,
 }
 
-/// The outer error is a harness failure. The inner error is the reason for skipping the fault.
-pub fn break_disk(
-    fault: Fault,
-    cluster: &Cluster,
-    admin: &Process<'_>,
-    victims: &[usize],
-    rng: &mut StdRng,
-) -> anyhow::Result<Result<BrokenDisk, String>> {
-    if victims
-        .iter()
-        .any(|victim| power(cluster, *victim).is_err())
-    {
-        let why = "nodes have no disks of their own on loopback; use --net namespaces";
-        return Ok(Err(why.to_owned()));
-    }
-    if matches!(fault, Fault::PowerCut | Fault::PowerCutAll) {
-        let cut = cut_power(cluster, victims, SectorLoss::Some, rng)?;
-        return Ok(Ok(BrokenDisk::Off(victims.to_vec(), cut)));
-    }
-    if fault == Fault::HeldVotes {
-        if victims.len() < 2 {
-            return Ok(Err("needs two voters".to_owned()));
-        }
-        let term = hold_votes(cluster, admin, victims)?;
-        return Ok(Ok(BrokenDisk::Held(victims.to_vec(), term)));
-    }
-    let [victim] = *victims else {
-        return Ok(Err("needs one voter".to_owned()));
-    };
-    if !may_lose_a_disk(cluster, admin) {
-        return Ok(Err(format!(
-            "needs {VOTERS_MIN} or more voters, all caught up"
-        )));
-    }
-    let Some(id) = admin.own_id(&cluster.nodes()[victim]) else {
-        return Ok(Err("the node did not report its id".to_owned()));
-    };
-    if fault == Fault::LyingSync {
-        power(cluster, victim)?.lie();
-        return Ok(Ok(BrokenDisk::Lying(victim, id)));
-    }
-    cluster.kill(victim)?;
-    flip_bits(&largest_file(disk_of(cluster, victim)?)?, rng)?;
-    Ok(Ok(BrokenDisk::Decayed(victim, id)))
-}
-
-impl BrokenDisk {
-    pub fn what(&self) -> &'static str {
-        match self {
-            Self::Off(..) => "without power",
-            Self::Held(..) => "leader killed, followers' syncs blocked",
-            Self::Lying(..) => "its syncs falsely report success",
-            Self::Decayed(..) => "killed, and bits flipped in its largest file",
+impl Injector<'_> {
+    pub fn break_disk(&mut self) -> Result<FaultOutcome> {
+        let victims = match self.fault {
+            Fault::PowerCutAll | Fault::HeldVotes => {
+                let (leader, mut voters) = (self.leader(), self.running(true));
+                // `held-votes` kills the first voter. A power cut takes entries from it that the last one keeps.
+                voters.sort_by_key(|voter| Some(*voter) != leader);
+                if self.fault == Fault::PowerCutAll && self.rng.random() {
+                    voters.reverse();
+                }
+                let lacks_leader = self.fault == Fault::HeldVotes && leader.is_none();
+                ensure!(!voters.is_empty() && !lacks_leader, skip(NO_VICTIM));
+                voters
+            }
+            _ => vec![self.voter()?],
+        };
+        let have_power = victims.iter().all(|victim| self.power(*victim).is_ok());
+        ensure!(have_power, skip(NO_DISKS));
+        match self.fault {
+            Fault::HeldVotes => self.hold_votes(&victims),
+            Fault::LyingSync => self.fake_syncs(victims[0]),
+            Fault::BitFlip => self.decay(victims[0]),
+            _ => self.black_out(&victims),
         }
     }
 
-    /// Restarts or replaces the voters and returns the outcome.
-    pub fn heal(
-        self,
-        cluster: &Cluster,
-        admin: &Process<'_>,
-        rng: &mut StdRng,
-    ) -> anyhow::Result<FaultOutcome> {
-        match self {
-            Self::Off(numbers, cut) => power_up(cluster, admin, &numbers, cut),
-            Self::Held(numbers, term) => release_votes(cluster, admin, &numbers, term, rng),
-            Self::Lying(number, id) => drop_faked_syncs(cluster, admin, number, &id, rng),
-            Self::Decayed(number, id) => {
-                cluster.start(number)?;
-                let reason = match wait_for_restart(cluster, admin, number) {
-                    RestartOutcome::Ended(reason) => format!("it refused to start: {reason}"),
-                    RestartOutcome::Back => "it started despite the damage".to_owned(),
-                    RestartOutcome::Late => "it was not seen to start or to end".to_owned(),
-                };
-                // Replace the corrupted disk even if the voter noticed nothing.
-                give_new_disk(cluster, admin, number, &id, &reason)
+    /// Cuts the voters' power, if possible while each is blocked in an fsync.
+    fn black_out(&mut self, victims: &[usize]) -> Result<FaultOutcome> {
+        for victim in victims {
+            self.power(*victim)?.hold_syncs(SYNC_MAX);
+            RunPhase::default().wait(BLOCKED_FOR);
+        }
+        let cut = self.cut_power(victims, SectorLoss::Some)?;
+        self.hold(victims, "without power")?;
+        self.power_up(victims, cut)
+    }
+
+    /// Blocks the followers' fsyncs and kills the leader, `victims[0]`. Then checks whether a follower was elected, and
+    /// cuts the followers' power.
+    fn hold_votes(&mut self, victims: &[usize]) -> Result<FaultOutcome> {
+        ensure!(victims.len() > 1, skip("needs two voters"));
+        let (nodes, others) = (self.cluster.nodes(), &victims[1..]);
+        for other in others {
+            self.power(*other)?.hold_syncs(SYNC_MAX);
+        }
+        let status = |other: &usize| self.admin.raft_status(&nodes[*other]);
+        let term = others.iter().filter_map(status).map(|it| it.term).max();
+        let term = term.context("no voter reported its term")?;
+        self.cluster.kill(victims[0])?;
+        self.hold(victims, "leader killed, followers' syncs blocked")?;
+        let leads = |other: &&usize| status(other).is_some_and(|it| it.leads && it.term > term);
+        let elected = others.iter().find(leads).map(|other| &nodes[*other].name);
+        let cut = self.cut_power(others, SectorLoss::All)?;
+        let outcome = self.power_up(victims, cut)?;
+        Ok(match elected {
+            Some(name) => Installed(format!("{name} had no durable vote{ELECTED}")),
+            None => outcome,
+        })
+    }
+
+    fn power_up(&self, numbers: &[usize], cut: PowerCut) -> Result<FaultOutcome> {
+        for number in numbers {
+            self.cluster.start(*number)?;
+        }
+        let detail = format!("{} of {} unsynced sectors lost", cut.lost, cut.unsynced);
+        for number in numbers {
+            if let RestartOutcome::Ended(message) = self.wait_for_restart(*number) {
+                let name = &self.cluster.nodes()[*number].name;
+                let detail = format!("{detail}; {name} said: {message}{NOT_BACK}");
+                return Ok(Installed(detail));
             }
         }
+        Ok(outcome(cut.lost > 0, &detail, "nothing was unsynced"))
     }
-}
 
-/// Blocks the followers' fsyncs, then kills the leader (`victims[0]`). Returns the followers' highest term.
-fn hold_votes(cluster: &Cluster, admin: &Process<'_>, victims: &[usize]) -> anyhow::Result<i64> {
-    let (leader, others) = victims.split_first().context("no leader is known")?;
-    for other in others {
-        power(cluster, *other)?.hold_syncs(SYNC_MAX);
+    /// Returns the id of a voter whose disk may be destroyed now.
+    fn expendable(&self, number: usize) -> Result<String> {
+        let why = format!("needs {VOTERS_MIN} or more voters, all caught up");
+        ensure!(may_lose_a_disk(self.cluster, self.admin), skip(why));
+        self.id_of(number)
     }
-    let statuses = others.iter();
-    let statuses = statuses.filter_map(|other| admin.raft_status(&cluster.nodes()[*other]));
-    let term = statuses.map(|raft_status| raft_status.term).max();
-    let term = term.context("no voter reported its term")?;
-    cluster.kill(*leader)?;
-    Ok(term)
-}
 
-/// Checks whether a follower was elected, then cuts the followers' power and restarts all voters.
-fn release_votes(
-    cluster: &Cluster,
-    admin: &Process<'_>,
-    numbers: &[usize],
-    term: i64,
-    rng: &mut StdRng,
-) -> anyhow::Result<FaultOutcome> {
-    let others = &numbers[1..];
-    let leads = |number: &&usize| {
-        let raft_status = admin.raft_status(&cluster.nodes()[**number]);
-        raft_status.is_some_and(|raft_status| raft_status.leads && raft_status.term > term)
-    };
-    let elected = others.iter().find(leads);
-    let cut = cut_power_now(cluster, others, SectorLoss::All, rng)?;
-    let outcome = power_up(cluster, admin, numbers, cut)?;
-    Ok(match elected {
-        Some(elected) => {
-            let name = &cluster.nodes()[*elected].name;
-            FaultOutcome::Installed(format!("{name} had no durable vote{ELECTED}"))
+    /// Fakes fsyncs, and then drops their data. The voter restarts only after the others have all committed entries.
+    /// Otherwise an entry stored only on this voter and the leader could be lost, which Raft does not tolerate.
+    fn fake_syncs(&mut self, number: usize) -> Result<FaultOutcome> {
+        let id = self.expendable(number)?;
+        self.power(number)?.lie();
+        self.hold(&[number], "its syncs falsely report success")?;
+        let cut = self.cut_power(&[number], SectorLoss::All)?;
+        let lost = format!("{} sectors lost after {} false syncs", cut.lost, cut.lies);
+        let name = self.cluster.nodes()[number].name.as_str();
+        if !self.admin.wait_until_caught_up(CATCH_UP_MAX, Some(name)) {
+            let reason = format!("{lost}; the other voters did not catch up");
+            return self.give_new_disk(number, &id, &reason);
         }
-        None => outcome,
-    })
-}
-
-fn power_up(
-    cluster: &Cluster,
-    admin: &Process<'_>,
-    numbers: &[usize],
-    cut: PowerCut,
-) -> anyhow::Result<FaultOutcome> {
-    for number in numbers {
-        cluster.start(*number)?;
+        self.cluster.start(number)?;
+        Ok(match self.wait_for_restart(number) {
+            RestartOutcome::Ended(reason) => self.give_new_disk(
+                number,
+                &id,
+                &format!("{lost}; it refused to start: {reason}"),
+            )?,
+            _ if cut.lies == 0 => Indeterminate("nothing was synced".to_owned()),
+            RestartOutcome::Back => Installed(format!("{lost}; it rejoined despite the loss")),
+            RestartOutcome::Late => Installed(format!("{lost}; not back yet")),
+        })
     }
-    let detail = format!("{} of {} unsynced sectors lost", cut.lost, cut.unsynced);
-    for number in numbers {
-        if let RestartOutcome::Ended(message) = wait_for_restart(cluster, admin, *number) {
-            let name = &cluster.nodes()[*number].name;
-            return Ok(FaultOutcome::Installed(format!(
-                "{detail}; {name} said: {message}{NOT_BACK}"
-            )));
+
+    fn decay(&mut self, number: usize) -> Result<FaultOutcome> {
+        let id = self.expendable(number)?;
+        self.cluster.kill(number)?;
+        flip_bits(
+            &largest_file(&self.cluster.directory(number))?,
+            &mut self.rng,
+        )?;
+        self.hold(&[number], "killed, and bits flipped in its largest file")?;
+        self.cluster.start(number)?;
+        let reason = match self.wait_for_restart(number) {
+            RestartOutcome::Ended(reason) => &format!("it refused to start: {reason}"),
+            RestartOutcome::Back => "it started despite the damage",
+            RestartOutcome::Late => "it was not seen to start or to end",
+        };
+        // Replace the corrupted disk even if the voter noticed nothing.
+        self.give_new_disk(number, &id, reason)
+    }
+
+    fn give_new_disk(&self, number: usize, id: &str, reason: &str) -> Result<FaultOutcome> {
+        if self.cluster.is_running(number) {
+            self.cluster.kill(number)?;
+        }
+        self.cluster.wipe(number)?;
+        Ok(match replace(self.cluster, self.admin, number, id)? {
+            Installed(how) => Installed(format!("{reason}; {how}")),
+            Indeterminate(how) => Indeterminate(format!("{reason}; {how}")),
+        })
+    }
+
+    /// Waits until a restarted voter has caught up or exited.
+    pub fn wait_for_restart(&self, number: usize) -> RestartOutcome {
+        let status = || self.admin.raft_status(&self.cluster.nodes()[number]);
+        let (mut ended, least) = (false, self.admin.committed());
+        let done = RunPhase::default().wait_until(BACK_MAX, || {
+            ended = !self.cluster.is_running(number);
+            ended || status().is_some_and(|status| status.is_caught_up(least))
+        });
+        match (ended, done) {
+            (true, _) => RestartOutcome::Ended(self.cluster.exit_message(number)),
+            (false, true) => RestartOutcome::Back,
+            (false, false) => RestartOutcome::Late,
         }
     }
-    Ok(match cut.lost {
-        0 => FaultOutcome::Indeterminate("nothing was unsynced".to_owned()),
-        _ => FaultOutcome::Installed(detail),
-    })
-}
 
-/// Drops the data whose fsync was faked. The voter restarts only after the others have all committed entries. Otherwise
-/// an entry stored only on this voter and the leader could be lost, which Raft does not tolerate.
-fn drop_faked_syncs(
-    cluster: &Cluster,
-    admin: &Process<'_>,
-    number: usize,
-    id: &str,
-    rng: &mut StdRng,
-) -> anyhow::Result<FaultOutcome> {
-    let cut = cut_power_now(cluster, &[number], SectorLoss::All, rng)?;
-    let lost = format!("{} sectors lost after {} false syncs", cut.lost, cut.lies);
-    let name = cluster.nodes()[number].name.as_str();
-    if !admin.wait_until_caught_up(CATCH_UP_MAX, Some(name)) {
-        let reason = format!("{lost}; the other voters did not catch up");
-        return give_new_disk(cluster, admin, number, id, &reason);
-    }
-    cluster.start(number)?;
-    Ok(match wait_for_restart(cluster, admin, number) {
-        RestartOutcome::Ended(reason) => {
-            let reason = format!("{lost}; it refused to start: {reason}");
-            return give_new_disk(cluster, admin, number, id, &reason);
+    /// Cuts the power and kills the victims. Pauses them first, so that they send nothing after losing their disk.
+    fn cut_power(&mut self, victims: &[usize], loss: SectorLoss) -> Result<PowerCut> {
+        let (mut all, mut running) = (PowerCut::default(), victims.to_vec());
+        running.retain(|victim| self.cluster.is_running(*victim));
+        for victim in &running {
+            self.cluster.pause(*victim)?;
         }
-        _ if cut.lies == 0 => FaultOutcome::Indeterminate("nothing was synced".to_owned()),
-        RestartOutcome::Back => {
-            FaultOutcome::Installed(format!("{lost}; it rejoined despite the loss"))
+        let stopped = |victim: &usize| self.cluster.process_state(*victim) == Some('T');
+        RunPhase::default().wait_until(STOP_MAX, || running.iter().all(stopped));
+        for victim in victims {
+            let disk = self.power(*victim)?;
+            let cut = disk.cut_power(loss, &mut self.rng);
+            all.unsynced += cut.unsynced;
+            all.lost += cut.lost;
+            all.lies += cut.lies;
+            self.cluster.kill(*victim)?;
+            disk.restore_power();
         }
-        RestartOutcome::Late => FaultOutcome::Installed(format!("{lost}; not back yet")),
-    })
-}
-
-fn give_new_disk(
-    cluster: &Cluster,
-    admin: &Process<'_>,
-    number: usize,
-    id: &str,
-    reason: &str,
-) -> anyhow::Result<FaultOutcome> {
-    if cluster.is_running(number) {
-        cluster.kill(number)?;
+        Ok(all)
     }
-    cluster.wipe(number)?;
-    Ok(match replace(cluster, admin, number, id)? {
-        FaultOutcome::Installed(how) => FaultOutcome::Installed(format!("{reason}; {how}")),
-        FaultOutcome::Indeterminate(how) => FaultOutcome::Indeterminate(format!("{reason}; {how}")),
-    })
-}
 
-/// Waits until a restarted voter has caught up or exited.
-pub fn wait_for_restart(cluster: &Cluster, admin: &Process<'_>, number: usize) -> RestartOutcome {
-    let plan = &cluster.nodes()[number];
-    let (mut ended, least) = (false, admin.committed());
-    let done = RunPhase::default().wait_until(BACK_MAX, || {
-        ended = !cluster.is_running(number);
-        ended
-            || admin
-                .raft_status(plan)
-                .is_some_and(|raft_status| raft_status.is_caught_up(least))
-    });
-    match (ended, done) {
-        (true, _) => RestartOutcome::Ended(cluster.exit_message(number)),
-        (false, true) => RestartOutcome::Back,
-        (false, false) => RestartOutcome::Late,
+    pub fn power(&self, number: usize) -> Result<ForgetfulDisk> {
+        let disk = self.cluster.nodes()[number].disk.as_ref();
+        let power = disk.and_then(|disk| disk.power.clone());
+        power.context("the power of its disk cannot be cut")
     }
-}
-
-/// Cuts the voters' power, if possible while each is blocked in an fsync.
-fn cut_power(
-    cluster: &Cluster,
-    victims: &[usize],
-    loss: SectorLoss,
-    rng: &mut StdRng,
-) -> anyhow::Result<PowerCut> {
-    for victim in victims {
-        power(cluster, *victim)?.hold_syncs(SYNC_MAX);
-        RunPhase::default().wait(BLOCKED_FOR);
-    }
-    cut_power_now(cluster, victims, loss, rng)
-}
-
-/// Cuts the power and kills the victims. Pauses them first, so that they send nothing after losing their disk.
-fn cut_power_now(
-    cluster: &Cluster,
-    victims: &[usize],
-    loss: SectorLoss,
-    rng: &mut StdRng,
-) -> anyhow::Result<PowerCut> {
-    let mut all = PowerCut::default();
-    let running = victims.iter();
-    let running: Vec<_> = running
-        .filter(|victim| cluster.is_running(**victim))
-        .collect();
-    for victim in &running {
-        cluster.pause(**victim)?;
-    }
-    let stopped = |victim: &&usize| cluster.process_state(**victim) == Some('T');
-    RunPhase::default().wait_until(STOP_MAX, || running.iter().all(stopped));
-    for victim in victims {
-        let cut = power(cluster, *victim)?.cut_power(loss, rng);
-        all.unsynced += cut.unsynced;
-        all.lost += cut.lost;
-        all.lies += cut.lies;
-        cluster.kill(*victim)?;
-        power(cluster, *victim)?.restore_power();
-    }
-    Ok(all)
-}
-
-fn disk_of(cluster: &Cluster, number: usize) -> anyhow::Result<&Path> {
-    let disk = cluster.nodes()[number].disk.as_ref();
-    Ok(disk.context("it has no disk of its own")?.at())
-}
-
-fn power(cluster: &Cluster, number: usize) -> anyhow::Result<&ForgetfulDisk> {
-    let disk = cluster.nodes()[number].disk.as_ref();
-    let power = disk.and_then(|disk| disk.power());
-    power.context("the power of its disk cannot be cut")
 }
 
 /// Returns the largest file under `folder`, which normally holds the Raft log.
-fn largest_file(folder: &Path) -> anyhow::Result<PathBuf> {
+fn largest_file(folder: &Path) -> Result<PathBuf> {
     let (mut folders, mut largest) = (vec![folder.to_owned()], (0, None));
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder)? {
@@ -330,7 +237,7 @@ fn largest_file(folder: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Flips bits in non-zero bytes only, because zero bytes may be unused space.
-fn flip_bits(path: &Path, rng: &mut StdRng) -> anyhow::Result<()> {
+fn flip_bits(path: &Path, rng: &mut StdRng) -> Result<()> {
     let mut bytes = std::fs::read(path)?;
     let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
     for _ in 0..BITS.min(used.len()) {

@@ -35,11 +35,8 @@ mod tests {
 
     #[test]
     fn missing_prerequisites_are_reported() {
-        let mut binaries = Binaries {
-            tested: "tested".into(),
-            other: Some("second".into()),
-            old: None,
-        };
+        let mut binaries = Binaries::only("tested".into());
+        binaries.other = Some("second".into());
         assert_eq!(missing(Fault::KillAll, &binaries), None);
         assert_eq!(missing(Fault::MixVersions, &binaries), None);
         let why = missing(Fault::Upgrade, &binaries).unwrap();

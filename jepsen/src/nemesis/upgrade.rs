@@ -48,10 +48,7 @@ pub fn upgrade(cluster: &Cluster, admin: &Process<'_>) -> FaultOutcome {
 /// Runs `riftmesh rollout` on the first voter's machine. If it misses a node, the outcome ends with [`NOT_UPGRADED`].
 pub fn roll_out(cluster: &Cluster) -> anyhow::Result<FaultOutcome> {
     let voter = &cluster.nodes()[0];
-    let mut command = Command::new(&cluster.binaries().tested);
-    command
-        .args(["rollout", "--addr", &voter.http.to_string()])
-        .stdin(Stdio::null());
+    let mut command = cluster.command(&["rollout", "--addr", &voter.http.to_string()]);
     let output = voter.within(|| command.output())??;
     let [nodes, message] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     Ok(FaultOutcome::Installed(
@@ -89,7 +86,7 @@ fn take_steps(cluster: &Cluster, admin: &Process<'_>) -> anyhow::Result<String> 
         Ok(())
     })?;
     let name = eventually(|| admin.leader().context("no leader is known"))?;
-    let leader = cluster.nodes().iter().position(|node| node.name == name);
+    let leader = cluster.number_of(&name);
     let leader = leader.with_context(|| format!("the leader {name} is not a node of this run"))?;
     cluster.kill(leader)?;
     // The pause leaves time for another voter to take over.

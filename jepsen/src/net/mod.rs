@@ -24,9 +24,6 @@ pub enum Isolation {
 
 impl std::fmt::Display for Isolation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Namespaces => "namespaces",
-            Self::Loopback => "loopback",
-        })
+        f.pad(self.to_possible_value().ok_or(std::fmt::Error)?.get_name())
     }
 }

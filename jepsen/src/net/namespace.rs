@@ -18,18 +18,17 @@ pub struct Namespace {
     handle: File,
 }
 
-pub fn ip<'a>(arguments: impl IntoIterator<Item = &'a str>) -> anyhow::Result<()> {
-    let arguments: Vec<_> = arguments.into_iter().collect();
+/// Runs `ip` with the words of `line`.
+pub fn ip(line: &str) -> anyhow::Result<()> {
     let output = Command::new("ip")
-        .args(&arguments)
+        .args(line.split(' '))
         .stdin(Stdio::null())
         .output()
         .context("cannot start `ip` (package iproute2)")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),
-        "`ip {}` failed: {}",
-        arguments.join(" "),
+        "`ip {line}` failed: {}",
         stderr.trim()
     );
     Ok(())
@@ -52,35 +51,31 @@ fn hardware_text(number: u8) -> String {
 
 /// Adds a static ARP entry to namespace `name` that maps `address` to node `number`.
 pub fn add_arp_entry(name: &str, address: Ipv4Addr, number: u8) -> anyhow::Result<()> {
-    let (at, lladdr) = (address.to_string(), hardware_text(number));
-    ip([
-        "-n", name, "neigh", "replace", &at, "lladdr", &lladdr, "dev", DEVICE,
-    ])
+    let entry = format!("{address} lladdr {}", hardware_text(number));
+    ip(&format!("-n {name} neigh replace {entry} dev {DEVICE}"))
 }
 
 pub fn replace_address(name: &str, old: Ipv4Addr, new: Ipv4Addr) -> anyhow::Result<()> {
-    let (old, new) = (format!("{old}/24"), format!("{new}/24"));
     // Delete first, because deleting a subnet's primary address also deletes its secondary addresses.
-    ip(["-n", name, "addr", "del", &old, "dev", DEVICE])?;
-    ip(["-n", name, "addr", "add", &new, "dev", DEVICE])
+    ip(&format!("-n {name} addr del {old}/24 dev {DEVICE}"))?;
+    ip(&format!("-n {name} addr add {new}/24 dev {DEVICE}"))
 }
 
 impl Namespace {
     /// Creates the namespace and TAP device of node `number` out of `count`. Needs root.
     pub fn create(name: &str, number: u8, count: u8) -> anyhow::Result<(Self, WireEnd)> {
-        ip(["netns", "add", name])?;
+        ip(&format!("netns add {name}"))?;
         let path = format!("/run/netns/{name}");
         let handle = File::open(&path).with_context(|| format!("cannot open {path}"))?;
         let namespace = Self { handle };
         let end = namespace.within(|| tap::open(DEVICE))?.context(
             "cannot create a TAP device; /dev/net/tun has to be there, and this to run as root",
         )?;
-        let hardware = hardware_text(number);
-        let own = format!("{}/24", address(number));
-        ip(["-n", name, "link", "set", DEVICE, "address", &hardware])?;
-        ip(["-n", name, "addr", "add", &own, "dev", DEVICE])?;
-        ip(["-n", name, "link", "set", DEVICE, "up"])?;
-        ip(["-n", name, "link", "set", "lo", "up"])?;
+        let (hardware, own) = (hardware_text(number), address(number));
+        ip(&format!("-n {name} link set {DEVICE} address {hardware}"))?;
+        ip(&format!("-n {name} addr add {own}/24 dev {DEVICE}"))?;
+        ip(&format!("-n {name} link set {DEVICE} up"))?;
+        ip(&format!("-n {name} link set lo up"))?;
         // Use static ARP entries, because a failed resolution would outlast the fault that caused it.
         for other in (0..count).filter(|other| *other != number) {
             add_arp_entry(name, address(other), other)?;

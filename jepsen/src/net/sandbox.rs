@@ -34,25 +34,15 @@ pub fn enter() -> anyhow::Result<!> {
         command.args(["--user", "--map-root-user"]);
     }
     command
-        .args([
-            "--mount",
-            "--net",
-            "--pid",
-            "--fork",
-            "--kill-child=SIGKILL",
-        ])
-        .args(["--mount-proc", "--"])
+        .args("--mount --net --pid --fork --kill-child=SIGKILL --mount-proc --".split(' '))
         .arg(program)
         .args(std::env::args_os().skip(1))
         .arg(INSIDE);
     let status = command
         .status()
         .context("cannot start `setpriv` and `unshare` (package util-linux)")?;
-    exit(
-        status
-            .code()
-            .with_context(|| format!("the sandbox: {status}"))?,
-    )
+    let code = status.code();
+    exit(code.with_context(|| format!("the sandbox: {status}"))?)
 }
 
 /// Sets up the sandbox: mounts a private `/run` and brings up loopback.
@@ -61,5 +51,5 @@ pub fn set_up() -> anyhow::Result<()> {
     let none: Option<&CStr> = None;
     mount("none", "/run", "tmpfs", MountFlags::empty(), none)
         .context("cannot mount inside the sandbox")?;
-    namespace::ip(["link", "set", "lo", "up"])
+    namespace::ip("link set lo up")
 }

@@ -63,10 +63,8 @@ impl Sniffer {
             return ("address resolution and ICMP", None);
         }
         let Some(datagram) = Datagram::of(frame) else {
-            return (
-                "other",
-                Some(format!("a non-UDP frame: {:02x?}", head(frame))),
-            );
+            let head = &frame[..frame.len().min(40)];
+            return ("other", Some(format!("a non-UDP frame: {head:02x?}")));
         };
         let (from, to) = (datagram.source(), datagram.destination());
         let payload = datagram.payload();
@@ -77,33 +75,22 @@ impl Sniffer {
         if from.1 != self.port && to.1 != self.port {
             return ("other", complaint("UDP on another port"));
         }
-        let has_word = || self.words.iter().any(|(_, word)| contains(payload, word));
-        if from.1 != self.port && payload.len() == DIAL_BACK_BYTES && !has_word() {
+        let leak = self.words.iter().find(|(_, word)| contains(payload, word));
+        if from.1 != self.port && payload.len() == DIAL_BACK_BYTES && leak.is_none() {
             return ("dial-back probes", None);
         }
         // Only long headers can be checked. In short headers even the fixed bit is greased (RFC 9287).
         let is_long = payload.first().is_some_and(|first| first & 0x80 != 0);
-        if is_long
-            && payload
-                .get(1..5)
-                .is_none_or(|version| version != QUIC_VERSION)
-        {
-            return (
-                "other",
-                complaint("a long header of another version than QUIC 1"),
-            );
+        if is_long && payload.get(1..5) != Some(&QUIC_VERSION) {
+            let what = "a long header of another version than QUIC 1";
+            return ("other", complaint(what));
         }
-        if let Some((what, _)) = self.words.iter().find(|(_, word)| contains(payload, word)) {
+        if let Some((what, _)) = leak {
             return ("QUIC", complaint(&format!("{what} can be read")));
         }
         let readable = longest_readable(payload);
-        if readable > READABLE_MAX {
-            return (
-                "QUIC",
-                complaint(&format!("{readable} readable characters")),
-            );
-        }
-        ("QUIC", None)
+        let problem = (readable > READABLE_MAX).then(|| format!("{readable} readable characters"));
+        ("QUIC", problem.as_deref().and_then(complaint))
     }
 }
 
@@ -115,10 +102,6 @@ impl fmt::Display for Sniffer {
             .collect();
         write!(f, "{}", kinds.join(", "))
     }
-}
-
-fn head(frame: &[u8]) -> &[u8] {
-    &frame[..frame.len().min(40)]
 }
 
 fn contains(payload: &[u8], word: &[u8]) -> bool {
@@ -142,15 +125,10 @@ mod tests {
     /// QUIC is accepted. Secrets, plaintext, other ports and other protocols are reported.
     #[test]
     fn plaintext_is_detected() {
-        let ends = |port| {
-            (
-                (Ipv4Addr::new(10, 0, 0, 1), port),
-                (Ipv4Addr::new(10, 0, 0, 2), port),
-            )
-        };
+        let ends = |port| [1, 2].map(|host| (Ipv4Addr::new(10, 0, 0, host), port));
         let look = |port, payload: &[u8]| {
             let mut sniffer = Sniffer::new(7_700, [("the name".to_owned(), b"node-w5".to_vec())]);
-            let (from, to) = ends(port);
+            let [from, to] = ends(port);
             sniffer.look(&udp(from, to, payload));
             sniffer.found().len()
         };
@@ -162,7 +140,7 @@ mod tests {
         assert_eq!(look(7_700, &[b'a'; READABLE_MAX + 1]), 1);
         assert_eq!(look(53, b"\x40\x01\x02\x03"), 1);
         let mut sniffer = Sniffer::new(7_700, []);
-        let mut tcp = udp(ends(1).0, ends(1).1, b"");
+        let mut tcp = udp(ends(1)[0], ends(1)[1], b"");
         tcp[23] = 6;
         sniffer.look(&tcp);
         assert_eq!(sniffer.found().len(), 1);

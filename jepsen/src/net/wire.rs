@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -60,20 +60,11 @@ impl Tally {
 
     /// Returns the number of times that a rule affected a frame.
     pub fn touched(&self) -> u64 {
-        self.cut
-            + self.too_long
-            + self.lost
-            + self.delayed
-            + self.doubled
-            + self.reordered
-            + self.corrupted
+        self.effects().iter().map(|(count, _)| count).sum()
     }
-}
 
-impl std::fmt::Display for Tally {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} frames passed", self.passed)?;
-        for (count, what) in [
+    fn effects(&self) -> [(u64, &'static str); 7] {
+        [
             (self.cut, "cut"),
             (self.too_long, "too long"),
             (self.lost, "lost"),
@@ -81,7 +72,14 @@ impl std::fmt::Display for Tally {
             (self.doubled, "doubled"),
             (self.reordered, "reordered"),
             (self.corrupted, "corrupted"),
-        ] {
+        ]
+    }
+}
+
+impl std::fmt::Display for Tally {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} frames passed", self.passed)?;
+        for (count, what) in self.effects() {
             if count > 0 {
                 write!(f, ", {count} {what}")?;
             }
@@ -96,10 +94,11 @@ type UnderWay = Reverse<(Instant, u64, usize, Vec<u8>)>;
 /// A callback that receives every frame sent.
 type Watch = Box<dyn FnMut(&[u8]) + Send>;
 
+#[derive(Default)]
 struct Shared {
     ends: Vec<WireEnd>,
     /// Indexed by `sender * nodes + receiver`.
-    rules: RwLock<Vec<Rule>>,
+    rules: Mutex<Vec<Rule>>,
     /// The NAT routers, by the number of the node behind each.
     routers: Mutex<BTreeMap<usize, Masquerade>>,
     watch: Mutex<Option<Watch>>,
@@ -122,22 +121,17 @@ impl Wire {
         let count = ends.len();
         let shared = Arc::new(Shared {
             ends,
-            rules: RwLock::new(vec![Rule::default(); count * count]),
-            routers: Mutex::default(),
-            watch: Mutex::default(),
-            tally: Mutex::default(),
-            under_way: Mutex::default(),
-            changed: Condvar::new(),
-            number: AtomicU64::new(0),
-            down: AtomicBool::new(false),
+            rules: Mutex::new(vec![Rule::default(); count * count]),
+            ..Shared::default()
         });
-        let mut threads: Vec<_> = (0..count)
-            .map(|end| {
-                let shared = Arc::clone(&shared);
-                let rng = StdRng::seed_from_u64(seed ^ end as u64);
-                std::thread::spawn(move || shared.read(end, rng))
-            })
-            .collect();
+        let mut threads = Vec::new();
+        for end in 0..count {
+            let (shared, rng) = (
+                Arc::clone(&shared),
+                StdRng::seed_from_u64(seed ^ end as u64),
+            );
+            threads.push(std::thread::spawn(move || shared.read(end, rng)));
+        }
         let late = Arc::clone(&shared);
         threads.push(std::thread::spawn(move || late.deliver_late()));
         Self { shared, threads }
@@ -146,14 +140,8 @@ impl Wire {
     /// Atomically replaces all rules with `of(sender, receiver)`.
     pub fn set(&self, of: impl Fn(usize, usize) -> Rule) {
         let count = self.shared.ends.len();
-        let rules = (0..count * count)
-            .map(|at| of(at / count, at % count))
-            .collect();
-        *self
-            .shared
-            .rules
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = rules;
+        let rules = (0..count * count).map(|at| of(at / count, at % count));
+        *lock(&self.shared.rules) = rules.collect();
     }
 
     /// Puts `node` behind a NAT router.
@@ -243,8 +231,7 @@ impl Shared {
         free_at: &mut Instant,
         rng: &mut StdRng,
     ) {
-        let rule =
-            self.rules.read().unwrap_or_else(PoisonError::into_inner)[from * self.ends.len() + to];
+        let rule = lock(&self.rules)[from * self.ends.len() + to];
         let now = Instant::now();
         let mut backlog = free_at.saturating_duration_since(now);
         let fate = rule.decide(frame.len(), &mut backlog, rng);

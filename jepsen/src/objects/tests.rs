@@ -1,6 +1,7 @@
 //! Tests history parsing, and the checker against public histories with known verdicts.
 
 use super::*;
+use crate::verdict::Validity::{Invalid, Valid};
 
 fn judged(text: &str, keys: Keys) -> Finding {
     let history = History::parse(text).unwrap();
@@ -11,21 +12,13 @@ fn judged(text: &str, keys: Keys) -> Finding {
 #[test]
 fn public_histories_get_their_known_verdicts() {
     for (name, text, expected) in [
-        (
-            "etcd_000",
-            include_str!("porcupine/etcd_000.log"),
-            "invalid",
-        ),
-        ("etcd_002", include_str!("porcupine/etcd_002.log"), "valid"),
-        ("etcd_005", include_str!("porcupine/etcd_005.log"), "valid"),
-        (
-            "etcd_099",
-            include_str!("porcupine/etcd_099.log"),
-            "invalid",
-        ),
+        ("000", include_str!("porcupine/etcd_000.log"), Invalid),
+        ("002", include_str!("porcupine/etcd_002.log"), Valid),
+        ("005", include_str!("porcupine/etcd_005.log"), Valid),
+        ("099", include_str!("porcupine/etcd_099.log"), Invalid),
     ] {
         let finding = judged(text, Keys::None);
-        assert_eq!(finding.validity.to_string(), expected, "{name}: {finding}");
+        assert_eq!(finding.validity, expected, "{name}: {finding}");
     }
 }
 
@@ -44,12 +37,8 @@ fn keyed_histories_are_split() {
     assert_eq!(finding.detail, "3 operations on 2 registers");
     let crossed = text.replace(":read, :value [1 5]", ":read, :value [1 6]");
     let finding = judged(&crossed, Keys::InValue);
-    assert!(
-        finding
-            .detail
-            .contains("no order explains Read(Some(6)), called at event 5"),
-        "{finding}"
-    );
+    let expected = "no order explains Read(Some(6)), called at event 5";
+    assert!(finding.detail.contains(expected), "{finding}");
 }
 
 /// 24 unacknowledged writes have too many orderings to try, so the search must skip those that were never observed.
@@ -75,11 +64,7 @@ fn malformed_or_empty_history_is_unknown() {
     let text = "{:process 0, :type :invoke, :f :write, :value \"x\"}";
     let finding = judged(text, Keys::None);
     assert_eq!(finding.validity.to_string(), "unknown");
-    assert!(
-        finding
-            .detail
-            .starts_with("event 0: `\"x\"` is not a register value"),
-        "{finding}"
-    );
+    let expected = "event 0: `\"x\"` is not a register value";
+    assert!(finding.detail.starts_with(expected), "{finding}");
     assert_eq!(judged("", Keys::None).validity.to_string(), "unknown");
 }

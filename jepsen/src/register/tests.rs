@@ -5,18 +5,14 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::linear::Linearizability::{Exhausted, Linearizable, Violated};
-use crate::linear::{Budget, Linearizability, Timed, check};
-
-fn decide(history: &[Timed<RegisterOp>], budget: Budget) -> Linearizability {
-    check(&Register, history, budget)
-}
+use crate::linear::{Budget, Timed, check};
 
 const BUDGET: Budget = Budget {
     configurations: 1_000_000,
     time: Duration::from_secs(600),
 };
 
-fn timed(op: RegisterOp, called: i64, returned: impl Into<Option<i64>>) -> Timed<RegisterOp> {
+fn timed(op: RegisterOp, called: i64, returned: impl Into<Option<i64>>) -> Timed {
     Timed {
         op,
         called,
@@ -33,12 +29,12 @@ fn a_stale_read_is_found() {
         timed(RegisterOp::Read(Some(2)), 3, 4),
         timed(RegisterOp::Read(Some(1)), 5, 6),
     ];
-    assert_eq!(decide(&history, BUDGET), Violated(3));
+    assert_eq!(check(&history, BUDGET), Violated(3));
     // Reads concurrent with the write may see the old value and then the new value.
     history.swap(2, 3);
     (history[2].called, history[2].returned) = (3, Some(4));
     (history[3].called, history[3].returned) = (5, Some(6));
-    assert_eq!(decide(&history, BUDGET), Linearizable);
+    assert_eq!(check(&history, BUDGET), Linearizable);
 }
 
 /// A write of unknown outcome may take effect long after, or never, but not before it was called.
@@ -47,11 +43,11 @@ fn unknown_outcomes_stay_possible() {
     let maybe = timed(RegisterOp::Write(7), 2, None);
     let read = |value, at| timed(RegisterOp::Read(value), at, at + 1);
     let history = vec![maybe.clone(), read(None, 10), read(Some(7), 20)];
-    assert_eq!(decide(&history, BUDGET), Linearizable);
+    assert_eq!(check(&history, BUDGET), Linearizable);
     let history = vec![maybe.clone(), read(None, 10), read(None, 20)];
-    assert_eq!(decide(&history, BUDGET), Linearizable);
+    assert_eq!(check(&history, BUDGET), Linearizable);
     let history = vec![maybe, read(Some(7), 0)];
-    assert_eq!(decide(&history, BUDGET), Violated(1));
+    assert_eq!(check(&history, BUDGET), Violated(1));
 }
 
 #[test]
@@ -63,7 +59,7 @@ fn exhausted_budget_is_reported() {
         configurations: 10,
         ..BUDGET
     };
-    assert_eq!(decide(&history, small), Exhausted);
+    assert_eq!(check(&history, small), Exhausted);
 }
 
 /// The search must not try every ordering of forty concurrent reads, even if the history is invalid.
@@ -77,10 +73,10 @@ fn readers_are_cheap() {
         configurations: 100,
         ..BUDGET
     };
-    let found = decide(&history, small);
+    let found = check(&history, small);
     assert_eq!(found, Linearizable);
     history[7].op = RegisterOp::Read(Some(9));
-    assert_eq!(decide(&history, small), Violated(7));
+    assert_eq!(check(&history, small), Violated(7));
 }
 
 /// A correct history of 1,000 operations by eight clients is decided within the budget.
@@ -88,13 +84,13 @@ fn readers_are_cheap() {
 fn a_long_history_is_decided() {
     let mut rng = StdRng::seed_from_u64(5);
     let history = linearizable_history(&mut rng, 1_000, 8);
-    assert_eq!(decide(&history, BUDGET), Linearizable);
+    assert_eq!(check(&history, BUDGET), Linearizable);
 }
 
 /// Compares the search with the definition on 100,000 small random histories, both valid and invalid.
 #[test]
 fn the_search_agrees_with_brute_force() {
-    let (mut linearizable, mut violated) = (0, 0);
+    let mut linearizable = 0;
     for seed in 0..100_000 {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut history = linearizable_history(&mut rng, 6, 3);
@@ -107,29 +103,18 @@ fn the_search_agrees_with_brute_force() {
                 RegisterOp::Mismatch(value)
             };
         }
-        let expected = brute_force(&history, &mut Vec::new(), &None);
-        let found = decide(&history, BUDGET);
+        let expected = brute_force(&history, &mut Vec::new(), None);
+        let found = check(&history, BUDGET);
         assert_eq!(found == Linearizable, expected, "seed {seed}: {history:?}");
         assert_ne!(found, Exhausted);
-        if expected {
-            linearizable += 1
-        } else {
-            violated += 1
-        }
+        linearizable += usize::from(expected);
     }
-    assert!(
-        linearizable > 20_000 && violated > 20_000,
-        "{linearizable} and {violated} of 100000"
-    );
+    assert!((20_001..80_000).contains(&linearizable), "{linearizable}");
 }
 
 /// Generates a linearizable history of one register. One operation in ten is never acknowledged, and half of those have
 /// no effect.
-fn linearizable_history(
-    rng: &mut StdRng,
-    operations: usize,
-    clients: usize,
-) -> Vec<Timed<RegisterOp>> {
+fn linearizable_history(rng: &mut StdRng, operations: usize, clients: usize) -> Vec<Timed> {
     let mut free_at = vec![0_i64; clients];
     let mut spans: Vec<(i64, i64, i64)> = (0..operations)
         .map(|_| {
@@ -148,8 +133,8 @@ fn linearizable_history(
         let unknown = rng.random_bool(0.1);
         let op = random_op(rng, state);
         if !(unknown && rng.random_bool(0.5)) {
-            state = Register
-                .step(&state, &op)
+            state = op
+                .step(state)
                 .expect("the operation saw the register as it was");
         }
         history.push(timed(op, called, (!unknown).then_some(returned)));
@@ -170,28 +155,23 @@ fn random_op(rng: &mut StdRng, state: Option<i64>) -> RegisterOp {
 }
 
 /// Tries every order of every subset that contains all acknowledged operations.
-fn brute_force(history: &[Timed<RegisterOp>], order: &mut Vec<usize>, state: &Option<i64>) -> bool {
+fn brute_force(history: &[Timed], order: &mut Vec<usize>, state: Option<i64>) -> bool {
     let left: Vec<_> = (0..history.len()).filter(|i| !order.contains(i)).collect();
     if left.iter().all(|&i| history[i].returned.is_none()) {
         return true;
     }
     left.iter().any(|&next| {
         // No remaining operation may have returned before this operation was called.
-        let too_early = |&other: &usize| {
-            history[other]
-                .returned
-                .is_some_and(|at| at < history[next].called)
-        };
+        let called = history[next].called;
+        let too_early = |&other: &usize| history[other].returned.is_some_and(|at| at < called);
         if left.iter().any(too_early) {
             return false;
         }
-        Register
-            .step(state, &history[next].op)
-            .is_some_and(|after| {
-                order.push(next);
-                let found = brute_force(history, order, &after);
-                order.pop();
-                found
-            })
+        history[next].op.step(state).is_some_and(|after| {
+            order.push(next);
+            let found = brute_force(history, order, after);
+            order.pop();
+            found
+        })
     })
 }

@@ -1,8 +1,6 @@
 //! Submits pairs of dependent jobs. Some parents are preemptible, and some orders are repeated, possibly long after
 //! their job has finished.
 
-use std::time::Duration;
-
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::json;
@@ -65,7 +63,7 @@ impl Process<'_> {
             if given.len() > REMEMBERED {
                 given.remove(0);
             }
-            if !phase.wait(Duration::from_millis(self.rng.random_range(1_500..5_000))) {
+            if !self.rest(phase, 1_500..5_000) {
                 break;
             }
         }

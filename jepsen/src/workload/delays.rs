@@ -7,7 +7,6 @@ use rand::RngExt as _;
 use super::Process;
 use super::jobs::{JobOrder, short_match};
 use super::queue::KEY_PREFIX;
-use crate::client::RequestFailure;
 use crate::cluster::NodePlan;
 use crate::observed::ObservedPosition;
 use crate::phase::RunPhase;
@@ -50,7 +49,7 @@ impl Process<'_> {
                 };
                 self.submit_job("delay", &job, false)?;
             }
-            if !phase.wait(Duration::from_millis(self.rng.random_range(2_000..5_000))) {
+            if !self.rest(phase, 2_000..5_000) {
                 break;
             }
         }
@@ -60,9 +59,7 @@ impl Process<'_> {
     /// Reads a voter's applied index and cluster time. Returns `None` if the query fails.
     fn look(&mut self, voter: &NodePlan, path: &str) -> anyhow::Result<Option<ObservedPosition>> {
         let seen = self.operation("look", voter.to_edn(), |api| {
-            let answer = api.get(voter, path)?;
-            let position = ObservedPosition::from_json(&answer).map_err(RequestFailure::refused)?;
-            Ok(position.to_edn(&voter.name))
+            Ok(ObservedPosition::from_json(&api.get(voter, path)?)?.to_edn(&voter.name))
         })?;
         Ok(seen.as_ref().and_then(ObservedPosition::from_edn))
     }

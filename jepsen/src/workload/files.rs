@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Process, fresh_list};
 use crate::client::{Api, RequestFailure};
@@ -27,8 +27,7 @@ impl Process<'_> {
     /// Records the copies of the protected files twice a second, until the phase ends.
     pub fn count_copies_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for (key, value) in SETTINGS {
-            let order = Self::write_setting(key, value, &json!("any"), &Value::Null);
-            while !self.send_order(&order) && phase.wait(Duration::from_millis(500)) {}
+            while !self.set(key, value) && phase.wait(Duration::from_millis(500)) {}
         }
         let (clients, mut segments) = (self.clients, BTreeMap::new());
         while phase.wait(Duration::from_millis(500)) {
@@ -75,15 +74,8 @@ fn protected(
 }
 
 fn count(cluster: &Cluster, file: &str) -> Edn {
-    let holders = cluster
-        .nodes()
-        .iter()
-        .filter(|node| cluster.blob_path(node, file).exists());
-    Edn::map([
-        ("file", Edn::from(file.get(..12).unwrap_or(file))),
-        (
-            "voters",
-            Edn::Int(holders.map(|node| i64::from(node.voter)).sum()),
-        ),
-    ])
+    let holds = |node: &&NodePlan| node.voter && cluster.blob_path(node, file).exists();
+    let voters = cluster.nodes().iter().filter(holds).count() as i64;
+    let file = file.get(..12).unwrap_or(file);
+    Edn::map([("file", file.into()), ("voters", voters.into())])
 }

@@ -35,10 +35,8 @@ impl Counters {
         let mut counters = phase::lock(&self.0);
         let guarded = counters.entry(lock.to_owned()).or_default();
         guarded.seen = guarded.seen.max(token);
-        (
-            guarded.bare,
-            (guarded.seen == token).then_some(guarded.fenced),
-        )
+        let fenced = (guarded.seen == token).then_some(guarded.fenced);
+        (guarded.bare, fenced)
     }
 
     /// Writes back the values read, plus one. Returns true if the fenced counter accepted the write.
@@ -46,20 +44,16 @@ impl Counters {
         let mut counters = phase::lock(&self.0);
         let guarded = counters.entry(lock.to_owned()).or_default();
         guarded.bare = bare + 1;
-        match fenced.filter(|_| guarded.seen == token) {
-            Some(fenced) => {
-                guarded.fenced = fenced + 1;
-                true
-            }
-            None => false,
-        }
+        let accepted = fenced.filter(|_| guarded.seen == token);
+        guarded.fenced = accepted.map_or(guarded.fenced, |count| count + 1);
+        accepted.is_some()
     }
 }
 
 impl Process<'_> {
     /// Acquires locks and increments their counters until the phase ends, sometimes after the lock has expired.
     pub fn use_locks_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
-        while phase.wait(Duration::from_millis(self.rng.random_range(50..300))) {
+        while self.rest(phase, 50..300) {
             let lock = format!("lock-{}", self.rng.random_range(0..LOCKS));
             let ttl = self.rng.random_range(1_000..3_000);
             let node = self.any_voter();
@@ -107,14 +101,12 @@ impl Process<'_> {
         self.operation("count", held(lock, token), |_| {
             let (bare, fenced) = read;
             let taken = counters.write(lock, token, bare, fenced);
+            let fenced = fenced.filter(|_| taken).map(|count| count + 1);
             Ok(Edn::map([
                 ("lock", Edn::from(lock)),
                 ("token", Edn::Int(token)),
                 ("bare", Edn::Int(bare + 1)),
-                (
-                    "fenced",
-                    fenced.filter(|_| taken).map(|count| count + 1).into(),
-                ),
+                ("fenced", fenced.into()),
             ]))
         })?;
         Ok(())

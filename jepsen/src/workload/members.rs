@@ -30,36 +30,15 @@ struct VoterOrder {
 }
 
 impl VoterOrder {
-    fn remove(node: &str) -> Self {
-        Self {
-            f: "remove-voter",
-            order: json!({"remove": {"node": node}}),
-            targets: vec![(node.to_owned(), false)],
-        }
+    fn new(f: &'static str, order: Value, targets: &[(&str, bool)]) -> Self {
+        let owned = |&(node, votes): &(&str, bool)| (node.to_owned(), votes);
+        let targets = targets.iter().map(owned).collect();
+        Self { f, order, targets }
     }
 
     fn add(node: &str, address: &str) -> Self {
-        Self {
-            f: "add-voter",
-            order: json!({"add-voter": {"node": node, "address": address}}),
-            targets: vec![(node.to_owned(), true)],
-        }
-    }
-
-    fn learn(node: &str, address: &str) -> Self {
-        Self {
-            f: "add-learner",
-            order: json!({"add-learner": {"node": node, "address": address}}),
-            targets: Vec::new(),
-        }
-    }
-
-    fn replace(gone: &str, by: &str) -> Self {
-        Self {
-            f: "replace-voter",
-            order: json!({"replace": {"gone": gone, "by": by}}),
-            targets: vec![(gone.to_owned(), false), (by.to_owned(), true)],
-        }
+        let order = json!({"add-voter": {"node": node, "address": address}});
+        Self::new("add-voter", order, &[(node, true)])
     }
 
     fn to_edn(&self, index: Option<i64>) -> Edn {
@@ -80,7 +59,7 @@ impl Process<'_> {
     /// Changes the voter set until the phase ends. At most one original voter is missing at a time.
     pub fn change_members_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let mut known = Known::new();
-        while phase.wait(Duration::from_millis(self.rng.random_range(500..2_500))) {
+        while self.rest(phase, 500..2_500) {
             let Some(group) = self.group().filter(|_| self.discover_voters(&mut known)) else {
                 continue;
             };
@@ -96,17 +75,12 @@ impl Process<'_> {
         for voter in self.voters().iter().cycle() {
             self.operation("members", voter.to_edn(), |api| {
                 let answer = api.get(voter, "/v1/raft")?;
-                let group =
-                    ObservedMembership::from_json(&answer).map_err(RequestFailure::refused)?;
+                let group = ObservedMembership::from_json(&answer)?;
                 if !group.settled {
                     return Err(RequestFailure::Refused("a change is under way".to_owned()));
                 }
-                let voters = group.voters.iter().map(|id| Edn::from(id.as_str()));
-                Ok(Edn::map([
-                    ("node", Edn::from(voter.name.as_str())),
-                    ("index", Edn::Int(group.index)),
-                    ("voters", Edn::Vector(voters.collect())),
-                ]))
+                let voters = group.voters.iter().map(String::as_str).collect();
+                Ok(voter.with([("index", group.index.into()), ("voters", voters)]))
             })?;
             if !phase.wait(Duration::from_millis(150)) {
                 break;
@@ -165,12 +139,19 @@ impl Process<'_> {
         let (voters, missing): (Vec<_>, Vec<_>) = known.iter().partition(votes);
         let voter = voters.choose(&mut self.rng).map(|(id, _)| id.as_str())?;
         let Some((id, address)) = missing.first() else {
-            return Some(VoterOrder::remove(voter));
+            let order = json!({"remove": {"node": voter}});
+            return Some(VoterOrder::new("remove-voter", order, &[(voter, false)]));
         };
         let learns = group.learners.contains(id);
         Some(match (learns, self.rng.random_bool(0.6)) {
-            (true, true) => VoterOrder::replace(voter, id),
-            (false, true) => VoterOrder::learn(id, address),
+            (true, true) => {
+                let order = json!({"replace": {"gone": voter, "by": id}});
+                VoterOrder::new("replace-voter", order, &[(voter, false), (id, true)])
+            }
+            (false, true) => {
+                let order = json!({"add-learner": {"node": id, "address": address}});
+                VoterOrder::new("add-learner", order, &[])
+            }
             (_, false) => VoterOrder::add(id, address),
         })
     }

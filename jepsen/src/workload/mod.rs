@@ -16,7 +16,6 @@ mod states;
 mod tasks;
 mod watches;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
@@ -99,11 +98,11 @@ impl WorkloadKind {
 }
 
 /// The body of a client thread, which runs until the phase ends.
-pub type Work = fn(&mut Process<'_>, &RunPhase) -> anyhow::Result<()>;
+pub type Work<'a> = fn(&mut Process<'a>, &RunPhase) -> anyhow::Result<()>;
 
 pub struct Clients {
-    cluster: Arc<Cluster>,
-    recorder: Arc<Recorder>,
+    cluster: Cluster,
+    recorder: Recorder,
     configuration: String,
     next_process: AtomicI64,
     /// A counter that selects the current register and provides unique values to write.
@@ -122,7 +121,7 @@ pub struct Process<'a> {
 }
 
 impl Clients {
-    pub fn new(cluster: Arc<Cluster>, recorder: Arc<Recorder>, configuration: String) -> Self {
+    pub fn new(cluster: Cluster, recorder: Recorder, configuration: String) -> Self {
         Self {
             cluster,
             recorder,
@@ -146,68 +145,56 @@ impl Clients {
     }
 
     /// Returns one function per client thread: those of `workloads`, scaled by `threads`, and the read probes.
-    pub fn work(&self, workloads: &[WorkloadKind], threads: usize) -> Vec<Work> {
-        let mut work: Vec<Work> = Vec::new();
+    pub fn work(&self, workloads: &[WorkloadKind], threads: usize) -> Vec<Work<'_>> {
+        let mut work: Vec<Work<'_>> = Vec::new();
+        let mut add = |count, one| work.extend(vec![one; count]);
+        let half = threads.div_ceil(2);
         for workload in workloads {
             match workload {
                 WorkloadKind::Queue => {
-                    work.push(|process, phase| process.submit_until(phase));
-                    work.push(|process, phase| process.submit_until(phase));
-                    work.push(|process, phase| process.read_until(phase));
-                    work.push(|process, phase| process.chain_until(phase));
-                    work.push(|process, phase| process.delay_until(phase));
-                    work.push(|process, phase| process.watch_until(phase));
+                    add(2, Process::submit_until as Work<'_>);
+                    add(1, Process::read_until);
+                    add(1, Process::chain_until);
+                    add(1, Process::delay_until);
+                    add(1, Process::watch_until);
                 }
-                WorkloadKind::Register => {
-                    let one: Work = |process, phase| process.use_registers_until(phase);
-                    work.extend(vec![one; threads]);
-                }
-                WorkloadKind::Lock => {
-                    let one: Work = |process, phase| process.use_locks_until(phase);
-                    work.extend(vec![one; threads]);
-                }
-                WorkloadKind::Repeat => {
-                    let one: Work = |process, phase| process.repeat_until(phase);
-                    work.extend(vec![one; threads.div_ceil(2)]);
-                }
+                WorkloadKind::Register => add(threads, Process::use_registers_until),
+                WorkloadKind::Lock => add(threads, Process::use_locks_until),
+                WorkloadKind::Repeat => add(half, Process::repeat_until),
                 // Use a single writer, whose acknowledgements are compared with the reads.
                 WorkloadKind::Members => {
-                    work.push(|process, phase| process.change_members_until(phase));
-                    work.push(|process, phase| process.read_members_until(phase));
+                    add(1, Process::change_members_until);
+                    add(1, Process::read_members_until);
                 }
-                WorkloadKind::Watch => {
-                    let one: Work = |process, phase| process.watch_until(phase);
-                    work.extend(vec![one; threads.div_ceil(2)]);
-                }
-                WorkloadKind::Files => {
-                    work.push(|process, phase| process.count_copies_until(phase))
-                }
-                WorkloadKind::Tasks => {
-                    let one: Work = |process, phase| process.run_tasks_until(phase);
-                    work.extend(vec![one; threads.div_ceil(2)]);
-                }
+                WorkloadKind::Watch => add(half, Process::watch_until),
+                WorkloadKind::Files => add(1, Process::count_copies_until),
+                WorkloadKind::Tasks => add(half, Process::run_tasks_until),
                 // Two clients judge concurrently, so that either may act on a stale champion.
                 WorkloadKind::Model => {
-                    work.push(|process, phase| process.train_until(phase));
-                    work.push(|process, phase| process.judge_until(phase));
-                    work.push(|process, phase| process.judge_until(phase));
-                    work.push(|process, phase| process.watch_until(phase));
+                    add(1, Process::train_until);
+                    add(2, Process::judge_until);
+                    add(1, Process::watch_until);
                 }
             }
         }
-        if workloads
-            .iter()
-            .any(|of| matches!(of, WorkloadKind::Lock | WorkloadKind::Repeat))
-        {
-            work.push(|process, phase| process.read_changes_until(phase));
+        if workloads.contains(&WorkloadKind::Lock) || workloads.contains(&WorkloadKind::Repeat) {
+            add(1, Process::read_changes_until);
         }
-        work.push(|process, phase| process.ask_leader_until(phase));
-        work.push(|process, phase| process.look_until(phase));
+        add(1, Process::ask_leader_until);
+        add(1, Process::look_until);
         work
     }
 }
 
-impl Process<'_> {
+impl<'a> Process<'a> {
+    pub fn cluster(&self) -> &'a Cluster {
+        &self.clients.cluster
+    }
+
+    pub fn recorder(&self) -> &'a Recorder {
+        &self.clients.recorder
+    }
+
     /// Records the final reads from every voter after the faults.
     pub fn read_finally(&mut self, workloads: &[WorkloadKind]) -> anyhow::Result<()> {
         let has = |workload| workloads.contains(&workload);
@@ -216,7 +203,9 @@ impl Process<'_> {
             self.read_queue_finally()?;
         }
         if has(WorkloadKind::Model) {
-            self.read_models()?;
+            for _ in self.voters() {
+                self.models()?;
+            }
         }
         for voter in self.voters() {
             self.read_changes(&voter)?;
@@ -245,6 +234,16 @@ impl Process<'_> {
         json!({"write-setting": {
             "key": key, "value": value, "expected": expected, "author": "jepsen", "guard": guard,
         }})
+    }
+
+    /// Builds an order that writes a setting unconditionally.
+    fn overwrite(key: &str, value: &str) -> Value {
+        Self::write_setting(key, value, &json!("any"), &Value::Null)
+    }
+
+    /// Sleeps for a random number of milliseconds. Returns false if the phase ended first.
+    fn rest(&mut self, phase: &RunPhase, millis: std::ops::Range<u64>) -> bool {
+        phase.wait(Duration::from_millis(self.rng.random_range(millis)))
     }
 
     /// Runs `act` and records its invocation and outcome. The client takes a new number after an unknown outcome.
@@ -308,7 +307,7 @@ fn unreadable_line(line: &str, error: &anyhow::Error) -> RequestFailure {
 
 /// Returns the list in a response, or an error if the read was not linearizable.
 fn fresh_list(answer: &Value) -> Result<&Vec<Value>, RequestFailure> {
-    let linearizable = crate::observed::is_linearizable(answer).map_err(RequestFailure::refused)?;
+    let linearizable = crate::observed::is_linearizable(answer)?;
     if !linearizable {
         return Err(RequestFailure::Refused("stale".to_owned()));
     }

@@ -1,18 +1,14 @@
 //! The model workload. Workers play, train and evaluate, while two clients judge candidates and occasionally reject or
 //! roll back a model. It uses a configuration that the cluster does not train, so the scheduler does not interfere.
 
-use std::time::Duration;
-
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
 use super::jobs::{JobOrder, selfplay};
-use super::queue::JOBS_LISTED;
 use super::{Process, fresh_list, unreadable};
-use crate::client::RequestFailure;
 use crate::edn::Edn;
-use crate::observed::{ObservedJob, ObservedModel, ObservedQueue};
+use crate::observed::{ObservedJob, ObservedModel};
 use crate::phase::RunPhase;
 
 /// The key prefix of this workload's jobs. The run does not wait for them to finish.
@@ -93,7 +89,7 @@ impl Process<'_> {
     pub fn train_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let configuration = self.model_configuration();
         let mut count = 0;
-        while phase.wait(Duration::from_millis(self.rng.random_range(200..600))) {
+        while self.rest(phase, 200..600) {
             let Some(training_state) = self.training_state()? else {
                 continue;
             };
@@ -119,20 +115,16 @@ impl Process<'_> {
     pub fn judge_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         // The previous view, used to send some orders with a stale expected champion.
         let mut before = TrainingState::default();
-        while phase.wait(Duration::from_millis(self.rng.random_range(300..1_200))) {
+        while self.rest(phase, 300..1_200) {
             let Some(training_state) = self.training_state()? else {
                 continue;
             };
             let (candidates, former) = (training_state.candidates(), training_state.former());
-            let (roll, has_champion) = (
-                self.rng.random_range(0..100),
-                training_state.champion().is_some(),
-            );
+            let roll = self.rng.random_range(0..100);
+            let has_champion = training_state.champion().is_some();
             let model = |of: &&ObservedModel| of.model.clone();
-            match (
-                candidates.choose(&mut self.rng),
-                former.choose(&mut self.rng),
-            ) {
+            let candidate = candidates.choose(&mut self.rng);
+            match (candidate, former.choose(&mut self.rng)) {
                 (_, Some(former)) if roll < 4 => {
                     self.decide("roll-back", "roll-back-model", &model(former))?;
                 }
@@ -150,35 +142,22 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Records the final model lists after the faults.
-    pub(super) fn read_models(&mut self) -> anyhow::Result<()> {
-        for _ in self.voters() {
-            self.models()?;
-        }
-        Ok(())
-    }
-
     fn model_configuration(&self) -> &'static str {
         let learnt = self.clients.configuration.as_str();
         let mut free = CONFIGURATIONS.into_iter().filter(|of| *of != learnt);
         free.next().unwrap_or(CONFIGURATIONS[0])
     }
 
-    fn models(&mut self) -> anyhow::Result<Option<Vec<ObservedModel>>> {
+    pub(super) fn models(&mut self) -> anyhow::Result<Option<Vec<ObservedModel>>> {
         let voter = self.any_voter();
         let mut models = None;
         self.operation("models", voter.to_edn(), |api| {
             let answer = api.get(&voter, "/v1/models")?;
             let list = fresh_list(&answer)?.iter().map(ObservedModel::from_json);
-            let list: Vec<_> = list
-                .collect::<anyhow::Result<_>>()
-                .map_err(RequestFailure::refused)?;
+            let list: Vec<_> = list.collect::<anyhow::Result<_>>()?;
             let recorded = list.iter().map(ObservedModel::to_edn).collect();
             models = Some(list);
-            Ok(Edn::map([
-                ("node", Edn::from(voter.name.as_str())),
-                ("models", Edn::Vector(recorded)),
-            ]))
+            Ok(voter.with([("models", Edn::Vector(recorded))]))
         })?;
         Ok(models)
     }
@@ -190,11 +169,8 @@ impl Process<'_> {
             return Ok(None);
         };
         models.retain(|model| model.configuration == configuration);
-        let path = format!("/v1/jobs?limit={JOBS_LISTED}");
         let voter = self.any_voter();
-        let jobs = self.api.get(&voter, &path).ok();
-        let jobs = jobs.and_then(|answer| ObservedQueue::from_json(&answer).ok());
-        let Some(queue) = jobs.filter(|queue| queue.linearizable) else {
+        let Some(queue) = self.newest_jobs(&voter) else {
             return Ok(None);
         };
         let ours = |job: &&ObservedJob| {
@@ -276,26 +252,18 @@ mod tests {
     #[test]
     fn jobs_follow_the_training_loop() {
         let mut training_state = TrainingState::default();
-        let next = |training_state: &TrainingState| {
-            training_state
-                .next_job()
-                .map(|(kind, payload, _)| (kind, payload))
-        };
+        let next = TrainingState::next_job;
         assert_eq!(next(&training_state).unwrap().0, "selfplay");
         training_state.busy.push("selfplay".to_owned());
         assert_eq!(next(&training_state), None);
         training_state.segments = vec![("s1".to_owned(), 7), ("s2".to_owned(), 5)];
-        let (kind, payload) = next(&training_state).unwrap();
-        assert_eq!(
-            (kind, &payload["rows"], &payload["parent"]),
-            ("train", &json!(12), &Value::Null)
-        );
+        let (kind, payload, _) = next(&training_state).unwrap();
+        assert_eq!((kind, &payload["rows"]), ("train", &json!(12)));
+        assert_eq!(payload["parent"], Value::Null);
         training_state.models = vec![model("b", "candidate"), model("a", "promoted")];
-        let (kind, payload) = next(&training_state).unwrap();
-        assert_eq!(
-            (kind, &payload["opponent"]["model"]["model"]),
-            ("evaluate", &json!("a"))
-        );
+        let (kind, payload, _) = next(&training_state).unwrap();
+        assert_eq!(kind, "evaluate");
+        assert_eq!(payload["opponent"]["model"]["model"], "a");
         training_state.models = vec![model("b", "rejected"), model("a", "promoted")];
         assert_eq!(next(&training_state).unwrap().1["parent"], "b");
     }

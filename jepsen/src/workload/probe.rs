@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Process;
-use crate::client::RequestFailure;
 use crate::cluster::NodePlan;
 use crate::observed::{ObservedLeader, ObservedRaftStatus};
 use crate::phase::RunPhase;
@@ -15,12 +14,10 @@ const WRITE_EVERY: Duration = Duration::from_millis(100);
 impl Process<'_> {
     /// Writes to voter `number` until the phase ends, to measure that voter's outages.
     pub fn probe_writes_until(&mut self, number: usize, phase: &RunPhase) -> anyhow::Result<()> {
-        let Some(voter) = self.voters().get(number).cloned() else {
-            return Ok(());
-        };
+        let voter = self.voters().swap_remove(number);
         let key = format!("probe-{}", voter.name);
         for count in 0_u64.. {
-            let order = Self::write_setting(&key, &count.to_string(), &json!("any"), &Value::Null);
+            let order = Self::overwrite(&key, &count.to_string());
             self.give("probe", voter.to_edn(), &voter, &order)?;
             if !phase.wait(WRITE_EVERY) {
                 break;
@@ -33,7 +30,10 @@ impl Process<'_> {
     pub fn ask_leader_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let voters = self.voters();
         for voter in voters.iter().cycle() {
-            self.ask_leader(voter)?;
+            self.operation("leader", voter.to_edn(), |api| {
+                let leader = ObservedLeader::from_json(&api.get(voter, "/v1/leader")?)?;
+                Ok(leader.to_edn(&voter.name))
+            })?;
             if !phase.wait(Duration::from_millis(200)) {
                 break;
             }
@@ -74,11 +74,7 @@ impl Process<'_> {
         self.voters().iter().find_map(|voter| self.leader_by(voter))
     }
 
-    pub fn confirms_a_leader(&self, node: &NodePlan) -> bool {
-        self.leader_by(node).is_some()
-    }
-
-    fn leader_by(&self, node: &NodePlan) -> Option<String> {
+    pub fn leader_by(&self, node: &NodePlan) -> Option<String> {
         let answer = self.api.get(node, "/v1/leader").ok()?;
         let leader = ObservedLeader::from_json(&answer).ok()?;
         leader.name.filter(|_| leader.confirmed)
@@ -110,10 +106,9 @@ impl Process<'_> {
         }
     }
 
-    /// Writes `value` to an otherwise unused setting. Returns true if a voter acknowledged the write.
-    pub fn write_long(&self, value: &str) -> bool {
-        let (any, free) = (json!("any"), Value::Null);
-        self.send_order(&Self::write_setting("long", value, &any, &free))
+    /// Writes a setting. Returns true if a voter acknowledged the write.
+    pub fn set(&self, key: &str, value: &str) -> bool {
+        self.send_order(&Self::overwrite(key, value))
     }
 
     /// Sends a membership order. The response says whether the change is complete.
@@ -124,21 +119,11 @@ impl Process<'_> {
             Err(why) => Err(why.to_string()),
         }
     }
-
-    fn ask_leader(&mut self, voter: &NodePlan) -> anyhow::Result<()> {
-        self.operation("leader", voter.to_edn(), |api| {
-            let answer = api.get(voter, "/v1/leader")?;
-            let leader = ObservedLeader::from_json(&answer).map_err(RequestFailure::refused)?;
-            Ok(leader.to_edn(&voter.name))
-        })?;
-        Ok(())
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::Path;
-    use std::sync::Arc;
 
     use super::*;
     use crate::client::tests::{node, serve};
@@ -154,14 +139,10 @@ mod tests {
             wire: Wire::start(Vec::new(), 1),
             reaper: None,
         };
-        let binaries = Binaries {
-            tested: "/bin/true".into(),
-            other: None,
-            old: None,
-        };
+        let binaries = Binaries::only("/bin/true".into());
         let cluster = Cluster::create(binaries, folder, site, 1).unwrap();
         let recorder = Recorder::new(Box::new(std::io::sink()));
-        Clients::new(Arc::new(cluster), Arc::new(recorder), String::new())
+        Clients::new(cluster, recorder, String::new())
     }
 
     fn raft(members: &str) -> String {

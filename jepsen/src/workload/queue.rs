@@ -1,12 +1,9 @@
 //! The queue workload: submits matches, lists jobs and counts games.
 
-use std::time::Duration;
-
-use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::{Process, unreadable};
-use crate::client::RequestFailure;
+use crate::client::{Api, RequestFailure};
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
 use crate::observed::{ObservedJob, ObservedQueue, is_linearizable};
@@ -26,7 +23,7 @@ impl Process<'_> {
         for count in 0_u64.. {
             let key = format!("{KEY_PREFIX}-{}-{count}", self.number);
             self.submit(&key)?;
-            if !phase.wait(Duration::from_millis(self.rng.random_range(1_500..5_000))) {
+            if !self.rest(phase, 1_500..5_000) {
                 break;
             }
         }
@@ -34,7 +31,7 @@ impl Process<'_> {
     }
 
     pub fn read_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
-        while phase.wait(Duration::from_millis(self.rng.random_range(300..900))) {
+        while self.rest(phase, 300..900) {
             let voter = self.any_voter();
             self.read_jobs("jobs", &voter, 1)?;
         }
@@ -56,19 +53,19 @@ impl Process<'_> {
     /// Returns the number of unfinished harness jobs, plus one until a self-play job has produced games to count.
     /// Returns `None` if no voter can serve a linearizable read.
     pub fn unfinished(&self) -> Option<usize> {
-        let path = format!("/v1/jobs?limit={JOBS_LISTED}");
-        let look = |voter: &NodePlan| {
-            let answer = self.api.get(voter, &path).ok()?;
-            let queue = ObservedQueue::from_json(&answer).ok()?;
-            let left = |job: &&ObservedJob| is_ours(job) && !job.is_over();
-            let made_games = queue
-                .jobs
-                .iter()
-                .any(|job| job.kind == "selfplay" && job.state == "done");
-            let count = || queue.jobs.iter().filter(left).count() + usize::from(!made_games);
-            queue.linearizable.then(count)
-        };
-        self.voters().iter().find_map(look)
+        let voters = self.voters();
+        let queue = voters.iter().find_map(|voter| self.newest_jobs(voter))?;
+        let is_ours = |key: &String| key.contains(KEY_PREFIX);
+        let is_left = |job: &&ObservedJob| job.key.as_ref().is_some_and(is_ours) && !job.is_over();
+        let made_games = |job: &ObservedJob| job.kind == "selfplay" && job.state == "done";
+        let left = queue.jobs.iter().filter(is_left).count();
+        Some(left + usize::from(!queue.jobs.iter().any(made_games)))
+    }
+
+    /// Returns the first page of the queue, if the voter can serve a linearizable read.
+    pub(super) fn newest_jobs(&self, voter: &NodePlan) -> Option<ObservedQueue> {
+        let queue = jobs_page(&self.api, voter, "").ok()?;
+        queue.linearizable.then_some(queue)
     }
 
     fn submit(&mut self, key: &str) -> anyhow::Result<()> {
@@ -80,34 +77,24 @@ impl Process<'_> {
             "games": MATCH_GAMES,
             "key": key,
         });
-        let invoke = Edn::map([
-            ("node", Edn::from(voter.name.as_str())),
-            ("key", Edn::from(key)),
-        ]);
+        let invoke = voter.with([("key", Edn::from(key))]);
         self.operation("submit", invoke, |api| {
             let answer = api.post(&voter, "/v1/matches", &body)?;
-            let jobs = job_numbers(&answer).ok_or_else(|| unreadable(&answer))?;
-            Ok(Edn::map([
-                ("key", Edn::from(key)),
-                ("jobs", Edn::from_iter(jobs)),
-            ]))
+            let jobs = numbers(&answer["answer"]).ok_or_else(|| unreadable(&answer))?;
+            let jobs = Edn::from_iter(jobs);
+            Ok(Edn::map([("key", key.into()), ("jobs", jobs)]))
         })?;
         Ok(())
     }
 
     fn read_jobs(&mut self, f: &str, voter: &NodePlan, pages: usize) -> anyhow::Result<()> {
         self.operation(f, voter.to_edn(), |api| {
-            let read = |rest: &str| {
-                let answer = api.get(voter, &format!("/v1/jobs?limit={JOBS_LISTED}{rest}"))?;
-                ObservedQueue::from_json(&answer)
-                    .map_err(|error| RequestFailure::Refused(format!("{error:#}")))
-            };
-            let mut queue = read("")?;
+            let mut queue = jobs_page(api, voter, "")?;
             for page in 1..pages {
                 let Some(last) = queue.jobs.get(page * JOBS_LISTED - 1) else {
                     break;
                 };
-                let older = read(&format!("&before=j{}", last.id))?;
+                let older = jobs_page(api, voter, &format!("&before=j{}", last.id))?;
                 queue.linearizable &= older.linearizable;
                 queue.jobs.extend(older.jobs);
             }
@@ -120,7 +107,7 @@ impl Process<'_> {
         let configuration = self.clients.configuration.clone();
         self.operation("games", voter.to_edn(), |api| {
             let answer = api.get(voter, "/v1/progress")?;
-            let linearizable = is_linearizable(&answer).map_err(RequestFailure::refused)?;
+            let linearizable = is_linearizable(&answer)?;
             let loops = answer["answer"]
                 .as_array()
                 .ok_or_else(|| unreadable(&answer))?;
@@ -129,8 +116,7 @@ impl Process<'_> {
                 .find(|of| of["configuration"] == configuration.as_str());
             let games = ours.map_or(Some(0), |of| of["games"].as_i64());
             let games = games.ok_or_else(|| unreadable(&answer))?;
-            Ok(Edn::map([
-                ("node", Edn::from(voter.name.as_str())),
+            Ok(voter.with([
                 ("linearizable", Edn::Bool(linearizable)),
                 ("configuration", Edn::from(configuration.as_str())),
                 ("games", Edn::Int(games)),
@@ -140,14 +126,9 @@ impl Process<'_> {
     }
 }
 
-fn is_ours(job: &ObservedJob) -> bool {
-    job.key
-        .as_deref()
-        .is_some_and(|key| key.contains(KEY_PREFIX))
-}
-
-fn job_numbers(answer: &Value) -> Option<Vec<i64>> {
-    numbers(&answer["answer"])
+fn jobs_page(api: &Api, voter: &NodePlan, rest: &str) -> Result<ObservedQueue, RequestFailure> {
+    let answer = api.get(voter, &format!("/v1/jobs?limit={JOBS_LISTED}{rest}"))?;
+    Ok(ObservedQueue::from_json(&answer)?)
 }
 
 /// Parses a list of job ids such as `j42`.

@@ -1,7 +1,5 @@
 //! The register workload. Each register is a setting that is used for a limited number of operations.
 
-use std::time::Duration;
-
 use rand::RngExt as _;
 use serde_json::{Value, json};
 
@@ -28,7 +26,7 @@ struct Held {
 impl Process<'_> {
     pub fn use_registers_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let mut held: Option<Held> = None;
-        while phase.wait(Duration::from_millis(self.rng.random_range(10..120))) {
+        while self.rest(phase, 10..120) {
             let turn = self.next_turn();
             let key = turn / OPERATIONS_OF_REGISTER;
             let node = self.any_voter();
@@ -53,8 +51,7 @@ impl Process<'_> {
 
     fn write_register(&mut self, node: &NodePlan, key: i64, value: i64) -> anyhow::Result<()> {
         let written = pair(key, Edn::Int(value));
-        let order =
-            Self::write_setting(&name(key), &value.to_string(), &json!("any"), &Value::Null);
+        let order = Self::overwrite(&name(key), &value.to_string());
         self.give("write", written, node, &order)
     }
 

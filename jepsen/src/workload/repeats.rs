@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Process, fresh_list, unreadable};
 use crate::client::{Api, RequestFailure};
@@ -18,18 +18,15 @@ const TIMES: usize = 4;
 
 impl Process<'_> {
     pub fn repeat_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
-        while phase.wait(Duration::from_millis(self.rng.random_range(50..300))) {
+        while self.rest(phase, 50..300) {
             let number = self.next_turn();
             let client: u64 = self.rng.random();
             let key = format!("once-{}", number % KEYS);
-            let order = Self::write_setting(&key, &number.to_string(), &json!("any"), &Value::Null);
+            let order = Self::overwrite(&key, &number.to_string());
             let mut nodes: Vec<_> = self.voters().into_iter().cycle().take(TIMES).collect();
             nodes.shuffle(&mut self.rng);
-            let value = Edn::map([
-                ("key", Edn::from(key.as_str())),
-                ("order", Edn::Int(number)),
-            ]);
-            self.operation("repeat", value, |api| {
+            let about = || [("key", Edn::from(key.as_str())), ("order", number.into())];
+            self.operation("repeat", Edn::map(about()), |api| {
                 let mut replies = Vec::new();
                 let mut trouble = None;
                 // Send in concurrent pairs, each to one or two nodes.
@@ -43,11 +40,10 @@ impl Process<'_> {
                 }
                 match trouble {
                     Some(why) if replies.is_empty() => Err(why),
-                    _ => Ok(Edn::map([
-                        ("key", Edn::from(key.as_str())),
-                        ("order", Edn::Int(number)),
-                        ("replies", Edn::Vector(replies)),
-                    ])),
+                    _ => {
+                        let [key, order] = about();
+                        Ok(Edn::map([key, order, ("replies", Edn::Vector(replies))]))
+                    }
                 }
             })?;
         }
@@ -82,10 +78,7 @@ impl Process<'_> {
                     change["value"].as_str().into(),
                 ]));
             }
-            Ok(Edn::map([
-                ("node", Edn::from(voter.name.as_str())),
-                ("changes", Edn::Vector(changes)),
-            ]))
+            Ok(voter.with([("changes", Edn::Vector(changes))]))
         })?;
         Ok(())
     }
@@ -95,10 +88,7 @@ impl Process<'_> {
         self.operation("final-settings", voter.to_edn(), |api| {
             let answer = api.get(voter, "/v1/settings")?;
             fresh_list(&answer)?;
-            Ok(Edn::map([
-                ("node", Edn::from(voter.name.as_str())),
-                ("settings", Edn::from(answer["answer"].to_string().as_str())),
-            ]))
+            Ok(voter.with([("settings", Edn::from(answer["answer"].to_string().as_str()))]))
         })?;
         Ok(())
     }

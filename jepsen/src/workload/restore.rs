@@ -1,7 +1,7 @@
 //! The end of the tasks workload: a backup, the loss of all disks, and a restore as the manual describes it.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::Process;
@@ -24,7 +24,9 @@ impl Process<'_> {
         // Whatever these reads return is acknowledged, and so it has to be in the backup.
         self.read_all("result", &self.accepted(), false)?;
         let voter = self.any_voter();
-        let mut create = self.riftmesh(&["backup", "create", "--addr", &voter.http.to_string()]);
+        let mut create =
+            self.cluster()
+                .command(&["backup", "create", "--addr", &voter.http.to_string()]);
         let is_made = self.run_command("backup", &voter, create.arg(folder.join(BACKUP)))?;
         self.submit_some()?;
         let id = |voter: &NodePlan| self.own_id(voter).unwrap_or_default();
@@ -34,10 +36,11 @@ impl Process<'_> {
     /// Empties the disks of all nodes, which must be stopped, and restores the backup in place of the voters `lost`.
     pub fn lose_all_and_restore(&mut self, folder: &Path, lost: &[String]) -> anyhow::Result<()> {
         let (cluster, voters) = (&self.clients.cluster, self.voters());
-        let (nodes, first) = (0..cluster.nodes().len(), &voters[0]);
-        nodes.clone().try_for_each(|number| cluster.wipe(number))?;
+        let first = &voters[0];
+        (0..cluster.nodes().len()).try_for_each(|number| cluster.wipe(number))?;
         let mut restore =
-            self.riftmesh(&["backup", "restore", "--listen", &first.mesh.to_string()]);
+            self.cluster()
+                .command(&["backup", "restore", "--listen", &first.mesh.to_string()]);
         restore.arg("--dir").arg(folder.join(&first.name));
         if !self.run_command("restore", first, restore.arg(folder.join(BACKUP)))? {
             return Ok(());
@@ -61,9 +64,7 @@ impl Process<'_> {
         self.read_all("restored", &kept, false)?;
         self.submit_some()?;
         offer_tasks(folder, true)?;
-        nodes
-            .into_iter()
-            .try_for_each(|number| cluster.start(number))?;
+        cluster.start_all()?;
         let new = self.accepted().into_iter();
         kept.extend(new.filter(|(index, ..)| *index >= history.events.len()));
         self.read_all("finished", &kept, true)?;
@@ -117,12 +118,6 @@ impl Process<'_> {
             }
             RunPhase::default().wait(Duration::from_secs(1));
         }
-    }
-
-    fn riftmesh(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.clients.cluster.binaries().tested);
-        command.args(arguments).stdin(Stdio::null());
-        command
     }
 
     /// Runs a command on a node's machine, and records what it printed. Returns true if it succeeded.

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use super::Process;
-use crate::client::RequestFailure;
 use crate::edn::Edn;
 use crate::phase::RunPhase;
 
@@ -37,10 +36,8 @@ impl Process<'_> {
         }
         for (number, plan) in voters {
             self.operation("final-state", plan.to_edn(), |_| {
-                let state = cluster.inspect_state(number);
-                let state = state.map_err(|error| RequestFailure::Refused(format!("{error:#}")))?;
-                Ok(Edn::map([
-                    ("node", Edn::from(plan.name.as_str())),
+                let state = cluster.inspect_state(number)?;
+                Ok(plan.with([
                     ("index", Edn::from_json(&state["last"][1])),
                     ("hash", Edn::from_json(&state["hash"])),
                     ("violations", Edn::from_json(&state["violations"])),

@@ -98,8 +98,7 @@ impl Process<'_> {
             settings.push((&state, "paused"));
         }
         for (key, value) in settings {
-            let order = Self::write_setting(key, value, &json!("any"), &Value::Null);
-            let is_set = RunPhase::default().wait_until(PATIENCE, || self.send_order(&order));
+            let is_set = RunPhase::default().wait_until(PATIENCE, || self.set(key, value));
             ensure!(is_set, "the cluster did not take the setting {key}");
         }
         Ok(())
@@ -108,7 +107,7 @@ impl Process<'_> {
     /// Submits tasks and reads them until the phase ends. A failed submission is repeated under its name.
     pub fn run_tasks_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let (mut next, mut unfinished) = (self.new_task(), VecDeque::new());
-        while phase.wait(Duration::from_millis(self.rng.random_range(200..800))) {
+        while self.rest(phase, 200..800) {
             if unfinished.len() < UNFINISHED_MAX
                 && let Some(id) = self.submit_task(next)?
             {

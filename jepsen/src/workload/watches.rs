@@ -24,7 +24,7 @@ const FINAL_WATCH: Duration = Duration::from_secs(2);
 impl Process<'_> {
     pub fn watch_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let mut seen = None;
-        while phase.wait(Duration::from_millis(self.rng.random_range(20..300))) {
+        while self.rest(phase, 20..300) {
             let time = Duration::from_millis(self.rng.random_range(1_000..5_000));
             seen = self.watch(seen, time)?;
         }
@@ -50,8 +50,7 @@ impl Process<'_> {
         let from = seen.as_ref().and_then(|seen| seen.by.as_deref());
         let revision = seen.as_ref().and_then(|seen| seen.revision);
         let recorded = |lines: Option<Vec<Edn>>| {
-            Edn::map([
-                ("node", Edn::from(voter.name.as_str())),
+            voter.with([
                 ("from", from.into()),
                 ("after", Edn::Int(after)),
                 ("revision", revision.into()),

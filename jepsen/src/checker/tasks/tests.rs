@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::checker::builder::HistoryBuilder;
+use crate::history::Actor;
 use crate::verdict::Validity::{self, Invalid, Unknown, Valid};
 
 fn verdicts(history: &History) -> [Validity; 4] {
@@ -17,38 +18,28 @@ fn verdicts(history: &History) -> [Validity; 4] {
 /// Returns the verdicts on a run with an array that is half done at the backup, a job that is lost, and a new one.
 /// `plant` gets each step's label, and may change the value that it returned or make it fail.
 fn run(start: HistoryBuilder, plant: impl Fn(&str, Edn) -> Option<Edn>) -> [Validity; 4] {
-    let [array, lost, new] =
-        [(1, 2), (2, 0), (3, 0)].map(|(number, members)| TaskSubmission { number, members });
+    let half_done = |status| read(ARRAY, status, &["result 1", "output 1"]);
     let steps = [
-        ("task", array, array.to_edn(Some(1))),
-        (
-            "result",
-            array,
-            read(array, "processing", &["result 1", "output 1"]),
-        ),
-        ("backup", array, Edn::Nil),
-        ("task lost", lost, lost.to_edn(Some(5))),
-        ("result late", array, read(array, "completed", &[])),
-        ("restore", array, Edn::Nil),
-        (
-            "restored",
-            array,
-            read(array, "queued", &["result 1", "output 1"]),
-        ),
-        ("task new", new, new.to_edn(Some(900))),
-        ("finished", array, read(array, "completed", &[])),
-        ("finished new", new, read(new, "completed", &[])),
+        ("task", ARRAY, ARRAY.to_edn(Some(1))),
+        ("result", ARRAY, half_done("processing")),
+        ("backup", ARRAY, Edn::Nil),
+        ("task lost", single(2), single(2).to_edn(Some(5))),
+        ("result late", ARRAY, read(ARRAY, "completed", &[])),
+        ("restore", ARRAY, Edn::Nil),
+        ("restored", ARRAY, half_done("queued")),
+        ("task new", single(3), single(3).to_edn(Some(900))),
+        ("finished", ARRAY, read(ARRAY, "completed", &[])),
+        ("finished new", single(3), read(single(3), "completed", &[])),
     ];
-    let history = steps
-        .into_iter()
-        .fold(start, |history, (label, task, value)| {
-            let (client, f) = (Actor::Client(0), label.split(' ').next().unwrap());
-            let history = history.event(client, Kind::Invoke, f, task.to_edn(None));
-            match plant(label, value) {
-                Some(value) => history.event(client, Kind::Ok, f, value),
-                None => history.event(client, Kind::Fail, f, Edn::Nil),
-            }
-        });
+    let mut history = start;
+    for (label, task, value) in steps {
+        let (client, f) = (Actor::Client(0), label.split(' ').next().unwrap());
+        history = history.event(client, Kind::Invoke, f, task.to_edn(None));
+        history = match plant(label, value) {
+            Some(value) => history.event(client, Kind::Ok, f, value),
+            None => history.event(client, Kind::Fail, f, Edn::Nil),
+        };
+    }
     verdicts(&history.0)
 }
 
@@ -75,6 +66,10 @@ fn read(task: TaskSubmission, status: &str, lacking: &[&str]) -> Edn {
     ])
 }
 
+fn single(number: i64) -> TaskSubmission {
+    TaskSubmission { number, members: 0 }
+}
+
 const ARRAY: TaskSubmission = TaskSubmission {
     number: 1,
     members: 2,
@@ -97,22 +92,16 @@ fn a_run_that_checked_nothing_is_unknown() {
 fn a_wrong_or_missing_result_is_found() {
     let of_another_job = read(TaskSubmission { number: 7, ..ARRAY }, "completed", &[]);
     for planted in [of_another_job, read(ARRAY, "completed", &["output 1"])] {
-        assert_eq!(
-            with("finished", Some(planted)),
-            [Invalid, Valid, Valid, Valid]
-        );
+        let found = with("finished", Some(planted));
+        assert_eq!(found, [Invalid, Valid, Valid, Valid]);
     }
 }
 
 #[test]
 fn a_loss_is_found_even_if_the_job_runs_again() {
     let without = |part| Some(read(ARRAY, "queued", &[part]));
-    for planted in [
-        None,
-        without("input"),
-        without("result 0"),
-        without("output 0"),
-    ] {
+    let lacking = ["input", "result 0", "output 0"].map(without);
+    for planted in lacking.into_iter().chain([None]) {
         assert_eq!(with("restored", planted), [Valid, Invalid, Valid, Valid]);
     }
 }
@@ -128,15 +117,9 @@ fn a_job_that_does_not_finish_is_found() {
 /// The ids are those of a kept job, of a member of its array, and of a lost job.
 #[test]
 fn a_repeated_id_is_found() {
-    let new = TaskSubmission {
-        number: 3,
-        members: 0,
-    };
     for id in [1, 3, 5] {
-        assert_eq!(
-            with("task new", Some(new.to_edn(Some(id)))),
-            [Valid, Valid, Valid, Invalid]
-        );
+        let found = with("task new", Some(single(3).to_edn(Some(id))));
+        assert_eq!(found, [Valid, Valid, Valid, Invalid]);
     }
 }
 
