@@ -44,10 +44,21 @@ impl Loss {
     /// Returns true if the reason means that the node cannot run the job. A return counts as neither a failure nor a
     /// loss: the job goes to another node, or is retried after a delay.
     pub fn is_return(self) -> bool {
-        matches!(
-            self,
-            Self::CannotStart | Self::NoSpace | Self::NoDevice | Self::MissingInput | Self::Stalled
-        )
+        match self {
+            Self::CannotStart
+            | Self::NoSpace
+            | Self::NoDevice
+            | Self::MissingInput
+            | Self::Stalled => true,
+            Self::Silent
+            | Self::Down
+            | Self::Died
+            | Self::Replaced
+            | Self::Left
+            | Self::Process
+            | Self::TakenBack
+            | Self::Drained => false,
+        }
     }
 }
 

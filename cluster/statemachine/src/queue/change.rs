@@ -11,6 +11,7 @@ pub(crate) enum Change {
 
 impl Change {
     pub fn sum(self, sum: &mut u64, amount: u64) {
+        debug_assert!(matches!(self, Self::Add) || *sum >= amount);
         *sum = match self {
             Self::Add => sum.saturating_add(amount),
             Self::Remove => sum.saturating_sub(amount),

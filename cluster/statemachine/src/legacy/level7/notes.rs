@@ -52,8 +52,12 @@ fn loss(reason: Loss) -> &'static str {
         Loss::Left => "the node left",
         Loss::TakenBack => "an operator took it back",
         Loss::Drained => "the node was drained",
-        // The later reasons cannot arise at level 7.
-        _ => "the job's process was lost",
+        Loss::Process
+        | Loss::CannotStart
+        | Loss::NoSpace
+        | Loss::NoDevice
+        | Loss::MissingInput
+        | Loss::Stalled => "the job's process was lost",
     }
 }
 

@@ -136,9 +136,9 @@ impl State {
     }
 
     pub(crate) fn wake_delayed(&mut self) {
-        while let Some(&(until, job)) = self.queue.index.delayed.get_min()
-            && until <= self.head.now
-        {
+        let delayed = self.queue.index.delayed.iter();
+        let due = delayed.take_while(|(until, _)| *until <= self.head.now);
+        for job in Vec::from_iter(due.map(|(_, job)| *job)) {
             self.make_ready(job);
         }
     }
