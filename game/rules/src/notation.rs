@@ -61,7 +61,15 @@ pub fn format(position: &Position, action: Action) -> String {
         Action::PayTerritory { from } => format!("ET{from}"),
         Action::PayExtraction { from } => format!("ER{from}"),
         Action::Eliminate { from } => format!("F{from}"),
-        _ => {
+        Action::SkipPlacement
+        | Action::NoPlacement
+        | Action::Swap
+        | Action::SkipCapture
+        | Action::SkipRecovery
+        | Action::NoMovement
+        | Action::NoLine
+        | Action::SkipTerritory
+        | Action::NoTerritory => {
             let found = WORDS.iter().find(|(_, word)| *word == action);
             found.map_or("", |(name, _)| name).to_owned()
         }

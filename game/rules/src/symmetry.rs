@@ -131,8 +131,15 @@ impl Symmetry {
             Action::Territory { wall, low } => {
                 *low = self.lowest(position.region_cells(*wall, *low).iter(), *low)
             }
-            // The other actions name no cell.
-            _ => {}
+            Action::SkipPlacement
+            | Action::NoPlacement
+            | Action::Swap
+            | Action::SkipCapture
+            | Action::SkipRecovery
+            | Action::NoMovement
+            | Action::NoLine
+            | Action::SkipTerritory
+            | Action::NoTerritory => {}
         }
         action
     }

@@ -23,7 +23,7 @@ use crate::encode::frame::Frame;
 use crate::net::channels::zeros;
 use crate::net::grid::Grid;
 use crate::net::kernels::dispatch;
-use crate::net::weights::Weights;
+use crate::net::weights::{NetDims, Weights};
 use crate::step::loss::{HeadLosses, LossWeights};
 use crate::step::rows::TrainingRow;
 
@@ -34,13 +34,34 @@ const CHUNKS: usize = 16;
 /// The number of gradient elements that one task sums across chunks.
 const PART: usize = 8_192;
 
-/// Computes on as many threads as rayon's pool has. Its buffers fit the first network, so it serves only that size.
+/// Computes on as many threads as rayon's pool has.
 pub struct CpuGradient {
     grid: Grid,
+    /// The sizes that the workspaces were made for.
+    dims: Option<NetDims>,
     /// A pool of idle workspaces. It grows to the peak number of concurrent threads.
     workspaces: Mutex<Vec<Workspace>>,
     /// One gradient accumulator per chunk.
     sums: Vec<AVec<f32>>,
+}
+
+impl CpuGradient {
+    pub fn new(frame: &Frame) -> Self {
+        Self {
+            grid: Grid::new(frame, CHUNK_ROWS),
+            dims: None,
+            workspaces: Mutex::default(),
+            sums: Vec::new(),
+        }
+    }
+
+    fn fit(&mut self, dims: NetDims) {
+        if self.dims != Some(dims) {
+            self.dims = Some(dims);
+            self.workspaces = Mutex::default();
+            self.sums.clear();
+        }
+    }
 }
 
 struct Pass<'a, 'n> {
@@ -113,14 +134,6 @@ fn accumulate(into: &mut [f32], chunks: &[AVec<f32>]) {
 }
 
 impl CpuGradient {
-    pub fn new(frame: &Frame) -> Self {
-        Self {
-            grid: Grid::new(frame, CHUNK_ROWS),
-            workspaces: Mutex::default(),
-            sums: Vec::new(),
-        }
-    }
-
     /// Returns the mean losses on `rows`, which must not be empty, and the gradient of their weighted sum: one number
     /// per parameter, in the layout's order.
     pub fn gradient(
@@ -129,6 +142,7 @@ impl CpuGradient {
         rows: &[TrainingRow],
         loss: &LossWeights,
     ) -> (HeadLosses, Vec<f32>) {
+        self.fit(weights.layout.dims);
         let net = TrainNet::new(weights, &self.grid);
         let objective = Objective::new(loss, rows);
         let (workspaces, sums) = (&self.workspaces, &mut self.sums);
@@ -161,6 +175,7 @@ impl CpuGradient {
         rows: &[TrainingRow],
         loss: &LossWeights,
     ) -> HeadLosses {
+        self.fit(weights.layout.dims);
         let net = TrainNet::new(weights, &self.grid);
         let objective = Objective::new(loss, rows);
         let workspaces = &self.workspaces;

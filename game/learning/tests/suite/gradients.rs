@@ -188,13 +188,19 @@ mod with_burn {
         assert_agreement(hex8(), &noisy_weights(hex8(), 13, 1, 5), &rows(hex8(), 9));
     }
 
-    /// Covers more chunks than the engine holds at once.
+    /// Covers more chunks than the engine holds at once, and reusing an engine with different network dimensions.
     #[test]
     fn large_batches_agree_with_burn() {
         let weights = noisy_weights(hex8(), 16, 1, 5);
         let few = rows(hex8(), 60);
         let many: Vec<_> = few.iter().cycle().take(150).cloned().collect();
         assert_agreement(hex8(), &weights, &many);
+        let engine = || CpuGradient::new(Frame::of(Board::Hex8));
+        let (other, loss) = (noisy_weights(hex8(), 32, 2, 5), LossWeights::default());
+        let mut reused = engine();
+        reused.gradient(&weights, &few, &loss);
+        let fresh = engine().gradient(&other, &few, &loss);
+        assert_eq!(reused.gradient(&other, &few, &loss), fresh);
     }
 
     /// burn's trainer follows the CPU's through clipping, warm-up, strong decay, the average, the best weights, and a

@@ -71,7 +71,15 @@ pub(super) fn picks(action: Action) -> Vec<CellPick> {
             vec![pick(from, "Choose the stack that gives up its cap")]
         }
         Action::PayExtraction { from } => vec![extract(from)],
-        _ => Vec::new(),
+        Action::SkipPlacement
+        | Action::NoPlacement
+        | Action::Swap
+        | Action::SkipCapture
+        | Action::SkipRecovery
+        | Action::NoMovement
+        | Action::NoLine
+        | Action::SkipTerritory
+        | Action::NoTerritory => Vec::new(),
     }
 }
 

@@ -22,10 +22,10 @@ fn cases_of(mut position: Position, moves: &str) -> Vec<Value> {
         position.try_apply(action).unwrap();
         let played = move_json(&before, action);
         cases.push(json!({
-                        "id": text,
-                        "settled": false,
-                        "input": {"state": state_json(&before, &history), "move": played},
-                        "expectedOutput": {"assertions": assertions(&before, &position)},
+            "id": text,
+            "settled": false,
+            "input": {"state": state_json(&before, &history), "move": played},
+            "expectedOutput": {"assertions": assertions(&before, &position)},
         }));
         history.push(played);
     }
