@@ -1,7 +1,7 @@
 //! Turns files into pieces and back, with at most one piece in memory.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -129,6 +129,24 @@ impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
     }
 }
 
+/// A writer that hashes what it passes on.
+struct Hashing<W> {
+    to: W,
+    digest: Context,
+}
+
+impl<W: Write> Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.to.write(bytes)?;
+        self.digest.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}
+
 /// Writes one file's content to `to`. `open` gives a piece's content. A mismatch with the file's SHA-256 is an error
 /// that comes after the writing.
 pub fn copy_file(
@@ -137,21 +155,17 @@ pub fn copy_file(
     mut open: impl FnMut(&FolderPiece) -> io::Result<File>,
     to: &mut impl Write,
 ) -> Result<(), FolderError> {
-    let mut digest = Context::new(&SHA256);
+    let digest = Context::new(&SHA256);
+    let mut hashing = Hashing { to, digest };
     for range in manifest.ranges(file, 0..file.bytes) {
         let copied = open(&range.piece).and_then(|mut piece| {
             piece.seek(SeekFrom::Start(range.start))?;
             let mut piece = BufReader::with_capacity(128 << 10, piece.take(range.bytes));
-            while !piece.fill_buf()?.is_empty() {
-                to.write_all(piece.buffer())?;
-                digest.update(piece.buffer());
-                piece.consume(piece.buffer().len());
-            }
-            Ok(())
+            io::copy(&mut piece, &mut hashing)
         });
         copied.map_err(failed("copy", &file.name))?;
     }
-    if HEXLOWER.encode(digest.finish().as_ref()) != file.sha256 {
+    if HEXLOWER.encode(hashing.digest.finish().as_ref()) != file.sha256 {
         return Err(FolderError::Damaged(file.name.clone()));
     }
     Ok(())
