@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use riftmesh_base::{BlobHash, JobId};
-use riftmesh_learning::games::segment::{MERGED_MAGIC, Segment, split};
+use riftmesh_learning::games::segment::{Segment, split};
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -20,11 +20,7 @@ pub struct GameAnswer {
 
 /// Returns the last game of the file's last segment in which no seats were swapped, because `/play` has no pie rule.
 pub fn latest_game(file: &[u8]) -> anyhow::Result<Option<GameAnswer>> {
-    let last = if file.starts_with(&MERGED_MAGIC) {
-        split(file)?.pop().unwrap_or_default()
-    } else {
-        file
-    };
+    let last = split(file)?.pop().unwrap_or_default();
     let Segment { header, games, .. } = Segment::from_bytes(last)?;
     let Some(game) = games.iter().rfind(|it| !it.moves.contains(&Action::Swap)) else {
         return Ok(None);

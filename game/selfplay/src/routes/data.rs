@@ -30,7 +30,7 @@ use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::job::SegmentRecord;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -165,22 +165,27 @@ async fn game(
 ) -> Answer {
     // A slow holder must not keep imports waiting.
     let blob = borrow(&node, &name, &hash).await?;
-    let permit = wait_for_turn(decoders).await?;
-    let reading = spawn_blocking(move || {
-        let _permit = permit;
-        latest_game(&std::fs::read(blob.path())?)
-    });
-    let game = reading.await.map_err(unavailable)?.map_err(unavailable)?;
+    let read = move || latest_game(&std::fs::read(blob.path())?);
+    let game = decode(decoders, read).await?.map_err(unavailable)?;
     let game = game.ok_or_else(|| {
         AnswerError::NotFound("the newest games of that file all swap seats".to_owned())
     })?;
     Ok(node.responder.linearizable(game).into_response())
 }
 
-async fn wait_for_turn(decoders: Arc<Semaphore>) -> Result<OwnedSemaphorePermit, AnswerError> {
+/// Runs `work` on a thread once one of the `decoders` is free. It stays taken even if the client leaves.
+async fn decode<T: Send + 'static>(
+    decoders: Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, AnswerError> {
     let permit = timeout(deadlines::COMMAND, decoders.acquire_owned()).await;
     let busy = |_| unavailable("this node is busy checking other games; try again");
-    permit.map_err(busy)?.map_err(unavailable)
+    let permit = permit.map_err(busy)?.map_err(unavailable)?;
+    let decoding = spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    decoding.await.map_err(unavailable)
 }
 
 async fn borrow(node: &ModelHandler, name: &str, hash: &str) -> Result<BorrowedBlob, AnswerError> {
@@ -196,13 +201,9 @@ async fn borrow(node: &ModelHandler, name: &str, hash: &str) -> Result<BorrowedB
 
 async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Bytes) -> Answer {
     require_file(&headers, "segment")?;
-    let permit = wait_for_turn(decoders).await?;
     let (bytes, holder) = (file.clone(), node.responder.node);
-    let checking = spawn_blocking(move || {
-        let _permit = permit;
-        check(&bytes, holder)
-    });
-    let (configuration, record) = checking.await.map_err(unavailable)?.map_err(invalid)?;
+    let checking = decode(decoders, move || check(&bytes, holder));
+    let (configuration, record) = checking.await?.map_err(invalid)?;
     let was_listed = locate(&node, &configuration, record.hash).await?.is_some();
     let stored = node.blobs.put_bytes(file.into()).await;
     let (hash, games, rows) = (stored.map_err(unavailable)?, record.games, record.rows);
