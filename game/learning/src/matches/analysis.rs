@@ -294,8 +294,7 @@ impl Analysis {
         if let Some(only) = self.forced.first() {
             return vec![(*only, 1.0)];
         }
-        let mut legal = Vec::new();
-        self.task.position.legal(&mut legal);
+        let legal = self.task.position.legal_actions();
         let groups =
             legal.chunk_by(|a, b| self.root.choice_toward(*a) == self.root.choice_toward(*b));
         let shares = groups.zip(policy).flat_map(|(group, probability)| {

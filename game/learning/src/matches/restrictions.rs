@@ -81,11 +81,8 @@ impl MoveRestrictions {
             let lines = position.own_lines();
             return lines.iter().all(|line| line.length <= needed);
         }
-        let mut legal = Vec::new();
-        position.legal(&mut legal);
-        legal
-            .into_iter()
-            .any(|next| self.offers(next) && self.can_end_safely(&position, next, visits_left))
+        let mut legal = position.legal_actions().into_iter();
+        legal.any(|next| self.offers(next) && self.can_end_safely(&position, next, visits_left))
     }
 }
 

@@ -122,7 +122,6 @@ impl SelfPlayJob {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SelfPlayProgress {
     pub games: u64,
-    pub games_planned: u64,
     /// Decisions made, those of unfinished games included.
     pub decisions: u64,
     /// Training rows in finished games.
@@ -152,18 +151,15 @@ pub fn play<E: CountingEvaluator>(
     progress: &mut dyn FnMut(SelfPlayProgress),
     stop: &AtomicBool,
 ) -> Result<SelfPlayProgress, SegmentError> {
-    let mut done = SelfPlayProgress {
-        games_planned: job.settings.games,
-        ..SelfPlayProgress::default()
-    };
+    let mut done = SelfPlayProgress::default();
     let mut played = BTreeSet::new();
     for game in earlier {
-        if game.number < done.games_planned && played.insert(game.number) {
+        if game.number < job.settings.games && played.insert(game.number) {
             done.count(&game);
             finished(game)?;
         }
     }
-    let left: Vec<_> = (0..done.games_planned)
+    let left: Vec<_> = (0..job.settings.games)
         .filter(|number| !played.contains(number))
         .collect();
     let (mut counts, mut failure) = (vec![EvaluatorCounts::default(); threads], None);

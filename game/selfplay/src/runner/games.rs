@@ -51,11 +51,11 @@ impl JobContext<'_> {
         let report = &mut |done: SelfPlayProgress| {
             let rows = ("rows", done.rows as f64);
             let Some(device) = figures() else {
-                return progress.report(done.games, done.games_planned, &[rows]);
+                return progress.report(done.games, settings.games, &[rows]);
             };
             let rate = ("evaluations/s", device.evaluations_per_second);
             let all = [rows, rate, ("batch", device.batch), ("busy", device.busy)];
-            progress.report(done.games, done.games_planned, &all);
+            progress.report(done.games, settings.games, &all);
         };
         let played = match player {
             None => {
