@@ -97,6 +97,16 @@ pub fn seal_header(magic: [u8; 4], version: u16, payload: &[u8]) -> Vec<u8> {
 
 /// Verifies the sealed record at the start of `bytes`. Returns its payload and the bytes after the record.
 pub fn open(magic: [u8; 4], version: u16, bytes: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
+    let (_, payload, rest) = open_any(magic, version..=version, bytes)?;
+    Ok((payload, rest))
+}
+
+/// Opens a sealed record of any of `versions`. Returns its version, its payload and the bytes that follow it.
+pub fn open_any(
+    magic: [u8; 4],
+    versions: RangeInclusive<u16>,
+    bytes: &[u8],
+) -> Result<(u16, &[u8], &[u8]), DecodeError> {
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let found = &bytes[..bytes.len().min(4)];
     if found != magic {
@@ -111,12 +121,12 @@ pub fn open(magic: [u8; 4], version: u16, bytes: &[u8]) -> Result<(&[u8], &[u8])
             found: bytes.len(),
         });
     };
-    let found_version = u16::from_le_bytes([header[4], header[5]]);
-    if found_version != version {
+    let version = u16::from_le_bytes([header[4], header[5]]);
+    if !versions.contains(&version) {
         return Err(DecodeError::Version {
             magic: text(&magic),
-            found: found_version,
-            supported: version,
+            found: version,
+            supported: *versions.end(),
         });
     }
     let length = u32::from_le_bytes([header[6], header[7], header[8], header[9]]);
@@ -129,23 +139,9 @@ pub fn open(magic: [u8; 4], version: u16, bytes: &[u8]) -> Result<(&[u8], &[u8])
     };
     let crc = u32::from_le_bytes([header[10], header[11], header[12], header[13]]);
     if checksum(version, length, payload) == crc {
-        Ok((payload, rest))
+        Ok((version, payload, rest))
     } else {
         Err(DecodeError::Checksum)
-    }
-}
-
-/// Opens a sealed record of any of `versions`. Returns its version, its payload and the bytes that follow it.
-pub fn open_any(
-    magic: [u8; 4],
-    versions: RangeInclusive<u16>,
-    bytes: &[u8],
-) -> Result<(u16, &[u8], &[u8]), DecodeError> {
-    let open =
-        |version| open(magic, version, bytes).map(|(payload, rest)| (version, payload, rest));
-    match open(*versions.end()) {
-        Err(DecodeError::Version { found, .. }) if versions.contains(&found) => open(found),
-        opened => opened,
     }
 }
 

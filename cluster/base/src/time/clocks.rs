@@ -30,12 +30,6 @@ impl SystemClock {
     }
 }
 
-impl Default for SystemClock {
-    fn default() -> Self {
-        Self::start()
-    }
-}
-
 impl Clock for SystemClock {
     fn now(&self) -> Millis {
         since_boot().saturating_sub(self.0).into()
