@@ -1,11 +1,11 @@
 //! Parses hand-written JSON and reports the position and cause of each error.
 
-use std::fmt::{self, Display, Formatter};
 use std::ops::Range;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}, column {column}: {cause}")]
 pub struct JsonTextError {
     /// The line number, starting at 1.
     pub line: usize,
@@ -14,15 +14,6 @@ pub struct JsonTextError {
     /// The problem, with advice on fixing it if there is any.
     pub cause: String,
 }
-
-impl Display for JsonTextError {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (line, column) = (self.line, self.column);
-        write!(f, "line {line}, column {column}: {}", self.cause)
-    }
-}
-
-impl std::error::Error for JsonTextError {}
 
 pub fn text_of(bytes: &[u8]) -> Result<&str, JsonTextError> {
     str::from_utf8(bytes).map_err(|error| {
