@@ -4,7 +4,6 @@
 //! hash; see `bodies`. A joining node receives all announcements in its first exchange.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, MutexGuard};
 
@@ -31,15 +30,6 @@ const _: () = assert!(
 pub enum AdvertisedRole {
     Voter,
     Worker,
-}
-
-impl fmt::Display for AdvertisedRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Voter => "voter",
-            Self::Worker => "worker",
-        })
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
