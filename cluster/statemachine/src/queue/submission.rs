@@ -119,8 +119,9 @@ pub fn time_limit(options: &[JobOption]) -> Option<Millis> {
 }
 
 pub(crate) fn check_options(options: &[JobOption]) -> Result<(), Cause> {
-    let traces = options.iter().filter_map(JobOption::trace).count();
-    if traces > 1 || options.len() - traces > 1 {
+    let kinds = || options.iter().map(std::mem::discriminant);
+    let is_repeat = |(place, kind)| kinds().take(place).any(|earlier| earlier == kind);
+    if kinds().enumerate().any(is_repeat) {
         return Err(Cause::DuplicateOption);
     }
     time_limit(options).map_or(Ok(()), |limit| Quantity::TimeLimit.check(limit.0))
