@@ -11,11 +11,12 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::rotation::RotationPhase;
 
 use crate::cli::Exit;
-use crate::cli::common::address::ignoring_login;
-use crate::cli::common::dates::relative_time;
+use crate::cli::common::access::ignoring_login;
 use crate::cli::common::order::{OrderArgs, order, send_order};
 use crate::cli::common::query::{AskArgs, ask_and_print, print_done, print_of_node};
-use crate::output::{Table, eprint_line, joined, print_answer, print_line, print_text};
+use crate::output::{
+    Table, eprint_line, joined, print_answer, print_line, print_text, relative_time,
+};
 
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
@@ -70,8 +71,7 @@ pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
         }
         CertCommand::Authority(ask) => {
             let pem = ask.client().get::<String>("/v1/authority/certificates")?;
-            print_answer(ask.json, &pem, || pem.answer.lines().for_each(print_line))?;
-            Ok(Exit::Ok)
+            print_answer(ask.json, &pem, || pem.answer.lines().for_each(print_line))
         }
         CertCommand::List(ask) => ask_and_print(&ask, "/v1/certificates", print_known),
         CertCommand::Renew(ask) => {
@@ -109,11 +109,10 @@ fn print_known(known: &CertificatesAnswer) {
 fn print_own(certificate: &CertificateAnswer) {
     let now = wall_clock();
     let when = |time| relative_time(time, now);
+    let (role, cluster) = (certificate.role, &certificate.cluster);
+    let authority = certificate.authority.short();
     print_text(&format!(
-        "{} of cluster {}, certified by authority {}",
-        certificate.role,
-        certificate.cluster,
-        certificate.authority.short()
+        "{role} of cluster {cluster}, certified by authority {authority}"
     ));
     let who = if certificate.holds_authority {
         "by itself: it holds the cluster's authority"

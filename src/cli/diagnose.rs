@@ -25,9 +25,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::Exit;
-use crate::cli::common::nodes::MemberList;
+use crate::cli::common::members::MemberList;
 use crate::cli::common::query::AskArgs;
 use crate::output::{count, eprint_line, print_answer, print_line};
+
 /// The number of reasons for missing parts that are printed. The archive lists all.
 const MISSING_SHOWN: usize = 10;
 
@@ -56,10 +57,9 @@ pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
     let own = voter.get::<serde::de::IgnoredAny>("/v1/certificate")?;
     (members.node, members.name) = (own.node, own.name);
     let nodes = count(members.answer.len(), "node");
+    let (through, seconds) = (printable(&members.name), DEADLINE.as_secs());
     eprint_line(&format!(
-        "asking {nodes} through {}, for at most {} s",
-        printable(&members.name),
-        DEADLINE.as_secs()
+        "asking {nodes} through {through}, for at most {seconds} s"
     ));
     let is_worker =
         |member: &MemberAnswer| member.node == members.node && member.role == Some(Role::Worker);
@@ -68,16 +68,13 @@ pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
     }
     let summary = collect(&voter, members, began, &mut archive)?;
     archive.0.into_inner()?.finish()?.finish()?;
-    print_answer(args.ask.json, &summary, || print(args, &summary))?;
-    Ok(Exit::Ok)
+    print_answer(args.ask.json, &summary, || print(args, &summary))
 }
 
 fn print(args: &DiagnoseArgs, summary: &DiagnosisSummary) {
     let (out, nodes) = (args.out.display(), count(summary.nodes, "node"));
-    print_line(&format!(
-        "wrote {out}: {} of {nodes} answered",
-        summary.answered
-    ));
+    let answered = summary.answered;
+    print_line(&format!("wrote {out}: {answered} of {nodes} answered"));
     let mut by_reason = BTreeMap::<_, Vec<_>>::new();
     for (part, reason) in &summary.missing {
         by_reason.entry(reason).or_default().push(part);

@@ -19,7 +19,7 @@ use riftmesh_statemachine::trust::rate::RequestRate;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::address::AddressParser;
+use crate::cli::common::access::AddressParser;
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, ask_and_list, print_done};
 use crate::output::{
@@ -94,8 +94,7 @@ fn list(store: &KeyStore) -> anyhow::Result<Exit> {
         return ask_and_list(&store.ask, "/v1/keys", print_keys);
     };
     let keys = key_file::read(path)?;
-    print_answer(store.ask.json, &keys, || print_keys(&keys))?;
-    Ok(Exit::Ok)
+    print_answer(store.ask.json, &keys, || print_keys(&keys))
 }
 
 fn print_keys(keys: &[KeyRecord]) {

@@ -10,10 +10,9 @@ use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::reply::Reply;
 
 use crate::cli::Exit;
-use crate::cli::common::dates::format_date;
 use crate::cli::common::order::{OrderArgs, order};
 use crate::cli::common::query::{AskArgs, ask_and_list};
-use crate::output::Table;
+use crate::output::{Table, format_date};
 
 #[derive(Debug, Subcommand)]
 pub enum LockCommand {

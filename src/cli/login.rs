@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::access::AccessArgs;
-use crate::cli::common::cluster_name::cluster_name;
 use crate::cli::common::logins::{LOCAL, Login, Logins};
+use crate::cli::common::query::cluster_name;
 use crate::cli::common::secret::ask_secret;
 use crate::output::{Table, eprint_line, json, print_line};
 
@@ -80,10 +80,8 @@ pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
     };
     let path = logins.save()?;
     let asked = logins.current.as_deref().unwrap_or("this machine");
-    eprint_line(&format!(
-        "commands now ask {asked}; saved in {}",
-        path.display()
-    ));
+    let file = path.display();
+    eprint_line(&format!("commands now ask {asked}; saved in {file}"));
     if std::env::var_os("RIFTMESH_ADDR").is_some_and(|value| !value.is_empty()) {
         eprint_line("RIFTMESH_ADDR is set, and goes first");
     }

@@ -16,11 +16,11 @@ use crate::cli::common::members::{
     MemberFilter, builds, devices, fetch_filtered_members, format_address, format_state, load,
 };
 use crate::cli::common::query::{AskArgs, print_envelope};
-use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::terminal::page;
 use crate::output::{
-    Table, eprint_line, is_ansi_terminal, is_open, or_dash, print_line, shown_or, staleness, write,
+    Table, eprint_line, is_ansi_terminal, is_open, micros, or_dash, print_line, shown_or,
+    staleness, write,
 };
 
 /// Member fields that change constantly and are not reported as changes.

@@ -57,7 +57,7 @@ use self::common::query::AskArgs;
 use crate::output::eprint_line;
 use crate::up;
 
-pub(crate) use common::address::asks_this_machine;
+pub(crate) use common::access::asks_this_machine;
 pub(crate) use common::files::{make_folder, names_in};
 pub(crate) use common::model_files::read_model;
 pub(crate) use common::values::check_job_folder;

@@ -84,17 +84,18 @@ fn set(tenant: &str, share: Option<TenantShare>, ask: &OrderArgs) -> anyhow::Res
 }
 
 fn print_queue(queue: &QueueView) {
-    print_text(&format!(
-        "{} unfinished jobs of at most {}, {} of at most {} KiB; {} finished ones kept",
-        queue.live,
-        queue.live_max,
+    let (live, live_max) = (queue.live, queue.live_max);
+    let (kib, kib_max, kept) = (
         queue.live_bytes >> 10,
         queue.live_bytes_max >> 10,
         queue.finished,
+    );
+    print_text(&format!(
+        "{live} unfinished jobs of at most {live_max}, {kib} of at most {kib_max} KiB; {kept} finished ones kept"
     ));
+    let (used, slots, sessions) = (queue.slots_used, queue.slots, queue.sessions);
     print_line(&format!(
-        "{} of {} slots in use by {} sessions",
-        queue.slots_used, queue.slots, queue.sessions
+        "{used} of {slots} slots in use by {sessions} sessions"
     ));
     print_line(&format!("cluster time {}", queue.now));
     match &queue.longest_ready {

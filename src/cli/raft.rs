@@ -12,7 +12,7 @@ use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::{MemberOrder, MemberStatus, RaftRole, would_have_quorum};
 
 use crate::cli::Exit;
-use crate::cli::common::nodes::{ResolvedNode, fetch_members, resolve};
+use crate::cli::common::members::{ResolvedNode, fetch_members, resolve};
 use crate::cli::common::query::{AskArgs, ask_and_check, print_done};
 use crate::cli::data::lose_last_copies;
 use crate::output::{

@@ -31,7 +31,7 @@ use tokio::sync::watch;
 
 use crate::builtin;
 use crate::cli::Exit;
-use crate::cli::common::address::LOCAL_NODES;
+use crate::cli::common::access::LOCAL_NODES;
 use crate::cli::common::model_files::{fill_with_builtin, load_models};
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::{in_background, interrupts};

@@ -24,9 +24,10 @@ use serde::Serialize;
 use crate::cli::Exit;
 use crate::cli::common::files::has_user_files;
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::state_summary::print_state_summary;
-use crate::cli::common::units::megabytes;
-use crate::output::{eprint_line, print_answer, print_line, print_text};
+use crate::output::{
+    eprint_line, job_state, joined, megabytes, non_empty, print_answer, print_line, print_text,
+    shown_or,
+};
 
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
@@ -78,10 +79,7 @@ Exit codes: 0 restored, 1 refused, and nothing was changed")]
 pub fn run(command: &SnapshotCommand) -> anyhow::Result<Exit> {
     match command {
         SnapshotCommand::Save { file, stale, ask } => save(file, *stale, ask),
-        SnapshotCommand::Inspect { file, json } => {
-            FileAnswer::of(file, &read(file)?)?.print(*json)?;
-            Ok(Exit::Ok)
-        }
+        SnapshotCommand::Inspect { file, json } => FileAnswer::of(file, &read(file)?)?.print(*json),
         SnapshotCommand::Restore { file, target } => restore(file, target),
     }
 }
@@ -121,8 +119,7 @@ fn restore(file: &Path, target: &RestoreTarget) -> anyhow::Result<Exit> {
         eprint_line(
             "a snapshot holds no games, networks or files of jobs: copy an old `blobs` folder into it, if there is one",
         );
-    })?;
-    Ok(Exit::Ok)
+    })
 }
 
 #[derive(Debug, Serialize)]
@@ -153,15 +150,11 @@ impl FileAnswer {
         })
     }
 
-    fn print(&self, as_json: bool) -> anyhow::Result<()> {
+    fn print(&self, as_json: bool) -> anyhow::Result<Exit> {
         print_answer(as_json, self, || {
-            print_line(&format!(
-                "{}: {}, made by {} in epoch {}",
-                self.file.display(),
-                megabytes(self.bytes),
-                self.origin.node,
-                epoch::name(self.origin.epoch)
-            ));
+            let (file, size) = (self.file.display(), megabytes(self.bytes));
+            let (node, epoch) = (self.origin.node, epoch::name(self.origin.epoch));
+            print_line(&format!("{file}: {size}, made by {node} in epoch {epoch}"));
             print_state_summary(self.last, &self.voters, self.state_hash, &self.summary);
         })
     }
@@ -303,4 +296,31 @@ fn secrets_in_force(state: &State) -> Vec<String> {
     let tokens = tokens.map(|token| format!("{} token {}", token.role, token.id));
     let lines = keys.chain(tokens);
     lines.map(|line| line.trim_end().to_owned()).collect()
+}
+
+pub fn print_state_summary(
+    last: Option<(Term, LogIndex)>,
+    voters: &[NodeId],
+    hash: BlobHash,
+    summary: &StateSummary,
+) {
+    let last = last.map_or_else(
+        || "before any entry".to_owned(),
+        |(term, index)| format!("after entry {index} of term {term}"),
+    );
+    print_line(&format!("state {last}, hash {hash}"));
+    print_line(&format!("voters there: {}", joined(voters, ", ")));
+    let cluster = shown_or(summary.cluster, "not founded");
+    let (level, now) = (summary.level, summary.now);
+    print_line(&format!(
+        "cluster {cluster} at level {level}, cluster time {now}"
+    ));
+    let jobs = summary.jobs.iter().filter(|(_, count)| **count > 0);
+    let jobs = jobs.map(|(phase, count)| format!("{count} {}", job_state(*phase)));
+    let jobs = shown_or(non_empty(&joined(jobs, ", ")), "none");
+    let (nodes, sessions) = (summary.nodes, summary.sessions);
+    let (locks, settings) = (summary.locks, summary.settings);
+    print_line(&format!(
+        "jobs {jobs}; nodes {nodes}, sessions {sessions}, locks {locks}, settings {settings}"
+    ));
 }

@@ -10,11 +10,11 @@ use riftmesh_base::duration::parse_duration;
 use riftmesh_base::text::printable;
 
 use crate::cli::Exit;
-use crate::cli::common::cluster_name::cluster_name;
 use crate::cli::common::members::builds;
-use crate::cli::common::query::AskArgs;
-use crate::output::problems::{problem_lines, problem_lines_within};
-use crate::output::status::{leader_line, progress_table, quorum_line};
+use crate::cli::common::query::{AskArgs, cluster_name};
+use crate::output::status::{
+    leader_line, problem_lines, problem_lines_within, progress_table, quorum_line,
+};
 use crate::output::terminal::{TerminalSize, fitted_size, height, wrap};
 use crate::output::{Colour, count, eprint_line, paint, print_answer, print_line, staleness};
 

@@ -19,12 +19,13 @@ use riftmesh_transport::{JoinToken, TokenSecret};
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::credential::CredentialArgs;
-use crate::cli::common::dates::relative_time;
 use crate::cli::common::order::{OrderArgs, order, order_client};
 use crate::cli::common::query::{AskArgs, ask_and_list};
+use crate::cli::common::secret::CredentialArgs;
 use crate::cli::common::values::{RightsArgs, RoleArg};
-use crate::output::{Table, count, eprint_line, joined, json, prepare_for_secret, print_line};
+use crate::output::{
+    Table, count, eprint_line, joined, json, prepare_for_secret, print_line, relative_time,
+};
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {

@@ -1,6 +1,5 @@
 //! Terminal output. Data goes to stdout and messages to stderr; colour is used only on a terminal.
 
-pub mod problems;
 pub mod status;
 mod table;
 pub mod terminal;
@@ -14,7 +13,11 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::sync::OnceLock;
 
+use chrono::{DateTime, Local};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_api::dates::rfc3339;
+use riftmesh_base::Millis;
 use riftmesh_base::text::{is_printable, printable};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_rules::diagram::ColourMode;
@@ -23,6 +26,7 @@ use serde::Serialize;
 
 pub use self::table::{Table, wrapped};
 use self::terminal::{TerminalSize, wrap};
+use crate::cli::Exit;
 
 /// The first error from writing to stdout. Once it is set, further output is dropped.
 static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
@@ -129,17 +133,19 @@ pub fn json<T: Serialize>(value: &T) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints a command's answer: `value` as JSON if `as_json` is set, and otherwise whatever `text` prints.
+/// Prints a command's answer: `value` as JSON if `as_json` is set, and otherwise whatever `text` prints. Returns
+/// [`Exit::Ok`], so that a command can end with it.
 pub fn print_answer<T: Serialize>(
     as_json: bool,
     value: &T,
     text: impl FnOnce(),
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Exit> {
     if as_json {
-        return json(value);
+        json(value)?;
+    } else {
+        text();
     }
-    text();
-    Ok(())
+    Ok(Exit::Ok)
 }
 
 pub fn print_freshness<T>(envelope: &Envelope<T>) {
@@ -262,7 +268,60 @@ pub fn paint(colour: Colour, text: &str) -> String {
 
 /// Formats milliseconds as an age, such as `5.0s ago`.
 pub fn age(ms: Option<u64>) -> String {
-    or_dash(ms.map(|ms| format!("{} ago", riftmesh_base::Millis(ms))))
+    or_dash(ms.map(|ms| format!("{} ago", Millis(ms))))
+}
+
+/// Formats a size, such as `1.50 MB`.
+pub fn megabytes(bytes: u64) -> String {
+    format!("{:.2} MB", bytes as f64 / 1e6)
+}
+
+/// Formats microseconds as milliseconds, such as `1.23 ms`.
+pub fn micros(micros: u64) -> String {
+    format!("{}.{:02} ms", micros / 1_000, micros % 1_000 / 10)
+}
+
+/// Returns a progress bar with the time left. It disappears when it is dropped.
+pub fn progress_bar(total: u64, unit: &str) -> anyhow::Result<ProgressBar> {
+    counting_bar(total, &format!("{{pos}}/{{len}} {unit}"))
+}
+
+/// Like [`progress_bar`], with a template of `indicatif` for the count.
+pub fn counting_bar(total: u64, count: &str) -> anyhow::Result<ProgressBar> {
+    let style =
+        ProgressStyle::with_template(&format!("{{bar:24}} {count}, {{eta}} left  {{msg}}"))?;
+    Ok(ProgressBar::new(total)
+        .with_style(style)
+        .with_finish(ProgressFinish::AndClear))
+}
+
+/// Formats an RFC 3339 `date` in local time, such as `2026-12-24 21:30:57`. Falls back to the cluster time `at` if the
+/// date is missing, because none was recorded.
+pub fn format_date(date: Option<&str>, at: Millis) -> String {
+    let Some(Ok(date)) = date.map(DateTime::parse_from_rfc3339) else {
+        return format!("cluster time {at}");
+    };
+    let local = date.with_timezone(&Local);
+    local.format("%Y-%m-%d %H:%M:%S").to_string()
+}
+
+pub fn time_since(date: Option<&str>, now: Millis) -> Option<Millis> {
+    let date = DateTime::parse_from_rfc3339(date?).ok()?;
+    Some(now.since(Millis(date.timestamp_millis().try_into().ok()?)))
+}
+
+/// Formats milliseconds since the Unix epoch like [`format_date`].
+pub fn local_date(at: Millis) -> String {
+    format_date(rfc3339(at).as_deref(), at)
+}
+
+/// Formats a wall-clock time relative to `now`, such as `in 5.0s` or `5.0s ago`.
+pub fn relative_time(time: Millis, now: Millis) -> String {
+    if time <= now {
+        format!("{} ago", now.since(time))
+    } else {
+        format!("in {}", time.since(now))
+    }
 }
 
 #[cfg(test)]
@@ -290,6 +349,19 @@ mod tests {
                 no_color.map(OsStr::new),
             );
             assert_eq!(mode, expected, "{term}, {no_color:?}");
+        }
+    }
+
+    /// The time zone is the machine's, so only the parts that do not depend on it are compared.
+    #[test]
+    fn missing_date_falls_back_to_cluster_time() {
+        let date = format_date(Some("2026-12-24T20:30:57Z"), Millis(5_000));
+        assert!(
+            date.starts_with("2026-12-2") && date.ends_with(":57"),
+            "{date}"
+        );
+        for unknown in [None, Some("yesterday")] {
+            assert_eq!(format_date(unknown, Millis(5_000)), "cluster time 5.0s");
         }
     }
 }

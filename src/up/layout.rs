@@ -1,4 +1,4 @@
-//! Prepares the directory of `up`, and checks ports and disk space before any node starts.
+//! The options and the directory of `up`. Ports and disk space are checked before any node starts.
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use clap::Args;
 use riftmesh_base::Seed;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_learning::Checkpoint;
 use riftmesh_learning::device::choice::{Backend, DeviceChoice};
 use riftmesh_selfplay::gpu_room::JOBS_PER_GPU;
@@ -18,7 +20,6 @@ use riftmesh_storage::format::{is_user_file, make_private};
 use riftmesh_userio::path::{if_present, replace_file};
 use serde::{Deserialize, Serialize};
 
-use super::UpArgs;
 use super::start::read_networks;
 use crate::cli::{cores, names_in};
 
@@ -300,6 +301,63 @@ fn places(layout: &ClusterLayout, dir: &Path) -> Vec<NodeLayout> {
             address: (Ipv4Addr::LOCALHOST, port).into(),
         })
         .collect()
+}
+
+/// Options of `up`. An omitted option keeps the value saved in the directory, if any, or else its default.
+#[derive(Debug, Default, Args)]
+#[command(after_help = "\
+Examples:
+  riftmesh up                                  until Ctrl-C; the same command resumes later
+  riftmesh up --for 15m                        a quarter of an hour, then a report
+  riftmesh up --once                           until the first verdict on a trained network
+  riftmesh up --configuration square8_2p --dir ./square8 --port 7800
+  riftmesh up --configuration hex8_2p,square8_2p=2
+  riftmesh up --configuration square19_2p --from builtin
+  riftmesh up --shape small --budget throughput
+  riftmesh up --preset gpu --device cuda:0     with a build for CUDA
+Ports --port, --port + 1, ... are used, one per node, both UDP (between nodes) and TCP (HTTP), on loopback.")]
+pub struct UpArgs {
+    /// Number of voters, the nodes that replicate the cluster's state: 1, 3 or 5 [default: 3]
+    #[arg(long)]
+    pub(super) voters: Option<u16>,
+    /// Number of workers, the nodes that run jobs [default: 1]
+    #[arg(long)]
+    pub(super) workers: Option<u16>,
+    /// Jobs each worker runs at once [default: the machine's cores, shared between the workers; at least 6 for a single
+    /// worker with a GPU]
+    #[arg(long)]
+    pub(super) slots: Option<u16>,
+    /// Boards and numbers of players to train, with optional weights, or `all` [default: hex8_2p]
+    #[arg(long)]
+    pub(super) configuration: Option<WeightedConfigurations>,
+    /// Start from `builtin` or a model's folder, adapted to each configuration that has no network yet [default: learn
+    /// from nothing]
+    #[arg(long, value_name = "MODEL", conflicts_with = "once")]
+    pub(super) from: Option<PathBuf>,
+    /// Preset for the training settings [default: tiny]
+    #[arg(long, value_enum)]
+    pub(super) preset: Option<Preset>,
+    #[command(flatten)]
+    pub(super) tuning: Tuning,
+    /// Device for the jobs: cpu, cuda:0, wgpu:0, or auto to use a GPU if there is one. The first worker owns a GPU, and
+    /// any others use the CPU [default: cpu]
+    #[arg(long)]
+    pub(super) device: Option<DeviceChoice>,
+    /// Directory for all cluster data; created if missing, resumed otherwise
+    #[arg(long, default_value = "./riftmesh-data")]
+    pub(super) dir: PathBuf,
+    /// First of the loopback ports [default: 7700]
+    #[arg(long)]
+    pub(super) port: Option<u16>,
+    /// Random seed of the training run [default: 1]
+    #[arg(long)]
+    pub(super) seed: Option<u64>,
+    /// Exit once the first trained network of any configuration has been promoted or rejected
+    #[arg(long, conflicts_with = "duration")]
+    pub(super) once: bool,
+    /// Print a report and exit after this time, such as `90s`, `15m`, `2h`
+    #[arg(long = "for", id = "duration", value_parser = parse_duration)]
+    pub(super) duration: Option<Duration>,
 }
 
 #[cfg(test)]

@@ -2,19 +2,17 @@
 //!
 //! `up` holds no cluster state and makes no cluster decisions. It talks to the nodes over HTTP like any other client.
 
-mod args;
-mod block;
 mod layout;
-mod logs;
-mod program;
 mod report;
 mod start;
 mod supervise;
 mod view;
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fmt::Display;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -33,7 +31,7 @@ use crate::cli::{Exit, check_job_folder, make_folder};
 use crate::interrupt::interrupts_or_stdout_closed;
 use crate::output::{count, eprint_line, is_ansi_terminal, joined};
 
-pub use self::args::UpArgs;
+pub use self::layout::UpArgs;
 
 /// The maximum number of supervisor notices waiting to be shown.
 const NOTICES_MAX: usize = 64;
@@ -51,7 +49,7 @@ pub fn run(options: &UpArgs) -> anyhow::Result<Exit> {
     }
     let interrupts = interrupts_or_stdout_closed()?;
     let (notices, noticed) = sync_channel(NOTICES_MAX);
-    logs::start_rotation(prepared.nodes.iter().map(NodeLayout::log).collect())?;
+    supervise::start_rotation(prepared.nodes.iter().map(NodeLayout::log).collect())?;
     let (voters, workers) = start(&prepared, &notices, &interrupts)?;
     welcome(&prepared);
     let is_complete = watch(&prepared, options, &interrupts, &noticed);
@@ -152,12 +150,11 @@ fn welcome(prepared: &Prepared) {
     } else {
         "starting"
     };
+    let voters = count(layout.voters.into(), "voter");
+    let workers = count(layout.workers.into(), "worker");
+    let (slots, learned) = (count(layout.slots.into(), "slot"), &layout.configuration);
     eprint_line(&format!(
-        "{verb} {} and {} with {}, learning {}",
-        count(layout.voters.into(), "voter"),
-        count(layout.workers.into(), "worker"),
-        count(layout.slots.into(), "slot"),
-        layout.configuration
+        "{verb} {voters} and {workers} with {slots}, learning {learned}"
     ));
     if let Some(owner) = gpu_owner(prepared) {
         eprint_line(&format!(
@@ -177,7 +174,7 @@ fn welcome(prepared: &Prepared) {
 /// Returns example commands that query the node at `first`, with explanations if they fit.
 fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
     let program = match std::env::current_exe() {
-        Ok(exe) => program::shell_command(&exe, std::env::var_os("PATH").as_deref()),
+        Ok(exe) => shell_command(&exe, std::env::var_os("PATH").as_deref()),
         Err(_) => "riftmesh".to_owned(),
     };
     let is_usual = first.port() == 7_700 && crate::cli::asks_this_machine();
@@ -252,5 +249,61 @@ fn watch(
         if interrupts.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout) {
             return true;
         }
+    }
+}
+
+const NAME: &str = "riftmesh";
+
+/// Returns `riftmesh` if the search path `path` resolves it to `exe`, otherwise the shell-quoted path of `exe`.
+fn shell_command(exe: &Path, path: Option<&OsStr>) -> String {
+    let folders = path.into_iter().flat_map(std::env::split_paths);
+    let found = folders
+        .map(|dir| dir.join(NAME))
+        .find(|file| file.is_file());
+    // Another build with the same name may be incompatible.
+    let same = |file: &Path| std::fs::canonicalize(file).ok() == std::fs::canonicalize(exe).ok();
+    if found.is_some_and(|found| same(&found)) {
+        return NAME.to_owned();
+    }
+    quoted(&exe.display().to_string())
+}
+
+fn quoted(text: &str) -> String {
+    let plain = |c: char| c.is_alphanumeric() || "/._-+".contains(c);
+    if text.chars().all(plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// The commands that `up` prints must work even if the binary is not on the search path.
+    #[test]
+    fn printed_command_runs_this_executable() {
+        let temp = tempfile::tempdir().unwrap();
+        let file = |folder: &str| {
+            let dir = temp.path().join(folder);
+            fs::create_dir(&dir).unwrap();
+            let file = dir.join(NAME);
+            fs::write(&file, folder).unwrap();
+            file
+        };
+        let (ours, other, odd) = (file("ours"), file("other"), file("it's odd"));
+        let path = |files: &[&Path]| {
+            let folders = files.iter().map(|file| file.parent().unwrap());
+            std::env::join_paths(folders).unwrap()
+        };
+        let by_path = ours.to_str().unwrap();
+        assert_eq!(shell_command(&ours, None), by_path);
+        assert_eq!(shell_command(&ours, Some(&path(&[&other, &ours]))), by_path);
+        assert_eq!(shell_command(&ours, Some(&path(&[&ours, &other]))), NAME);
+        let odd = shell_command(&odd, None);
+        assert!(odd.ends_with(r"/it'\''s odd/riftmesh'"), "{odd}");
     }
 }

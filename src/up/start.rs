@@ -99,10 +99,8 @@ fn import_one(client: &ApiClient, network: &Checkpoint) -> Result<(), AskError> 
     } else {
         let bundle = pack(&network.manifest_bytes(), &network.weights_bytes());
         client.upload::<ModelEnteredAnswer>("/v1/models", &bundle)?;
-        eprint_line(&format!(
-            "{name} starts from the network {}",
-            network.manifest.weights.short()
-        ));
+        let hash = network.manifest.weights.short();
+        eprint_line(&format!("{name} starts from the network {hash}"));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Runs each node in its own process, restarts it with backoff when it exits, and stops it by closing its stdin.
 
 use std::fs::{self, OpenOptions};
+use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -196,8 +197,45 @@ fn last_error(log: &Path) -> Option<String> {
     Some(String::from_utf8_lossy(line.strip_prefix(b"error: ")?).into_owned())
 }
 
+/// The size above which a log is rotated. One old file is kept.
+const LOG_BYTES_MAX: u64 = 16 << 20;
+
+const ROTATE_EVERY: Duration = Duration::from_millis(500);
+
+/// Starts a thread that rotates `logs` until the process exits, because a debug log grows by a megabyte per second.
+pub fn start_rotation(logs: Vec<PathBuf>) -> anyhow::Result<()> {
+    crate::interrupt::in_background("logs", move || {
+        loop {
+            for log in &logs {
+                if let Err(error) = rotate(log, LOG_BYTES_MAX) {
+                    tracing::debug!(%error, log = %log.display(), "cannot rotate the log");
+                }
+            }
+            std::thread::park_timeout(ROTATE_EVERY);
+        }
+    })
+}
+
+/// Copies a log larger than `max` bytes to `.log.old` and truncates it. It is not renamed, because processes have it
+/// open for appending. A line written between the copy and the truncation is lost.
+fn rotate(log: &Path, max: u64) -> io::Result<()> {
+    if fs::metadata(log)?.len() <= max {
+        return Ok(());
+    }
+    let old = log.with_extension("log.old");
+    let kept = fs::copy(log, &old);
+    if kept.is_err() {
+        // On a full disk, free space matters more than old log lines.
+        fs::remove_file(&old).ok();
+    }
+    OpenOptions::new().write(true).open(log)?.set_len(0)?;
+    kept.map(drop)
+}
+
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
     use super::*;
 
     #[test]
@@ -221,5 +259,23 @@ mod tests {
         let stopped = describe(ExitStatus::from_raw(15));
         assert_eq!(stopped, "was killed by signal 15");
         assert_eq!(describe(ExitStatus::from_raw(1 << 8)), "exited with code 1");
+    }
+
+    #[test]
+    fn log_is_rotated_while_open() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("v1.log");
+        let mut writer = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&log)
+            .unwrap();
+        for line in 0..10 {
+            writeln!(writer, "line {line}").unwrap();
+            rotate(&log, 20).unwrap();
+        }
+        let read = |name| fs::read_to_string(dir.path().join(name)).unwrap();
+        assert_eq!(read("v1.log.old"), "line 6\nline 7\nline 8\n");
+        assert_eq!(read("v1.log"), "line 9\n");
     }
 }

@@ -20,13 +20,11 @@ use serde::Serialize;
 
 use super::folder::{BackupFolder, BackupManifest, VERSION, holds_only_games, lacking};
 use crate::cli::Exit;
-use crate::cli::common::nodes::{fetch_members, is_running};
+use crate::cli::common::members::{fetch_members, is_running};
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::remote::progress_bar;
-use crate::cli::common::units::megabytes;
 use crate::cli::snapshot::SavedState;
-use crate::output::{count, eprint_line, print_answer, print_line};
+use crate::output::{count, eprint_line, megabytes, print_answer, print_line, progress_bar};
 
 /// The backup gives up after this many failed downloads in a row.
 const FAILURES_MAX: usize = 5;

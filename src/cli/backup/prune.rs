@@ -11,8 +11,7 @@ use serde::Serialize;
 
 use super::folder::{BackupFolder, Use};
 use crate::cli::Exit;
-use crate::cli::common::units::megabytes;
-use crate::output::{count, print_answer, print_line};
+use crate::output::{count, megabytes, print_answer, print_line};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -85,6 +84,5 @@ pub fn run(args: &PruneArgs) -> anyhow::Result<Exit> {
     let files = count(answer.deleted_files, "file");
     let size = megabytes(answer.deleted_bytes);
     let line = format!("{verb} {deleted} and {files} ({size}); {kept} left");
-    print_answer(args.json, &answer, || print_line(&line))?;
-    Ok(Exit::Ok)
+    print_answer(args.json, &answer, || print_line(&line))
 }

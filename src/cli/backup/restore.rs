@@ -9,9 +9,8 @@ use serde::Serialize;
 
 use super::folder::ChosenBackup;
 use crate::cli::Exit;
-use crate::cli::common::remote::progress_bar;
 use crate::cli::snapshot::{RestoreAnswer, RestoreTarget, RestoredNode, SavedState};
-use crate::output::{count, eprint_line, print_answer, print_line};
+use crate::output::{count, eprint_line, print_answer, print_line, progress_bar};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

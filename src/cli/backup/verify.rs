@@ -30,10 +30,8 @@ use serde::Serialize;
 
 use super::folder::{BackupFolder, ChosenBackup};
 use crate::cli::Exit;
-use crate::cli::common::remote::progress_bar;
-use crate::cli::common::units::megabytes;
 use crate::cli::snapshot::{RestoredNode, SavedState};
-use crate::output::{count, eprint_line, print_answer, print_line};
+use crate::output::{count, eprint_line, megabytes, print_answer, print_line, progress_bar};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -128,10 +126,8 @@ fn credential_fault(authority: &ClusterAuthority, saved: &SavedState) -> Option<
 fn print(answer: &VerifyAnswer, is_drill: bool, has_damage: bool) {
     let games = if answer.has_games { "with" } else { "without" };
     let (files, size) = (count(answer.files, "intact file"), megabytes(answer.bytes));
-    print_line(&format!(
-        "backup {}, {games} games: {files}, {size}",
-        answer.backup
-    ));
+    let name = &answer.backup;
+    print_line(&format!("backup {name}, {games} games: {files}, {size}"));
     if answer.results > 0 {
         let results = count(answer.results as usize, "result");
         print_line(&format!(

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_api::answers::{Envelope, ReadMode, SettingAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
+use riftmesh_node::runtime::config::name::{NAME_SETTING, parse_cluster_name};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::access::AccessArgs;
-use super::address::{AddressParser, LOCAL_NODES};
+use super::access::{AccessArgs, AddressParser, LOCAL_NODES};
 use crate::cli::Exit;
 use crate::output::{Colour, paint, print_answer, print_freshness, print_line};
 
@@ -82,8 +82,7 @@ pub fn print_envelope<T: Serialize>(
     print_answer(args.json, envelope, || {
         print(&envelope.answer);
         print_freshness(envelope);
-    })?;
-    Ok(Exit::Ok)
+    })
 }
 
 /// Like [`print_envelope`], for a node's facts about itself. They cannot be stale, so only the node is named.
@@ -95,13 +94,12 @@ pub fn print_of_node<T: Serialize>(
     print_answer(args.json, envelope, || {
         print(&envelope.answer);
         print_line(&paint(Colour::Dim, &format!("answer of {}", envelope.name)));
-    })?;
-    Ok(Exit::Ok)
+    })
 }
 
 /// Prints the outcome of a change: `value` as JSON, or else `line`.
 pub fn print_done(args: &AskArgs, value: &impl Serialize, line: &str) -> anyhow::Result<Exit> {
-    print_answer(args.json, value, || print_line(line)).map(|()| Exit::Ok)
+    print_answer(args.json, value, || print_line(line))
 }
 
 /// Returns `&name=value` for a query string, or nothing without a value.
@@ -117,4 +115,11 @@ pub fn percent_encode(text: &str) -> String {
         .remove(b'_')
         .remove(b'~');
     utf8_percent_encode(text, RESERVED).to_string()
+}
+
+pub fn cluster_name(client: &ApiClient) -> Option<String> {
+    let settings = client.get::<Vec<SettingAnswer>>("/v1/settings?read=stale");
+    let mut settings = settings.ok()?.answer.into_iter();
+    let name = settings.find(|setting| setting.record.key == NAME_SETTING)?;
+    parse_cluster_name(&name.record.value).ok()
 }

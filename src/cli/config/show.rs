@@ -10,18 +10,16 @@ use riftmesh_node::runtime::logging::redact::redact;
 use riftmesh_node::runtime::settings::{SettingRegistry, SettingRole};
 use riftmesh_node::workload::Workload;
 use riftmesh_selfplay::planner::list::LearningList;
-use riftmesh_selfplay::workload;
-use riftmesh_selfplay::workload::Selfplay;
+use riftmesh_selfplay::workload::{self, Selfplay};
 use riftmesh_statemachine::setting::is_leader_record;
 use riftmesh_userio::spelling::nearest;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{
     AskArgs, ask_and_list, missing, percent_encode, print_done, print_envelope,
 };
-use crate::output::{Colour, Table, paint, print_line, wrapped};
+use crate::output::{Colour, Table, format_date, paint, print_line, wrapped};
 
 /// The output width, that of a standard terminal.
 const COLUMNS: usize = 80;

@@ -13,13 +13,12 @@ use riftmesh_api::data::{DataSummary, GameFile};
 use riftmesh_api::files::ScrubAnswer;
 use riftmesh_base::ConfigurationName;
 
-pub use self::risk::{lose_last_copies, risk_path};
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_list, print_done};
-use crate::cli::common::remote::progress_bar;
-use crate::cli::common::units::megabytes;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{Table, count, or_dash};
+use crate::output::{Table, count, megabytes, or_dash, progress_bar};
+
+pub use self::risk::{lose_last_copies, risk_path};
 
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {

@@ -9,11 +9,10 @@ use riftmesh_base::NodeId;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::nodes::{MemberList, fetch_members, find_member};
+use crate::cli::common::members::{MemberList, fetch_members, find_member};
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, ask_and_check};
-use crate::cli::common::units::megabytes;
-use crate::output::{Table, count, eprint_line, joined, json, or_dash, print_line};
+use crate::output::{Table, count, eprint_line, joined, json, megabytes, or_dash, print_line};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

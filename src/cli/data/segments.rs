@@ -17,10 +17,9 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::files::segments;
-use crate::cli::common::remote::counting_bar;
 use crate::cli::common::values::parse_configuration;
 use crate::interrupt::stop_flag;
-use crate::output::{Table, count, eprint_line, print_answer, print_line, shown_or};
+use crate::output::{Table, count, counting_bar, eprint_line, print_answer, print_line, shown_or};
 
 #[derive(Debug, Default, Serialize)]
 struct Inspection {
@@ -77,12 +76,10 @@ impl Inspection {
             "  {} by {model} at {} simulations, {}, seed {}",
             header.configuration, header.simulations, header.job, header.seed
         ));
+        let (rules, codec, encoder) = (header.rules, header.codec, header.encoder);
+        let pie = if header.swap { ", pie rule" } else { "" };
         print_line(&format!(
-            "  versions rules {}, codec {}, encoder {}{}",
-            header.rules,
-            header.codec,
-            header.encoder,
-            if header.swap { ", pie rule" } else { "" }
+            "  versions rules {rules}, codec {codec}, encoder {encoder}{pie}"
         ));
         let games = self.games.max(1);
         print_line(&format!(
@@ -173,13 +170,10 @@ fn print_export(summary: &ExportSummary, out: &Path) {
         .whole("TYPE", |it| &it.dtype)
         .whole("SHAPE", |it| format!("{:?}", it.shape))
         .print();
+    let (games, name) = (summary.games, &summary.configuration);
+    let (rows, bytes, file) = (summary.rows, summary.bytes, out.display());
     print_line(&format!(
-        "{} games of {}, {} rows, {} bytes in {}",
-        summary.games,
-        summary.configuration,
-        summary.rows,
-        summary.bytes,
-        out.display()
+        "{games} games of {name}, {rows} rows, {bytes} bytes in {file}"
     ));
     let mut rejected = summary.rejected.clone();
     // Those games get a line of their own, with advice.

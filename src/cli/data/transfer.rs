@@ -18,9 +18,8 @@ use serde::Serialize;
 use crate::cli::Exit;
 use crate::cli::common::files::{make_folder, segments};
 use crate::cli::common::query::{AskArgs, print_done};
-use crate::cli::common::remote::progress_bar;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{count, eprint_line};
+use crate::output::{count, eprint_line, progress_bar};
 
 /// The number of times that the files are listed, because some may be merged during the download.
 const LISTINGS_MAX: usize = 5;

@@ -184,10 +184,8 @@ pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
         if args.ask.json {
             print_line(&json!({"sent": page.events.len(), "position": page.cursor}).to_string());
         } else if is_first && !args.once {
-            eprint_line(&format!(
-                "publishing; the position is kept in {}",
-                path.display()
-            ));
+            let file = path.display();
+            eprint_line(&format!("publishing; the position is kept in {file}"));
         }
         if args.once && !page.more {
             return Ok(Exit::Ok);

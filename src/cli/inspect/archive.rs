@@ -11,8 +11,7 @@ use serde::Serialize;
 
 use super::{NodeArgs, load_state, open};
 use crate::cli::Exit;
-use crate::cli::common::units::megabytes;
-use crate::output::{print_answer, print_line};
+use crate::output::{megabytes, print_answer, print_line};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct ArchiveReport {

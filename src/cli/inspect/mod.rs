@@ -7,17 +7,16 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
-use riftmesh_raft::inspect;
-use riftmesh_raft::inspect::{EntryContent, EntryView, LogSummary, StoppedState};
+use riftmesh_raft::inspect::{self, EntryContent, EntryView, LogSummary, StoppedState};
 use riftmesh_statemachine::query::StateSummary;
 use riftmesh_storage::inspect::{StoppedLog, StoppedNode};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::state_summary::print_state_summary;
-use crate::cli::common::units::megabytes;
-use crate::output::{joined, print_answer, print_line, shown_or};
+use crate::cli::snapshot::print_state_summary;
+use crate::output::{joined, megabytes, print_answer, print_line, shown_or};
+
 #[derive(Debug, Subcommand)]
 pub enum InspectCommand {
     /// Show the Raft log: vote, commit index, range and last entries
@@ -125,8 +124,7 @@ fn log(args: &NodeArgs, from: Option<u64>, count: u64) -> anyhow::Result<Exit> {
         log: inspect::summary(&report.head)?,
         shown: entries(&log, from, count)?,
     };
-    print_answer(args.json, &answer, || print_log(&answer))?;
-    Ok(Exit::Ok)
+    print_answer(args.json, &answer, || print_log(&answer))
 }
 
 fn entries(log: &StoppedLog, from: Option<u64>, count: u64) -> anyhow::Result<Vec<EntryView>> {
@@ -155,11 +153,9 @@ fn print_log(answer: &LogAnswer) {
     let vote = (log.vote).map(|(term, node)| format!("term {term} for {node}"));
     let bounds = (log.entries).map(|(first, last)| format!("entries {first} to {last}"));
     let (vote, bounds) = (shown_or(vote, "none"), shown_or(bounds, "no entries"));
+    let (node, engine, size) = (answer.node, answer.engine, megabytes(answer.disk_bytes));
     print_line(&format!(
-        "node {}: {bounds} on {}, {} on disk",
-        answer.node,
-        answer.engine,
-        megabytes(answer.disk_bytes)
+        "node {node}: {bounds} on {engine}, {size} on disk"
     ));
     print_line(&format!(
         "vote {vote}, committed {}, purged {}; {} entries of {} in all, the longest {} bytes",

@@ -7,7 +7,6 @@ mod select;
 mod show;
 mod submit;
 mod task;
-mod watch;
 
 use std::path::PathBuf;
 
@@ -146,7 +145,7 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Cancel(args) => change::run(JobChange::Cancel, &args),
         JobCommand::Retry(args) => change::run(JobChange::Retry, &args),
         JobCommand::Release(args) => change::run(JobChange::Release, &args),
-        JobCommand::Watch { ids, ask } => watch::run(&ids, &ask),
+        JobCommand::Watch { ids, ask } => list::watch(&ids, &ask),
         JobCommand::Tasks(args) => list::run_tasks(args),
         JobCommand::Why(args) => show::why(args.id, &args.ask),
         JobCommand::Results(args) => task::results::run(&args),

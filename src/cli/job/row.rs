@@ -7,8 +7,7 @@ use riftmesh_statemachine::job::JobPhase;
 
 use super::show::{node_name, progress, task_progress};
 use super::task::results::last_line;
-use crate::cli::common::dates::{format_date, local_date};
-use crate::output::non_empty;
+use crate::output::{format_date, local_date, non_empty};
 
 pub struct JobRow {
     pub id: TaskRef,

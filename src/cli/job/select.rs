@@ -13,7 +13,7 @@ use riftmesh_userio::time::parse_moment;
 use serde::de::IgnoredAny;
 
 use super::{KindArg, task};
-use crate::cli::common::nodes::fetch_named_member;
+use crate::cli::common::members::fetch_named_member;
 use crate::cli::common::query::{AskArgs, parameter};
 use crate::cli::common::values::parse_configuration;
 use crate::output::eprint_line;

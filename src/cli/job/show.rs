@@ -8,11 +8,10 @@ use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 use super::select::find;
 use super::task;
 use crate::cli::Exit;
-use crate::cli::common::dates::{format_date, local_date};
 use crate::cli::common::query::AskArgs;
 use crate::output::{
-    Table, count, job_state, joined, json, non_empty, print_freshness, print_line, print_text,
-    wrapped,
+    Table, count, format_date, job_state, joined, json, local_date, non_empty, print_answer,
+    print_freshness, print_line, print_text, wrapped,
 };
 
 /// The output width, that of a standard terminal.
@@ -199,17 +198,15 @@ fn task_lines(job: &TaskJob) -> Vec<String> {
 
 pub fn why(id: JobId, ask: &AskArgs) -> anyhow::Result<Exit> {
     let answer = task::client(ask).why(id)?;
-    if ask.json {
-        return json(&answer).map(|()| Exit::Ok);
-    }
-    print_text(&answer.summary);
-    if !answer.workers.is_empty() {
-        Table::of(&answer.workers)
-            .whole("WORKER", |it| &it.node)
-            .cut("REASON", |it| &it.reason)
-            .print();
-    }
-    Ok(Exit::Ok)
+    print_answer(ask.json, &answer, || {
+        print_text(&answer.summary);
+        if !answer.workers.is_empty() {
+            Table::of(&answer.workers)
+                .whole("WORKER", |it| &it.node)
+                .cut("REASON", |it| &it.reason)
+                .print();
+        }
+    })
 }
 
 #[cfg(test)]

@@ -18,14 +18,13 @@ use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, Player};
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::terms::JobRequest;
 
-use super::match_context::GamesArgs;
+use super::matches::GamesArgs;
 use crate::builtin;
 use crate::cli::common::model_files::read_model;
 use crate::cli::common::player::PlayerArg;
-use crate::cli::common::remote::progress_bar;
 use crate::cli::model::model_path;
 use crate::match_jobs::{MatchJobs, MatchState};
-use crate::output::eprint_line;
+use crate::output::{eprint_line, progress_bar};
 
 /// Someone is waiting, so these jobs go before the learning loop's.
 const PRIORITY: u8 = 200;

@@ -11,11 +11,11 @@ use riftmesh_rules::{Configuration, Position, RuleOptions};
 use riftmesh_selfplay::runner::judge::seating;
 use riftmesh_statemachine::job::Player;
 
-use super::match_context::GamesArgs;
+use super::matches::GamesArgs;
 use super::runner::LocalRunner;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
-use crate::cli::common::remote::counting_bar;
 use crate::cli::play::players::Opponent;
+use crate::output::counting_bar;
 
 /// The number of games after which `untrained` gets a new network.
 const GAMES_PER_UNTRAINED: u32 = 10;

@@ -1,11 +1,9 @@
 //! Self-play, training, matches and transfer without a cluster. These commands call the node's job runners directly, in
 //! this process.
 
-pub mod bar;
 mod cluster_matches;
 mod engine_match;
 pub mod experiment;
-pub mod match_context;
 pub mod matches;
 pub mod measure;
 pub mod output_dir;

@@ -4,27 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::Builder;
 
 use anyhow::Context;
+use indicatif::ProgressBar;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::Backend;
 use riftmesh_learning::net::checkpoint::Manifest;
 use riftmesh_node::runtime::fault::MachineFault;
 use riftmesh_selfplay::runner::assignment::{Assignment, JobOutput};
-use riftmesh_selfplay::runner::run;
+use riftmesh_selfplay::runner::run::{self, ProgressReport};
 use riftmesh_selfplay::runner::training::TrainTuning;
 
 use super::LocalArgs;
-use super::bar::Bar;
 use super::output_dir::TrainingOutputDir;
 use crate::builtin;
 use crate::cli::common::files::make_folder;
 use crate::cli::common::model_files::{ModelFiles, read_manifest, read_model};
 use crate::interrupt::stop_flag;
-use crate::output::eprint_line;
+use crate::output::{counting_bar, eprint_line};
 
 /// The folder of optimiser states next to a model, laid out as on a worker.
 const OPTIMIZERS: &str = "optimizers";
@@ -208,7 +208,7 @@ impl LocalRunner {
         let run_one = |number: usize| {
             anyhow::ensure!(*all_started.wait(), "another job has no thread");
             let (job, payload, out) = &jobs[number];
-            let mut listener = |advance: run::ProgressReport| bar.advance(number, advance);
+            let mut listener = |advance: ProgressReport| bar.advance(number, advance);
             self.run(*job, payload.clone(), champion, out, &mut listener)
         };
         std::thread::scope(|scope| {
@@ -233,6 +233,57 @@ fn latest_games(out: &Path) -> Option<PathBuf> {
     let sized = |file: PathBuf| Some((file.metadata().ok()?.len(), file));
     let files = names.into_iter().filter_map(sized);
     files.max().map(|(_, file)| file)
+}
+
+/// Shows the count, the rate, the remaining time and the jobs' own metrics on stderr, until it is dropped.
+pub struct Bar {
+    bar: ProgressBar,
+    /// The latest progress of each job.
+    parts: Mutex<Vec<ProgressReport>>,
+}
+
+impl Bar {
+    /// Creates a bar for `jobs` jobs that together do `total` units of work, such as games.
+    pub fn new(unit: &str, total: u64, jobs: usize) -> anyhow::Result<Self> {
+        let none = ProgressReport {
+            done: 0,
+            total: 0,
+            figures: Vec::new(),
+        };
+        Ok(Self {
+            bar: counting_bar(total, &format!("{{pos}}/{{len}} {unit}, {{per_sec}}"))?,
+            parts: Mutex::new(vec![none; jobs]),
+        })
+    }
+
+    pub fn advance(&self, number: usize, advance: ProgressReport) {
+        // Poisoning is harmless, because each value is replaced as a whole.
+        let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        if let [_] = parts[..] {
+            // A single job may have less to do than was requested.
+            self.bar.set_length(advance.total);
+        }
+        parts[number] = advance;
+        self.bar
+            .set_position(parts.iter().map(|part| part.done).sum());
+        self.bar.set_message(figures(&parts));
+    }
+}
+
+/// Formats the combined metrics of all jobs: counts are summed and means are averaged.
+fn figures(parts: &[ProgressReport]) -> String {
+    let mut texts = Vec::new();
+    let started: Vec<_> = parts.iter().filter(|part| part.total > 0).collect();
+    let names = started.first().map_or(&[][..], |part| &part.figures);
+    for (index, (name, _)) in names.iter().enumerate() {
+        let values = started.iter().filter_map(|part| part.figures.get(index));
+        let sum: f64 = values.map(|(_, value)| value).sum();
+        texts.push(match *name {
+            "rows" | "evaluations/s" | "wins" | "losses" => format!("{name} {sum:.0}"),
+            _ => format!("{name} {:.3}", sum / started.len() as f64),
+        });
+    }
+    texts.join("  ")
 }
 
 #[cfg(test)]
@@ -274,7 +325,7 @@ mod tests {
             recipe: None,
         };
         let job = runner.job(&payload, 0, None);
-        let mut listener = |_: run::ProgressReport| {};
+        let mut listener = |_: ProgressReport| {};
         match runner.run(job, payload, None, out, &mut listener).unwrap() {
             JobOutput::Segment { file, earlier, .. } => (file, earlier),
             other => panic!("{other:?}"),
@@ -336,7 +387,7 @@ mod tests {
             runner.stop.store(stop == Stop::AtOnce, Ordering::Relaxed);
             // The first report comes after twenty steps.
             let mut listener =
-                |_: run::ProgressReport| runner.stop.store(stop != Stop::Never, Ordering::Relaxed);
+                |_: ProgressReport| runner.stop.store(stop != Stop::Never, Ordering::Relaxed);
             let job = runner.job(&payload, 0, None);
             match runner.run(job, payload, None, &work_dir.join(out), &mut listener) {
                 Ok(JobOutput::Model {
@@ -380,5 +431,19 @@ mod tests {
         AtOnce,
         /// At the first progress report.
         Reported,
+    }
+
+    #[test]
+    fn counts_are_summed_and_means_averaged() {
+        let part = |rows, batch| ProgressReport {
+            done: 1,
+            total: 4,
+            figures: vec![("rows", rows), ("batch", batch)],
+        };
+        assert_eq!(
+            figures(&[part(10.0, 4.0), part(20.0, 2.0)]),
+            "rows 30  batch 3.000"
+        );
+        assert_eq!(figures(&[]), "");
     }
 }

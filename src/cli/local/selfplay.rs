@@ -175,15 +175,11 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
 
 impl Played {
     fn print(&self) {
+        let stopped = if self.stopped { "stopped after " } else { "" };
+        let (games, name, rows) = (self.games, &self.configuration, self.rows);
+        let (seconds, rate, device) = (self.seconds, self.games_per_second, self.device);
         print_line(&format!(
-            "{}{} games of {}, {} rows, in {:.1} s ({:.2} games/s) on {}",
-            if self.stopped { "stopped after " } else { "" },
-            self.games,
-            self.configuration,
-            self.rows,
-            self.seconds,
-            self.games_per_second,
-            self.device
+            "{stopped}{games} games of {name}, {rows} rows, in {seconds:.1} s ({rate:.2} games/s) on {device}"
         ));
         if self.games_earlier > 0 {
             print_line(&format!("  {} of them played before", self.games_earlier));

@@ -17,9 +17,8 @@ use serde_json::json;
 use super::engine_match::opening;
 use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
-use crate::cli::common::remote::progress_bar;
 use crate::cli::play::players::Opponent;
-use crate::output::{self, Table, print_line};
+use crate::output::{self, Table, print_line, progress_bar};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 

@@ -20,9 +20,8 @@ use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use super::LocalArgs;
-use super::bar::Bar;
 use super::output_dir::TrainingOutputDir;
-use super::runner::LocalRunner;
+use super::runner::{Bar, LocalRunner};
 use crate::cli::Exit;
 use crate::cli::common::files::segments;
 use crate::cli::common::journal::{Entry, Journal};
@@ -262,22 +261,18 @@ impl Trained {
         let (seconds, rate) = (self.seconds, self.rows_per_second);
         let speed = |device| format!(" in {seconds:.1} s ({rate:.0} rows/s) on {device}");
         let speed = self.device.map_or_default(speed);
+        let stopped = if self.stopped { "stopped after " } else { "" };
+        let (steps, all) = (self.steps, self.steps_in_all);
+        let (shape, name) = (self.shape, &self.configuration);
         print_line(&format!(
-            "{}{} steps{speed}, {} in all; {} of {}",
-            if self.stopped { "stopped after " } else { "" },
-            self.steps,
-            self.steps_in_all,
-            self.shape,
-            self.configuration
+            "{stopped}{steps} steps{speed}, {all} in all; {shape} of {name}"
         ));
         if self.steps_earlier > 0 {
             print_line(&format!("  {} of them taken before", self.steps_earlier));
         }
         let gate = self.gate.as_ref().map_or_default(|it| format!("; {it}"));
-        print_line(&format!(
-            "  {} rows of {} segments{gate}",
-            self.window_rows, self.window_segments
-        ));
+        let (rows, segments) = (self.window_rows, self.window_segments);
+        print_line(&format!("  {rows} rows of {segments} segments{gate}"));
         for (name, value) in &self.metrics {
             print_line(&format!("  {name:<26} {value:.4}"));
         }

@@ -78,6 +78,5 @@ pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
         } else {
             format!("{parent} of {from} became {model} of {to} in {folder}")
         });
-    })?;
-    Ok(Exit::Ok)
+    })
 }

@@ -14,13 +14,12 @@ use riftmesh_node::compose::exit_evidence::SupervisedNode;
 
 use self::ping::PingArgs;
 use crate::cli::Exit;
-use crate::cli::common::address::ignoring_login;
-use crate::cli::common::dates::local_date;
-use crate::cli::common::nodes::find;
+use crate::cli::common::access::ignoring_login;
+use crate::cli::common::members::find;
 use crate::cli::common::query::{AskArgs, print_done, print_of_node};
 use crate::cli::node::config_file;
 use crate::interrupt::exit_when_stdout_closes;
-use crate::output::{eprint_line, is_open, json, print_line, print_text};
+use crate::output::{eprint_line, is_open, json, local_date, print_line, print_text};
 
 #[derive(Debug, Subcommand)]
 pub enum MeshCommand {

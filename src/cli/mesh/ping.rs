@@ -12,11 +12,10 @@ use riftmesh_transport::PeerTraffic;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::nodes::find;
+use crate::cli::common::members::find;
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
-use crate::output::{is_open, print_answer, print_line};
+use crate::output::{is_open, micros, print_answer, print_line};
 
 const PING_TIMEOUT_MS: u64 = 1_000;
 

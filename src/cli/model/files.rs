@@ -179,15 +179,11 @@ impl Inspection {
             .whole("RMS", |it| format!("{:.4}", it.rms))
             .whole("LARGEST", |it| format!("{:.4}", it.largest))
             .print();
+        let (hash, name, shape) = (manifest.weights, &manifest.configuration, manifest.shape);
+        let (parameters, steps) = (self.parameters, manifest.steps);
+        let (rows, seed) = (manifest.rows, manifest.seed);
         print_line(&format!(
-            "{} of {}: {}, {} parameters, {} steps on {} rows, seed {}",
-            manifest.weights,
-            manifest.configuration,
-            manifest.shape,
-            self.parameters,
-            manifest.steps,
-            manifest.rows,
-            manifest.seed
+            "{hash} of {name}: {shape}, {parameters} parameters, {steps} steps on {rows} rows, seed {seed}"
         ));
         let parent = shown_or(manifest.parent, "none");
         print_line(&format!(

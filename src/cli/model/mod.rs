@@ -15,14 +15,13 @@ use riftmesh_learning::net::checkpoint::read_manifest_bytes;
 use riftmesh_statemachine::models::ModelState;
 
 use crate::cli::Exit;
-use crate::cli::common::dates::format_date;
 use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::cli::common::query::{
     AskArgs, ask_and_list, ask_and_print, percent_encode, print_done, print_envelope,
 };
 use crate::cli::common::values::parse_configuration;
-use crate::output::{Table, eprint_line, joined, print_text, score_text, shown_or};
+use crate::output::{Table, eprint_line, format_date, joined, print_text, score_text, shown_or};
 
 #[derive(Debug, Subcommand)]
 pub enum ModelCommand {

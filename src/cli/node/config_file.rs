@@ -19,7 +19,7 @@ use toml::de::{DeArray, DeTable, DeValue};
 
 use super::NodeCommand;
 use super::run::RunArgs;
-use crate::cli::common::normalize::normalize_lists;
+use crate::cli::common::values::normalize_lists;
 use crate::cli::{Cli, Command as Family};
 
 const FILE_BYTES_MAX: u64 = 64 << 10;

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::{NamedNode, target};
 use crate::cli::Exit;
-use crate::cli::common::nodes::{fetch_members, find_member, is_running, resolve};
+use crate::cli::common::members::{fetch_members, find_member, is_running, resolve};
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, print_done};
 use crate::cli::data::{lose_last_copies, risk_path};

@@ -2,7 +2,6 @@
 
 pub mod config_file;
 mod drain;
-mod gpus;
 mod run;
 mod run_values;
 mod show;
@@ -21,7 +20,7 @@ use self::drain::{DRAIN_EXAMPLES, DrainArgs, RetireArgs};
 use self::run::RUN_EXAMPLES;
 use self::show::ListArgs;
 use crate::cli::Exit;
-use crate::cli::common::nodes::fetch_named_member;
+use crate::cli::common::members::fetch_named_member;
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, percent_encode, print_done};
 use crate::cli::common::values::RightsArgs;
@@ -134,6 +133,5 @@ fn logs(args: &LogsArgs) -> anyhow::Result<Exit> {
         for line in &logs.answer.lines {
             print_line(&printable(line));
         }
-    })?;
-    Ok(Exit::Ok)
+    })
 }

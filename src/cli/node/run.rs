@@ -28,16 +28,14 @@ use riftmesh_storage::LogKind;
 use riftmesh_tasks::settings::TaskOffers;
 use riftmesh_transport::{ClusterAuthority, JoinToken};
 
-use super::gpus::{find_devices, has_gpu, parse_gpu};
 use super::run_values::{
-    ApiArgs, FileArgs, LogEngineArg, parse_label, parse_name, parse_silence, parse_tolerance,
-    parse_zone, read_token,
+    ApiArgs, FileArgs, LogEngineArg, find_devices, has_gpu, parse_gpu, parse_label, parse_name,
+    parse_silence, parse_tolerance, parse_zone, read_token,
 };
 use crate::cli::Exit;
-use crate::cli::common::normalize::unless_empty;
 use crate::cli::common::parsers::with_value_parsers;
 use crate::cli::common::secret::{SecretOrFile, SecretParser};
-use crate::cli::common::values::{RoleArg, check_job_folder};
+use crate::cli::common::values::{RoleArg, check_job_folder, unless_empty};
 use crate::cli::job::KindArg;
 use crate::cli::token::{Invitation, invite};
 use crate::interrupt::in_background;

@@ -7,12 +7,11 @@ use riftmesh_base::Millis;
 use super::NamedNode;
 use crate::cli::Exit;
 use crate::cli::common::members::{
-    MemberFilter, devices, fetch_filtered_members, format_address, format_state, load,
+    MemberFilter, devices, fetch_filtered_members, fetch_members, find_member, format_address,
+    format_state, is_running, load,
 };
-use crate::cli::common::nodes::{fetch_members, find_member, is_running};
 use crate::cli::common::query::{AskArgs, print_envelope};
-use crate::cli::common::units::micros;
-use crate::output::{Table, count, non_empty, or_dash, print_text, shown_or};
+use crate::output::{Table, count, micros, non_empty, or_dash, print_text, shown_or};
 
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
     let members = fetch_members(&args.ask)?;
@@ -95,14 +94,9 @@ fn or_unknown(value: Option<impl ToString>) -> String {
 }
 
 fn outcomes(work: &WorkAnswer) -> String {
-    format!(
-        "{} done, {} failed, {} lost, {} returned; {} slow lately",
-        count(work.done as usize, "job"),
-        work.failed,
-        work.lost,
-        work.returned,
-        work.slow
-    )
+    let done = count(work.done as usize, "job");
+    let (failed, lost, returned, slow) = (work.failed, work.lost, work.returned, work.slow);
+    format!("{done} done, {failed} failed, {lost} lost, {returned} returned; {slow} slow lately")
 }
 
 fn format_cooldown(left: Millis) -> String {

@@ -1,6 +1,5 @@
 //! `rollout`: restarts the nodes in an order that keeps the cluster working.
 
-mod binary;
 mod plan;
 mod restart;
 
@@ -16,16 +15,14 @@ use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use self::binary::Binary;
 use self::plan::{RolloutPlan, Stage};
-use self::restart::Restarter;
+use self::restart::{Binary, Restarter};
 use crate::cli::Exit;
-use crate::cli::common::credential::CredentialArgs;
 use crate::cli::common::members::{MemberFilter, fetch_filtered_members};
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::remote::progress_bar;
+use crate::cli::common::secret::CredentialArgs;
 use crate::interrupt::stop_flag;
-use crate::output::{count, eprint_line, print_line};
+use crate::output::{count, eprint_line, print_line, progress_bar};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

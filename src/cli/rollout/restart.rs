@@ -1,18 +1,25 @@
-//! Restarts a batch of nodes and waits for them, under a lock that keeps other rollouts out.
+//! Signs the binary, and restarts a batch of nodes and waits for them, under a lock that keeps other rollouts out.
 
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use riftmesh_api::answers::{MemberAnswer, QuorumAnswer};
+use riftmesh_api::answers::{CertificateAnswer, MemberAnswer, QuorumAnswer};
 use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::orders::Order;
-use riftmesh_api::restart::{RestartAnswer, RestartOrder, RestartPhase};
-use riftmesh_base::{FencingToken, Millis, NodeId};
+use riftmesh_api::restart::{
+    BUILD_BYTES_MAX, RestartAnswer, RestartOrder, RestartPhase, SignedBuild,
+};
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{BlobHash, FencingToken, Millis, NodeId};
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::reply::Reply;
+use riftmesh_transport::ClusterAuthority;
 
-use super::binary::{Binary, TRANSFER_MAX};
+use crate::cli::common::secret::CredentialArgs;
 use crate::output::eprint_line;
 
 const LOCK: &str = "riftmesh-rollout";
@@ -298,5 +305,63 @@ impl Drop for Restarter {
                 }
             }
         }
+    }
+}
+
+/// Each batch gets a new signature, so this only allows for wrong clocks. Later, nobody can use it for a downgrade.
+const SIGNATURE_LIFE: Millis = Millis::from_secs(3_600);
+/// The longest transfer of a binary.
+const TRANSFER_MAX: Duration = Duration::from_secs(3_600);
+/// The first bytes of programs for Linux and macOS, and of scripts.
+const PROGRAM_STARTS: [&[u8]; 4] = [b"\x7fELF", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe", b"#!"];
+
+/// The file of `--binary`, with the authority that signs it.
+pub(super) struct Binary {
+    pub hash: BlobHash,
+    bytes: Vec<u8>,
+    authority: ClusterAuthority,
+}
+
+impl Binary {
+    pub fn read(
+        file: &Path,
+        credential: &CredentialArgs,
+        client: &ApiClient,
+    ) -> anyhow::Result<Self> {
+        let (mut bytes, name) = (Vec::new(), file.display());
+        File::open(file)
+            .and_then(|it| it.take(BUILD_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+            .with_context(|| format!("--binary: cannot read {name}"))?;
+        ensure!(
+            bytes.len() <= BUILD_BYTES_MAX,
+            "--binary: {name} is over 1 GiB"
+        );
+        ensure!(
+            PROGRAM_STARTS.iter().any(|start| bytes.starts_with(start)),
+            "--binary: {name} is no program; unpack a package first, and give its bin/riftmesh"
+        );
+        let known = client.get::<CertificateAnswer>("/v1/certificate")?.answer;
+        Ok(Self {
+            hash: BlobHash::of(&bytes),
+            bytes,
+            authority: credential.read(known.authority)?,
+        })
+    }
+
+    pub fn sign(&self) -> anyhow::Result<SignedBuild> {
+        let (hash, expires) = (self.hash, wall_clock() + SIGNATURE_LIFE);
+        Ok(SignedBuild {
+            hash,
+            expires,
+            signature: self.authority.sign_build(hash, expires)?,
+        })
+    }
+
+    pub fn upload(&self, client: &ApiClient) -> anyhow::Result<()> {
+        let signed = self.sign()?;
+        let (hash, expires, signature) = (signed.hash, signed.expires.0, signed.signature);
+        let path = format!("/v1/builds?hash={hash}&expires={expires}&signature={signature}");
+        client.upload_within::<BlobHash>(&path, &self.bytes, TRANSFER_MAX)?;
+        Ok(())
     }
 }

@@ -83,6 +83,5 @@ pub fn run(args: &PerftArgs) -> anyhow::Result<Exit> {
         print_line(&format!(
             "{configuration}, {depth} moves: {sequences} sequences"
         ));
-    })?;
-    Ok(Exit::Ok)
+    })
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::records::replay_game;
-use crate::output::{Table, ink, json, print_line};
+use crate::output::{Table, ink, print_answer, print_line};
 
 const TEXT_START: &str = "RR1;";
 
@@ -59,25 +59,23 @@ pub fn run(args: &ShowArgs) -> anyhow::Result<Exit> {
         meaning: words::describe(position, action),
     };
     let legal = Vec::from_iter(actions.into_iter().map(shown));
-    if args.json {
-        let to_move = position.to_move().filter(|_| !diagram.finished());
-        json(&ShownPosition {
-            configuration: position.configuration(),
-            position: text,
-            to_move: to_move.map(|seat| seat.number()),
-            legal,
-        })?;
-        return Ok(Exit::Ok);
-    }
-    print_line(diagram.draw(ink()).trim_end());
-    print_line(&text);
-    if args.legal {
-        Table::of(&legal)
-            .whole("MOVE", |it| &it.notation)
-            .cut("MEANING", |it| &it.meaning)
-            .print();
-    }
-    Ok(Exit::Ok)
+    let to_move = position.to_move().filter(|_| !diagram.finished());
+    let shown = ShownPosition {
+        configuration: position.configuration(),
+        position: text,
+        to_move: to_move.map(|seat| seat.number()),
+        legal,
+    };
+    print_answer(args.json, &shown, || {
+        print_line(diagram.draw(ink()).trim_end());
+        print_line(&shown.position);
+        if args.legal {
+            Table::of(&shown.legal)
+                .whole("MOVE", |it| &it.notation)
+                .cut("MEANING", |it| &it.meaning)
+                .print();
+        }
+    })
 }
 
 /// Returns the position that the arguments select, and its canonical text.

@@ -225,14 +225,11 @@ fn print(found: &Verification) {
     if found.unreadable > 0 {
         verdict.push_str(&format!(", {} that cannot be read", found.unreadable));
     }
+    let (files, games, moves) = (found.files, found.games, found.moves);
+    let (decisions, cases) = (found.decisions, found.cases);
+    let verdict = paint(colour, &verdict);
     print_line(&format!(
-        "{} files, {} games, {} moves, {} decisions, {} single-move cases, {}",
-        found.files,
-        found.games,
-        found.moves,
-        found.decisions,
-        found.cases,
-        paint(colour, &verdict)
+        "{files} files, {games} games, {moves} moves, {decisions} decisions, {cases} single-move cases, {verdict}"
     ));
 }
 

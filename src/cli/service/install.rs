@@ -1,29 +1,34 @@
 //! `service install`: writes the options, the units and the account of a service, and starts it.
 
-use std::ffi::OsString;
-use std::fs::{self, Permissions};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf, absolute};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgAction, Args, FromArgMatches};
 use indicatif::{ProgressBar, ProgressFinish};
 use riftmesh_api::answers::{CertificateAnswer, LeaderAnswer, MemberAnswer};
 use riftmesh_api::client::ApiClient;
+use riftmesh_api::owner_key::SERVICE_KEYS;
 use riftmesh_base::Role;
 use riftmesh_node::cluster::founding::ALONE;
 use riftmesh_node::runtime::config::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_node::trust::CREDENTIAL_FILE;
+use riftmesh_transport::ClusterAuthority;
 use riftmesh_userio::output::{OutputFile, Replace};
 use riftmesh_userio::text::read_text;
+use rustix::fs::{XattrFlags, setxattr};
+use toml::{Table, Value};
+use zeroize::Zeroizing;
 
-use super::options::ServiceFiles;
 use super::{SETTINGS, UNIT_FOLDER, UNITS, require_systemd, system};
-use crate::cli::common::credential::SERVICE_DIR;
-use crate::cli::common::secret::ask_secret;
-use crate::cli::node::{config_file, is_founded};
+use crate::cli::common::secret::{SERVICE_DIR, ask_secret};
+use crate::cli::common::values::normalize_lists;
+use crate::cli::node::{RunArgs, config_file, is_founded};
 use crate::cli::token::{Invitation, invite};
 use crate::output::eprint_line;
 
@@ -114,7 +119,7 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
     std::net::TcpListener::bind(http).with_context(|| {
         format!("the service cannot listen at {http}; stop what uses it, or give --http")
     })?;
-    super::operator::admit_caller();
+    admit_caller();
     system("systemctl start riftmesh")?;
     let client = ApiClient::new(&[http.to_string()]);
     wait_until_running(&client, &config)?;
@@ -141,7 +146,7 @@ fn found_no_more(client: &ApiClient, file: &Path) -> anyhow::Result<()> {
     write_unless_same(file, options_text(&options).as_bytes(), 0o640)
 }
 
-fn as_any_voter(mut options: toml::Table, address: &str) -> toml::Table {
+fn as_any_voter(mut options: Table, address: &str) -> Table {
     if options.remove("found").is_some() {
         options.insert("role".to_owned(), "voter".into());
         options.insert("seeds".to_owned(), vec![address].into());
@@ -149,7 +154,7 @@ fn as_any_voter(mut options: toml::Table, address: &str) -> toml::Table {
     options
 }
 
-fn options_text(options: &toml::Table) -> String {
+fn options_text(options: &Table) -> String {
     format!("# The keys are the options of `riftmesh node run --help`.\n{options}")
 }
 
@@ -185,9 +190,9 @@ fn has_token_variable(file: &Path) -> bool {
     variables.lines().any(|it| it.starts_with(JOIN_VARIABLE))
 }
 
-fn earlier_options(file: &Path) -> anyhow::Result<toml::Table> {
+fn earlier_options(file: &Path) -> anyhow::Result<Table> {
     if !file.exists() {
-        return Ok(toml::Table::new());
+        return Ok(Table::new());
     }
     let options = read_text(file, 1 << 20)?.parse().ok();
     let file = file.display();
@@ -315,6 +320,117 @@ fn wait_until_running(client: &ApiClient, config: &NodeConfig) -> anyhow::Result
         std::thread::park_timeout(Duration::from_millis(200));
     }
     Ok(())
+}
+
+/// Adds the caller of `sudo` to the group `riftmesh`. Call it before the service starts.
+fn admit_caller() {
+    let user = std::env::var("SUDO_USER").ok();
+    let id = std::env::var("SUDO_UID").ok();
+    let (Some(user), Some(Ok(id @ 1..))) = (user, id.map(|id| id.parse())) else {
+        return;
+    };
+    eprint_line(&match admit(&user, id) {
+        Ok(()) => format!("{user} is in the group riftmesh, whose members administer this node"),
+        Err(error) => format!("{user} needs sudo for the node's commands: {error:#}"),
+    });
+}
+
+fn admit(user: &str, id: u32) -> anyhow::Result<()> {
+    system(&format!("gpasswd --add {user} riftmesh"))?;
+    // A group counts from the next login. An access list covers the open shells, and ends with the next boot.
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o750)
+        .create(SERVICE_KEYS)?;
+    system(&format!("chown riftmesh: {SERVICE_KEYS}"))?;
+    for name in ["system.posix_acl_access", "system.posix_acl_default"] {
+        setxattr(SERVICE_KEYS, name, &access_list(id), XattrFlags::empty())
+            .context("the group riftmesh counts only from the next login")?;
+    }
+    Ok(())
+}
+
+/// Returns `u::rwx,u:ID:r-x,g::r-x,m::r-x,o::---` as Linux stores it. Not every system has `setfacl`.
+fn access_list(id: u32) -> Vec<u8> {
+    const VERSION: u32 = 2;
+    const NO_ID: u32 = u32::MAX;
+    let entries: [(u16, u16, u32); 5] = [
+        (0x01, 7, NO_ID),
+        (0x02, 5, id),
+        (0x04, 5, NO_ID),
+        (0x10, 5, NO_ID),
+        (0x20, 0, NO_ID),
+    ];
+    let mut bytes = VERSION.to_le_bytes().to_vec();
+    for (tag, rights, id) in entries {
+        bytes.extend(tag.to_le_bytes());
+        bytes.extend(rights.to_le_bytes());
+        bytes.extend(id.to_le_bytes());
+    }
+    bytes
+}
+
+struct ServiceFiles {
+    /// The keys of `node.toml`.
+    pub options: Table,
+    /// The path and the text of the token or the credential.
+    pub secret: Option<(String, Zeroizing<String>)>,
+}
+
+impl ServiceFiles {
+    /// Checks the options as `node run` does. A wrong command line is a [`clap::Error`].
+    pub fn from_options(typed: &[OsString]) -> anyhow::Result<Self> {
+        let command = RunArgs::command_named("riftmesh service install");
+        let words = [&[command.get_name().into()], typed].concat();
+        let matches = command
+            .clone()
+            .try_get_matches_from(normalize_lists(&command, words))?;
+        let mut options = Table::new();
+        for option in command.get_arguments() {
+            let id = option.get_id().as_str();
+            let key = option.get_long().unwrap_or_default();
+            if matches.value_source(id) != Some(ValueSource::CommandLine)
+                || ["join", "credential"].contains(&key)
+            {
+                continue;
+            }
+            ensure!(
+                !option.is_hide_set() && key != "check",
+                "--{key} is not for a service"
+            );
+            let not_text = || format!("--{key} is not UTF-8");
+            let text = |value: &OsStr| value.to_str().map(Value::from).with_context(not_text);
+            let mut values = matches.get_raw(id).into_iter().flatten().map(text);
+            let value = match (key, option.get_action(), matches.try_get_one::<PathBuf>(id)) {
+                ("dir", ..) => bail!(
+                    "--dir: the service keeps its data in {SERVICE_DIR}; mount another disk at /var/lib/riftmesh"
+                ),
+                ("config", ..) => {
+                    bail!("--config: copy the file to {SETTINGS}/node.toml, and give no options")
+                }
+                (_, ArgAction::SetTrue, _) => true.into(),
+                (_, ArgAction::Append, _) => Value::Array(values.collect::<Result<_, _>>()?),
+                (_, _, Ok(Some(path))) => text(absolute(path)?.as_os_str())?,
+                _ => values
+                    .next()
+                    .with_context(|| format!("--{key} has no value"))??,
+            };
+            options.insert(key.to_owned(), value);
+        }
+        let (config, _) = RunArgs::from_arg_matches(&matches)?.check()?;
+        let mut secret = None;
+        if let Some(token) = config.join {
+            let path = format!("{SETTINGS}/join.token");
+            options.insert("join".to_owned(), format!("@{path}").into());
+            secret = Some((path, token.to_text()));
+        } else if let Some(given) = config.credential {
+            let path = format!("{SETTINGS}/cluster.credential");
+            options.insert("credential".to_owned(), path.clone().into());
+            let authority = ClusterAuthority::read(&given).context("--credential")?;
+            secret = Some((path, authority.to_pem().into()));
+        }
+        Ok(Self { options, secret })
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,6 @@
 //! `service`: runs this machine's node under systemd.
 
 mod install;
-mod operator;
-mod options;
 
 use std::path::Path;
 use std::process::{Command, Stdio};

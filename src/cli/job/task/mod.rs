@@ -14,8 +14,7 @@ use riftmesh_base::JobId;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, print_done};
-use crate::cli::common::remote::counting_bar;
-use crate::output::job_state;
+use crate::output::{counting_bar, job_state};
 
 /// Options of the commands about one whole job or array.
 #[derive(Debug, Args)]

@@ -9,9 +9,8 @@ use riftmesh_api::tasks::{LogPage, MemberResult, TaskJob, TaskRef, TaskStatus, W
 use super::{JobArgs, client, wait_for_end};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::remote::counting_bar;
 use crate::interrupt::exit_when_stdout_closes;
-use crate::output::{eprint_line, is_open, json, print_line, print_part};
+use crate::output::{counting_bar, eprint_line, is_open, json, print_line, print_part};
 
 const WAIT: Duration = Duration::from_secs(5);
 
