@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use riftmesh_api::answers::{Envelope, MemberAnswer};
+use riftmesh_api::answers::MemberAnswer;
 use riftmesh_api::client::ApiClient;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 
 use crate::cli::Exit;
 use crate::cli::common::members::{
-    MemberFilter, builds, devices, fetch_filtered_members, format_address, format_state, load,
+    MemberFilter, MemberList, builds, devices, format_address, format_state, load,
 };
 use crate::cli::common::query::{AskArgs, print_envelope};
 use crate::interrupt::exit_when_stdout_closes;
@@ -55,7 +55,7 @@ pub struct MembersArgs {
 
 pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     let client = args.ask.client();
-    let envelope = fetch_filtered_members(&client, &args.filter)?;
+    let envelope = args.filter.fetch(&client)?;
     if args.watch {
         return watch(args, &client, envelope);
     }
@@ -65,11 +65,7 @@ pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
 }
 
 /// Polls the members. Redraws the table on a terminal, and otherwise prints each change.
-fn watch(
-    args: &MembersArgs,
-    client: &ApiClient,
-    first: Envelope<Vec<MemberAnswer>>,
-) -> anyhow::Result<Exit> {
+fn watch(args: &MembersArgs, client: &ApiClient, first: MemberList) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
     let redraw = !args.ask.json && is_ansi_terminal();
     let mut left = args.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
@@ -99,9 +95,8 @@ fn watch(
             before = envelope.answer;
         }
         std::thread::park_timeout(args.every);
-        next = fetch_filtered_members(client, &args.filter)
-            .map_err(|error| eprint_line(&format!("error: {error}")))
-            .ok();
+        let report = |error| eprint_line(&format!("error: {error}"));
+        next = args.filter.fetch(client).map_err(report).ok();
     }
 }
 

@@ -84,12 +84,8 @@ fn set(tenant: &str, share: Option<TenantShare>, ask: &OrderArgs) -> anyhow::Res
 }
 
 fn print_queue(queue: &QueueView) {
-    let (live, live_max) = (queue.live, queue.live_max);
-    let (kib, kib_max, kept) = (
-        queue.live_bytes >> 10,
-        queue.live_bytes_max >> 10,
-        queue.finished,
-    );
+    let (live, live_max, kept) = (queue.live, queue.live_max, queue.finished);
+    let (kib, kib_max) = (queue.live_bytes >> 10, queue.live_bytes_max >> 10);
     print_text(&format!(
         "{live} unfinished jobs of at most {live_max}, {kib} of at most {kib_max} KiB; {kept} finished ones kept"
     ));

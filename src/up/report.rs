@@ -149,12 +149,7 @@ impl Subject {
 
     /// Returns the champion with this search budget, or the untrained network if there is no champion.
     fn champion(&self, simulations: u32) -> Player {
-        match self
-            .progress
-            .champion
-            .as_ref()
-            .map(|champion| champion.model)
-        {
+        match self.progress.champion.as_ref().map(|it| it.model) {
             Some(model) => Player::Model { model, simulations },
             None => Player::Untrained { simulations },
         }

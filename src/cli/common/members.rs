@@ -41,6 +41,12 @@ pub fn builds(members: &[MemberAnswer]) -> BTreeMap<&str, usize> {
 }
 
 impl MemberFilter {
+    pub fn fetch(&self, client: &ApiClient) -> Result<MemberList, AskError> {
+        let mut members: MemberList = client.get("/v1/members")?;
+        members.answer.retain(|member| self.admits(member));
+        Ok(members)
+    }
+
     pub fn admits(&self, member: &MemberAnswer) -> bool {
         let role = self.role.map(Role::from);
         let mut states = self.state.iter().filter_map(ValueEnum::to_possible_value);
@@ -66,15 +72,6 @@ pub enum StateArg {
     Left,
     /// Registered in the cluster, but never seen by gossip
     Unknown,
-}
-
-pub fn fetch_filtered_members(
-    client: &ApiClient,
-    filter: &MemberFilter,
-) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
-    let mut envelope: Envelope<Vec<MemberAnswer>> = client.get("/v1/members")?;
-    envelope.answer.retain(|member| filter.admits(member));
-    Ok(envelope)
 }
 
 pub fn format_address(member: &MemberAnswer) -> String {

@@ -129,7 +129,9 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
     match command {
         ModelCommand::List { configuration, ask } => list(configuration.as_ref(), ask),
         ModelCommand::Show(args) => ask_and_print(&args.ask, &model_path(&args.model), print_model),
-        ModelCommand::Lineage(args) => lineage(&args.model, &args.ask),
+        ModelCommand::Lineage(NamedModel { model, ask }) => {
+            ask_and_list(ask, &(model_path(model) + "/lineage"), print_models)
+        }
         ModelCommand::Import { path, weights, ask } => import(ask, path, weights.as_deref()),
         ModelCommand::Export(args) => files::export(args),
         ModelCommand::Promote { model, ask } => {
@@ -285,9 +287,4 @@ fn state(model: &ModelAnswer) -> (&'static str, &str) {
         ModelState::Superseded => ("superseded", ""),
         ModelState::RolledBack { reason } => ("rolled back", reason),
     }
-}
-
-fn lineage(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let path = format!("{}/lineage", model_path(model));
-    ask_and_list(ask, &path, print_models)
 }

@@ -7,8 +7,8 @@ use riftmesh_base::Millis;
 use super::NamedNode;
 use crate::cli::Exit;
 use crate::cli::common::members::{
-    MemberFilter, devices, fetch_filtered_members, fetch_members, find_member, format_address,
-    format_state, is_running, load,
+    MemberFilter, devices, fetch_members, find_member, format_address, format_state, is_running,
+    load,
 };
 use crate::cli::common::query::{AskArgs, print_envelope};
 use crate::output::{Table, count, micros, non_empty, or_dash, print_text, shown_or};
@@ -146,7 +146,7 @@ pub struct ListArgs {
 }
 
 pub fn list(args: &ListArgs) -> anyhow::Result<Exit> {
-    let mut envelope = fetch_filtered_members(&args.ask.client(), &args.filter)?;
+    let mut envelope = args.filter.fetch(&args.ask.client())?;
     let is_listed =
         |member: &MemberAnswer| !args.active || (!member.draining && is_running(member));
     envelope.answer.retain(is_listed);

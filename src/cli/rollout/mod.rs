@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use self::plan::{RolloutPlan, Stage};
 use self::restart::{Binary, Restarter};
 use crate::cli::Exit;
-use crate::cli::common::members::{MemberFilter, fetch_filtered_members};
+use crate::cli::common::members::MemberFilter;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::secret::CredentialArgs;
 use crate::interrupt::stop_flag;
@@ -139,7 +139,7 @@ fn check_level(client: &ApiClient) -> anyhow::Result<()> {
 
 /// Returns the nodes to restart, after checking that each of them can.
 fn choose(args: &RolloutArgs, restarter: &Restarter) -> anyhow::Result<Vec<MemberAnswer>> {
-    let mut members = fetch_filtered_members(&restarter.client, &args.filter)?.answer;
+    let mut members = args.filter.fetch(&restarter.client)?.answer;
     let absent = members.extract_if(.., |member| member.state != "up");
     for MemberAnswer { name, state, .. } in absent.filter(|member| member.state != "left") {
         eprint_line(&format!("{name} is {state}, and is left out"));
