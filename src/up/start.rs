@@ -44,22 +44,22 @@ pub fn update_start(client: &ApiClient, start: &StartOptions) -> Result<(), AskE
 /// Adapts `model` to each of the configurations.
 pub fn read_networks(model: &Path, start: &StartOptions) -> anyhow::Result<Vec<Checkpoint>> {
     let networks = start.configurations.names().map(|name| {
-            let configuration = Configuration::try_from(name)?;
-            let network = read_model(model, configuration)?;
-            let own = network.manifest.shape;
-            let usual = LoopSettings::preset(start.preset, name.clone(), start.seed).shape;
-            let change = if usual > own {
-                "widen it"
-            } else {
-                "train a new network on its games"
-            };
-            anyhow::ensure!(
-                own == usual || start.tuning.shape.is_some(),
-                "the network is {own}, and the preset trains {usual}: add `--shape {own}` to train it further, or \
-                 `--shape {usual}` to {change}"
-            );
-            Ok(transfer(&network, configuration, &name_and_version())?)
-        });
+        let configuration = Configuration::try_from(name)?;
+        let network = read_model(model, configuration)?;
+        let own = network.manifest.shape;
+        let usual = LoopSettings::preset(start.preset, name.clone(), start.seed).shape;
+        let change = if usual > own {
+            "widen it"
+        } else {
+            "train a new network on its games"
+        };
+        anyhow::ensure!(
+            own == usual || start.tuning.shape.is_some(),
+            "the network is {own}, and the preset trains {usual}: add `--shape {own}` to train it further, or \
+             `--shape {usual}` to {change}"
+        );
+        Ok(transfer(&network, configuration, &name_and_version())?)
+    });
     networks.collect()
 }
 

@@ -108,7 +108,7 @@ impl Process {
             }
             let what = match outcome {
                 Ok(status) => {
-                    // If this fails, the peers still detect the failure themselves, after a timeout.
+                    // The peers are told of a crash on the node's behalf, so that they need not wait for a timeout.
                     if !status.success()
                         && let Err(error) = self.command.supervision.testify()
                     {

@@ -172,9 +172,10 @@ impl Lines {
 fn not_text(error: &FromUtf8Error, line: usize) -> JsonTextError {
     let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
     let mut lines = before.rsplit(|byte| *byte == b'\n');
+    let column = 1 + lines.next().unwrap_or_default().len();
     JsonTextError {
-        column: 1 + lines.next().unwrap_or_default().len(),
         line: line + lines.count(),
+        column,
         cause: "this is not UTF-8 text".to_owned(),
     }
 }

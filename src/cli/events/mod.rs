@@ -123,7 +123,7 @@ fn print_entry(line: EventLine) {
     }
 }
 
-const PATH: &str = "/v1/events/history";
+const HISTORY_PATH: &str = "/v1/events/history";
 const PAGE_DEADLINE: Duration = Duration::from_secs(7);
 /// The interval at which new events are fetched. Voters write them sooner than this.
 const POLL_INTERVAL: Millis = Millis(300);
@@ -167,7 +167,7 @@ impl EventFilterArgs {
             + &parameter("kind", non_empty(&kinds))
             + &parameter("node", self.node.as_ref())
             + &parameter("cursor", cursor);
-        format!("{PATH}?{}", parameters.trim_prefix('&'))
+        format!("{HISTORY_PATH}?{}", parameters.trim_prefix('&'))
     }
 }
 
@@ -183,7 +183,7 @@ fn follow_history(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow
     exit_when_stdout_closes()?;
 
     // Cursors are valid at only one voter.
-    let path = format!("{PATH}?limit=0");
+    let path = format!("{HISTORY_PATH}?limit=0");
     let (first, voter) = ask.client().get_and_pin::<StoredEventPage>(&path)?;
     if let Some((since, kept)) = filter.since.zip(first.answer.kept_since)
         && since < kept
@@ -204,7 +204,7 @@ fn follow_history(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow
             ));
         }
         for event in &page.events {
-            print(event, ask.json);
+            print_event(event, ask.json);
             left -= 1;
             if left == 0 || !is_open() {
                 return Ok(Exit::Ok);
@@ -226,7 +226,7 @@ fn follow_history(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow
     Ok(Exit::Ok)
 }
 
-fn print(event: &StoredEvent, as_json: bool) {
+fn print_event(event: &StoredEvent, as_json: bool) {
     if as_json {
         return print_line(&serde_json::json!(event).to_string());
     }

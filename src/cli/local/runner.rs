@@ -216,12 +216,11 @@ impl LocalRunner {
             let threads: std::io::Result<Vec<_>> = (0..jobs.len()).map(start).collect();
             all_started.get_or_init(|| threads.is_ok());
             let advice = || format!("cannot start {} threads; give fewer --workers", jobs.len());
-            let ends = threads
-                .with_context(advice)?
-                .into_iter()
-                .map(|it| it.join());
-            ends.map(|end| end.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-                .collect()
+            let threads = threads.with_context(advice)?;
+            // All are joined first, because the scope would replace the panic of a thread that is not.
+            let ends = Vec::from_iter(threads.into_iter().map(|thread| thread.join()));
+            let resume = |panic| std::panic::resume_unwind(panic);
+            Result::from_iter(ends.into_iter().map(|end| end.unwrap_or_else(resume)))
         })
     }
 }

@@ -204,7 +204,9 @@ fn train(
             step: first_step + advance.done,
             losses: losses.map(|&(name, loss)| (name.into(), loss)).collect(),
         };
-        failure = journal.add(&entry).err().or(failure.take());
+        if let Err(error) = journal.add(&entry) {
+            failure = Some(error);
+        }
         bar.advance(0, advance);
     };
     let begin = Instant::now();

@@ -122,8 +122,8 @@ fn ask_user(session: &mut PlaySession, rng: &mut StdRng) -> anyhow::Result<Optio
             return Ok(None);
         };
         // Treat invalid UTF-8 as an unknown command rather than ending the game.
-        print_line(
-            &match session.input(line.as_deref().unwrap_or("\u{fffd}")) {
+        let text =
+            match session.input(line.as_deref().unwrap_or("\u{fffd}")) {
                 PlayReply::Say(text) => text,
                 PlayReply::Continue(text) => return Ok(Some(text)),
                 PlayReply::Quit => return Ok(None),
@@ -135,8 +135,8 @@ fn ask_user(session: &mut PlaySession, rng: &mut StdRng) -> anyhow::Result<Optio
                     Ok(text) => return Ok(Some(text)),
                     Err(error) => format!("not loaded: {error:#}"),
                 },
-            },
-        );
+            };
+        print_line(&text);
     }
 }
 
