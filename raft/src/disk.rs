@@ -3,28 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use riftmesh_storage::{Ack, LogEngine, LogOp, LogWriter, StorageError, SyncTimes};
+use riftmesh_storage::{LogEngine, LogQueue, LogWriter, StorageError};
 
 pub const WRITES_WAITING_MAX: usize = 1_024;
-
-/// Takes changes of the log in order, makes them durable, and acknowledges each.
-pub trait LogQueue: Send + Sync + 'static {
-    /// Queues changes; never blocks. `ack` is called exactly once, when they and all before them are durable or have
-    /// failed. A simulated crash drops it uncalled.
-    fn submit(&self, ops: Vec<LogOp>, ack: Ack);
-
-    fn times(&self) -> SyncTimes;
-}
-
-impl LogQueue for LogWriter {
-    fn submit(&self, ops: Vec<LogOp>, ack: Ack) {
-        Self::submit(self, ops, ack);
-    }
-
-    fn times(&self) -> SyncTimes {
-        Self::times(self)
-    }
-}
 
 #[derive(Clone)]
 pub enum Disk {

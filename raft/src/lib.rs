@@ -44,7 +44,7 @@ pub use autopilot::{
     AutopilotPolicy, AutopilotStep, Presence, SilenceTimers, VoterFact, next_step,
 };
 pub use bootstrap::{BootstrapDecision, SeedFact, decide_bootstrap};
-pub use disk::{Disk, LogQueue};
+pub use disk::Disk;
 pub use error::{MemberError, OpenError, ProposeError, ReadError, RecoverError};
 pub use members::MemberProgress;
 pub use membership_rules::would_have_quorum;
@@ -52,6 +52,7 @@ pub use node::RaftNode;
 pub use riftmesh_base::consensus::{
     AutopilotReport, LeaderHint, MemberOrder, MemberStatus, RaftRole, RaftStatus,
 };
+pub use riftmesh_storage::LogQueue;
 pub use settings::{RaftSettings, RaftStore, RaftTimings};
 pub use watch::{Change, Watch};
 

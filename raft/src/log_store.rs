@@ -12,10 +12,10 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{decode, encode};
-use riftmesh_storage::{LogEngine, LogOp, PurgePoint, StorageError, SyncTimes};
+use riftmesh_storage::{LogEngine, LogOp, LogQueue, PurgePoint, StorageError, SyncTimes};
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use crate::disk::{Disk, LogQueue, WRITES_WAITING_MAX};
+use crate::disk::{Disk, WRITES_WAITING_MAX};
 use crate::error::OpenError;
 use crate::mutants::{Mutant, is_planted};
 use crate::pipeline::LogEnds;

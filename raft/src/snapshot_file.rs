@@ -44,13 +44,8 @@ impl SnapshotFile {
         if !rest.is_empty() {
             return Err(DecodeError::Trailing(rest.len()));
         }
-        Ok(Self {
-            origin: decode(origin)?,
-            snapshot: SavedSnapshot {
-                meta: meta.to_vec(),
-                image: image.to_vec(),
-            },
-        })
+        let (origin, snapshot) = (decode(origin)?, SavedSnapshot::copy_of(meta, image));
+        Ok(Self { origin, snapshot })
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, Millis};
 
-use crate::disk::{DiskFile, FileSystem, HostDisk};
+use crate::disk::{FileSystem, HostDisk};
 use crate::durable;
 use crate::error::{Doing, Result, StorageError, check_size};
 
@@ -146,7 +146,7 @@ impl BlobStore {
     pub fn verify(&self, hash: &BlobHash) -> Result<()> {
         let path = self.path(hash);
         let file = self.disk.open(&path, true).doing("open", &path)?;
-        let (found, _) = hash_all(SequentialReader(&*file, 0), &path, |_, _| Ok(()))?;
+        let (found, _) = hash_all(|buffer, at| file.read_at(buffer, at), &path, |_, _| Ok(()))?;
         check(&path, hash, found)
     }
 
@@ -232,31 +232,20 @@ impl BlobStore {
     }
 
     /// Writes and syncs a file. Returns its hash and length.
-    fn write_temp_file(&self, reader: impl Read, path: &Path) -> Result<(BlobHash, u64)> {
+    fn write_temp_file(&self, mut reader: impl Read, path: &Path) -> Result<(BlobHash, u64)> {
         let file = self.disk.create(path).doing("create", path)?;
-        let written = hash_all(reader, path, |bytes, offset| {
-            file.write_all_at(bytes, offset).doing("write", path)
-        })?;
+        let write = |bytes: &[u8], at| file.write_all_at(bytes, at).doing("write", path);
+        let written = hash_all(|buffer, _| reader.read(buffer), path, write)?;
         // The store may go on, because the file is then removed and never synced again.
         file.sync().doing("sync", path)?;
         Ok(written)
     }
 }
 
-/// Reads a file sequentially, starting at the given offset.
-struct SequentialReader<'a>(&'a dyn DiskFile, u64);
-
-impl Read for SequentialReader<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        let read = self.0.read_at(buffer, self.1)?;
-        self.1 += read as u64;
-        Ok(read)
-    }
-}
-
-/// Reads `reader` to the end, and passes each piece to `sink` with its offset. Returns the hash and the length.
+/// Calls `read` until it returns zero, and passes each piece to `sink`. Both get the piece's offset. Returns the hash
+/// and the length.
 fn hash_all(
-    mut reader: impl Read,
+    mut read: impl FnMut(&mut [u8], u64) -> std::io::Result<usize>,
     path: &Path,
     sink: impl Fn(&[u8], u64) -> Result<()>,
 ) -> Result<(BlobHash, u64)> {
@@ -264,7 +253,7 @@ fn hash_all(
     let mut hasher = blake3::Hasher::new();
     loop {
         let offset = hasher.count();
-        let read = match reader.read(&mut buffer) {
+        let read = match read(&mut buffer, offset) {
             Ok(0) => return Ok((BlobHash(*hasher.finalize().as_bytes()), offset)),
             Err(e) if e.kind() == ErrorKind::Interrupted => continue,
             read => read.doing("read", path)?,

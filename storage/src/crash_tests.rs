@@ -12,7 +12,7 @@ use crate::log::{LogEngine, LogOp};
 use crate::log_suite::{Model, append, purge};
 use crate::segments::SegmentLog;
 use crate::sled_log::SledLog;
-use crate::writer::LogWriter;
+use crate::writer::{LogQueue as _, LogWriter};
 
 type Open = fn(&Path) -> Arc<dyn LogEngine>;
 

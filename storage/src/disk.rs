@@ -85,19 +85,26 @@ const TRY_EVERY: Duration = Duration::from_millis(20);
 /// `EMFILE`: too many open files in this process; and `ENFILE`: on this machine.
 const TOO_MANY_OPEN_FILES: [i32; 2] = [24, 23];
 
+/// Repeats `attempt` for up to `wait_max` while it fails with an error that `is_busy` accepts.
+pub(crate) fn retry<T, E>(
+    wait_max: Duration,
+    is_busy: impl Fn(&E) -> bool,
+    attempt: impl Fn() -> Result<T, E>,
+) -> Result<T, E> {
+    let begin = Instant::now();
+    loop {
+        match attempt() {
+            Err(e) if is_busy(&e) && begin.elapsed() < wait_max => thread::park_timeout(TRY_EVERY),
+            outcome => return outcome,
+        }
+    }
+}
+
 /// Retries `open` until a file descriptor is free. This is safe because an `open` that fails for lack of one has no
 /// effect.
 fn retry_until_descriptor_free<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    let begin = Instant::now();
-    loop {
-        let opened = open();
-        let code = opened.as_ref().err().and_then(io::Error::raw_os_error);
-        let is_busy = code.is_some_and(|code| TOO_MANY_OPEN_FILES.contains(&code));
-        if !is_busy || begin.elapsed() >= DESCRIPTOR_WAIT_MAX {
-            return opened;
-        }
-        thread::park_timeout(TRY_EVERY);
-    }
+    let is_busy = |e: &io::Error| TOO_MANY_OPEN_FILES.map(Some).contains(&e.raw_os_error());
+    retry(DESCRIPTOR_WAIT_MAX, is_busy, open)
 }
 
 #[derive(Debug, Clone, Copy, Default)]

@@ -42,14 +42,6 @@ impl LogKind {
             Self::Segments => Arc::new(SegmentLog::open(path)?),
         })
     }
-
-    /// Waits until the background threads of a dropped engine have released `path`.
-    fn wait_for_release(self, path: &Path) -> Result<()> {
-        match self {
-            Self::Sled => sled_log::wait_for_release(path),
-            Self::Segments => Ok(()),
-        }
-    }
 }
 
 /// Opens the log in `path`, creating it if needed. If `wanted` differs from the engine that wrote the log, the log is
@@ -69,8 +61,8 @@ pub fn open_log(path: &Path, wanted: Option<LogKind>) -> Result<Arc<dyn LogEngin
 fn move_log(path: &Path, from: LogKind, to: LogKind) -> Result<()> {
     let fresh = directory_swap::begin(path)?;
     copy(&*from.open(path)?, path, &*to.open(&fresh)?)?;
-    from.wait_for_release(path)?;
-    to.wait_for_release(&fresh)?;
+    // One of the two engines is sled, whose background threads outlive it.
+    sled_log::wait_for_release(if from == LogKind::Sled { path } else { &fresh })?;
     directory_swap::put(&fresh, path)
 }
 
@@ -138,7 +130,9 @@ mod tests {
             let content = filled(&path, from);
             drop(to.open(&directory_swap::begin(&path).unwrap()).unwrap());
             assert_eq!(Model::of(&*open_log(&path, None).unwrap()), content);
-            from.wait_for_release(&path).unwrap();
+            if from == LogKind::Sled {
+                sled_log::wait_for_release(&path).unwrap();
+            }
             fs::rename(&path, path.with_extension("old")).unwrap();
             assert_eq!(Model::of(&*open_log(&path, Some(to)).unwrap()), content);
             assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);

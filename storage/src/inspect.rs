@@ -44,7 +44,6 @@ pub struct StoppedNode {
 /// Statistics of a log. Producing them reads every entry and verifies its checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogReport {
-    pub path: PathBuf,
     pub kind: LogKind,
     /// Bytes of its files as allocated on disk.
     pub disk_bytes: u64,
@@ -97,10 +96,6 @@ impl StoppedNode {
     /// Returns the node's cluster, or `None` if it never joined one.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.marker.cluster
-    }
-
-    pub fn path(&self) -> &Path {
-        &self.path
     }
 
     /// Opens the log, or returns `None` if the node has none. A sled log is copied to the temporary directory and
@@ -197,7 +192,6 @@ fn summarize(
     disk_bytes: u64,
 ) -> Result<LogReport> {
     let mut report = LogReport {
-        path: path.to_owned(),
         kind,
         disk_bytes,
         head: engine.head()?,

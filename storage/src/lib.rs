@@ -40,4 +40,4 @@ pub use memory_log::MemoryLog;
 pub use segments::SegmentLog;
 pub use sled_log::SledLog;
 pub use snapshots::{DiskSnapshots, MemorySnapshots, SavedSnapshot, SnapshotSlot};
-pub use writer::{Ack, LogWriter, SyncTimes};
+pub use writer::{Ack, LogQueue, LogWriter, SyncTimes};

@@ -75,6 +75,13 @@ impl LogHead {
         Ok(())
     }
 
+    /// Returns the range of the entries if an engine's `index` lacks some of them.
+    pub(crate) fn range_if_incomplete<T>(&self, index: &BTreeMap<u64, T>) -> Option<(u64, u64)> {
+        self.entries.filter(|(first, last)| {
+            index.keys().next() != Some(first) || index.len() as u64 != last - first + 1
+        })
+    }
+
     /// Records an appended entry of length `bytes`.
     pub(crate) fn append(&mut self, index: u64, bytes: usize) -> Result<()> {
         check_size("log entry", bytes as u64, ENTRY_BYTES_MAX as u64)?;

@@ -1,7 +1,6 @@
 //! Converts panics into errors. sled panics on some kinds of file corruption. The process is otherwise healthy, so the
 //! node should report the damaged file instead of crashing.
 
-use std::any::Any;
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -23,17 +22,13 @@ pub(crate) fn catch_panic<T>(path: &Path, open: impl FnOnce() -> Result<T>) -> R
     CAUGHT.set(true);
     let outcome = catch_unwind(AssertUnwindSafe(open));
     CAUGHT.set(false);
-    outcome.unwrap_or_else(|panic| Err(StorageError::damaged(path, panic_message(&*panic))))
-}
-
-fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| panic.downcast_ref().map(String::as_str));
-    format!(
-        "sled panicked while reading it ({}). {}",
-        text.unwrap_or_default(),
-        StorageError::REPLACE
-    )
+    outcome.unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<&str>().copied();
+        let text = text.or_else(|| panic.downcast_ref().map(String::as_str));
+        let (text, advice) = (text.unwrap_or_default(), StorageError::REPLACE);
+        let reason = format!("sled panicked while reading it ({text}). {advice}");
+        Err(StorageError::damaged(path, reason))
+    })
 }
 
 #[cfg(test)]

@@ -23,6 +23,13 @@ pub struct SavedSnapshot {
     pub image: Vec<u8>,
 }
 
+impl SavedSnapshot {
+    pub fn copy_of(meta: &[u8], image: &[u8]) -> Self {
+        let (meta, image) = (meta.to_vec(), image.to_vec());
+        Self { meta, image }
+    }
+}
+
 /// Holds at most one snapshot.
 pub trait SnapshotSlot: Send + Sync + 'static {
     /// Replaces the snapshot atomically and durably.
@@ -82,10 +89,7 @@ impl DiskSnapshots {
             let reason = format!("{} bytes left over after the state section", rest.len());
             return Err(StorageError::damaged(file, reason));
         }
-        Ok(Some(SavedSnapshot {
-            meta: meta.to_vec(),
-            image: image.to_vec(),
-        }))
+        Ok(Some(SavedSnapshot::copy_of(meta, image)))
     }
 }
 
@@ -116,10 +120,7 @@ pub struct MemorySnapshots(Mutex<Option<SavedSnapshot>>);
 impl SnapshotSlot for MemorySnapshots {
     fn save(&self, meta: &[u8], image: &[u8]) -> Result<()> {
         self.check_size(image)?;
-        *self.0.lock() = Some(SavedSnapshot {
-            meta: meta.to_vec(),
-            image: image.to_vec(),
-        });
+        *self.0.lock() = Some(SavedSnapshot::copy_of(meta, image));
         Ok(())
     }
 

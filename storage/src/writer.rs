@@ -51,6 +51,15 @@ impl Times {
     }
 }
 
+/// Takes changes of the log in order, makes them durable, and acknowledges each.
+pub trait LogQueue: Send + Sync + 'static {
+    /// Queues changes; never blocks. `ack` is called exactly once, when they and all before them are durable or have
+    /// failed. A simulated crash drops it uncalled.
+    fn submit(&self, ops: Vec<LogOp>, ack: Ack);
+
+    fn times(&self) -> SyncTimes;
+}
+
 /// The handle to the disk thread. Dropping it writes all queued requests and joins the thread.
 #[derive(Debug)]
 pub struct LogWriter {
@@ -76,29 +85,27 @@ impl LogWriter {
             thread: Some(thread),
         })
     }
+}
 
-    /// Queues changes without blocking. `ack` is called once they are durable or have failed. If the queue is full,
-    /// `ack` is called immediately with [`StorageError::Stopped`], so callers must limit their outstanding requests.
-    pub fn submit(&self, ops: Vec<LogOp>, ack: Ack) {
+impl LogQueue for LogWriter {
+    /// If the queue is full, `ack` is called immediately with [`StorageError::Stopped`], so callers must limit their
+    /// outstanding requests.
+    fn submit(&self, ops: Vec<LogOp>, ack: Ack) {
         let request = Request { ops, ack };
         let sent = match &self.queue {
             Some(queue) => queue.try_send(request),
             None => Err(TrySendError::Disconnected(request)),
         };
-        let (request, reason) = match sent {
-            Ok(()) => return,
-            Err(TrySendError::Full(request)) => (
-                request,
-                format!("more than {} writes are waiting", self.queue_max),
-            ),
-            Err(TrySendError::Disconnected(request)) => {
-                (request, "the log's thread has ended".to_owned())
-            }
+        let Err(error) = sent else { return };
+        let reason = match error {
+            TrySendError::Full(_) => format!("more than {} writes are waiting", self.queue_max),
+            TrySendError::Disconnected(_) => "the log's thread has ended".to_owned(),
         };
+        let (TrySendError::Full(request) | TrySendError::Disconnected(request)) = error;
         (request.ack)(Err(StorageError::Stopped(reason)));
     }
 
-    pub fn times(&self) -> SyncTimes {
+    fn times(&self) -> SyncTimes {
         let times = self.times.lock();
         let mut sorted: Vec<Duration> = times.last.iter().copied().collect();
         sorted.sort_unstable();

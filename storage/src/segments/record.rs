@@ -40,30 +40,20 @@ pub type DecodeFailure = String;
 pub fn payload(ops: &[LogOp]) -> (Vec<u8>, Vec<usize>) {
     let (mut out, mut skips) = (Vec::new(), Vec::new());
     for op in ops {
-        match op {
-            LogOp::Append { index, bytes } => {
-                out.push(APPEND);
-                out.extend_from_slice(&index.to_le_bytes());
-                put(&mut out, bytes);
-                skips.push(out.len() - bytes.len());
-            }
-            LogOp::TruncateFrom(from) => {
-                out.push(TRUNCATE);
-                out.extend_from_slice(&from.to_le_bytes());
-            }
-            LogOp::Purge(point) => {
-                out.push(PURGE);
-                out.extend_from_slice(&point.index.to_le_bytes());
-                put(&mut out, &point.mark);
-            }
-            LogOp::Vote(bytes) => {
-                out.push(VOTE);
-                put(&mut out, bytes);
-            }
-            LogOp::Committed(bytes) => {
-                out.push(COMMITTED);
-                put(&mut out, bytes);
-            }
+        let (tag, index, bytes) = match op {
+            LogOp::Append { index, bytes } => (APPEND, Some(index), Some(bytes)),
+            LogOp::TruncateFrom(from) => (TRUNCATE, Some(from), None),
+            LogOp::Purge(point) => (PURGE, Some(&point.index), Some(&point.mark)),
+            LogOp::Vote(bytes) => (VOTE, None, Some(bytes)),
+            LogOp::Committed(bytes) => (COMMITTED, None, Some(bytes)),
+        };
+        out.push(tag);
+        if let Some(index) = index {
+            out.extend_from_slice(&index.to_le_bytes());
+        }
+        if let Some(bytes) = bytes {
+            put(&mut out, bytes);
+            skips.extend((tag == APPEND).then_some(out.len() - bytes.len()));
         }
     }
     (out, skips)

@@ -58,7 +58,16 @@ pub fn replay(
         let is_last = at + 1 == numbers.len();
         found.read_segment(*number, &segment, is_last, only)?;
     }
-    found.check_entries(directory)?;
+    // Only fully purged files may have been removed.
+    let Index { head, entries, .. } = &found.index;
+    if let Some((first, last)) = head.range_if_incomplete(entries) {
+        let last_gone = entries
+            .keys()
+            .next()
+            .map_or(last, |at| at.saturating_sub(1));
+        let reason = format!("entries {first} to {last_gone} were in a file that is gone");
+        return Err(StorageError::damaged(directory, reason));
+    }
     Ok(found)
 }
 
@@ -71,7 +80,15 @@ impl Replayed {
         only: bool,
     ) -> Result<()> {
         let SegmentFile { path, file, .. } = segment;
-        let mut scan = Scan::new(path, number, self.last.map(|last| last.place.batch + 1));
+        let next = self.last.map(|last| last.place.batch + 1);
+        let mut scan = Scan {
+            path,
+            number,
+            // The very first batch has the number 0.
+            next: next.or((number == 1).then_some(0)),
+            open: None,
+            hole: None,
+        };
         let mut buffer = vec![0; READ_SECTORS * SECTOR_BYTES];
         let mut offset = 0;
         self.index.segments.insert(number, segment.clone());
@@ -147,20 +164,6 @@ impl Replayed {
         self.index.head = head;
         Ok(())
     }
-
-    /// Checks that no entry in the head's range is missing. Only fully purged files may have been removed.
-    fn check_entries(&self, directory: &Path) -> Result<()> {
-        let Some((first, last)) = self.index.head.entries else {
-            return Ok(());
-        };
-        let held = self.index.entries.keys().next().copied();
-        if held == Some(first) && self.index.entries.len() as u64 == last - first + 1 {
-            return Ok(());
-        }
-        let last_gone = held.map_or(last, |held| held.saturating_sub(1));
-        let reason = format!("entries {first} to {last_gone} were in a file that is gone");
-        Err(StorageError::damaged(directory, reason))
-    }
 }
 
 /// Assembles the sectors of one file into batches.
@@ -175,18 +178,7 @@ struct Scan<'a> {
     hole: Option<u64>,
 }
 
-impl<'a> Scan<'a> {
-    fn new(path: &'a Path, number: u64, next: Option<u64>) -> Self {
-        Self {
-            path,
-            number,
-            // The very first batch has the number 0.
-            next: next.or((number == 1).then_some(0)),
-            open: None,
-            hole: None,
-        }
-    }
-
+impl Scan<'_> {
     /// Processes the sector at `offset` and returns the batch that it completes, if any.
     fn sector(&mut self, offset: u64, bytes: &[u8]) -> Result<Option<(BatchLocation, Vec<u8>)>> {
         let sector = sector::read(bytes);

@@ -68,14 +68,10 @@ pub fn frame(batch: u64, payload: &[u8]) -> Vec<u8> {
         out.extend_from_slice(part);
         out.resize(start + PAYLOAD_BYTES, 0);
         out.extend_from_slice(&batch.to_le_bytes());
+        let first = if number == 0 { FIRST } else { 0 };
+        let last = if number + 1 == count { LAST } else { 0 };
         // The length is at most 496, so it does not overlap the flag bits.
-        let mut flags = part.len() as u16;
-        if number == 0 {
-            flags |= FIRST;
-        }
-        if number + 1 == count {
-            flags |= LAST;
-        }
+        let flags = first | last | part.len() as u16;
         out.extend_from_slice(&flags.to_le_bytes());
         out.push(0);
         let sum = crc32fast::hash(&out[start..]);

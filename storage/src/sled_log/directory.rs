@@ -5,9 +5,9 @@ use std::hint::black_box;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::disk::{DiskFile, FileSystem as _, HostDisk};
+use crate::disk::{DiskFile, FileSystem as _, HostDisk, retry};
 use crate::durable;
 use crate::error::{Doing, Result, StorageError};
 use crate::segments;
@@ -19,7 +19,6 @@ const CACHE_BYTES: u64 = 8 << 20;
 const PIECE_BYTES: usize = 1 << 20;
 /// The longest wait for the lock on sled's file.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
-const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 const WATERMARK: &str = "watermark";
 
@@ -144,15 +143,9 @@ fn preallocate_segment(file: &File) {
 
 /// Locks sled's file, waiting up to [`LOCK_WAIT`] for another holder to release it.
 fn lock(file: &File, path: &Path) -> Result<()> {
-    let begin = Instant::now();
-    loop {
-        match file.try_lock() {
-            Err(TryLockError::WouldBlock) if begin.elapsed() < LOCK_WAIT => {
-                std::thread::park_timeout(LOCK_RETRY);
-            }
-            locked => return locked.map_err(|e| StorageError::not_locked(path, path, e)),
-        }
-    }
+    let is_held = |e: &TryLockError| matches!(e, TryLockError::WouldBlock);
+    let locked = retry(LOCK_WAIT, is_held, || file.try_lock());
+    locked.map_err(|e| StorageError::not_locked(path, path, e))
 }
 
 /// Rewrites sled's file in place and syncs it. After a failed fsync the page cache keeps the unwritten data but marks
@@ -188,25 +181,17 @@ fn recycle_segment_buffers() {
 /// Opens sled at `path`, retrying while it is locked. A lock can briefly outlive its store, either in the disk thread
 /// that drops the last handle or in a child process between fork and exec.
 fn open_tree(path: &Path) -> Result<sled::Db> {
-    let begin = Instant::now();
-    loop {
-        let opened = sled::Config::new()
+    // sled has no distinct error kind for a held lock.
+    let is_held = |e: &sled::Error| e.to_string().contains("could not acquire lock");
+    let open = || {
+        sled::Config::new()
             .path(path)
             .segment_size(SEGMENT_BYTES)
             .cache_capacity(CACHE_BYTES)
             .flush_every_ms(None)
-            .open();
-        match opened {
-            // sled has no distinct error kind for a held lock.
-            Err(error)
-                if error.to_string().contains("could not acquire lock")
-                    && begin.elapsed() < LOCK_WAIT =>
-            {
-                std::thread::park_timeout(LOCK_RETRY);
-            }
-            opened => return opened.doing("open", path),
-        }
-    }
+            .open()
+    };
+    retry(LOCK_WAIT, is_held, open).doing("open", path)
 }
 
 /// A crash while sled writes a snapshot of its page table leaves a partial file behind, on which its next open

@@ -53,7 +53,10 @@ impl SledIndex {
             }
         }
         index.replay(open, path)?;
-        index.check_entries(path)?;
+        if let Some((first, last)) = index.head.range_if_incomplete(&index.entries) {
+            let reason = format!("some of entries {first} to {last} are missing");
+            return Err(StorageError::damaged(path, reason));
+        }
         Ok(index)
     }
 
@@ -72,22 +75,9 @@ impl SledIndex {
         Ok(())
     }
 
-    /// Checks that no entry in the head's range is missing.
-    fn check_entries(&self, path: &Path) -> Result<()> {
-        let Some((first, last)) = self.head.entries else {
-            return Ok(());
-        };
-        let held = self.entries.first_key_value().map(|(index, _)| *index);
-        if held == Some(first) && self.entries.len() as u64 == last - first + 1 {
-            return Ok(());
-        }
-        let reason = format!("some of entries {first} to {last} are missing");
-        Err(StorageError::damaged(path, reason))
-    }
-
     /// Records a write. `head` is the head after the write, and `spans` locates the entries it added, which are the
     /// last of the log.
-    pub fn add(&mut self, number: u64, parts: u16, head: LogHead, spans: &[Span]) {
+    pub fn add(&mut self, write: u64, parts: u16, head: LogHead, spans: &[Span]) {
         let (first, end) = head
             .entries
             .map_or((0, 0), |(first, last)| (first, last + 1));
@@ -95,13 +85,10 @@ impl SledIndex {
         // Drop the replaced or truncated entries, then the purged ones.
         self.entries.extract_if(begin.., |_, _| true).for_each(drop);
         self.entries.extract_if(..first, |_, _| true).for_each(drop);
-        let places = spans.iter().map(|span| SledLocation {
-            write: number,
-            span: *span,
-        });
+        let places = spans.iter().map(|&span| SledLocation { write, span });
         self.entries.extend((begin..end).zip(places));
         let highest = (begin < end).then(|| end - 1);
-        self.writes.insert(number, StoredWrite { parts, highest });
+        self.writes.insert(write, StoredWrite { parts, highest });
         self.head = head;
     }
 

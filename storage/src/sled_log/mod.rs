@@ -96,13 +96,9 @@ impl SledLog {
         size_on_disk(&self.path)
     }
 
-    pub fn live_bytes(&self) -> u64 {
-        self.index.lock().live_bytes()
-    }
-
     /// Rewrites the directory if it has outgrown its content.
     fn shrink(&self) -> Result<()> {
-        let bound = REWRITE_RATIO.saturating_mul(self.live_bytes());
+        let bound = REWRITE_RATIO.saturating_mul(self.index.lock().live_bytes());
         let bytes = self.disk_bytes()?;
         if bytes <= bound.max(self.rewrite_bytes) || self.rewrite_failed.load(Ordering::Relaxed) {
             return Ok(());
