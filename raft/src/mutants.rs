@@ -1,12 +1,11 @@
 //! Deliberate bugs (mutants), enabled one at a time to prove that the simulation detects them.
 //!
-//! Without the `mutants` feature they cannot be enabled and are compiled out. With the feature they stay off until a
-//! test program plants one.
+//! Without the `mutants` feature they cannot be enabled, and every switch is a constant. With the feature they stay off
+//! until a test program plants one.
 
-#[cfg(not(feature = "mutants"))]
-pub use intact::*;
-#[cfg(feature = "mutants")]
-pub use planted::*;
+use riftmesh_base::time::wall_clock;
+use riftmesh_statemachine::job::JobState;
+use riftmesh_statemachine::{Batch, Body, State};
 
 /// A deliberate bug in the Raft layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,106 +47,82 @@ pub enum ApplyMutant {
     UncommittedEndings,
 }
 
-#[cfg(not(feature = "mutants"))]
-mod intact {
-    use riftmesh_statemachine::{Batch, State};
+const MUTANTS: [(&str, Mutant); 10] = [
+    ("ack-before-sync", Mutant::AckBeforeSync),
+    ("vote-not-durable", Mutant::VoteNotDurable),
+    ("forget-purge-point", Mutant::ForgetPurgePoint),
+    ("snapshot-not-durable", Mutant::SnapshotNotDurable),
+    ("reused-id", Mutant::ReusedId),
+    ("no-pre-vote", Mutant::NoPreVote),
+    ("no-probe", Mutant::NoProbe),
+    ("local-read", Mutant::LocalRead),
+    ("copied-voter", Mutant::CopiedVoter),
+    ("loses-submissions", Mutant::LosesSubmissions),
+];
+const APPLY_MUTANTS: [(&str, ApplyMutant); 5] = [
+    ("local-clock", ApplyMutant::LocalClock),
+    ("no-token-check", ApplyMutant::NoTokenCheck),
+    ("no-repeat-check", ApplyMutant::NoRepeatCheck),
+    ("drop-unasked", ApplyMutant::DropUnasked),
+    ("uncommitted-endings", ApplyMutant::UncommittedEndings),
+];
 
-    use super::{ApplyMutant, Mutant};
+#[cfg(feature = "mutants")]
+static PLANTED: std::sync::OnceLock<String> = std::sync::OnceLock::new();
 
-    pub const fn is_planted(_: Mutant) -> bool {
-        false
+/// Enables the mutant called `name` for the rest of the process. Only the first call has an effect.
+#[cfg(feature = "mutants")]
+pub fn plant_named(name: &str) -> Result<(), String> {
+    let all = [&MUTANTS.map(|it| it.0)[..], &APPLY_MUTANTS.map(|it| it.0)].concat();
+    if !all.contains(&name) {
+        let all = all.join(", ");
+        return Err(format!("there is no rule `{name}` to break, only {all}"));
     }
+    tracing::warn!(mutant = name, "this node breaks a rule on purpose");
+    PLANTED.get_or_init(|| name.to_owned());
+    Ok(())
+}
 
-    impl ApplyMutant {
-        pub const fn is_planted(self) -> bool {
-            false
-        }
-    }
-
-    pub(crate) fn as_applied(batch: Batch, _: &State) -> Batch {
-        batch
+#[inline]
+fn planted() -> Option<&'static str> {
+    cfg_select! {
+        feature = "mutants" => PLANTED.get().map(String::as_str),
+        _ => None,
     }
 }
 
-#[cfg(feature = "mutants")]
-mod planted {
-    use std::sync::OnceLock;
+#[inline]
+pub fn is_planted(mutant: Mutant) -> bool {
+    planted().is_some_and(|name| MUTANTS.contains(&(name, mutant)))
+}
 
-    use riftmesh_base::time::wall_clock;
-    use riftmesh_statemachine::job::JobState;
-    use riftmesh_statemachine::{Batch, Body, State};
-
-    use super::{ApplyMutant, Mutant};
-
-    const MUTANTS: [(&str, Mutant); 10] = [
-        ("ack-before-sync", Mutant::AckBeforeSync),
-        ("vote-not-durable", Mutant::VoteNotDurable),
-        ("forget-purge-point", Mutant::ForgetPurgePoint),
-        ("snapshot-not-durable", Mutant::SnapshotNotDurable),
-        ("reused-id", Mutant::ReusedId),
-        ("no-pre-vote", Mutant::NoPreVote),
-        ("no-probe", Mutant::NoProbe),
-        ("local-read", Mutant::LocalRead),
-        ("copied-voter", Mutant::CopiedVoter),
-        ("loses-submissions", Mutant::LosesSubmissions),
-    ];
-    const APPLY_MUTANTS: [(&str, ApplyMutant); 5] = [
-        ("local-clock", ApplyMutant::LocalClock),
-        ("no-token-check", ApplyMutant::NoTokenCheck),
-        ("no-repeat-check", ApplyMutant::NoRepeatCheck),
-        ("drop-unasked", ApplyMutant::DropUnasked),
-        ("uncommitted-endings", ApplyMutant::UncommittedEndings),
-    ];
-
-    static PLANTED: OnceLock<String> = OnceLock::new();
-
-    /// Enables the mutant called `name` for the rest of the process. Only the first call has an effect.
-    pub fn plant_named(name: &str) -> Result<(), String> {
-        let all = [&MUTANTS.map(|it| it.0)[..], &APPLY_MUTANTS.map(|it| it.0)].concat();
-        if !all.contains(&name) {
-            let all = all.join(", ");
-            return Err(format!("there is no rule `{name}` to break, only {all}"));
-        }
-        tracing::warn!(mutant = name, "this node breaks a rule on purpose");
-        PLANTED.get_or_init(|| name.to_owned());
-        Ok(())
+impl ApplyMutant {
+    #[inline]
+    pub fn is_planted(self) -> bool {
+        planted().is_some_and(|name| APPLY_MUTANTS.contains(&(name, self)))
     }
+}
 
-    pub fn is_planted(mutant: Mutant) -> bool {
-        PLANTED
-            .get()
-            .is_some_and(|name| MUTANTS.contains(&(name, mutant)))
+/// Returns the batch to apply, altered by the planted state machine bug if there is one.
+pub(crate) fn as_applied(mut batch: Batch, state: &State) -> Batch {
+    if ApplyMutant::LocalClock.is_planted() {
+        batch.now = wall_clock();
     }
-
-    impl ApplyMutant {
-        pub fn is_planted(self) -> bool {
-            PLANTED
-                .get()
-                .is_some_and(|name| APPLY_MUTANTS.contains(&(name, self)))
+    for command in &mut batch.commands {
+        if ApplyMutant::NoRepeatCheck.is_planted() {
+            command.origin = None;
         }
-    }
-
-    /// Returns the batch to apply, altered by the planted state machine bug if there is one.
-    pub(crate) fn as_applied(mut batch: Batch, state: &State) -> Batch {
-        if ApplyMutant::LocalClock.is_planted() {
-            batch.now = wall_clock();
-        }
-        for command in &mut batch.commands {
-            if ApplyMutant::NoRepeatCheck.is_planted() {
-                command.origin = None;
-            }
-            match &mut command.body {
-                _ if !ApplyMutant::NoTokenCheck.is_planted() => {}
-                Body::Complete { job, token, .. } => {
-                    let held = state.job_record(*job).map(|record| &record.state);
-                    if let Some(JobState::Leased(lease)) = held {
-                        *token = lease.token;
-                    }
+        match &mut command.body {
+            _ if !ApplyMutant::NoTokenCheck.is_planted() => {}
+            Body::Complete { job, token, .. } => {
+                let held = state.job_record(*job).map(|record| &record.state);
+                if let Some(JobState::Leased(lease)) = held {
+                    *token = lease.token;
                 }
-                Body::WriteSetting(write) => write.guard = None,
-                _ => {}
             }
+            Body::WriteSetting(write) => write.guard = None,
+            _ => {}
         }
-        batch
     }
+    batch
 }
