@@ -21,10 +21,12 @@ use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::log_bound::LogSpans;
 use crate::mutants::{Mutant, as_applied, is_planted};
+use crate::node::RaftNode;
+use crate::snapshot_file::{SnapshotFile, SnapshotOrigin};
 use crate::types::{
-    Entry, LogId, Membership, Replies, Snapshot, SnapshotBytes, SnapshotMeta, TypeConfig,
+    Entry, LogId, Membership, Replies, Snapshot, SnapshotBytes, SnapshotMeta, TypeConfig, index_of,
 };
-use crate::watch::{Feed, Stamp};
+use crate::watch::{Feed, Stamp, Watch};
 
 /// A handle to the state machine. Clones share it.
 #[derive(Clone)]
@@ -70,10 +72,8 @@ impl Replica {
 impl Applier {
     /// Restores the state from the snapshot in `slot`, or starts empty.
     pub fn open(slot: Arc<dyn SnapshotSlot>, disk: Disk) -> Result<Self, OpenError> {
-        let applied = match slot.load()? {
-            Some(saved) => Replica::of(&saved)?,
-            None => Replica::default(),
-        };
+        let loaded = slot.load()?.map(|saved| Replica::of(&saved));
+        let applied = loaded.transpose()?.unwrap_or_default();
         let saved = applied.last;
         let index = watch::Sender::new(index_of(applied.last));
         Ok(Self(Arc::new(Shared {
@@ -95,19 +95,6 @@ impl Applier {
         look(index_of(applied.last), &applied.state)
     }
 
-    pub fn index(&self) -> watch::Receiver<LogIndex> {
-        self.0.index.subscribe()
-    }
-
-    /// Returns the time since a timestamped entry was last applied, or since opening.
-    pub fn time_since_entry(&self) -> Duration {
-        self.0.stamped.lock().elapsed()
-    }
-
-    pub fn feed(&self) -> &Feed {
-        &self.0.feed
-    }
-
     pub fn spans(&self) -> &LogSpans {
         &self.0.spans
     }
@@ -116,11 +103,6 @@ impl Applier {
     pub fn replay(&self, entry: Entry) -> Result<(), OpenError> {
         let applied = self.apply_entry(entry).map(drop);
         applied.map_err(|e| OpenError::Content(e.to_string()))
-    }
-
-    /// The snapshot in the slot; blocks on the disk.
-    pub fn load(&self) -> Result<Option<SavedSnapshot>, StorageError> {
-        self.0.slot.load()
     }
 
     /// Returns true if the state at `index` or later was too large for a snapshot.
@@ -215,8 +197,36 @@ impl Applier {
     }
 }
 
-fn index_of(last: Option<LogId>) -> LogIndex {
-    LogIndex(last.map_or(0, |id| id.index))
+impl RaftNode {
+    /// Returns the time since this node last applied a timestamped entry, or since it started. The state's cluster time
+    /// only advances with entries, so add this to ages shown to users.
+    pub fn time_since_entry(&self) -> Duration {
+        self.0.applier.0.stamped.lock().elapsed()
+    }
+
+    pub fn applied(&self) -> watch::Receiver<LogIndex> {
+        self.0.applier.0.index.subscribe()
+    }
+
+    /// Subscribes to state changes. With `after`, the buffered changes after that entry are replayed first.
+    pub fn subscribe(&self, after: Option<LogIndex>) -> Watch {
+        self.0.applier.0.feed.watch(after)
+    }
+
+    /// Returns the latest snapshot on disk as a backup file, or [`OpenError::Content`] if there is none.
+    pub async fn saved(&self) -> Result<SnapshotFile, OpenError> {
+        let slot = Arc::clone(&self.0.applier.0.slot);
+        let loaded = tokio::task::spawn_blocking(move || slot.load()).await;
+        let loaded = loaded.map_err(|e| OpenError::Content(e.to_string()))?;
+        let none = || OpenError::Content("there is no snapshot yet".to_owned());
+        let origin = SnapshotOrigin {
+            cluster: self.read(|_, state| state.cluster()),
+            epoch: self.0.network.epoch.get(),
+            node: self.0.node,
+        };
+        let snapshot = loaded?.ok_or_else(none)?;
+        Ok(SnapshotFile { origin, snapshot })
+    }
 }
 
 impl RaftStateMachine<TypeConfig> for Applier {

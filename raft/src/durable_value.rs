@@ -19,9 +19,8 @@ pub(crate) struct DurableValue<T>(Arc<Shared<T>>);
 
 #[derive(Debug, Default)]
 struct Shared<T> {
-    /// `None` for an in-memory value.
-    file: Option<PathBuf>,
-    magic: [u8; 4],
+    /// The file and the magic with which it is sealed. `None` for an in-memory value.
+    file: Option<(PathBuf, [u8; 4])>,
     value: Mutex<T>,
     /// Serializes writers. It is separate from `value` so that reads do not wait for the disk.
     writing: Mutex<()>,
@@ -39,8 +38,7 @@ impl<T: Serialize + DeserializeOwned + Clone + Default + PartialEq + Send + 'sta
             None => T::default(),
         };
         Ok(Self(Arc::new(Shared {
-            file: Some(file),
-            magic,
+            file: Some((file, magic)),
             value: Mutex::new(value),
             writing: Mutex::default(),
         })))
@@ -49,10 +47,8 @@ impl<T: Serialize + DeserializeOwned + Clone + Default + PartialEq + Send + 'sta
     /// Returns an independent in-memory copy.
     pub fn copy(&self) -> Self {
         Self(Arc::new(Shared {
-            file: None,
-            magic: self.0.magic,
             value: Mutex::new(self.read(T::clone)),
-            writing: Mutex::default(),
+            ..Shared::default()
         }))
     }
 
@@ -68,8 +64,8 @@ impl<T: Serialize + DeserializeOwned + Clone + Default + PartialEq + Send + 'sta
         if self.read(|value| *value == next) {
             return Ok(());
         }
-        if let Some(file) = &self.0.file {
-            let bytes = seal(self.0.magic, VERSION, &encode(&next));
+        if let Some((file, magic)) = &self.0.file {
+            let bytes = seal(*magic, VERSION, &encode(&next));
             durable::replace_file(&HostDisk, file, &[&bytes])?;
         }
         *self.0.value.lock() = next;

@@ -66,34 +66,24 @@ impl Epoch {
     }
 }
 
-/// The decision on a request, based on the sender's epoch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Admission {
-    Answer,
-    /// Adopt the sender's epoch, then serve the request.
-    Adopt,
-    Refuse(String),
-}
-
-/// A node with data serves only its own epoch. An empty node adopts a later epoch when it is added to a cluster.
-pub(crate) fn admit(own: u64, theirs: u64, has_data: bool) -> Admission {
+/// Checks that a node may leave its epoch for `theirs`, which is another one. A node with data serves only its own
+/// epoch. An empty node adopts a later epoch when it is added to a cluster.
+pub(crate) fn may_adopt(own: u64, theirs: u64, has_data: bool) -> Result<(), String> {
     let (here, there) = (name(own), name(theirs));
-    if own == theirs {
-        Admission::Answer
-    } else if count(own) == count(theirs) {
-        Admission::Refuse(format!(
+    if count(own) == count(theirs) {
+        Err(format!(
             "epochs {there}, of the sender, and {here}, of this node, are two recoveries of one cluster that do not know of each other: keep one, and start the nodes of the other on empty directories"
         ))
     } else if theirs < own {
-        Admission::Refuse(format!(
+        Err(format!(
             "the sender belongs to epoch {there} of this cluster, which was abandoned; this is epoch {here}: start the sender on an empty directory and add it again"
         ))
     } else if has_data {
-        Admission::Refuse(format!(
+        Err(format!(
             "this node belongs to epoch {here} of the cluster, which was abandoned for epoch {there}; start it on an empty directory and add it again"
         ))
     } else {
-        Admission::Adopt
+        Ok(())
     }
 }
 
@@ -137,19 +127,18 @@ mod tests {
         let (one, other) = (next(0, 0), next(0, u64::MAX));
         for (own, theirs) in [(one, other), (other, one), (1, one), (one, 1)] {
             for has_data in [false, true] {
-                let refused = admit(own, theirs, has_data);
-                assert_matches!(&refused, Admission::Refuse(why) if why.contains("two recoveries"));
+                let refused = may_adopt(own, theirs, has_data);
+                assert_matches!(&refused, Err(why) if why.contains("two recoveries"));
             }
         }
-        assert_eq!(admit(other, next(one, 0), false), Admission::Adopt);
+        assert_eq!(may_adopt(other, next(one, 0), false), Ok(()));
     }
 
     #[test]
     fn only_an_empty_node_adopts_another_epoch() {
-        assert_eq!(admit(2, 2, true), Admission::Answer);
-        assert_eq!(admit(0, 2, false), Admission::Adopt);
-        assert_matches!(admit(1, 2, true), Admission::Refuse(_));
-        assert_matches!(admit(2, 1, true), Admission::Refuse(_));
-        assert_matches!(admit(2, 1, false), Admission::Refuse(_));
+        assert_eq!(may_adopt(0, 2, false), Ok(()));
+        assert_matches!(may_adopt(1, 2, true), Err(_));
+        assert_matches!(may_adopt(2, 1, true), Err(_));
+        assert_matches!(may_adopt(2, 1, false), Err(_));
     }
 }

@@ -25,7 +25,7 @@ const STARTUP_GREETINGS_MAX: Duration = Duration::from_millis(1_500);
 /// The delay before a voter in a copied directory greets, so that the original wins if both start together.
 const COPY_DELAY: Duration = Duration::from_secs(2);
 
-async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
+pub(crate) async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
     if runs.record.is_relocated() {
         sleep(COPY_DELAY).await;
     }
@@ -165,9 +165,4 @@ impl RaftNode {
         self.0.dying.send_replace(Some(reason));
         self.halt().await;
     }
-}
-
-pub(crate) fn start(inner: &Arc<Inner>) {
-    let runs = Arc::clone(&inner.network.runs);
-    tokio::spawn(run(Arc::downgrade(inner), runs));
 }

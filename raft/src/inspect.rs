@@ -144,12 +144,10 @@ pub(crate) fn replay(
         slot.save(&saved.meta, &saved.image)?;
     }
     let applier = Applier::open(Arc::new(slot), Disk::Threads)?;
-    let Some((first, last)) = entries else {
-        return Ok(Arc::unwrap_or_clone(applier.replica()));
-    };
+    let (first, end) = entries.map_or((0, 0), |(first, last)| (first, last + 1));
     let mut next = applier.replica().last.map_or(first, |id| id.index + 1);
-    while next <= last {
-        let entries = read(next, last + 1, READ_BYTES)?;
+    while next < end {
+        let entries = read(next, end, READ_BYTES)?;
         if entries.first().map(|(index, _)| *index) != Some(next) {
             return Err(RecoverError::Gap { index: next });
         }

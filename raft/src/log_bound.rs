@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::node::Inner;
 use crate::settings::entry_limits;
-use crate::types::Core;
+use crate::types::{Core, LogId};
 
 /// The time that openraft has to take note of a saved snapshot.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
@@ -91,10 +91,8 @@ async fn purge(core: &Core, snapshot: u64, last: u64) {
         return;
     }
     let wait = core.wait(Some(SNAPSHOT_WAIT));
-    let noted = wait.metrics(
-        |now| now.snapshot.is_some_and(|id| id.index >= snapshot),
-        "a snapshot",
-    );
+    let is_noted = |id: LogId| id.index >= snapshot;
+    let noted = wait.metrics(|now| now.snapshot.is_some_and(is_noted), "a snapshot");
     noted.await.ok();
     core.trigger().purge_log(last).await.ok();
 }

@@ -47,7 +47,8 @@ impl Acknowledgements {
     }
 
     /// Records an ack from `follower`. Acks may arrive out of order.
-    pub fn note(&self, follower: u64, news: Acknowledged) {
+    pub fn note(&self, follower: u64, leader: Vote, last: LogId) {
+        let news = Acknowledged { leader, last };
         let mut all = self.0.lock();
         let known = all.entry(follower).or_insert(news);
         if known.leader != news.leader || known.last < news.last {

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
 use crate::error::{MemberError, ReadError, SHUTTING_DOWN};
-use crate::membership_rules::{self, CatchUpTimers, Change, Verdict};
+use crate::membership_rules::{self, Change, ConditionTimers, Verdict};
 use crate::node::{Inner, RaftNode};
 use crate::types::TypeConfig;
 use crate::wire::ReadRefusal;
@@ -86,17 +86,12 @@ impl RaftNode {
             now.current_leader.is_some_and(|id| id != status.node.0)
         };
         let wait = self.0.core.wait(Some(deadline));
-        let Ok(moved) = wait
-            .metrics(has_moved, "leadership is being transferred")
-            .await
-        else {
-            let reason = format!(
-                "{successor} did not take over within {}",
-                Millis::from(deadline)
-            );
-            return Err(MemberError::Unknown(reason));
-        };
-        Ok(moved.current_leader.map_or(successor, NodeId))
+        let moved = wait.metrics(has_moved, "leadership is being transferred");
+        let limit = Millis::from(deadline);
+        let late =
+            |_| MemberError::Unknown(format!("{successor} did not take over within {limit}"));
+        let leader = moved.await.map_err(late)?.current_leader;
+        Ok(leader.map_or(successor, NodeId))
     }
 }
 
@@ -110,7 +105,7 @@ pub(crate) struct QueuedOrder {
 /// Executes orders sequentially, tracks learners and finishes joint changes left by a previous leader. Holds a strong
 /// reference only while working, so that it ends when the node is dropped.
 pub(crate) async fn run(node: Weak<Inner>, mut asks: mpsc::Receiver<QueuedOrder>) {
-    let mut timers = CatchUpTimers::default();
+    let mut timers = ConditionTimers::default();
     let mut turn = interval(CHECK_EVERY);
     turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -125,7 +120,7 @@ pub(crate) async fn run(node: Weak<Inner>, mut asks: mpsc::Receiver<QueuedOrder>
             return;
         };
         let status = node.status();
-        timers.note(&status, Instant::now());
+        timers.note_caught_up(&status, Instant::now());
         finish_joint_change(&node, &status).await;
         if let Some(ask) = ask.filter(|ask| ask.until > Instant::now()) {
             let outcome = carry_out(&node, &timers, &ask).await;
@@ -149,7 +144,7 @@ async fn finish_joint_change(node: &RaftNode, status: &RaftStatus) {
 
 async fn carry_out(
     node: &RaftNode,
-    timers: &CatchUpTimers,
+    timers: &ConditionTimers,
     ask: &QueuedOrder,
 ) -> Result<MemberProgress, MemberError> {
     if !has_committed_in_term(node).await? {
@@ -232,10 +227,8 @@ async fn has_committed_in_term(node: &RaftNode) -> Result<bool, MemberError> {
         Ok(Ok(index)) => {
             let mut applied = node.applied();
             let reached = applied.wait_for(|applied| applied.0 >= index);
-            Ok(matches!(
-                timeout(FIRST_COMMIT_MAX, reached).await,
-                Ok(Ok(_))
-            ))
+            let reached = timeout(FIRST_COMMIT_MAX, reached).await;
+            Ok(matches!(reached, Ok(Ok(_))))
         }
         Ok(Err(ReadRefusal::NotLeader | ReadRefusal::NoQuorum(_))) => {
             Err(MemberError::NotLeader { hint: node.hint() })

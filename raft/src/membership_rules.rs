@@ -71,15 +71,10 @@ impl ConditionTimers {
         let since = self.since.get(&node)?;
         Some(now.saturating_duration_since(*since).into())
     }
-}
 
-#[derive(Debug, Default)]
-pub(crate) struct CatchUpTimers(ConditionTimers);
-
-impl CatchUpTimers {
-    pub fn note(&mut self, status: &RaftStatus, now: Instant) {
-        let close = |member: &MemberStatus| !member.voter && caught_up(member);
-        self.0.note(status, now, close);
+    /// Records the learners that are caught up now.
+    pub fn note_caught_up(&mut self, status: &RaftStatus, now: Instant) {
+        self.note(status, now, |member| !member.voter && caught_up(member));
     }
 }
 
@@ -109,7 +104,7 @@ pub(crate) fn caught_up(member: &MemberStatus) -> bool {
 pub(crate) fn judge(
     order: &MemberOrder,
     status: &RaftStatus,
-    catch_up_timers: &CatchUpTimers,
+    catch_up_timers: &ConditionTimers,
     steady: Millis,
     now: Instant,
 ) -> Result<Verdict, MemberError> {
@@ -127,7 +122,7 @@ pub(crate) fn judge(
         },
         MemberOrder::AddVoter { node, address } => match member(node) {
             Some(member) if member.voter => Verdict::Done(format!("{node} votes")),
-            Some(learner) => promotion(learner, catch_up_timers.0.of(*node, now), steady),
+            Some(learner) => promotion(learner, catch_up_timers.of(*node, now), steady),
             None => {
                 let next =
                     format!("{node} follows as a learner; it gets its vote when it has caught up");
@@ -156,7 +151,7 @@ pub(crate) fn judge(
                     if *gone == status.node {
                         return refuse("the leader is not replaced; move leadership first");
                     }
-                    let promotion = promotion(by, catch_up_timers.0.of(by.node, now), steady);
+                    let promotion = promotion(by, catch_up_timers.of(by.node, now), steady);
                     replacement(status, *gone, by.node, promotion)?
                 }
                 (_, Some(_)) => {
@@ -360,32 +355,32 @@ pub(crate) mod tests {
     fn learner_is_promoted_after_staying_caught_up() {
         let begin = Instant::now();
         let at = |secs| begin + Duration::from_secs(secs);
-        let mut catch_up_timers = CatchUpTimers::default();
+        let mut catch_up_timers = ConditionTimers::default();
         let with = |lag, age| {
             let mut members = trio(50);
             members.push(member(4, false, lag, age));
             status(members)
         };
-        let judge = |status: &RaftStatus, catch_up_timers: &CatchUpTimers, secs| {
+        let judge = |status: &RaftStatus, catch_up_timers: &ConditionTimers, secs| {
             judge(&add(4), status, catch_up_timers, STEADY, at(secs)).unwrap()
         };
         let stranger = judge(&status(trio(50)), &catch_up_timers, 0);
         assert_matches!(stranger, Verdict::Change(_, MemberProgress::Waiting(_)));
-        catch_up_timers.note(&with(4_000, 50), at(1));
+        catch_up_timers.note_caught_up(&with(4_000, 50), at(1));
         let Verdict::Wait(message) = judge(&with(4_000, 50), &catch_up_timers, 1) else {
             panic!()
         };
         assert!(message.contains("4000 entries behind"), "{message}");
         for secs in 2..=11 {
-            catch_up_timers.note(&with(3, 50), at(secs));
+            catch_up_timers.note_caught_up(&with(3, 50), at(secs));
             let Verdict::Wait(message) = judge(&with(3, 50), &catch_up_timers, secs) else {
                 panic!()
             };
             assert!(message.contains("steady"), "{message}");
         }
         // The learner falls behind briefly.
-        catch_up_timers.note(&with(2_000, 50), at(11));
-        catch_up_timers.note(&with(3, 50), at(12));
+        catch_up_timers.note_caught_up(&with(2_000, 50), at(11));
+        catch_up_timers.note_caught_up(&with(3, 50), at(12));
         assert_matches!(judge(&with(3, 50), &catch_up_timers, 21), Verdict::Wait(_));
         let ready = judge(&with(3, 50), &catch_up_timers, 22);
         assert_matches!(ready, Verdict::Change(_, MemberProgress::Done(_)));
@@ -396,7 +391,7 @@ pub(crate) mod tests {
         );
         let mut later = with(3, 50);
         later.term = Term(4);
-        catch_up_timers.note(&later, at(22));
+        catch_up_timers.note_caught_up(&later, at(22));
         assert_matches!(judge(&later, &catch_up_timers, 23), Verdict::Wait(_));
         let mut voter = with(0, 50);
         voter.members[3].voter = true;
@@ -411,7 +406,7 @@ pub(crate) mod tests {
             judge(
                 &order,
                 status,
-                &CatchUpTimers::default(),
+                &ConditionTimers::default(),
                 STEADY,
                 Instant::now(),
             )
@@ -456,7 +451,7 @@ pub(crate) mod tests {
             status.members_index = Some(LogIndex(4_990));
             let order = MemberOrder::Remove { node: NodeId(2) };
             let now = Instant::now();
-            judge(&order, &status, &CatchUpTimers::default(), STEADY, now).unwrap()
+            judge(&order, &status, &ConditionTimers::default(), STEADY, now).unwrap()
         };
         let leaves = |verdict| matches!(verdict, Verdict::Change(_, MemberProgress::Done(_)));
         assert_matches!(judge(11, 50), Verdict::Wait(_));

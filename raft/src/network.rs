@@ -115,11 +115,17 @@ impl Network {
         }
     }
 
-    pub async fn target(&self, node: u64, address: &str) -> Result<Target, WireError> {
-        Ok(Target {
-            node: Some(NodeId(node)),
-            address: self.resolve(node, address).await?,
-        })
+    pub async fn target(&self, to: u64, address: &str) -> Result<Target, WireError> {
+        let (node, seen) = (Some(NodeId(to)), self.seen.lock().get(&to).copied());
+        let seen = seen.filter(|seen| seen.counts).map(|seen| seen.address);
+        if let Some(address) = seen.or_else(|| address.parse().ok()) {
+            return Ok(Target { node, address });
+        }
+        let unreachable = |reason: String| WireError::Unreachable(format!("{address}: {reason}"));
+        let found = tokio::net::lookup_host(address).await;
+        let first = found.map_err(|e| unreachable(e.to_string()))?.next();
+        let address = first.ok_or_else(|| unreachable("the name has no address".to_owned()))?;
+        Ok(Target { node, address })
     }
 
     /// Switches to the member's other address if the call found it unreachable or untrusted, unless a concurrent call
@@ -151,18 +157,6 @@ impl Network {
             tracing::error!(by = %NodeId(by), "{reason}; until then it rejects all requests");
         }
         WireError::Refused(reason)
-    }
-
-    async fn resolve(&self, node: u64, address: &str) -> Result<SocketAddr, WireError> {
-        let seen = self.seen.lock().get(&node).copied();
-        let seen = seen.filter(|seen| seen.counts).map(|seen| seen.address);
-        if let Some(address) = seen.or_else(|| address.parse().ok()) {
-            return Ok(address);
-        }
-        let unreachable = |reason: String| WireError::Unreachable(format!("{address}: {reason}"));
-        let found = tokio::net::lookup_host(address).await;
-        let first = found.map_err(|e| unreachable(e.to_string()))?.next();
-        first.ok_or_else(|| unreachable("the name has no address".to_owned()))
     }
 }
 
@@ -263,16 +257,12 @@ impl PeerClient {
         }
     }
 
-    /// Sends an append. `place` is its position in the pipelined stream.
-    async fn append(
-        &self,
-        place: usize,
-        rpc: Append,
-        option: &RPCOption,
-    ) -> Result<Appended, RpcError> {
-        let from = rpc.prev_log_id;
+    /// Sends an append and returns the follower's last matching log id. `place` is its position in the pipelined
+    /// stream.
+    async fn append(&self, place: usize, rpc: Append, option: &RPCOption) -> Answer {
+        let (leader, from, last) = (rpc.vote, rpc.prev_log_id, rpc.last_log_id());
         // Read this before sending, so that a conflict is only compared with acks that preceded it.
-        let known = self.network.acknowledged.of(self.to, rpc.vote);
+        let known = self.network.acknowledged.of(self.to, leader);
         let request = match place {
             0 => Request::Append(rpc),
             _ => Request::AppendNext(rpc),
@@ -282,12 +272,24 @@ impl PeerClient {
             Response::Append(response) => response,
             other => return Err(unexpected(&other)),
         };
-        match known {
-            Some(known) if response == Appended::Conflict && from <= Some(known.last) => {
-                Err(self.remind(known, deadline).await)
-            }
-            _ => Ok(response),
+        if let Some(known) = known
+            && response == Appended::Conflict
+            && from <= Some(known.last)
+        {
+            return Err(self.remind(known, deadline).await);
         }
+        if place > 0 && response == Appended::Conflict {
+            // This result is only used if all earlier appends succeeded. The conflict then means that this append
+            // overtook them, not that the logs differ.
+            let reason = "an append arrived before its predecessor";
+            return Err(WireError::Protocol(reason.to_owned()).into());
+        }
+        let result = response.into_result(from, last);
+        let result = result.ok_or_else(|| unexpected(&Response::Append(response)))?;
+        if let Ok(Some(last)) = result {
+            self.network.acknowledged.note(self.to, leader, last);
+        }
+        Ok(result)
     }
 
     /// Notifies a follower that it rejected entries it had acknowledged. The conflict is hidden from openraft, which
@@ -298,26 +300,6 @@ impl PeerClient {
         tracing::error!(%follower, entry, ?answer, "a follower rejected entries that it had acknowledged");
         let reason = format!("{follower} has lost entries that it had acknowledged");
         WireError::Unreachable(reason).into()
-    }
-
-    /// Sends one append of a pipelined stream and returns the follower's last matching log id.
-    async fn append_in_stream(&self, place: usize, rpc: Append, option: &RPCOption) -> Answer {
-        let leader = rpc.vote;
-        let (from, last) = (rpc.prev_log_id, rpc.last_log_id());
-        let response = self.append(place, rpc, option).await?;
-        if place > 0 && response == Appended::Conflict {
-            // This result is only used if all earlier appends succeeded. The conflict then means that this append
-            // overtook them, not that the logs differ.
-            let reason = "an append arrived before its predecessor";
-            return Err(WireError::Protocol(reason.to_owned()).into());
-        }
-        let result = response.into_result(from, last);
-        let result = result.ok_or_else(|| unexpected(&Response::Append(response)))?;
-        if let Ok(Some(last)) = result {
-            let news = Acknowledged { leader, last };
-            self.network.acknowledged.note(self.to, news);
-        }
-        Ok(result)
     }
 
     async fn send_snapshot(
@@ -346,8 +328,7 @@ impl PeerClient {
                     if let Some(last) = part.last_log_id
                         && response.vote == vote
                     {
-                        let news = Acknowledged { leader: vote, last };
-                        self.network.acknowledged.note(self.to, news);
+                        self.network.acknowledged.note(self.to, vote, last);
                     }
                     return Ok(response);
                 }
@@ -422,7 +403,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotBytes;
 
     async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> Answer {
-        self.append_in_stream(0, rpc, &option).await
+        self.append(0, rpc, &option).await
     }
 
     /// Pipelines appends, so that a new entry does not wait for the follower to acknowledge the previous commit notice.
@@ -438,7 +419,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let appends = delay_notices(appends, peer.network.log.clone());
         let calls = appends.enumerate().map(move |(place, rpc)| {
             let option = option.clone();
-            async move { peer.append_in_stream(place, rpc, &option).await }
+            async move { peer.append(place, rpc, &option).await }
         });
         let answers = calls.buffered(APPENDS_OPEN_MAX);
         let answers: Answers<'s> = Box::pin(until_refused(answers));

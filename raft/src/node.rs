@@ -22,9 +22,6 @@ use crate::applier::Applier;
 use crate::copy_detection::RunTracker;
 use crate::disk::Disk;
 use crate::error::{MemberError, OpenError, ProposeError, ReadError, SHUTTING_DOWN};
-use crate::fast_failover;
-use crate::greeting;
-use crate::log_bound;
 use crate::log_store::LogStore;
 use crate::lost_writes::LostWriteRecord;
 use crate::members::{self, HANDOVER_MAX, ORDERS_MAX, QueuedOrder};
@@ -34,13 +31,10 @@ use crate::pipeline::AppendOrder;
 use crate::proposer::Proposer;
 use crate::reads::ReadRounds;
 use crate::settings::{RaftSettings, RaftTimings, effective};
-use crate::snapshot_file::{SnapshotFile, SnapshotOrigin};
 use crate::snapshot_inbox::SnapshotInbox;
-use crate::types::{Address, Core, LogId, is_voter};
-use crate::warm_connections;
-use crate::watch::Watch;
-use crate::watchdog;
+use crate::types::{Address, Core, index_of, is_voter};
 use crate::wire::{ReadRefusal, Request, Response};
+use crate::{fast_failover, greeting, log_bound, warm_connections, watchdog};
 
 /// The interval at which a requested snapshot is triggered again until it exists.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
@@ -85,76 +79,67 @@ impl RaftNode {
         clock: Arc<dyn Clock>,
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
         // Without the box, every crate that awaits this would compile all of openraft's core again.
-        Box::pin(Self::start(settings, link, clock))
-    }
-
-    async fn start(
-        settings: RaftSettings,
-        link: SharedLink,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, OpenError> {
-        let RaftSettings {
-            node,
-            store,
-            timings,
-        } = settings;
-        let config = effective(&timings)?;
-        if let Some(loss) = store.amnesia.in_epoch(store.epoch.get()) {
-            return Err(OpenError::Forgotten(loss.explain(node)));
-        }
-        if let Some(copied) = store.lives.copied_in(store.epoch.get()) {
-            return Err(OpenError::Copied(copied.explain(node)));
-        }
-        store.lives.begin()?;
-        let (runs, disk) = (Arc::new(RunTracker::new(node, store.lives)), store.disk);
-        let log = LogStore::open(store.log, disk.clone())?;
-        if !log.has_entries() {
-            // An empty node has no peers to greet.
-            runs.enter();
-        }
-        let applier = Applier::open(store.snapshots, disk.clone())?;
-        let deadline = timings.election_min.duration();
-        let network = Network::new(link, disk.clone(), store.epoch, deadline, runs, log.ends());
-        let core = Core::new(
-            node.0,
-            config,
-            network.clone(),
-            log.clone(),
-            applier.clone(),
-        );
-        let core = core.await.map_err(|e| OpenError::Content(e.to_string()))?;
-        let (dying, death) = watch::channel(None);
-        watchdog::start(core.clone(), dying.clone());
-        let (orders, queued_orders) = mpsc::channel(ORDERS_MAX);
-        let inner = Arc::new(Inner {
-            node,
-            timings,
-            proposer: Proposer::start(core.clone(), applier.clone(), Arc::clone(&clock)),
-            commits: Mutex::default(),
-            reads: ReadRounds::start(core.clone()),
-            orders,
-            core,
-            log,
-            applier,
-            network,
-            disk,
-            amnesia: store.amnesia,
-            inbox: SnapshotInbox::default(),
-            order: AppendOrder::default(),
-            clock,
-            leader_heard: AtomicU64::new(0),
-            confirmed: AtomicU64::new(0),
-            dying,
-            death,
-            stopping: AtomicBool::new(false),
-        });
-        tokio::spawn(members::run(Arc::downgrade(&inner), queued_orders));
-        greeting::start(&inner);
-        log_bound::start(&inner);
-        let heartbeat = inner.timings.heartbeat.duration();
-        tokio::spawn(fast_failover::watch(Arc::downgrade(&inner), heartbeat));
-        tokio::spawn(warm_connections::keep(Arc::downgrade(&inner)));
-        Ok(Self(inner))
+        Box::pin(async move {
+            let (node, store, timings) = (settings.node, settings.store, settings.timings);
+            let config = effective(&timings)?;
+            if let Some(loss) = store.amnesia.in_epoch(store.epoch.get()) {
+                return Err(OpenError::Forgotten(loss.explain(node)));
+            }
+            if let Some(copied) = store.lives.copied_in(store.epoch.get()) {
+                return Err(OpenError::Copied(copied.explain(node)));
+            }
+            store.lives.begin()?;
+            let (runs, disk) = (Arc::new(RunTracker::new(node, store.lives)), store.disk);
+            let log = LogStore::open(store.log, disk.clone())?;
+            if !log.has_entries() {
+                // An empty node has no peers to greet.
+                runs.enter();
+            }
+            let applier = Applier::open(store.snapshots, disk.clone())?;
+            let deadline = timings.election_min.duration();
+            let network = Network::new(link, disk.clone(), store.epoch, deadline, runs, log.ends());
+            let runs = Arc::clone(&network.runs);
+            let core = Core::new(
+                node.0,
+                config,
+                network.clone(),
+                log.clone(),
+                applier.clone(),
+            );
+            let core = core.await.map_err(|e| OpenError::Content(e.to_string()))?;
+            let (dying, death) = watch::channel(None);
+            watchdog::start(core.clone(), dying.clone());
+            let (orders, queued_orders) = mpsc::channel(ORDERS_MAX);
+            let inner = Arc::new(Inner {
+                node,
+                timings,
+                proposer: Proposer::start(core.clone(), applier.clone(), Arc::clone(&clock)),
+                commits: Mutex::default(),
+                reads: ReadRounds::start(core.clone()),
+                orders,
+                core,
+                log,
+                applier,
+                network,
+                disk,
+                amnesia: store.amnesia,
+                inbox: SnapshotInbox::default(),
+                order: AppendOrder::default(),
+                clock,
+                leader_heard: AtomicU64::new(0),
+                confirmed: AtomicU64::new(0),
+                dying,
+                death,
+                stopping: AtomicBool::new(false),
+            });
+            tokio::spawn(members::run(Arc::downgrade(&inner), queued_orders));
+            tokio::spawn(greeting::run(Arc::downgrade(&inner), runs));
+            log_bound::start(&inner);
+            let heartbeat = inner.timings.heartbeat.duration();
+            tokio::spawn(fast_failover::watch(Arc::downgrade(&inner), heartbeat));
+            tokio::spawn(warm_connections::keep(Arc::downgrade(&inner)));
+            Ok(Self(inner))
+        })
     }
 
     pub fn node(&self) -> NodeId {
@@ -230,7 +215,7 @@ impl RaftNode {
         let late = || ReadError::Late(deadline.into());
         let confirm = timeout_at(until, self.read_index(deadline));
         let index = confirm.await.map_err(|_| late())??;
-        let mut applied = self.0.applier.index();
+        let mut applied = self.applied();
         let reached = timeout_at(until, applied.wait_for(|applied| *applied >= index)).await;
         let ended = |_| ReadError::Stopped("the state machine has ended".to_owned());
         reached.map_err(|_| late())?.map_err(ended)?;
@@ -295,16 +280,6 @@ impl RaftNode {
         self.0.applier.read(look)
     }
 
-    /// Returns the time since this node last applied a timestamped entry, or since it started. The state's cluster time
-    /// only advances with entries, so add this to ages shown to users.
-    pub fn time_since_entry(&self) -> Duration {
-        self.0.applier.time_since_entry()
-    }
-
-    pub fn applied(&self) -> watch::Receiver<LogIndex> {
-        self.0.applier.index()
-    }
-
     /// Waits until this node's state meets a condition. Returns false if it does not `within` that time.
     pub async fn wait_until(&self, within: Duration, is_met: impl Fn(&State) -> bool) -> bool {
         let mut applied = self.applied();
@@ -315,11 +290,6 @@ impl RaftNode {
             Some(())
         };
         matches!(tokio::time::timeout(within, met).await, Ok(Some(())))
-    }
-
-    /// Subscribes to state changes. With `after`, the buffered changes after that entry are replayed first.
-    pub fn subscribe(&self, after: Option<LogIndex>) -> Watch {
-        self.0.applier.feed().watch(after)
     }
 
     /// Resolves with the reason when Raft fails fatally on this node. The process should then exit and be restarted.
@@ -353,16 +323,15 @@ impl RaftNode {
     pub async fn snapshot(&self, deadline: Duration) -> Result<LogIndex, MemberError> {
         let goal = self.status().applied.unwrap_or_default();
         let end = Instant::now() + deadline;
-        let covered = |id: Option<LogId>| id.map_or(LogIndex(0), |id| LogIndex(id.index));
         loop {
             // openraft ignores the trigger while it is building another snapshot, which may cover fewer entries.
             let trigger = self.0.core.trigger().snapshot().await;
             trigger.map_err(|fatal| MemberError::Stopped(fatal.to_string()))?;
             let left = end.saturating_duration_since(Instant::now());
             let wait = self.0.core.wait(Some(left.min(SNAPSHOT_RETRY)));
-            let made = wait.metrics(|now| covered(now.snapshot) >= goal, "a snapshot");
+            let made = wait.metrics(|now| index_of(now.snapshot) >= goal, "a snapshot");
             match made.await {
-                Ok(metrics) => return Ok(covered(metrics.snapshot)),
+                Ok(metrics) => return Ok(index_of(metrics.snapshot)),
                 Err(_) if self.0.applier.is_too_large(goal) => {
                     let reason =
                         "the state is too large for a snapshot: cancel jobs that wait in the queue";
@@ -377,23 +346,6 @@ impl RaftNode {
                 }
             }
         }
-    }
-
-    /// Returns the latest snapshot on disk as a backup file, or [`OpenError::Content`] if there is none.
-    pub async fn saved(&self) -> Result<SnapshotFile, OpenError> {
-        let applier = self.0.applier.clone();
-        let loaded = tokio::task::spawn_blocking(move || applier.load())
-            .await
-            .map_err(|e| OpenError::Content(e.to_string()))?;
-        let none = || OpenError::Content("there is no snapshot yet".to_owned());
-        Ok(SnapshotFile {
-            origin: SnapshotOrigin {
-                cluster: self.read(|_, state| state.cluster()),
-                epoch: self.0.network.epoch.get(),
-                node: self.0.node,
-            },
-            snapshot: loaded?.ok_or_else(none)?,
-        })
     }
 
     /// Shuts down gracefully: rejects new proposals, transfers leadership if possible and stops. Requests from other

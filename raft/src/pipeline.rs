@@ -14,7 +14,7 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::types::{LogId, TypeConfig, Vote};
+use crate::types::{TypeConfig, Vote, index_of};
 
 /// A leader's request to append to this log.
 pub(crate) type Append = AppendEntriesRequest<TypeConfig>;
@@ -36,7 +36,7 @@ impl AppendOrder {
     /// Waits until the predecessor of `append` has been passed to openraft, or until [`PREDECESSOR_WAIT_MAX`] has
     /// elapsed.
     pub async fn turn(&self, append: &Append) {
-        let from = index(append.prev_log_id);
+        let from = index_of(append.prev_log_id).0;
         let is_turn = |reached: &Option<Reached>| {
             reached.is_some_and(|it| it.leader == append.vote && it.index >= from)
         };
@@ -66,16 +66,9 @@ impl AppendOrder {
 
 impl From<&Append> for Reached {
     fn from(append: &Append) -> Self {
-        let last = append.entries.last().map(|entry| entry.log_id);
-        Self {
-            leader: append.vote,
-            index: index(last.or(append.prev_log_id)),
-        }
+        let (leader, index) = (append.vote, index_of(append.last_log_id()).0);
+        Self { leader, index }
     }
-}
-
-fn index(id: Option<LogId>) -> u64 {
-    id.map_or(0, |id| id.index)
 }
 
 /// The time for which the news of a commit waits for an entry.

@@ -28,8 +28,6 @@ use crate::types::{Core, Payload};
 pub(crate) const COMMAND_BYTES_MAX: usize = 5 << 20;
 const QUEUE_MAX: usize = 8_192;
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of entries in flight. The message size limits it further.
-const ENTRIES_MAX: usize = ENTRIES_IN_FLIGHT_MAX;
 /// Cluster time moves at least this often while leading.
 const CLOCK_TURN: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Millis = Millis(100);
@@ -66,7 +64,7 @@ impl Proposer {
             applier,
             clock,
             cluster_clock: ClusterClock::default(),
-            in_flight: Arc::new(Semaphore::new(ENTRIES_MAX)),
+            in_flight: Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX)),
             finished: Arc::new(Notify::new()),
             tickets,
             held_over: None,
@@ -102,6 +100,7 @@ impl Proposer {
         let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(weight) else {
             return Err(overloaded);
         };
+        let stopped = || ProposeError::Stopped(SHUTTING_DOWN.to_owned());
         let stage = Arc::new(AtomicU8::new(QUEUED));
         let (reply, wait) = oneshot::channel();
         let ticket = Ticket {
@@ -118,11 +117,11 @@ impl Proposer {
         }
         match timeout_at(until, wait).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) if abandon(&stage) => Err(stopped()),
+            Ok(Err(_)) if leave_queue(&stage, ABANDONED) => Err(stopped()),
             Ok(Err(_)) => Err(ProposeError::Unknown(
                 "the node stopped before the commit".to_owned(),
             )),
-            Err(_) if abandon(&stage) => Err(overloaded),
+            Err(_) if leave_queue(&stage, ABANDONED) => Err(overloaded),
             Err(_) => Err(ProposeError::Unknown(format!(
                 "not committed within {}",
                 Millis::from(deadline)
@@ -131,20 +130,9 @@ impl Proposer {
     }
 }
 
-fn stopped() -> ProposeError {
-    ProposeError::Stopped(SHUTTING_DOWN.to_owned())
-}
-
-/// Withdraws a queued command. Returns false if it is already part of an entry.
-fn abandon(stage: &AtomicU8) -> bool {
-    let swap = stage.compare_exchange(QUEUED, ABANDONED, Ordering::AcqRel, Ordering::Acquire);
-    swap.is_ok()
-}
-
-/// Claims a ticket for an entry; false when its caller gave up.
-fn claim(ticket: &Ticket) -> bool {
-    let stage = &ticket.stage;
-    let swap = stage.compare_exchange(QUEUED, PACKED, Ordering::AcqRel, Ordering::Acquire);
+/// Moves a queued command to the stage `next`. Returns false if it has been packed or abandoned already.
+fn leave_queue(stage: &AtomicU8, next: u8) -> bool {
+    let swap = stage.compare_exchange(QUEUED, next, Ordering::AcqRel, Ordering::Acquire);
     swap.is_ok()
 }
 
@@ -153,6 +141,7 @@ struct Packer {
     applier: Applier,
     clock: Arc<dyn Clock>,
     cluster_clock: ClusterClock,
+    /// One permit for each entry that may be in flight. The message size limits their number further.
     in_flight: Arc<Semaphore>,
     finished: Arc<Notify>,
     tickets: mpsc::Receiver<Ticket>,
@@ -214,7 +203,7 @@ impl Packer {
 
     fn is_due(&self, pending: &PendingBatch) -> bool {
         // The pending batch has its permit already.
-        match ENTRIES_MAX - self.in_flight.available_permits() - 1 {
+        match ENTRIES_IN_FLIGHT_MAX - self.in_flight.available_permits() - 1 {
             _ if self.is_full(pending) => true,
             0 => true,
             // A deposed leader's entries may stay in flight for long, and its callers should go elsewhere at once.
@@ -265,7 +254,8 @@ impl Packer {
 
     /// Passes an entry to openraft and spawns a task that delivers the outcome to the callers.
     async fn send(&mut self, pending: PendingBatch, permit: OwnedSemaphorePermit) {
-        let tickets: Vec<Ticket> = pending.tickets.into_iter().filter(claim).collect();
+        let mut tickets = pending.tickets;
+        tickets.retain(|ticket| leave_queue(&ticket.stage, PACKED));
         if tickets.is_empty() {
             return;
         }
@@ -323,9 +313,7 @@ fn deliver(tickets: Vec<Ticket>, outcome: Outcome) {
 /// most `CLOCK_STEP_MAX` per tick of the proposer. Time without a leader or with a paused leader does not count, so
 /// leases may last longer than requested but never shorter.
 #[derive(Debug, Default)]
-struct ClusterClock {
-    leading: Option<Leadership>,
-}
+struct ClusterClock(Option<Leadership>);
 
 #[derive(Debug, Clone, Copy)]
 struct Leadership {
@@ -338,7 +326,7 @@ impl ClusterClock {
     /// Advances the clock and returns the cluster time to stamp. `leading` is the term in which this node is the
     /// leader, `monotonic` is its local clock and `replicated` is the cluster time of the applied state.
     fn turn(&mut self, leading: Option<Term>, monotonic: Millis, replicated: Millis) -> Millis {
-        let now = match self.leading {
+        let now = match self.0 {
             Some(before) if Some(before.term) == leading => {
                 let step = monotonic.since(before.turned).min(CLOCK_STEP_MAX);
                 (before.now + step).max(replicated)
@@ -346,7 +334,7 @@ impl ClusterClock {
             _ => replicated,
         };
         let turned = monotonic;
-        self.leading = leading.map(|term| Leadership { term, now, turned });
+        self.0 = leading.map(|term| Leadership { term, now, turned });
         now
     }
 }

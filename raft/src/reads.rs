@@ -28,9 +28,7 @@ impl ReadRounds {
             while let Some(first) = reads.recv().await {
                 // Only reads queued before the round starts may share it. Later reads need a later confirmation.
                 let mut sharing = vec![first];
-                while let Ok(next) = reads.try_recv() {
-                    sharing.push(next);
-                }
+                sharing.extend(std::iter::from_fn(|| reads.try_recv().ok()));
                 let answer = round(&core).await;
                 for read in sharing {
                     // Fails when the reader has gone.

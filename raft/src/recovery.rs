@@ -17,33 +17,14 @@ use crate::inspect;
 use crate::settings::RaftStore;
 use crate::types::{Address, LogId, Membership, Vote, voters_except};
 
-/// The numbers that a new epoch skips, because the old cluster may have given them out in entries that the survivor or
-/// the backup lacks.
+/// The log indexes that a new epoch skips at least, and one more for each millisecond of the state's age.
 ///
-/// The gap grows with the age of the state. So a backup that is restored twice does not repeat the numbers of its first
-/// restore either.
-struct Gap {
-    least: u64,
-    per_millisecond: u64,
-}
-
-impl Gap {
-    fn after(&self, age: Millis) -> u64 {
-        self.least + self.per_millisecond * age.min(AGE_MAX).0
-    }
-}
-
 /// Fencing tokens derive from log indexes and must keep rising. Command numbers store indexes in 40 bits, which leaves
 /// room for 100 recoveries in 20 years.
-const INDEXES: Gap = Gap {
-    least: 1 << 32,
-    per_millisecond: 1,
-};
+const INDEX_GAP_MIN: u64 = 1 << 32;
+const JOB_ID_GAP_MIN: u64 = 1_000_000_000;
 /// Each member of an array takes an id, so this allows for the largest array in every second.
-const JOB_IDS: Gap = Gap {
-    least: 1_000_000_000,
-    per_millisecond: 10_000,
-};
+const JOB_IDS_PER_MILLISECOND: u64 = 10_000;
 /// Ten years. A clock that is far ahead must not use up the indexes.
 const AGE_MAX: Millis = Millis::from_secs(10 * 365 * 86_400);
 /// The start of 2026, before the first release. It stands in for the date of a state whose entries had none.
@@ -136,13 +117,16 @@ pub fn restore(
 }
 
 /// Skips job ids in `state`, whose last entry is `last`. Returns the entry after which the new log begins.
+///
+/// The old cluster may have given the skipped ids and indexes out in entries that the survivor or the backup lacks. The
+/// gaps grow with the age of the state. So a backup that is restored twice does not repeat the numbers of its first
+/// restore either.
 fn skip_numbers(state: &mut State, last: LogId, now: Millis) -> LogId {
-    let age = now.since(state.date_of(state.now()).unwrap_or(EARLIEST_DATE));
-    state.skip_job_ids(JOB_IDS.after(age));
-    LogId {
-        index: last.index.saturating_add(INDEXES.after(age)),
-        ..last
-    }
+    let date = state.date_of(state.now()).unwrap_or(EARLIEST_DATE);
+    let Millis(age) = now.since(date).min(AGE_MAX);
+    state.skip_job_ids(JOB_ID_GAP_MIN + JOB_IDS_PER_MILLISECOND * age);
+    let index = last.index.saturating_add(INDEX_GAP_MIN + age);
+    LogId { index, ..last }
 }
 
 /// Saves the state at `last` as the snapshot that starts a new log with `node` as the only voter.

@@ -14,7 +14,7 @@ use riftmesh_base::{NodeId, encode};
 use riftmesh_transport::Refused;
 
 use crate::copy_detection::{OtherRun, RunHeader, RunMatch, judge};
-use crate::epoch::{self, Admission, admit};
+use crate::epoch;
 use crate::lost_writes::Acknowledged;
 use crate::node::RaftNode;
 use crate::pipeline::{Append, Reached};
@@ -116,14 +116,13 @@ impl RaftNode {
         if own == theirs {
             return Ok(None);
         }
-        match admit(own, theirs, self.status().initialised) {
-            Admission::Answer => Ok(None),
-            Admission::Adopt => {
+        match epoch::may_adopt(own, theirs, self.status().initialised) {
+            Ok(()) => {
                 let taken = self.0.network.epoch.raise(theirs);
                 taken.map_err(|e| Refused(format!("the epoch cannot be written: {e}")))?;
                 Ok(None)
             }
-            Admission::Refuse(_) if epoch::count(theirs) < epoch::count(own) => {
+            Err(_) if epoch::count(theirs) < epoch::count(own) => {
                 tracing::warn!(
                     own,
                     theirs,
@@ -131,7 +130,7 @@ impl RaftNode {
                 );
                 Ok(Some(Response::GivenUp { epoch: own }))
             }
-            Admission::Refuse(reason) => {
+            Err(reason) => {
                 tracing::warn!(own, theirs, "rejected a raft request from another epoch");
                 Err(Refused(reason))
             }
@@ -264,13 +263,11 @@ impl RaftNode {
             let snapshot = Snapshot { meta, snapshot };
             let task =
                 tokio::spawn(async move { core.install_full_snapshot(vote, snapshot).await });
-            let outcome = async move {
-                match task.await {
-                    Ok(Ok(response)) => Ok(response),
-                    Ok(Err(fatal)) => Err(format!("consensus has died here: {fatal}")),
-                    Err(ended) => Err(format!("installing the snapshot ended early: {ended}")),
-                }
-            };
+            let outcome = task.map(|joined| match joined {
+                Ok(Ok(response)) => Ok(response),
+                Ok(Err(fatal)) => Err(dead(fatal).0),
+                Err(ended) => Err(format!("installing the snapshot ended early: {ended}")),
+            });
             outcome.boxed()
         };
         let node = self.clone();

@@ -157,10 +157,8 @@ pub(crate) fn effective(timings: &RaftTimings) -> Result<Arc<Config>, OpenError>
         state_machine_channel_size: Some(1_024),
         ..Config::default()
     };
-    let config = config
-        .validate()
-        .map_err(|e| OpenError::Settings(e.to_string()))?;
-    Ok(Arc::new(config))
+    let valid = config.validate().map(Arc::new);
+    valid.map_err(|e| OpenError::Settings(e.to_string()))
 }
 
 #[cfg(test)]

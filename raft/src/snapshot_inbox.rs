@@ -15,7 +15,7 @@ use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, LogIndex};
 use riftmesh_transport::BoxFuture;
 
-use crate::types::{SnapshotBytes, TypeConfig, Vote};
+use crate::types::{SnapshotBytes, TypeConfig, Vote, index_of};
 use crate::wire::SnapshotPart;
 
 /// The result of an installation, shared by all requests that wait for it.
@@ -135,12 +135,9 @@ impl SnapshotInbox {
     /// Drops a partial snapshot once the applied index has reached it through the log, because the rest will never
     /// arrive.
     pub fn drop_older(&self, applied: impl FnOnce() -> LogIndex) {
+        let is_partial = |known: &Transfer| matches!(known.phase, Phase::Arriving(_));
         let mut inbox = self.0.lock();
-        let is_partial = |known: &&Transfer| matches!(known.phase, Phase::Arriving(_));
-        let last = inbox.as_ref().filter(is_partial).map(|known| known.last);
-        if last.is_some_and(|last| last <= applied()) {
-            *inbox = None;
-        }
+        inbox.take_if(|known| is_partial(known) && known.last <= applied());
     }
 }
 
@@ -149,7 +146,7 @@ impl Transfer {
         Self {
             hash: part.hash,
             total: part.total,
-            last: LogIndex(part.last_log_id.map_or(0, |id| id.index)),
+            last: index_of(part.last_log_id),
             phase,
         }
     }

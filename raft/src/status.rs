@@ -27,9 +27,13 @@ impl RaftNode {
         let leader = metrics.current_leader;
         let leader = leader.filter(|_| term == metrics.current_term);
         let dead = self.0.death.borrow().clone();
-        let quorum_ack_age = self.quorum_ack_age(&metrics);
+        let quorum_ack_age = match role {
+            RaftRole::Leader => silence(&metrics).map(Millis::from),
+            _ => self.leader_age(),
+        };
         let fresh = quorum_ack_age.is_some_and(|age| age < self.0.timings.election_max);
         let times = self.0.log.sync_times();
+        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let index = |id: Option<LogId>| id.map(|id| LogIndex(id.index));
         let members = &metrics.membership_config;
         RaftStatus {
@@ -87,13 +91,6 @@ impl RaftNode {
         self.0.core.metrics().borrow_watched().clone()
     }
 
-    fn quorum_ack_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<Millis> {
-        if metrics.state.is_leader() {
-            return silence(metrics).map(Millis::from);
-        }
-        self.leader_age()
-    }
-
     /// Returns the time since the last append from a leader, if there was one.
     pub(crate) fn leader_age(&self) -> Option<Millis> {
         let heard = self.0.leader_heard.load(Ordering::Relaxed).checked_sub(1)?;
@@ -126,10 +123,6 @@ fn member_statuses(metrics: &RaftMetrics<TypeConfig>) -> Vec<MemberStatus> {
         }
     });
     statuses.collect()
-}
-
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Returns the time since the leader sent the last request that a quorum acknowledged, or `None` on other nodes.

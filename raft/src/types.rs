@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
-use riftmesh_base::decode;
+use riftmesh_base::{LogIndex, decode};
 use riftmesh_statemachine::Reply;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -75,6 +75,11 @@ pub(crate) fn voters_except(members: &Membership, left_out: &[u64]) -> Vec<(u64,
 
 pub(crate) fn is_voter(members: &Membership, node: u64) -> bool {
     members.membership().voter_ids().any(|voter| voter == node)
+}
+
+/// Returns the index of an entry, or zero without one.
+pub(crate) fn index_of(id: Option<LogId>) -> LogIndex {
+    LogIndex(id.map_or(0, |id| id.index))
 }
 
 /// Decodes the stored entry at `index`. The error names it.

@@ -23,25 +23,32 @@ pub(crate) fn start(core: Core, death: watch::Sender<Option<String>>) {
         let mut ask = interval(ASK_EVERY);
         ask.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut campaigns = true;
-        loop {
+        let reason = loop {
             tokio::select! {
                 _ = ask.tick() => {}
                 () = death.closed() => return,
             }
             match timeout(SILENCE_MAX, core.with_raft_state(|_| ())).await {
-                Ok(Ok(())) => campaigns = update_campaigning(&core, campaigns),
+                Ok(Ok(())) => {}
                 // A deliberate shutdown is not a failure.
                 Ok(Err(Fatal::Stopped)) => return,
-                Ok(Err(fatal)) => return announce(&death, fatal.to_string()),
-                Err(_) => return announce(&death, format!("silent for {SILENCE_MAX:?}")),
+                Ok(Err(fatal)) => break fatal.to_string(),
+                Err(_) => break format!("silent for {SILENCE_MAX:?}"),
             }
-        }
+            // Campaigning is disabled while applying lags.
+            let may = may_campaign(&core);
+            if may != campaigns {
+                tracing::warn!(
+                    may,
+                    "toggled campaigning because the apply lag crossed its limit"
+                );
+                core.runtime_config().elect(may);
+                campaigns = may;
+            }
+        };
+        tracing::error!(reason, "consensus has died on this node");
+        death.send_replace(Some(reason));
     });
-}
-
-fn announce(death: &watch::Sender<Option<String>>, reason: String) {
-    tracing::error!(reason, "consensus has died on this node");
-    death.send_replace(Some(reason));
 }
 
 /// Returns true if the node has applied enough of its log to become the leader.
@@ -50,17 +57,4 @@ pub(crate) fn may_campaign(core: &Core) -> bool {
     let metrics = metrics.borrow_watched();
     let applied = metrics.last_applied.map_or(0, |id| id.index);
     metrics.last_log_index.unwrap_or(0).saturating_sub(applied) <= CAMPAIGN_LAG_MAX
-}
-
-/// Disables campaigning while applying lags and enables it again afterwards. Returns the new setting.
-fn update_campaigning(core: &Core, campaigns: bool) -> bool {
-    let may = may_campaign(core);
-    if may != campaigns {
-        tracing::warn!(
-            may,
-            "toggled campaigning because the apply lag crossed its limit"
-        );
-        core.runtime_config().elect(may);
-    }
-    may
 }
