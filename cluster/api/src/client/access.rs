@@ -74,3 +74,17 @@ pub fn read_key(text: &str) -> Result<ApiKey, String> {
 fn read_file(path: &Path) -> Result<String, String> {
     read_ascii(path, FILE_BYTES_MAX).map_err(|error| error.to_string())
 }
+
+/// Parses an environment variable. A blank one counts as unset.
+pub(super) fn from_variable<T>(
+    name: &str,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    let value = std::env::var_os(name).unwrap_or_default();
+    match value.to_string_lossy().trim() {
+        "" => Ok(None),
+        text => parse(text)
+            .map(Some)
+            .map_err(|error| format!("{name}: {error}")),
+    }
+}

@@ -8,15 +8,19 @@ use std::time::{Duration, Instant};
 
 use riftmesh_base::TraceId;
 use riftmesh_base::mutex::Mutex;
+use riftmesh_userio::path::parse_path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ureq::RequestBuilder;
 use ureq::http::StatusCode;
 
+use super::access::from_variable;
 use super::address::{is_private, url};
 use super::failures::Failures;
 use super::policy::{HttpFailure, direct_agent};
-use super::{CallFailure, RatePatience, TrustRoots, parse_addresses};
+use super::{
+    CA_VARIABLE, CallFailure, KEY_VARIABLE, RatePatience, TrustRoots, parse_addresses, read_key,
+};
 use crate::answers::Envelope;
 use crate::keys::ApiKey;
 use crate::orders::{Order, OrderAnswer, OrderId, OrderMark, OrderRequest};
@@ -85,6 +89,18 @@ impl ApiClient {
             patience: None,
             prefers_tasks: false,
         }
+    }
+
+    /// Like [`Self::new`], with the key in `RIFTMESH_KEY` and the authorities in the file `RIFTMESH_CA`, where set.
+    ///
+    /// # Errors
+    /// Names the variable whose value is invalid.
+    pub fn from_env(addresses: &[String]) -> Result<Self, String> {
+        let mut client = Self::new(addresses);
+        client.key = from_variable(KEY_VARIABLE, read_key)?;
+        let read_roots = |path: &str| TrustRoots::read(&parse_path(path)?);
+        client.agent = direct_agent(from_variable(CA_VARIABLE, read_roots)?.as_ref());
+        Ok(client)
     }
 
     /// Sends `key` with every request. Calls are then refused unless each address is `https://` or loopback.
