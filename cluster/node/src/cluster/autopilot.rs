@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use riftmesh_base::Millis;
+use riftmesh_membership::NodeState;
 use riftmesh_raft::{
     AutopilotPolicy, AutopilotReport, AutopilotStep, MemberOrder, MemberProgress, Presence,
     RaftNode, RaftRole, RaftStatus, SilenceTimers, VoterFact, next_step,
@@ -13,7 +14,7 @@ use riftmesh_statemachine::{Body, State};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::peers::gossip::{MeshState, SharedMesh};
+use crate::peers::gossip::SharedMesh;
 use crate::runtime::background::ticks;
 use crate::runtime::settings::{Setting, SettingValue, declare, first_value};
 
@@ -115,9 +116,9 @@ impl Autopilot {
                 address: direct.map_or_default(|member| member.address.to_string()),
                 zone: bodies.remove(&node).and_then(|known| known.body.zone),
                 presence: match seen.map(|member| member.state) {
-                    Some(MeshState::Up) => Presence::Here,
-                    Some(MeshState::Suspect) => Presence::Suspect,
-                    Some(MeshState::Down | MeshState::Left) | None => Presence::Gone,
+                    Some(NodeState::Alive) => Presence::Here,
+                    Some(NodeState::Suspect) => Presence::Suspect,
+                    Some(NodeState::Down | NodeState::Left) | None => Presence::Gone,
                 },
                 willing: is_fit && direct.is_some(),
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use riftmesh_api::files::{ConfigurationLoss, RiskAnswer, StoreAnswer};
 use riftmesh_base::mutex::Mutex;
 use riftmesh_base::{BlobHash, Millis, NodeId, Role};
+use riftmesh_membership::NodeState;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::files::FileTable;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 use super::placement::{Store, StoreFleet};
 use super::survey::FileSurvey;
-use crate::peers::gossip::{MeshState, SharedMesh};
+use crate::peers::gossip::SharedMesh;
 use crate::peers::protocol::files::{
     CopyOrder, FilePlan, FilePolicy, FileRequest, FileResponse, FileStanding,
 };
@@ -85,7 +86,7 @@ impl Surveyor {
             let entry = state.node(node)?;
             let member = members.iter().find(|member| member.node == node);
             let absence = match member {
-                Some(member) => member.state.is_gone().then_some(member.since),
+                Some(member) => member.is_gone().then_some(member.since),
                 None => Some(self.started.elapsed().into()),
             };
             Some(Store {
@@ -94,11 +95,11 @@ impl Surveyor {
                 budget: offer.budget,
                 is_voter: entry.record.role == Role::Voter,
                 is_draining: entry.draining,
-                is_suspect: member.is_some_and(|it| it.state == MeshState::Suspect),
+                is_suspect: member.is_some_and(|it| it.state == NodeState::Suspect),
                 is_given_up: absence.is_some_and(|absence| absence >= repair_after),
             })
         });
-        let running = members.iter().filter(|member| !member.state.is_gone());
+        let running = members.iter().filter(|member| !member.is_gone());
         StoreFleet {
             stores: stores.collect(),
             running: running.map(|it| (it.node, it.address)).collect(),

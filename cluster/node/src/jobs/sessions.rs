@@ -203,7 +203,7 @@ mod tests {
     use riftmesh_base::Millis;
 
     use super::*;
-    use crate::peers::gossip::MeshState;
+    use riftmesh_membership::NodeState;
 
     /// The failure of an earlier generation, or of another node, does not affect the session.
     #[test]
@@ -230,7 +230,7 @@ mod tests {
                 address: ([10, 0, 0, 7], 7_700).into(),
                 advertised: Vec::new(),
                 relay: None,
-                state: MeshState::Down,
+                state: NodeState::Down,
                 since: Millis(0),
                 rtt: None,
             };

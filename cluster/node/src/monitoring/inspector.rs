@@ -31,7 +31,7 @@ use super::metrics::cluster::VoterMetrics;
 use super::metrics::node::NodeMetrics;
 use crate::cluster::restart::Restarts;
 use crate::peers::answer::{Answer, may_be_behind, refused, to_response, unavailable};
-use crate::peers::gossip::MeshMember;
+use crate::peers::gossip::{MeshMember, state_name};
 use crate::peers::protocol::{Inspection, Request, Response, call};
 use crate::runtime::config::NodeConfig;
 use crate::runtime::logging::recent as recent_log;
@@ -156,8 +156,8 @@ impl Inspector {
 
     /// Errors continue a sentence that starts with the member's name.
     async fn call(&self, member: &MeshMember, what: Inspection) -> Result<String, String> {
-        if member.state.is_gone() {
-            let (state, since) = (member.state.name(), member.since);
+        if member.is_gone() {
+            let (state, since) = (state_name(member.state), member.since);
             return Err(format!("is gone ({state} for {since})"));
         }
         let request = call::encode(&Request::Inspect(what));
@@ -208,7 +208,7 @@ impl Inspector {
         let voter = self.voter.get();
         let mut mesh = BTreeMap::<_, Vec<_>>::new();
         for member in self.metrics.mesh.members() {
-            let state = member.state.name().to_owned();
+            let state = state_name(member.state).to_owned();
             mesh.entry(state).or_default().push(member.name);
         }
         let events = voter.map_or(Ok(Vec::new()), |voter| voter.events.last());
@@ -283,12 +283,12 @@ fn find_member(mut members: Vec<MeshMember>, wanted: &str) -> Result<MeshMember,
     // Ids win, or a worker could name itself after another node's id.
     let id = id.filter(|id| members.iter().any(|member| member.node == *id));
     members.retain(|member| id.map_or(member.name == wanted, |id| member.node == id));
-    members.sort_by_key(|member| member.state.is_gone());
+    members.sort_by_key(MeshMember::is_gone);
     match members.as_slice() {
         [] => Err(AnswerError::NotFound(format!(
             "the mesh has no node {wanted:?}; `riftmesh members` lists the nodes"
         ))),
-        [first, second, ..] if !second.state.is_gone() => Err(AnswerError::Invalid(format!(
+        [first, second, ..] if !second.is_gone() => Err(AnswerError::Invalid(format!(
             "several nodes are called {wanted:?}; give an id, such as {} or {}",
             first.node, second.node
         ))),

@@ -8,6 +8,7 @@ use riftmesh_api::answers::{
 };
 use riftmesh_base::text::printable;
 use riftmesh_base::{Millis, NodeId, Role};
+use riftmesh_membership::NodeState;
 use riftmesh_raft::RaftStatus;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::JobPhase;
@@ -15,7 +16,7 @@ use riftmesh_statemachine::query::RosterRow;
 
 use crate::jobs::records::node_name;
 use crate::monitoring::health::{HealthReport, no_voter_answers};
-use crate::peers::gossip::{MemberMetadata, MeshMember, MeshState};
+use crate::peers::gossip::{MemberMetadata, MeshMember, state_name};
 
 /// A voter that has not answered the leader for this long does not count as one more that may fail. Gossip takes far
 /// longer to declare it down.
@@ -67,7 +68,7 @@ pub fn quorum(
             name: node_name(state, member.node),
             address: member.address.clone(),
             leader: status.leader == Some(member.node),
-            up: known.map(|known| !known.state.is_gone()),
+            up: known.map(|known| !known.is_gone()),
             lag: member.lag,
             contact_ms: member.contact_age.map(|age| age.0),
         }
@@ -90,7 +91,7 @@ pub fn members(roster: &[RosterRow], mesh: &[MeshMember], now: Millis) -> Vec<Me
     let mut unmatched: BTreeMap<_, _> = mesh.iter().map(|member| (member.node, member)).collect();
     let describe = |row: &RosterRow| from_roster(row, unmatched.remove(&row.node.record.id), now);
     let mut answers = Vec::from_iter(roster.iter().map(describe));
-    let strangers = unmatched.into_values().filter(|it| !it.state.is_gone());
+    let strangers = unmatched.into_values().filter(|it| !it.is_gone());
     answers.extend(strangers.map(from_mesh));
     answers.sort_by(|a, b| (a.role, &a.name).cmp(&(b.role, &b.name)));
     answers
@@ -118,7 +119,7 @@ pub fn from_mesh(member: &MeshMember) -> MemberAnswer {
         role: member.role,
         advertised: member.advertised.iter().map(ToString::to_string).collect(),
         relay: member.relay.map(|relay| relay.to_string()),
-        state: member.state.name().to_owned(),
+        state: state_name(member.state).to_owned(),
         generation: Some(member.generation),
         rtt_us: member.rtt.and_then(|rtt| rtt.as_micros().try_into().ok()),
         since_ms: Some(member.since.0),
@@ -167,7 +168,9 @@ pub fn status(
 ) -> StatusAnswer {
     let (summary, mut members) = (state.summary(), members(&state.roster(), mesh, now));
     members.retain(|member| !report.forgotten.contains(&member.node));
-    let up = members.iter().filter(|it| it.state == MeshState::Up.name());
+    let up = members
+        .iter()
+        .filter(|it| it.state == state_name(NodeState::Alive));
     let urgent = report.problems.iter().filter(|it| it.needs_attention());
     let problems: Vec<_> = urgent.map(|problem| problem.summary.clone()).collect();
     let jobs = |phase| summary.jobs.get(&phase).copied().unwrap_or(0);
@@ -205,7 +208,7 @@ pub fn status_by_gossip(mesh: &[MeshMember], why: &str) -> StatusAnswer {
         node: member.node,
         name: member.name.clone(),
         address: member.address.to_string(),
-        up: Some(!member.state.is_gone()),
+        up: Some(!member.is_gone()),
         ..VoterAnswer::default()
     }));
     let problem = no_voter_answers(why);
@@ -223,7 +226,10 @@ pub fn status_by_gossip(mesh: &[MeshMember], why: &str) -> StatusAnswer {
             voters,
         },
         members: mesh.len(),
-        members_up: mesh.iter().filter(|it| it.state == MeshState::Up).count(),
+        members_up: mesh
+            .iter()
+            .filter(|it| it.state == NodeState::Alive)
+            .count(),
         sessions: 0,
         slots: 0,
         jobs: JobCounts::default(),

@@ -72,7 +72,7 @@ impl VoterService {
             let (member, entry) = (members.get(&node), state.node(node));
             let listed = || entry?.record.address.parse().ok();
             let address = member.map(|it| it.address).or_else(listed)?;
-            let is_gone = member.is_none_or(|it| it.state.is_gone());
+            let is_gone = member.is_none_or(|it| it.is_gone());
             let rank = (is_gone, !state.is_voter(node), rand::random::<u8>());
             Some((rank, Holder { node, address }))
         };

@@ -116,6 +116,15 @@ impl MeshView for EmptyMesh {
     fn members(&self) -> Vec<MeshMember> {
         Vec::new()
     }
+    fn gone(&self) -> Vec<MeshMember> {
+        Vec::new()
+    }
+    fn voters(&self) -> Vec<Target> {
+        Vec::new()
+    }
+    fn address_of(&self, _: NodeId) -> Option<SocketAddr> {
+        None
+    }
     fn bodies(&self) -> BTreeMap<NodeId, MemberMetadata> {
         BTreeMap::new()
     }

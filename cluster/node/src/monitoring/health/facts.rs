@@ -6,6 +6,7 @@ use std::sync::Arc;
 use riftmesh_api::problem::ProblemKind;
 use riftmesh_base::text::printable;
 use riftmesh_base::{JobId, Millis, NodeId, Role};
+use riftmesh_membership::NodeState;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::attempt::NodeCooldown;
 use riftmesh_statemachine::cause::Cause;
@@ -22,7 +23,7 @@ use super::settings::HealthSettings;
 use super::tracker::{ProblemKey, RuleFinding};
 use crate::files::survey::FileSurvey;
 use crate::jobs::sessions::LiveProgress;
-use crate::peers::gossip::MeshState;
+use crate::peers::gossip;
 
 #[derive(Debug, Clone, Default)]
 pub struct VoterObservations {
@@ -49,7 +50,7 @@ pub struct VoterObservations {
 #[derive(Debug, Clone, Default)]
 pub struct GossipFacts {
     /// `None` if gossip does not know the node.
-    pub state: Option<MeshState>,
+    pub state: Option<NodeState>,
     /// The node's own reason for taking no jobs.
     pub cooldown: Option<String>,
     pub gpu_percent: Option<u8>,
@@ -75,12 +76,14 @@ pub struct NodeFacts {
 
 impl NodeFacts {
     pub fn is_present(&self) -> bool {
-        self.gossip.state.is_some_and(|state| !state.is_gone())
+        self.gossip
+            .state
+            .is_some_and(|state| !gossip::is_gone(state))
     }
 
     /// True if the node is gone, or is suspected and has no session. Gossip declares nobody down while it hears no one.
     pub fn is_lost(&self) -> bool {
-        let is_silent = self.gossip.state == Some(MeshState::Suspect) && self.session.is_none();
+        let is_silent = self.gossip.state == Some(NodeState::Suspect) && self.session.is_none();
         is_silent || !self.is_present()
     }
 
@@ -94,7 +97,7 @@ impl NodeFacts {
     }
 
     pub fn takes_jobs(&self) -> bool {
-        let is_gone = self.gossip.state.is_some_and(MeshState::is_gone);
+        let is_gone = self.gossip.state.is_some_and(gossip::is_gone);
         let waits = self.cooldown.as_ref().is_some_and(|it| it.left > Millis(0));
         let rests = waits || self.gossip.cooldown.is_some();
         self.session.is_some() && !is_gone && !self.draining && !rests

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use riftmesh_api::problem::{ProblemEntry, ProblemKind};
 use riftmesh_base::{Millis, NodeId, Role};
+use riftmesh_membership::NodeState;
 
 use super::evidence::NodeEvidence;
 use super::facts::{HealthFacts, NodeFacts};
 use super::rules::{self, CLUSTER, FIRST_ANSWERS};
 use super::tracker::ProblemTracker;
 use super::vitals::VitalsReading;
-use crate::peers::gossip::MeshState;
 
 /// Returns of nodes and changes of leader are counted over this time.
 pub const RECENT: Millis = Millis::from_secs(600);
@@ -41,7 +41,7 @@ pub struct HealthMemory {
 /// What a voter has seen of a node of the roster. The state forgets a node's slots with its session.
 #[derive(Debug, Default)]
 pub struct NodePast {
-    state: Option<MeshState>,
+    state: Option<NodeState>,
     /// The time at which the node was last up, or else first seen in the roster.
     last_up: Millis,
     /// Its recent returns from being suspected or down.
@@ -56,8 +56,8 @@ pub struct NodePast {
 
 impl NodePast {
     fn update(&mut self, node: &NodeFacts, now: Millis) -> u16 {
-        let is_up = node.gossip.state == Some(MeshState::Up);
-        let was_lost = matches!(self.state, Some(MeshState::Suspect | MeshState::Down));
+        let is_up = node.gossip.state == Some(NodeState::Alive);
+        let was_lost = matches!(self.state, Some(NodeState::Suspect | NodeState::Down));
         keep_recent(&mut self.returns, is_up && was_lost, now);
         self.state = node.gossip.state;
         if is_up {
@@ -165,6 +165,6 @@ fn keep_recent(times: &mut Vec<Millis>, has_happened: bool, now: Millis) {
 
 /// True for a worker that is gone although it neither left nor was drained.
 fn has_vanished(node: &NodeFacts) -> bool {
-    let is_intended = node.draining || node.gossip.state == Some(MeshState::Left);
+    let is_intended = node.draining || node.gossip.state == Some(NodeState::Left);
     node.role == Role::Worker && node.is_lost() && !is_intended
 }

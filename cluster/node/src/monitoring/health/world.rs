@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use riftmesh_api::problem::{ProblemEntry, ProblemKind};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role, Seed};
+use riftmesh_membership::NodeState;
 use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Batch, Loss};
 use riftmesh_statemachine::job::{
@@ -27,7 +28,6 @@ use super::memory::HealthMemory;
 use super::notifier::{NewsPlanner, ProblemNews};
 use super::settings::leader_write;
 use super::vitals::VitalsReading;
-use crate::peers::gossip::MeshState;
 use crate::runtime::settings::SettingRegistry;
 
 const STEP: Millis = Millis::from_secs(20);
@@ -148,7 +148,7 @@ impl HealthWorld {
             job_minutes: 4,
             ..SimulatedNode::default()
         };
-        (node.gossip.state, node.gossip.gpu_percent) = (Some(MeshState::Up), Some(90));
+        (node.gossip.state, node.gossip.gpu_percent) = (Some(NodeState::Alive), Some(90));
         node.reading.vitals.certificate = self.now + CERTIFICATE_LIFETIME;
         node.reading.vitals.disk_free_mib = Some(50_000);
         self.nodes.insert(n, node);
@@ -173,11 +173,11 @@ impl HealthWorld {
         });
     }
 
-    pub fn give_back(&mut self, n: u64, state: MeshState) {
+    pub fn give_back(&mut self, n: u64, state: NodeState) {
         self.node(n).gossip.state = Some(state);
         let session = self.state.node(NodeId(n)).unwrap().session.unwrap();
         let reason = match state {
-            MeshState::Left => Loss::Left,
+            NodeState::Left => Loss::Left,
             _ => Loss::Down,
         };
         self.apply(Body::ExpireSession { session, reason });
@@ -413,7 +413,7 @@ pub fn spend_ten_healthy_hours(mut world: HealthWorld) {
     for round in 0..60 {
         let draw = |what, below: u64| Seed(1).derive(what, round).0 % below;
         let gone = rented.remove(draw("rental", 5) as usize);
-        let manner = [MeshState::Down, MeshState::Left][draw("manner", 2) as usize];
+        let manner = [NodeState::Down, NodeState::Left][draw("manner", 2) as usize];
         world.give_back(gone, manner);
         world.run(4);
         world.rent(16 + round);
@@ -421,8 +421,8 @@ pub fn spend_ten_healthy_hours(mut world: HealthWorld) {
         rented.push(16 + round);
         let unlucky = [1 + draw("voter", 3), rented[0]];
         match draw("mishap", 4) {
-            0 => world.node(unlucky[0]).gossip.state = Some(MeshState::Down),
-            1 => world.node(unlucky[1]).gossip.state = Some(MeshState::Suspect),
+            0 => world.node(unlucky[0]).gossip.state = Some(NodeState::Down),
+            1 => world.node(unlucky[1]).gossip.state = Some(NodeState::Suspect),
             2 => world.node(unlucky[1]).error = Some("bad luck".to_owned()),
             _ => world.elect(draw("restart", 4) == 0),
         }

@@ -9,10 +9,11 @@ use riftmesh_base::NodeId;
 use riftmesh_httpd::metrics::exposition::Exposition;
 use riftmesh_httpd::metrics::http::HttpMetrics;
 use riftmesh_httpd::metrics::process::write_process;
+use riftmesh_membership::NodeState::{Alive, Down, Left, Suspect};
 use riftmesh_transport::QuicLink;
 
 use crate::peers::gossip::event_log::MeshLog;
-use crate::peers::gossip::{MeshState, SharedMesh};
+use crate::peers::gossip::{SharedMesh, state_name};
 use crate::runtime::disk::DiskSpace;
 use crate::trust::CertificateKeeper;
 use crate::worker::WorkerDevices;
@@ -61,9 +62,9 @@ impl NodeMetrics {
 
     fn write_mesh(&self, out: &mut Exposition) {
         let members = self.mesh.members();
-        let states = MeshState::ALL.map(|state| {
+        let states = [Alive, Suspect, Down, Left].map(|state| {
             let seen = members.iter().filter(|member| member.state == state);
-            (state.name(), seen.count() as f64)
+            (state_name(state), seen.count() as f64)
         });
         let help = "Mesh members, including this node, by state.";
         out.gauge("riftmesh_mesh_members", help).by("state", states);

@@ -8,6 +8,8 @@ use riftmesh_base::{Millis, NodeId};
 use riftmesh_membership::{Membership, NodeState, NodeView};
 use tokio::sync::watch;
 
+use super::is_gone;
+
 const LINES_MAX: usize = 1_024;
 
 type Nodes = BTreeMap<NodeId, NodeView>;
@@ -117,7 +119,6 @@ fn diff_views(before: &Nodes, now: &Nodes, at: Millis) -> Vec<MeshLine> {
 
 fn changes(before: Option<&NodeView>, now: &NodeView) -> Vec<MeshHappening> {
     let address = now.address;
-    let gone = |state| matches!(state, NodeState::Down | NodeState::Left);
     let Some(before) = before else {
         let joined = MeshHappening::Joined { address };
         // A member may already be suspect or gone when this node first learns of it.
@@ -125,8 +126,8 @@ fn changes(before: Option<&NodeView>, now: &NodeView) -> Vec<MeshHappening> {
         return [joined].into_iter().chain(state).collect();
     };
     let mut what = Vec::new();
-    let again = before.generation != now.generation || gone(before.state);
-    if !gone(now.state) && again {
+    let again = before.generation != now.generation || is_gone(before.state);
+    if !is_gone(now.state) && again {
         what.push(MeshHappening::Returned { address });
     } else if before.address != address {
         let from = before.address;

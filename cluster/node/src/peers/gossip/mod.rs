@@ -32,7 +32,7 @@ pub struct MeshMember {
     pub advertised: Vec<SocketAddr>,
     /// The address of the member's relay, if it cannot be dialled.
     pub relay: Option<SocketAddr>,
-    pub state: MeshState,
+    pub state: NodeState,
     /// The time spent in the current state.
     pub since: Millis,
     /// The round-trip time, if this node has a connection to the member.
@@ -40,6 +40,10 @@ pub struct MeshMember {
 }
 
 impl MeshMember {
+    pub fn is_gone(&self) -> bool {
+        is_gone(self.state)
+    }
+
     pub fn holder(&self) -> Holder {
         let (node, address) = (self.node, self.address);
         Holder { node, address }
@@ -56,46 +60,26 @@ pub struct MemberMetadata {
     pub body: MetadataBody,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MeshState {
-    Up,
-    Suspect,
-    Down,
-    Left,
+/// Returns the name of a state in answers and metrics. It differs from gossip's own, which says `alive`.
+pub fn state_name(state: NodeState) -> &'static str {
+    match state {
+        NodeState::Alive => "up",
+        NodeState::Suspect => "suspect",
+        NodeState::Down => "down",
+        NodeState::Left => "left",
+    }
 }
 
-impl MeshState {
-    pub const ALL: [Self; 4] = [Self::Up, Self::Suspect, Self::Down, Self::Left];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Up => "up",
-            Self::Suspect => "suspect",
-            Self::Down => "down",
-            Self::Left => "left",
-        }
-    }
-
-    pub fn is_gone(self) -> bool {
-        matches!(self, Self::Down | Self::Left)
-    }
+pub fn is_gone(state: NodeState) -> bool {
+    matches!(state, NodeState::Down | NodeState::Left)
 }
 
 pub trait MeshView: Send + Sync + 'static {
     /// Returns all known members, including this node.
     fn members(&self) -> Vec<MeshMember>;
-    fn gone(&self) -> Vec<MeshMember> {
-        let members = self.members().into_iter();
-        members.filter(|member| member.state.is_gone()).collect()
-    }
-    fn voters(&self) -> Vec<Target> {
-        let members = self.members().into_iter();
-        let voters = members.filter(|member| member.role == Some(Role::Voter));
-        voters.map(|member| member.target()).collect()
-    }
-    fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
-        Some(self.member(node)?.address)
-    }
+    fn gone(&self) -> Vec<MeshMember>;
+    fn voters(&self) -> Vec<Target>;
+    fn address_of(&self, node: NodeId) -> Option<SocketAddr>;
 
     fn member(&self, node: NodeId) -> Option<MeshMember> {
         self.members().into_iter().find(|it| it.node == node)
@@ -104,7 +88,7 @@ pub trait MeshView: Send + Sync + 'static {
     /// Returns the members that are neither down nor have left.
     fn running(&self) -> Vec<MeshMember> {
         let members = self.members().into_iter();
-        members.filter(|member| !member.state.is_gone()).collect()
+        members.filter(|member| !member.is_gone()).collect()
     }
     fn bodies(&self) -> BTreeMap<NodeId, MemberMetadata>;
     /// Returns the traffic exchanged with a peer since this node started.
@@ -142,12 +126,7 @@ impl Gossip {
                 .as_ref()
                 .map_or_default(|it| it.advertised.clone()),
             relay: node.relay,
-            state: match node.state {
-                NodeState::Alive => MeshState::Up,
-                NodeState::Suspect => MeshState::Suspect,
-                NodeState::Down => MeshState::Down,
-                NodeState::Left => MeshState::Left,
-            },
+            state: node.state,
             since: now.since(node.since),
             rtt: rtts.get(&node.id).copied(),
         });
@@ -162,7 +141,7 @@ impl MeshView for Gossip {
 
     /// The leader asks four times a second, so this copies only the round-trip times of the others.
     fn gone(&self) -> Vec<MeshMember> {
-        self.members_if(|state| matches!(state, NodeState::Down | NodeState::Left))
+        self.members_if(is_gone)
     }
 
     /// Every call to the leader needs this, so it copies nothing of the other members.

@@ -2,11 +2,11 @@
 
 use riftmesh_api::problem::{ProblemEntry, ProblemKind as Code};
 use riftmesh_base::limits::SESSION_TTL;
+use riftmesh_membership::NodeState;
 
 use crate::monitoring::health::facts::{HealthFacts, NodeFacts};
 use crate::monitoring::health::memory::{HealthMemory, RECENT};
 use crate::monitoring::health::tracker::RuleFinding;
-use crate::peers::gossip::MeshState;
 
 /// More than a rolling restart of five voters can cause.
 const ELECTIONS_MAX: usize = 5;
@@ -63,7 +63,7 @@ fn unlisted_voters(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
     let observed = &facts.observed;
     let lost = observed.voters.iter().filter(|voter| {
         let state = observed.gossip.get(voter).and_then(|gossip| gossip.state);
-        state != Some(MeshState::Up) && !facts.nodes.iter().any(|node| node.id == **voter)
+        state != Some(NodeState::Alive) && !facts.nodes.iter().any(|node| node.id == **voter)
     });
     lost.map(|voter| {
         let summary = format!("{voter} has a vote, but has not answered since it got it");

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use riftmesh_api::problem::{ProblemKind as Code, Severity};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{Millis, Role};
+use riftmesh_membership::NodeState;
 
 use super::time_to_find;
 use crate::monitoring::health::actions::drain_obstacle;
 use crate::monitoring::health::facts::{HealthFacts, NodeFacts};
 use crate::monitoring::health::memory::{HealthMemory, RECENT};
 use crate::monitoring::health::tracker::RuleFinding;
-use crate::peers::gossip::MeshState;
 use crate::peers::gossip::metadata::GPU_IDLE_PERCENT;
 use crate::peers::protocol::Vitals;
 
@@ -112,10 +112,10 @@ impl NodeRules<'_> {
 
     fn absence(&self) -> Option<RuleFinding> {
         let state = match self.node.gossip.state {
-            Some(MeshState::Up) => return None,
-            Some(MeshState::Suspect) => "is suspect",
-            Some(MeshState::Down) => "is down",
-            Some(MeshState::Left) => "has left",
+            Some(NodeState::Alive) => return None,
+            Some(NodeState::Suspect) => "is suspect",
+            Some(NodeState::Down) => "is down",
+            Some(NodeState::Left) => "has left",
             None => "is absent",
         };
         let (observed, (code, _)) = (&self.facts.observed, self.node.absence());

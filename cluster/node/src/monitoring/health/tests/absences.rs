@@ -2,10 +2,10 @@
 
 use riftmesh_api::problem::{ProblemEntry, ProblemKind as Code, Silence};
 use riftmesh_base::NodeId;
+use riftmesh_membership::NodeState;
 use serde_json::json;
 
 use crate::monitoring::health::world::HealthWorld;
-use crate::peers::gossip::MeshState;
 
 fn urgent(world: &HealthWorld) -> Vec<Code> {
     let urgent = world.problems.iter().filter(|one| one.needs_attention());
@@ -21,7 +21,7 @@ fn silence(world: &mut HealthWorld, code: Code, subject: &str) {
 #[test]
 fn the_loss_of_most_slots_is_reported_once_and_ends_with_their_replacement() {
     let mut world = HealthWorld::new(29);
-    (12..40).for_each(|n| world.give_back(n, MeshState::Down));
+    (12..40).for_each(|n| world.give_back(n, NodeState::Down));
     world.run(3);
     assert_eq!(
         world.messages[0].firing[0].summary,
@@ -45,13 +45,13 @@ fn workers_that_left_or_were_drained_or_are_only_half_are_notes() {
     let mut world = HealthWorld::new(12);
     for n in 11..15 {
         world.drain(n);
-        world.give_back(n, MeshState::Down);
-        world.give_back(n + 4, MeshState::Left);
+        world.give_back(n, NodeState::Down);
+        world.give_back(n + 4, NodeState::Left);
     }
-    (19..21).for_each(|n| world.give_back(n, MeshState::Down));
+    (19..21).for_each(|n| world.give_back(n, NodeState::Down));
     world.run(5);
     assert_eq!(urgent(&world), []);
-    world.give_back(21, MeshState::Suspect);
+    world.give_back(21, NodeState::Suspect);
     world.run(1);
     assert_eq!(urgent(&world), [Code::WorkerGone]);
 }
@@ -62,14 +62,14 @@ fn a_silence_covers_what_follows_from_its_problem_alone() {
     silence(&mut world, Code::VoterDown, "n2");
     silence(&mut world, Code::WorkerGone, "n11");
     silence(&mut world, Code::WorkerGone, "n12");
-    world.node(2).gossip.state = Some(MeshState::Left);
+    world.node(2).gossip.state = Some(NodeState::Left);
     world.observed.autopilot = Some("no standby".to_owned());
-    (11..13).for_each(|n| world.give_back(n, MeshState::Down));
+    (11..13).for_each(|n| world.give_back(n, NodeState::Down));
     world.run(10);
     assert!(world.problem(Code::AutopilotBlocked).is_some());
     assert!(world.problem(Code::NoWorkers).is_some());
     assert_eq!(world.messages, []);
-    world.node(3).gossip.state = Some(MeshState::Down);
+    world.node(3).gossip.state = Some(NodeState::Down);
     world.run(1);
     assert_eq!(urgent(&world), [Code::VoterDown, Code::AutopilotBlocked]);
 }

@@ -7,12 +7,12 @@ mod troubles;
 use riftmesh_api::problem::{ProblemKind as Code, Silence};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{Millis, NodeId};
+use riftmesh_membership::NodeState;
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::roster::abilities::NETWORK_VERSION_KEY;
 
 use super::{ExcludedGames, drain_reason};
 use crate::monitoring::health::world::{HealthWorld, board};
-use crate::peers::gossip::MeshState;
 
 #[test]
 fn a_rental_that_left_is_forgotten() {
@@ -20,8 +20,8 @@ fn a_rental_that_left_is_forgotten() {
     world.set("health.forget-after", "1h");
     world.rent(100);
     world.run(1);
-    world.give_back(11, MeshState::Down);
-    world.give_back(100, MeshState::Down);
+    world.give_back(11, NodeState::Down);
+    world.give_back(100, NodeState::Down);
     world.run(59);
     assert_eq!(world.problems.len(), 2);
     world.run(3);

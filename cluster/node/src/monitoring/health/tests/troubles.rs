@@ -2,11 +2,11 @@
 
 use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::{Millis, NodeId};
+use riftmesh_membership::NodeState;
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::job::JobOwner;
 
 use crate::monitoring::health::world::{HealthWorld, plant_in};
-use crate::peers::gossip::MeshState;
 use riftmesh_httpd::certificate_files::ChainValidity;
 
 fn plant(workers: u64, problem: (Code, &str), minutes: u64, trouble: impl Fn(&mut HealthWorld)) {
@@ -43,8 +43,8 @@ fn troubles_of_machines() {
     plant(2, (Code::LinkFlapping, "n11"), 8, |world| {
         let state = &mut world.node(11).gossip.state;
         *state = Some(match state {
-            Some(MeshState::Up) => MeshState::Suspect,
-            _ => MeshState::Up,
+            Some(NodeState::Alive) => NodeState::Suspect,
+            _ => NodeState::Alive,
         });
     });
 }
@@ -52,7 +52,7 @@ fn troubles_of_machines() {
 #[test]
 fn troubles_of_the_cluster() {
     plant(2, (Code::VoterDown, "n3"), 1, |world| {
-        world.node(3).gossip.state = Some(MeshState::Down)
+        world.node(3).gossip.state = Some(NodeState::Down)
     });
     plant(2, (Code::LeaderUnstable, "cluster"), 6, |world| {
         world.observed.term = world.observed.term.map(|term| term + 1)
