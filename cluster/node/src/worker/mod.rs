@@ -46,7 +46,7 @@ use self::executor::JobExecutor;
 pub use self::process::JobProgram;
 use self::session::{Beat, Session};
 pub use self::warm::WarmRunner;
-use crate::peers::client::{ExchangeError, NodeClient, deadlines};
+use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::WORK_WAIT;
 use crate::peers::protocol::exchange::{Exchanged, Room};
 use crate::runtime::background::ticks;
@@ -88,7 +88,7 @@ pub struct WorkerAgent {
 
 /// The session's one exchange in flight.
 struct OpenExchange {
-    answer: BoxFuture<'static, Result<Exchanged, ExchangeError>>,
+    answer: BoxFuture<'static, Result<Exchanged, CallFailure>>,
     room: Option<Room>,
     /// Ends its wait for work.
     hurry: CancellationToken,
@@ -264,8 +264,8 @@ impl WorkerAgent {
                             let grants = session.exchanged(answer);
                             self.launch(&mut session, grants);
                         }
-                        Err(ExchangeError::SessionLost(why)) => {
-                            tracing::warn!(session = %session.id, why, "the session is over");
+                        Err(CallFailure::Refused(over @ Refusal::SessionOver(_))) => {
+                            tracing::warn!(session = %session.id, why = over.to_string(), "the session is over");
                             break Loss::Silent;
                         }
                         Err(error) => {

@@ -314,11 +314,14 @@ impl NodeClient {
     }
 
     /// Reports endings and claims jobs. An exchange that waits for work gets an empty answer when `hurry` is cancelled.
+    ///
+    /// [`Refusal::SessionOver`] means that the session has ended, or holds jobs that the worker cannot learn of. After
+    /// any other failure the exchange may be repeated.
     pub async fn exchange(
         &self,
         mut exchange: Exchange,
         hurry: &CancellationToken,
-    ) -> Result<Exchanged, ExchangeError> {
+    ) -> Result<Exchanged, CallFailure> {
         let (session, may_wait) = (exchange.session, exchange.may_wait());
         // During a rollout, the leader may be of a build that cannot decode what a later level has added.
         if let Some(needed @ 10..) = exchange.endings.iter().map(Body::first_level).max() {
@@ -333,10 +336,8 @@ impl NodeClient {
         };
         match answer {
             Response::Exchanged(answer) => Ok(answer),
-            Response::SessionOver => {
-                Err(CallFailure::Refused(Refusal::SessionOver(session)).into())
-            }
-            other => Err(unexpected(&other).into()),
+            Response::SessionOver => Err(CallFailure::Refused(Refusal::SessionOver(session))),
+            other => Err(unexpected(&other)),
         }
     }
 
@@ -399,27 +400,6 @@ pub(crate) mod tests;
 
 #[cfg(test)]
 mod eviction_tests;
-
-#[derive(Debug, thiserror::Error)]
-pub enum ExchangeError {
-    /// The session has ended, or holds jobs that the worker cannot learn of.
-    #[error("{0}")]
-    SessionLost(String),
-    /// The exchange may be repeated.
-    #[error(transparent)]
-    Call(CallFailure),
-}
-
-impl From<CallFailure> for ExchangeError {
-    fn from(failure: CallFailure) -> Self {
-        match failure {
-            CallFailure::Refused(over @ Refusal::SessionOver(_)) => {
-                Self::SessionLost(over.to_string())
-            }
-            other => Self::Call(other),
-        }
-    }
-}
 
 /// Attaches the API key of the current HTTP request, if there is one, to a request that changes the cluster. The leader
 /// decides what the key may change.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rand::{RngExt, SeedableRng};
+use riftmesh_api::client::CallFailure;
 use riftmesh_base::{FencingToken, JobId, Millis, NodeId, SessionId};
 
 use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner, JobPhase, JobSpec};
@@ -17,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{ALL, Machines, SOON, address, command};
-use crate::peers::client::{ExchangeError, NodeClient};
+use crate::peers::client::NodeClient;
 use crate::peers::protocol::exchange::{Exchange, Exchanged, Room};
 
 const SLOTS: u16 = 3;
@@ -80,7 +81,7 @@ impl Worker {
     }
 
     /// Calls without taking note of the answer.
-    async fn call(&self, endings: Vec<Body>) -> Result<Exchanged, ExchangeError> {
+    async fn call(&self, endings: Vec<Body>) -> Result<Exchanged, CallFailure> {
         let room = Room {
             kinds: JobKind::ALL.to_vec(),
             slots: SLOTS,
@@ -98,7 +99,7 @@ impl Worker {
         self.client.exchange(exchange, &never).await
     }
 
-    pub async fn exchange(&mut self, endings: Vec<Body>) -> Result<Exchanged, ExchangeError> {
+    pub async fn exchange(&mut self, endings: Vec<Body>) -> Result<Exchanged, CallFailure> {
         let answer = self.call(endings).await?;
         let newest = answer.jobs.last().map(|granted| granted.grant.token);
         self.seen = newest.unwrap_or(self.seen);
@@ -136,7 +137,10 @@ async fn an_exchange_is_one_entry_and_waiting_is_none() {
 
     worker.seen = FencingToken(u64::MAX);
     let ahead_of_the_log = worker.exchange(Vec::new()).await;
-    assert_matches!(ahead_of_the_log, Err(ExchangeError::SessionLost(_)));
+    assert_matches!(
+        ahead_of_the_log,
+        Err(CallFailure::Refused(Refusal::SessionOver(_)))
+    );
 }
 
 /// One job must not wake all idle workers, because every claim is written to the log.
