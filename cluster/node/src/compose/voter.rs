@@ -21,7 +21,7 @@ use crate::jobs::archive::ArchiveKeeper;
 use crate::jobs::pager;
 use crate::monitoring::event_history::recorder::{self, KeyUses};
 use crate::monitoring::event_history::store::EventStore;
-use crate::monitoring::health::{HealthDriver, Notifier};
+use crate::monitoring::health::{HealthMonitor, Notifier};
 use crate::monitoring::inspector::InspectedVoter;
 use crate::monitoring::metrics::cluster::VoterMetrics;
 use crate::monitoring::workload_view::VoterServices;
@@ -58,15 +58,15 @@ impl Parts {
             files: Arc::new(Surveyor::new(raft.clone(), Arc::clone(&self.mesh))),
             progress: self.progress.clone(),
         };
-        let answers = Arc::new(QueryHandler::new(
-            self.config.name.clone(),
+        let health = HealthMonitor::new(
             voter.clone(),
-            self.workload.view(&voter),
-            self.settings.clone(),
             self.keeper.expires(),
             report.subscribe(),
-        ));
-        answers.health.follow_bootstrap(Arc::clone(&known));
+            self.settings.clone(),
+            self.workload.view(&voter),
+            Arc::clone(&known),
+        );
+        let answers = Arc::new(QueryHandler::new(self.config.name.clone(), health));
         let service = {
             let _on_work = self.work.enter();
             Arc::new(VoterService::new(
@@ -165,18 +165,18 @@ impl Parts {
     fn start_monitoring(&self, queries: &QueryHandler, clients: &ClientFactory, key_uses: KeyUses) {
         let (raft, health) = (&queries.voter.raft, &queries.health);
         let (name, ring) = (self.config.name.clone(), self.keeper.ring.clone());
-        let (monitor, client, dir) = (Arc::clone(health), clients.make(), self.data.path());
+        let dir = self.data.path();
         let notifier = Notifier::new(name, Arc::clone(health), clients.make(), ring, dir);
-        HealthDriver { monitor, client }.start(notifier, &self.background);
+        Arc::clone(health).start(clients.make(), &self.background);
+        self.background.spawn(notifier.run());
         let voter = self.inspector.voter.get_or_init(|| InspectedVoter {
             raft: raft.clone(),
-            metrics: Arc::new(VoterMetrics::new(raft.clone(), Arc::clone(health))),
-            events: EventStore::new(self.data.path()),
+            metrics: Arc::new(VoterMetrics::new(Arc::clone(health))),
+            events: EventStore::new(dir),
             health: Arc::clone(health),
         });
         let (voter, mesh_events) = (voter.clone(), self.inspector.metrics.mesh_log.read());
-        let sampling = Arc::clone(&voter.metrics).run(Arc::clone(&queries.workload));
-        self.background.spawn(sampling);
+        self.background.spawn(Arc::clone(&voter.metrics).run());
         self.background.spawn_graceful(|stop| async {
             if let Err(error) = recorder::run(voter, mesh_events, key_uses, stop).await {
                 tracing::error!("stopped recording events: {error:#}");

@@ -19,13 +19,13 @@ use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_httpd::answer::{AnswerError, from_json, to_json};
-use riftmesh_raft::{AutopilotReport, RaftStatus};
+use riftmesh_raft::RaftStatus;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_transport::link::Target;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use super::cluster_view;
@@ -40,8 +40,6 @@ use crate::peers::answer::{Answer, may_be_behind, unavailable};
 use crate::peers::client::NodeClient;
 use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::{Request, Response};
-use crate::runtime::settings::SettingRegistry;
-use crate::trust::Expiries;
 
 /// The timeout for the linearizable read barrier.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
@@ -65,20 +63,11 @@ pub struct QueryHandler {
 }
 
 impl QueryHandler {
-    pub fn new(
-        name: String,
-        voter: VoterServices,
-        workload: Arc<dyn WorkloadView>,
-        settings: SettingRegistry,
-        expires: watch::Receiver<Expiries>,
-        autopilot: watch::Receiver<AutopilotReport>,
-    ) -> Self {
-        let (services, rules) = (voter.clone(), workload.clone());
-        let health = HealthMonitor::new(services, expires, autopilot, settings, rules);
+    pub fn new(name: String, health: HealthMonitor) -> Self {
         Self {
             name,
-            voter,
-            workload,
+            voter: health.voter.clone(),
+            workload: Arc::clone(&health.workload),
             health: Arc::new(health),
             client: OnceLock::new(),
             permits: Semaphore::new(CONCURRENCY),

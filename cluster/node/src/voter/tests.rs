@@ -42,6 +42,7 @@ use crate::files::BlobAccess;
 use crate::files::surveyor::Surveyor;
 use crate::instant_disk::{self, FirstEntries};
 use crate::monitoring::event_history::store::EventStore;
+use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::workload_view::VoterServices;
 use crate::peers::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadlines};
 use crate::peers::gossip::{MemberMetadata, MeshMember, MeshView};
@@ -267,16 +268,6 @@ impl Machines {
             progress: Default::default(),
             blobs: Arc::new(blobs),
         };
-        let answers = Arc::new(QueryHandler::new(
-            i.to_string(),
-            services,
-            Arc::new(()),
-            settings.clone(),
-            watch::Sender::new(expires).subscribe(),
-            watch::Sender::new(AutopilotReport::default()).subscribe(),
-        ));
-        let client = NodeClient::new(shared.clone(), Arc::new(config(i)), None, i);
-        answers.client.get_or_init(|| Arc::new(client));
         let reach = NodeAddresses {
             listen: address(i),
             address: address(i),
@@ -284,6 +275,17 @@ impl Machines {
         };
         let known = Introductions::new(NodeId(i), &config(i), &reach, CLUSTER);
         let known = Arc::new(known);
+        let health = HealthMonitor::new(
+            services,
+            watch::Sender::new(expires).subscribe(),
+            watch::Sender::new(AutopilotReport::default()).subscribe(),
+            settings.clone(),
+            Arc::new(()),
+            Arc::clone(&known),
+        );
+        let answers = Arc::new(QueryHandler::new(i.to_string(), health));
+        let client = NodeClient::new(shared.clone(), Arc::new(config(i)), None, i);
+        answers.client.get_or_init(|| Arc::new(client));
         let service = Arc::new(VoterService::new(
             self.clock.clone(),
             answers.clone(),

@@ -133,7 +133,7 @@ impl Recording {
             return;
         }
         let mut events = describe::problems(wall_clock(), &before, &self.problems);
-        let members = LazyCell::new(|| self.voter.health.mesh.members());
+        let members = LazyCell::new(|| self.voter.health.voter.mesh.members());
         for event in &mut events {
             let subject = members.iter().find(|it| event.detail["subject"] == it.name);
             event.node = subject.map(|member| member.node);
@@ -258,7 +258,7 @@ impl Recording {
 
 fn name_of(voter: &InspectedVoter, node: NodeId) -> Option<String> {
     let listed = |_, state: &State| Some(state.node(node)?.record.name.clone());
-    let seen = || Some(voter.health.mesh.member(node)?.name).filter(|name| !name.is_empty());
+    let seen = || Some(voter.health.voter.mesh.member(node)?.name).filter(|name| !name.is_empty());
     voter.raft.read(listed).or_else(seen)
 }
 

@@ -23,7 +23,6 @@ pub mod webhook_routes;
 pub mod world;
 
 pub use self::actions::{ExcludedGames, drain_reason};
-pub(crate) use self::monitor::HealthDriver;
 pub use self::monitor::{HealthMonitor, HealthReport};
 pub use self::notifier::Notifier;
 pub use self::rules::no_voter_answers;

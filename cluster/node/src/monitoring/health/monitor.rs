@@ -1,7 +1,7 @@
 //! A voter's view of the cluster's problems, shared by `status`, the metrics and the background tasks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard, OnceLock};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
@@ -9,22 +9,20 @@ use riftmesh_api::problem::{ProblemEntry, SilenceEntry};
 use riftmesh_base::NodeId;
 use riftmesh_base::mutex::Mutex;
 use riftmesh_base::time::wall_clock;
-use riftmesh_raft::{AutopilotReport, RaftNode};
+use riftmesh_raft::AutopilotReport;
 use riftmesh_statemachine::command::Body;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::evidence::RecentAttempts;
-use super::facts::{GossipFacts, HealthFacts, VoterObservations, WorkloadRules};
+use super::facts::{GossipFacts, HealthFacts, VoterObservations};
 use super::memory::HealthMemory;
-use super::{Notifier, actions, vitals};
+use super::{actions, vitals};
 use crate::cluster::bootstrap::Introductions;
-use crate::files::surveyor::Surveyor;
-use crate::jobs::sessions::LiveProgress;
-use crate::monitoring::workload_view::VoterServices;
+use crate::monitoring::workload_view::{VoterServices, WorkloadView};
 use crate::peers::client::{NodeClient, deadlines};
-use crate::peers::gossip::{MeshMember, SharedMesh};
+use crate::peers::gossip::MeshMember;
 use crate::peers::protocol::{Request, Response};
 use crate::runtime::background::{Background, Leadership};
 use crate::runtime::disk::chosen_reserve;
@@ -49,48 +47,39 @@ pub struct HealthReport {
 }
 
 pub struct HealthMonitor {
-    pub(super) raft: RaftNode,
-    pub(crate) mesh: SharedMesh,
+    pub(crate) voter: VoterServices,
+    pub(crate) workload: Arc<dyn WorkloadView>,
     pub(super) started: Instant,
-    pub(crate) files: Arc<Surveyor>,
     expires: watch::Receiver<Expiries>,
     pub(crate) autopilot: watch::Receiver<AutopilotReport>,
     settings: SettingRegistry,
-    workload: Arc<dyn WorkloadRules>,
-    progress: LiveProgress,
-    bootstrap: OnceLock<Arc<Introductions>>,
+    /// Tells what a voter without a cluster waits for.
+    bootstrap: Arc<Introductions>,
     memory: Mutex<HealthMemory>,
     current: watch::Sender<Arc<Vec<ProblemEntry>>>,
 }
 
 impl HealthMonitor {
-    /// Creates a monitor. Its problems age only while a `HealthDriver` runs.
+    /// Creates a monitor. Its problems age only once it is [started](Self::start).
     pub fn new(
         voter: VoterServices,
         expires: watch::Receiver<Expiries>,
         autopilot: watch::Receiver<AutopilotReport>,
         settings: SettingRegistry,
-        workload: Arc<dyn WorkloadRules>,
+        workload: Arc<dyn WorkloadView>,
+        bootstrap: Arc<Introductions>,
     ) -> Self {
         Self {
-            raft: voter.raft,
-            mesh: voter.mesh,
-            files: voter.files,
+            voter,
             started: Instant::now(),
             expires,
             autopilot,
             settings,
             workload,
-            progress: voter.progress,
-            bootstrap: OnceLock::new(),
+            bootstrap,
             memory: Mutex::default(),
             current: watch::Sender::default(),
         }
-    }
-
-    /// Lets the monitor say what a voter without a cluster waits for. Later calls have no effect.
-    pub fn follow_bootstrap(&self, known: Arc<Introductions>) {
-        self.bootstrap.get_or_init(|| known);
     }
 
     /// Returns the problems of the last periodic check, without waiting for the state.
@@ -112,7 +101,7 @@ impl HealthMonitor {
 
     /// Returns the cluster's id, or nothing before it is founded.
     pub(super) fn cluster(&self) -> String {
-        let cluster = self.raft.read(|_, state| state.cluster());
+        let cluster = self.voter.raft.read(|_, state| state.cluster());
         cluster.map_or_default(|cluster| cluster.to_string())
     }
 
@@ -121,10 +110,10 @@ impl HealthMonitor {
     }
 
     pub(super) fn check(&self) {
-        let facts = self.facts(vitals::has_quorum(&self.raft));
+        let facts = self.facts(vitals::has_quorum(&self.voter.raft));
         let mut problems = self.memory().check(&facts);
         // A standby has no state to judge by, and no quorum to lose.
-        if !self.voters().contains(&self.raft.node()) {
+        if !self.voters().contains(&self.voter.raft.node()) {
             problems.clear();
         }
         self.current.send_replace(Arc::new(problems));
@@ -132,8 +121,8 @@ impl HealthMonitor {
 
     /// Takes the slower measurements of the state, and returns what a leader should do.
     pub(super) fn review(&self) -> Vec<Body> {
-        let facts = self.facts(vitals::has_quorum(&self.raft));
-        let attempts = self.raft.read(|_, state| RecentAttempts::of(state));
+        let facts = self.facts(vitals::has_quorum(&self.voter.raft));
+        let attempts = self.voter.raft.read(|_, state| RecentAttempts::of(state));
         let evidence = attempts.compare(&facts.settings.drained, facts.now);
         self.workload.review();
         let mut memory = self.memory();
@@ -142,7 +131,7 @@ impl HealthMonitor {
     }
 
     pub(super) fn voters(&self) -> Vec<NodeId> {
-        crate::peers::voters(&self.raft.status())
+        crate::peers::voters(&self.voter.raft.status())
     }
 
     pub(crate) fn memory(&self) -> MutexGuard<'_, HealthMemory> {
@@ -150,33 +139,33 @@ impl HealthMonitor {
     }
 
     fn facts(&self, has_quorum: bool) -> HealthFacts {
-        let (status, date) = (self.raft.status(), wall_clock());
-        let bootstrap = self.bootstrap.get().filter(|_| !status.initialised);
+        let (status, date) = (self.voter.raft.status(), wall_clock());
+        let bootstrap = (!status.initialised).then(|| self.bootstrap.decide(&self.voter.raft));
         let mut observed = VoterObservations {
             uptime: self.started.elapsed().into(),
             date,
-            time_since_entry: self.raft.time_since_entry().into(),
+            time_since_entry: self.voter.raft.time_since_entry().into(),
             has_quorum,
             voters: self.voters(),
-            bootstrap: bootstrap.map(|known| known.decide(&self.raft).to_string()),
+            bootstrap: bootstrap.map(|decision| decision.to_string()),
             term: status.leader.map(|_| status.term.0),
             raft_error: status.dead,
             autopilot: self.autopilot.borrow().problem.clone(),
             authority: self.expires.borrow().authority_warning(date),
             gossip: self.gossip(),
-            files: self.files.current(),
-            progress: self.progress.clone(),
+            files: self.voter.files.current(),
+            progress: self.voter.progress.clone(),
             ..VoterObservations::default()
         };
-        self.raft.read(|_, state| {
+        self.voter.raft.read(|_, state| {
             observed.invalid_settings = self.settings.invalid(state);
             HealthFacts::gather(state, observed, &*self.workload)
         })
     }
 
     fn gossip(&self) -> BTreeMap<NodeId, GossipFacts> {
-        let bodies = self.mesh.bodies();
-        let members = self.mesh.members().into_iter().map(|member| {
+        let bodies = self.voter.mesh.bodies();
+        let members = self.voter.mesh.members().into_iter().map(|member| {
             let body = bodies.get(&member.node).map(|metadata| &metadata.body);
             let report = body.and_then(|body| body.report.as_ref());
             let devices = report.into_iter().flat_map(|report| &report.devices);
@@ -189,41 +178,33 @@ impl HealthMonitor {
         });
         members.collect()
     }
-}
 
-/// The periodic duties of a voter's monitor. Each has its own loop, so that a slow node or webhook delays no other.
-pub struct HealthDriver {
-    pub monitor: Arc<HealthMonitor>,
-    pub client: NodeClient,
-}
-
-impl HealthDriver {
-    pub fn start(self, notifier: Notifier, background: &Background) {
-        let driver = Arc::new(self);
-        background.spawn(Arc::clone(&driver).check());
-        background.spawn(Arc::clone(&driver).review());
-        background.spawn(async move { driver.ask_for_vitals().await });
-        background.spawn(notifier.run());
+    /// Starts the periodic duties. Each has its own loop, so that a slow node or webhook delays no other.
+    pub(crate) fn start(self: Arc<Self>, client: NodeClient, background: &Background) {
+        let client = Arc::new(client);
+        background.spawn(Arc::clone(&self).keep_checking());
+        background.spawn(Arc::clone(&self).keep_reviewing(Arc::clone(&client)));
+        background.spawn(async move { self.ask_for_vitals(&client).await });
     }
 
-    async fn check(self: Arc<Self>) {
+    async fn keep_checking(self: Arc<Self>) {
         loop {
-            let monitor = Arc::clone(&self.monitor);
+            let monitor = Arc::clone(&self);
             if spawn_blocking(move || monitor.check()).await.is_err() {
                 // The runtime is shutting down.
                 return;
             }
-            let nodes = self.monitor.raft.read(|_, state| state.nodes().count());
+            let nodes = self.voter.raft.read(|_, state| state.nodes().count());
             let intervals = 1 + (nodes / NODES_PER_INTERVAL) as u32;
             sleep((CHECK_EVERY * intervals).min(REVIEW_EVERY)).await;
         }
     }
 
-    async fn review(self: Arc<Self>) {
-        let mut leadership = Leadership::new(self.monitor.raft.clone());
+    async fn keep_reviewing(self: Arc<Self>, client: Arc<NodeClient>) {
+        let mut leadership = Leadership::new(self.voter.raft.clone());
         loop {
             sleep(REVIEW_EVERY).await;
-            let (term, monitor) = (leadership.term().await, Arc::clone(&self.monitor));
+            let (term, monitor) = (leadership.term().await, Arc::clone(&self));
             let Ok(bodies) = spawn_blocking(move || monitor.review()).await else {
                 return;
             };
@@ -232,7 +213,7 @@ impl HealthDriver {
                     break;
                 }
                 tracing::info!(command = %body, "acting on the health check");
-                if let Err(error) = self.client.commit(body).await {
+                if let Err(error) = client.commit(body).await {
                     tracing::warn!(%error, "cannot act on the health check");
                     break;
                 }
@@ -240,13 +221,13 @@ impl HealthDriver {
         }
     }
 
-    async fn ask(&self, member: &MeshMember) {
-        let Some(mut reading) = vitals::ask(&self.client, member).await else {
+    async fn ask(&self, client: &NodeClient, member: &MeshMember) {
+        let Some(mut reading) = vitals::ask(client, member).await else {
             return;
         };
         let (request, target) = (Request::ApiCertificate, member.target());
-        let response = self.client.ask_one(target, &request, vitals::TIMEOUT).await;
-        let known = &mut self.monitor.memory().vitals;
+        let response = client.ask_one(target, &request, vitals::TIMEOUT).await;
+        let known = &mut self.memory().vitals;
         reading.api_certificate = match response {
             Some(Response::ApiCertificate(validity)) => validity,
             _ => known.get(&member.node).and_then(|it| it.api_certificate),
@@ -254,17 +235,17 @@ impl HealthDriver {
         known.insert(member.node, reading);
     }
 
-    async fn ask_for_vitals(&self) {
+    async fn ask_for_vitals(&self, client: &NodeClient) {
         loop {
-            let members = self.monitor.mesh.running();
+            let members = self.voter.mesh.running();
             // A missed answer keeps the last reading, so that one lost packet does not end a problem. That of a voter
             // may also say why it is gone.
-            let voters = self.monitor.voters();
-            self.monitor.memory().vitals.retain(|node, _| {
+            let voters = self.voters();
+            self.memory().vitals.retain(|node, _| {
                 voters.contains(node) || members.iter().any(|member| member.node == *node)
             });
             let ask = |member| async move {
-                self.ask(&member).await;
+                self.ask(client, &member).await;
                 sleep(ASK_PAUSE).await;
             };
             let round = futures::stream::iter(members).for_each_concurrent(ASKED_AT_ONCE, ask);
@@ -278,16 +259,16 @@ impl HealthDriver {
 
     /// Hands the leadership to a voter that has room, if this one has less than its reserve.
     async fn lead_from_a_sound_disk(&self) {
-        let raft = &self.monitor.raft;
+        let raft = &self.voter.raft;
         let reserve = raft.read(|_, state| chosen_reserve(state));
         let is_short = |node: &NodeId| {
-            let disk = self.monitor.memory().vitals.get(node)?.vitals.disk()?;
+            let disk = self.memory().vitals.get(node)?.vitals.disk()?;
             Some(disk.is_short(reserve))
         };
         if !raft.leads() || is_short(&raft.node()) != Some(true) {
             return;
         }
-        let voters = self.monitor.voters().into_iter();
+        let voters = self.voters().into_iter();
         for voter in voters.filter(|voter| is_short(voter) == Some(false)) {
             let Err(error) = raft.transfer_leader(Some(voter), deadlines::QUERY).await else {
                 return tracing::warn!(to = %voter, "handed over the leadership, because this disk is almost full");

@@ -83,8 +83,8 @@ impl Notifier {
         }
     }
 
-    pub(super) async fn run(mut self) {
-        let mut leadership = Leadership::new(self.monitor.raft.clone());
+    pub(crate) async fn run(mut self) {
+        let mut leadership = Leadership::new(self.monitor.voter.raft.clone());
         loop {
             sleep(CHECK_EVERY).await;
             let leads = leadership.term().await.is_some();
@@ -92,7 +92,11 @@ impl Notifier {
                 (self.planner, self.last_not_leading) = (NewsPlanner::default(), Instant::now());
             }
             self.record().await;
-            let settings = self.monitor.raft.read(|_, state| HealthSettings::of(state));
+            let settings = self
+                .monitor
+                .voter
+                .raft
+                .read(|_, state| HealthSettings::of(state));
             let Some(webhook) = self.open(settings.webhook.as_ref()) else {
                 continue;
             };
@@ -154,7 +158,7 @@ impl Notifier {
             self.set_outage_reported(news.resolved.is_empty()).await;
             return Ok(());
         }
-        if !self.monitor.raft.leads() || self.last_not_leading.elapsed() < HANDOVER {
+        if !self.monitor.voter.raft.leads() || self.last_not_leading.elapsed() < HANDOVER {
             return Ok(());
         }
         if !self.unrecorded.is_empty() {
@@ -198,8 +202,8 @@ impl Notifier {
         if self.is_outage_reported || !is_due(outage, settings) {
             return None;
         }
-        let (own, voters) = (self.monitor.raft.node(), self.monitor.voters());
-        let mut others = self.monitor.mesh.members();
+        let (own, voters) = (self.monitor.voter.raft.node(), self.monitor.voters());
+        let mut others = self.monitor.voter.mesh.members();
         others.retain(|member| member.node != own && voters.contains(&member.node));
         let readings = join_all(others.iter().map(|it| vitals::ask(&self.client, it))).await;
         let answers = others.iter().zip(readings);

@@ -21,7 +21,6 @@ use super::jobs::{JobMetrics, kind_label, kinds};
 use crate::files::survey::{ClassTotals, FileSurvey};
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::health::settings::HealthSettings;
-use crate::monitoring::workload_view::WorkloadView;
 use crate::runtime::background::whenever_leading;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -36,9 +35,9 @@ pub struct VoterMetrics {
 
 impl VoterMetrics {
     /// Creates the metrics of a voter. The caller must [run](Self::run) the sampling.
-    pub fn new(raft: RaftNode, health: Arc<HealthMonitor>) -> Self {
+    pub fn new(health: Arc<HealthMonitor>) -> Self {
         Self {
-            raft,
+            raft: health.voter.raft.clone(),
             health,
             leader_changes: AtomicU64::new(0),
             jobs: Mutex::default(),
@@ -66,11 +65,11 @@ impl VoterMetrics {
     }
 
     /// Samples the state whenever this node leads.
-    pub async fn run(self: Arc<Self>, workload: Arc<dyn WorkloadView>) {
+    pub async fn run(self: Arc<Self>) {
         let sampling = || async {
             loop {
-                let (own, workload) = (Arc::clone(&self), Arc::clone(&workload));
-                let sample = spawn_blocking(move || own.take_sample(&*workload)).await;
+                let own = Arc::clone(&self);
+                let sample = spawn_blocking(move || own.take_sample()).await;
                 let sample = sample.unwrap_or_else(|error| Err(error.into()));
                 let warn = |error| tracing::warn!(%error, "cannot sample the cluster's metrics");
                 *self.sample.lock() = sample.map_err(warn).ok();
@@ -81,12 +80,12 @@ impl VoterMetrics {
     }
 
     /// It blocks.
-    fn take_sample(&self, workload: &dyn WorkloadView) -> anyhow::Result<(Term, Arc<str>)> {
+    fn take_sample(&self) -> anyhow::Result<(Term, Arc<str>)> {
         let (mut out, status) = (Exposition::default(), self.raft.status());
         self.write_state(&mut out, &status);
-        let survey = self.health.files.current();
+        let survey = self.health.voter.files.current();
         self.raft.read(|_, it| write_files(&mut out, &survey, it));
-        workload.write_metrics(&mut out);
+        self.health.workload.write_metrics(&mut out);
         self.jobs().write(&mut out);
         Ok((status.term, out.text()?.into()))
     }
