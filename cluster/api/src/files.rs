@@ -10,7 +10,6 @@ pub const BACKUP_RECORD: &str = "health.backup.newest";
 
 /// The answer to `GET /v1/files/risk`: what no running node would have if some nodes were gone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RiskAnswer {
     /// The files that would be lost with these nodes, the most valuable first; if no node is named, those that are
     /// lost now. It is left out if there are none.
@@ -34,7 +33,6 @@ pub struct RiskAnswer {
 
 /// The lost files of one class and one owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct OwnerLoss {
     /// The class, as the metric `riftmesh_files` names it.
     pub class: String,
@@ -77,7 +75,6 @@ impl From<&LossPart> for OwnerLoss {
 
 /// The losses of one configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ConfigurationLoss {
     /// The configuration's name, such as `hex8_2p`.
     pub configuration: ConfigurationName,
@@ -109,7 +106,6 @@ impl ConfigurationLoss {
 
 /// A node that stores copies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct StoreAnswer {
     /// Its id.
     pub node: NodeId,
@@ -129,7 +125,6 @@ pub struct StoreAnswer {
 
 /// The progress of a node's latest scrub, which reads each of its files and compares it with its hash.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ScrubAnswer {
     /// True until it has ended.
     pub is_running: bool,

@@ -4,7 +4,7 @@ use riftmesh_base::{JobId, Millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ArrayCounts, TaskRef, TaskStatus};
+use super::{ArrayCounts, TaskStatus};
 use crate::event_history::PAGE_EVENTS_MAX;
 use crate::events::EventId;
 
@@ -27,9 +27,20 @@ pub enum TaskEventKind {
     Cancelled,
 }
 
+impl TaskEventKind {
+    /// Returns the status after such a change.
+    pub fn status(self) -> TaskStatus {
+        match self {
+            Self::Queued | Self::Retrying => TaskStatus::Queued,
+            Self::Started => TaskStatus::Processing,
+            Self::Completed => TaskStatus::Completed,
+            Self::Failed | Self::Cancelled => TaskStatus::Error,
+        }
+    }
+}
+
 /// A change of a job, an array or a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct TaskEvent {
     /// The position after this event, the same on every node.
     pub id: EventId,
@@ -56,31 +67,6 @@ pub struct TaskEvent {
     pub array: Option<ArrayCounts>,
 }
 
-impl TaskEvent {
-    /// Creates an event with the status and the progress that follow from its kind.
-    pub fn new(id: EventId, kind: TaskEventKind, job: TaskRef, timestamp: Millis) -> Self {
-        let (status, progress) = match kind {
-            TaskEventKind::Queued | TaskEventKind::Retrying => (TaskStatus::Queued, 0),
-            TaskEventKind::Started => (TaskStatus::Processing, 0),
-            TaskEventKind::Completed => (TaskStatus::Completed, 100),
-            TaskEventKind::Failed | TaskEventKind::Cancelled => (TaskStatus::Error, 0),
-        };
-        Self {
-            id,
-            kind,
-            job: job.id,
-            index: job.index,
-            task: String::new(),
-            tenant: String::new(),
-            status,
-            progress,
-            timestamp,
-            error: None,
-            array: None,
-        }
-    }
-}
-
 /// Selects events of tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -97,7 +83,6 @@ pub struct TaskEventFilter {
 
 /// A page of events, oldest first. The work per page is bounded, so a page may be empty although later ones are not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct TaskEventPage {
     /// The matching events.
     pub events: Vec<TaskEvent>,
@@ -107,16 +92,4 @@ pub struct TaskEventPage {
     pub more: bool,
     /// True if events before these may be lost.
     pub gap: bool,
-}
-
-impl TaskEventPage {
-    /// Creates a page without events.
-    pub fn at(cursor: EventId) -> Self {
-        Self {
-            events: Vec::new(),
-            cursor,
-            more: false,
-            gap: false,
-        }
-    }
 }

@@ -111,7 +111,6 @@ pub enum FolderKind {
 
 /// A file of a folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct FileInfo {
     /// Its path inside the folder, with `/` between the parts.
     pub name: String,
@@ -140,7 +139,6 @@ impl FileInfo {
 /// A folder whose contents have been uploaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct UploadedFolder {
     /// The files.
     pub files: Vec<FileInfo>,
@@ -157,7 +155,6 @@ pub struct UploadedFolder {
 /// An uploaded file with one item of an array per line.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct UploadedItems {
     /// The number of lines.
     pub count: u64,
@@ -171,7 +168,6 @@ pub struct UploadedItems {
 
 /// Says whether a piece has to be uploaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct UploadStatus {
     /// The piece's digest.
     pub sha256: Checksum,
@@ -181,7 +177,6 @@ pub struct UploadStatus {
 
 /// A part of a job's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct LogPage {
     /// The text, in which bytes that are not UTF-8 are replaced.
     pub text: String,

@@ -14,7 +14,6 @@ use crate::answers::AttemptAnswer;
 
 /// A job, an array, or one member of an array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TaskRef {
     /// The job or the array.
     pub id: JobId,
@@ -117,7 +116,6 @@ impl FromStr for TaskStatus {
 
 /// A job, an array or a member. Times are milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct TaskJob {
     /// The id of the job or the array.
     pub id: JobId,
@@ -180,44 +178,8 @@ pub struct TaskJob {
     pub array: Option<ArrayCounts>,
 }
 
-impl TaskJob {
-    /// Creates a job of which nothing else is known yet.
-    pub fn new(job: TaskRef, task: &str, state: JobPhase) -> Self {
-        Self {
-            id: job.id,
-            index: job.index,
-            task: task.to_owned(),
-            name: None,
-            tenant: String::new(),
-            params: JsonText::default(),
-            priority: 0,
-            status: state.into(),
-            state,
-            progress: 0,
-            result: None,
-            result_in_file: false,
-            error: None,
-            note: String::new(),
-            node: None,
-            created_at: Millis(0),
-            started_at: None,
-            completed_at: None,
-            retry_count: 0,
-            max_retries: 0,
-            failures: 0,
-            losses: 0,
-            attempts: Vec::new(),
-            has_files: false,
-            has_log: false,
-            lost_files: 0,
-            array: None,
-        }
-    }
-}
-
 /// The members of an array by status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ArrayCounts {
     /// All members.
     pub count: u64,
@@ -261,7 +223,6 @@ pub struct TaskFilter {
 
 /// A page of jobs and arrays, newest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct TaskList {
     /// The matching jobs.
     pub jobs: Vec<TaskJob>,
@@ -271,7 +232,6 @@ pub struct TaskList {
 
 /// The jobs for which nobody needs to wait any longer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct EndedTasks {
     /// Jobs that have ended. If they are very large, the rest comes with the next request.
     pub ended: Vec<TaskJob>,
@@ -281,7 +241,6 @@ pub struct EndedTasks {
 
 /// The ending of one member of an array.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct MemberResult {
     /// The member's index.
     pub index: u64,
@@ -306,7 +265,6 @@ pub struct MemberResult {
 
 /// A page of an array's results, in the order of their ending. After a retry, an index's last result counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ResultPage {
     /// The results from the requested cursor on.
     pub results: Vec<MemberResult>,
@@ -322,7 +280,6 @@ pub struct ResultPage {
 
 /// The reasons for which a job waits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct WhyAnswer {
     /// The main reason, as a sentence.
     pub summary: String,
@@ -332,7 +289,6 @@ pub struct WhyAnswer {
 
 /// Says whether a worker can run a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct WorkerVerdict {
     /// The worker's name.
     pub node: String,
@@ -344,7 +300,6 @@ pub struct WorkerVerdict {
 
 /// A task that workers offer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct OfferedTask {
     /// The task's name.
     pub task: String,

@@ -93,7 +93,6 @@ pub struct TaskText {
 /// Another job's output as an input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct OutputOf {
     /// The job that makes the output.
     pub job: JobId,
@@ -111,7 +110,6 @@ impl OutputOf {
 /// The body of `POST /v1/tasks/wait`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct WaitRequest {
     /// The jobs and arrays to wait for.
     #[schemars(length(max = TASKS_NAMED_MAX))]

@@ -209,15 +209,17 @@ fn standings(
 
 fn with_stores(mut answer: RiskAnswer, state: &State, survey: &FileSurvey) -> RiskAnswer {
     for store in &survey.fleet.stores {
-        let mut row = StoreAnswer::default();
-        row.node = store.node;
-        let entry = state.node(store.node);
-        row.name = entry.map_or_default(|it| it.record.name.clone());
-        row.zone.clone_from(&store.zone);
-        row.is_up = survey.fleet.is_running(store.node);
-        (row.files, row.bytes) = survey.held.get(&store.node).copied().unwrap_or_default();
-        row.budget = Some(store.budget);
-        answer.stores.push(row);
+        let (node, entry) = (store.node, state.node(store.node));
+        let (files, bytes) = survey.held.get(&node).copied().unwrap_or_default();
+        answer.stores.push(StoreAnswer {
+            node,
+            name: entry.map_or_default(|it| it.record.name.clone()),
+            zone: store.zone.clone(),
+            is_up: survey.fleet.is_running(node),
+            files,
+            bytes,
+            budget: Some(store.budget),
+        });
     }
     answer
 }

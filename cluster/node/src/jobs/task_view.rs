@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use riftmesh_api::tasks::{
     ArrayCounts, JsonText, MemberResult, OfferedTask, TaskJob, TaskRef, WhyAnswer, WorkerVerdict,
 };
-use riftmesh_base::{JobId, Millis};
+use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{JobPhase, JobState, StoredJob};
@@ -56,12 +56,16 @@ pub fn has_ended(state: &State, job: TaskRef) -> bool {
 pub fn array_counts(state: &State, array: &StoredJob) -> Option<ArrayCounts> {
     let (spec, run) = (array.spec.array()?, state.array(array.id)?);
     let running = state.live_members(array).filter_map(|it| it.state.lease());
-    let mut counts = ArrayCounts::default();
-    (counts.count, counts.max_fails) = (spec.count.into(), spec.max_fails.map(u64::from));
-    (counts.completed, counts.failed) = (run.done.into(), run.failed.len() as u64);
-    counts.processing = running.count() as u64;
-    counts.queued = counts.count - counts.completed - counts.failed - counts.processing;
-    Some(counts)
+    let (count, processing) = (u64::from(spec.count), running.count() as u64);
+    let (completed, failed) = (u64::from(run.done), run.failed.len() as u64);
+    Some(ArrayCounts {
+        count,
+        queued: count - completed - failed - processing,
+        processing,
+        completed,
+        failed,
+        max_fails: spec.max_fails.map(u64::from),
+    })
 }
 
 pub fn check_index(job: &StoredJob, index: Option<u64>) -> Result<Option<u32>, AnswerError> {
@@ -98,46 +102,53 @@ fn date(state: &State, at: Millis) -> Millis {
 }
 
 pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob {
-    let (spec, phase) = (&job.spec, shown_phase(state, job));
-    let name = match spec.member() {
-        Some(member) => TaskRef::new(member.array, Some(member.index.into())),
-        None => job.id.into(),
-    };
-    let mut view = TaskJob::new(name, spec.task.name().unwrap_or_default(), phase);
-    (view.name, view.tenant) = (spec.unique_key.clone(), job.terms.tenant.clone());
-    (view.params, view.priority, view.note) =
-        (json(&spec.payload), spec.priority, job.note.to_string());
-    view.max_retries = spec.retry.attempts_max - 1;
-    view.retry_count = retries(job.failures, job.ending.as_deref()).min(view.max_retries);
-    (view.failures, view.losses) = (job.failures, job.losses);
-    view.attempts = records::attempts(state, job);
-    view.node = view.attempts.last().map(|last| node_name(state, last.node));
-    let (mut started, mut progress) =
-        (view.attempts.first().map(|first| first.began), live.of(job));
-    view.array = array_counts(state, job);
-    if let Some(counts) = view.array {
+    let (spec, phase, ending) = (&job.spec, shown_phase(state, job), job.ending.as_deref());
+    let (attempts, array) = (records::attempts(state, job), array_counts(state, job));
+    let (mut started, (mut done, mut all)) = (attempts.first().map(|it| it.began), live.of(job));
+    if let Some(counts) = array {
         started = state.array(job.id).and_then(|run| run.started);
-        progress = (counts.completed + counts.failed, counts.count);
+        (done, all) = (counts.completed + counts.failed, counts.count);
     }
-    view.created_at = date(state, job.submitted);
-    view.started_at = started.map(|at| date(state, at));
-    view.completed_at = phase.is_final().then(|| date(state, job.changed));
-    let percent = (u128::from(progress.0) * 100 / u128::from(progress.1.max(1))).min(99) as u8;
+    let percent = (u128::from(done) * 100 / u128::from(all.max(1))).min(99) as u8;
     let is_done = phase == JobPhase::Done;
-    view.progress = if is_done { 100 } else { percent };
-    if let Some(ending) = &job.ending {
-        (view.has_files, view.has_log) = (ending.output.is_some(), ending.log.is_some());
-        (view.result, view.result_in_file) = inline_result(ending);
-        // A job that has died of something else keeps the report of an earlier attempt.
-        let is_current = phase != JobPhase::Dead || ending.token == job.last_token;
-        if is_current && ending.result != TaskResult::Cancelled {
-            view.error = ending.result.error();
-        }
+    let (result, result_in_file) = ending.map_or_default(inline_result);
+    // A job that has died of something else keeps the report of an earlier attempt.
+    let current = ending.filter(|it| phase != JobPhase::Dead || it.token == job.last_token);
+    let current = current.filter(|it| it.result != TaskResult::Cancelled);
+    let error = match (phase, current.and_then(|it| it.result.error())) {
+        (JobPhase::Cancelled, _) | (JobPhase::Dead, None) => Some(job.note.to_string()),
+        (_, reported) => reported,
+    };
+    let max_retries = spec.retry.attempts_max - 1;
+    TaskJob {
+        id: spec.member().map_or(job.id, |member| member.array),
+        index: spec.member().map(|member| member.index.into()),
+        task: spec.task.name().unwrap_or_default().to_owned(),
+        name: spec.unique_key.clone(),
+        tenant: job.terms.tenant.clone(),
+        params: json(&spec.payload),
+        priority: spec.priority,
+        status: phase.into(),
+        state: phase,
+        progress: if is_done { 100 } else { percent },
+        result,
+        result_in_file,
+        error,
+        note: job.note.to_string(),
+        node: attempts.last().map(|last| node_name(state, last.node)),
+        created_at: date(state, job.submitted),
+        started_at: started.map(|at| date(state, at)),
+        completed_at: phase.is_final().then(|| date(state, job.changed)),
+        retry_count: retries(job.failures, ending).min(max_retries),
+        max_retries,
+        failures: job.failures,
+        losses: job.losses,
+        attempts,
+        has_files: ending.is_some_and(|it| it.output.is_some()),
+        has_log: ending.is_some_and(|it| it.log.is_some()),
+        lost_files: 0,
+        array,
     }
-    if phase == JobPhase::Cancelled || (phase == JobPhase::Dead && view.error.is_none()) {
-        view.error = Some(view.note.clone());
-    }
-    view
 }
 
 pub fn describe_found(
@@ -147,28 +158,39 @@ pub fn describe_found(
     index: Option<u64>,
     found: &Found<'_>,
 ) -> TaskJob {
-    let phase = match found {
+    let (phase, ended) = match found {
         Found::Job(job) => return describe(state, live, job),
-        Found::Pending if job.state.phase().is_final() => JobPhase::Cancelled,
-        Found::Pending => JobPhase::Ready,
-        Found::Ended(result) => result.phase,
+        Found::Pending if job.state.phase().is_final() => (JobPhase::Cancelled, None),
+        Found::Pending => (JobPhase::Ready, None),
+        Found::Ended(result) => (result.phase, Some(result)),
     };
-    let array = describe(state, live, job);
-    let mut view = TaskJob::new(TaskRef::new(job.id, index), &array.task, phase);
-    (view.tenant, view.params, view.priority) = (array.tenant, array.params, array.priority);
-    (view.created_at, view.max_retries) = (array.created_at, array.max_retries);
-    view.error = (phase == JobPhase::Cancelled).then(|| "its array has ended first".to_owned());
-    if let Found::Ended(result) = found {
-        let ending = &result.ending;
-        (view.result, view.result_in_file) = inline_result(ending);
-        view.error = ending.result.error();
-        (view.has_files, view.has_log) = (ending.output.is_some(), ending.log.is_some());
-        view.node = result.node.map(|node| node_name(state, node));
-        (view.completed_at, view.failures) = (Some(date(state, result.at)), result.failures);
-        view.retry_count = retries(result.failures, Some(ending)).min(view.max_retries);
-        view.progress = 100 * u8::from(phase == JobPhase::Done);
+    let (array, ending) = (describe(state, live, job), found.ending());
+    let (result, result_in_file) = ending.map_or_default(inline_result);
+    let failures = ended.map_or(0, |it| it.failures);
+    let unfinished = (phase == JobPhase::Cancelled).then(|| "its array has ended first".to_owned());
+    TaskJob {
+        id: job.id,
+        index,
+        name: None,
+        status: phase.into(),
+        state: phase,
+        progress: 100 * u8::from(phase == JobPhase::Done),
+        result,
+        result_in_file,
+        error: ending.map_or(unfinished, |it| it.result.error()),
+        note: String::new(),
+        node: ended.and_then(|it| Some(node_name(state, it.node?))),
+        started_at: None,
+        completed_at: ended.map(|it| date(state, it.at)),
+        retry_count: retries(failures, ending).min(array.max_retries),
+        failures,
+        losses: 0,
+        attempts: Vec::new(),
+        has_files: ending.is_some_and(|it| it.output.is_some()),
+        has_log: ending.is_some_and(|it| it.log.is_some()),
+        array: None,
+        ..array
     }
-    view
 }
 
 pub fn describe_result(result: &MemberEnding) -> MemberResult {
@@ -181,7 +203,6 @@ pub fn describe_result(result: &MemberEnding) -> MemberResult {
 }
 
 pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
-    let mut answer = WhyAnswer::default();
     let obstacles = state.obstacles(job);
     let unfinished = job.spec.after.iter().filter(|other| {
         let other = state.job_record(**other);
@@ -224,19 +245,16 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
         JobState::Ready => "waits for its turn".to_owned(),
         other => format!("is {}", other.phase()),
     };
-    answer.summary = format!("{} {summary}", job.id);
-    if job.state.phase().is_final() || job.state.lease().is_some() {
-        return answer;
-    }
-    for (node, obstacle) in obstacles {
-        let mut verdict = WorkerVerdict::default();
-        (verdict.node, verdict.can_run) = (node_name(state, node), obstacle.is_none());
-        verdict.reason =
-            obstacle.map_or_else(|| "has room for it".to_owned(), |found| found.to_string());
-        answer.workers.push(verdict);
-    }
-    answer.workers.sort_by(|a, b| a.node.cmp(&b.node));
-    answer
+    let is_waiting = !job.state.phase().is_final() && job.state.lease().is_none();
+    let verdict = |(node, obstacle): (NodeId, Option<Obstacle>)| WorkerVerdict {
+        node: node_name(state, node),
+        can_run: obstacle.is_none(),
+        reason: obstacle.map_or_else(|| "has room for it".to_owned(), |found| found.to_string()),
+    };
+    let mut workers = Vec::from_iter(obstacles.into_iter().filter(|_| is_waiting).map(verdict));
+    workers.sort_by(|a, b| a.node.cmp(&b.node));
+    let summary = format!("{} {summary}", job.id);
+    WhyAnswer { summary, workers }
 }
 
 pub fn offers(state: &State) -> Vec<OfferedTask> {

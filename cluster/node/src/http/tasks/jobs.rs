@@ -143,10 +143,9 @@ async fn list(
                 && meets(given.status, Some(shown_phase(&state, job).into()))
         });
         let page = Vec::from_iter(jobs.by_ref().take(limit));
-        let mut list = TaskList::default();
-        list.next = jobs.next().and(page.last()).map(|last| last.id);
-        list.jobs = Vec::from_iter(page.iter().map(|job| describe(&state, &progress, job)));
-        list
+        let next = jobs.next().and(page.last()).map(|last| last.id);
+        let jobs = Vec::from_iter(page.iter().map(|job| describe(&state, &progress, job)));
+        TaskList { jobs, next }
     });
     let mut list = listed.await.map_err(unavailable)?;
     node.fill_list(&whole, &mut list.jobs).await;

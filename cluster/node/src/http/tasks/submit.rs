@@ -86,12 +86,6 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     ]
 }
 
-fn upload_status(sha256: Checksum, stored: bool) -> UploadStatus {
-    let mut status = UploadStatus::default();
-    (status.sha256, status.stored) = (sha256, stored);
-    status
-}
-
 async fn status(
     Extract(node): Handler,
     viewer: Viewer,
@@ -118,7 +112,7 @@ async fn status(
         }
         file => file.is_some(),
     };
-    Ok(node.responder.linearizable(upload_status(sha256, stored)))
+    Ok(node.responder.linearizable(UploadStatus { sha256, stored }))
 }
 
 async fn upload(
@@ -148,7 +142,8 @@ async fn upload(
         found => anyhow::bail!("the piece has the SHA-256 {found}; send it again"),
     };
     node.publish(tenant, PIECE_PATIENCE, store).await?;
-    Ok(node.responder.linearizable(upload_status(sha256, true)))
+    let stored = true;
+    Ok(node.responder.linearizable(UploadStatus { sha256, stored }))
 }
 
 async fn read_piece(body: HttpBody) -> Result<Vec<u8>, AnswerError> {

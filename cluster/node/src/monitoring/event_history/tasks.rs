@@ -3,7 +3,7 @@
 use std::io;
 
 use riftmesh_api::events::EventId;
-use riftmesh_api::tasks::{TaskEvent, TaskEventKind, TaskEventPage, TaskRef};
+use riftmesh_api::tasks::{TaskEvent, TaskEventKind, TaskEventPage};
 use riftmesh_base::{JobId, LogIndex, Millis};
 use riftmesh_statemachine::{Effect, State};
 use serde::{Deserialize, Serialize};
@@ -60,14 +60,20 @@ pub fn task_events(
         };
         let label = state.task_label(job)?;
         let effects = Some(place + 1);
-        let named = TaskRef::new(label.job, label.index_of(job));
-        let mut event = TaskEvent::new(EventId { index, effects }, kind, named, time);
-        (event.task, event.tenant) = (label.task, label.tenant);
-        event.array = state.job_record(job).and_then(|it| array_counts(state, it));
-        if matches!(kind, TaskEventKind::Retrying | TaskEventKind::Failed) {
-            event.error = last_error(state, job);
-        }
-        Some(TaskEventLine::Event(event))
+        let has_failed = matches!(kind, TaskEventKind::Retrying | TaskEventKind::Failed);
+        Some(TaskEventLine::Event(TaskEvent {
+            id: EventId { index, effects },
+            kind,
+            job: label.job,
+            index: label.index_of(job),
+            task: label.task,
+            tenant: label.tenant,
+            status: kind.status(),
+            progress: 100 * u8::from(kind == TaskEventKind::Completed),
+            timestamp: time,
+            error: has_failed.then(|| last_error(state, job)).flatten(),
+            array: state.job_record(job).and_then(|it| array_counts(state, it)),
+        }))
     });
     events.collect()
 }
@@ -134,11 +140,12 @@ impl EventStore {
         limit: usize,
         wanted: impl Fn(&TaskEvent) -> bool,
     ) -> io::Result<TaskEventPage> {
-        let (files, mut page) = (self.tasks.list()?, TaskEventPage::at(after));
+        let (files, mut cursor) = (self.tasks.list()?, after);
         let is_later = |line: &TaskEventLine| order(line.id()) > order(after);
         let probe = |at| files.first(at, PROBE_BYTES, decode);
         let (mut low, mut high) = (files.start, files.end);
-        page.gap = low > 0 && after.index.0 > 0 && probe(low)?.is_some_and(|line| is_later(&line));
+        let mut gap =
+            low > 0 && after.index.0 > 0 && probe(low)?.is_some_and(|line| is_later(&line));
         while high - low > PROBE_BYTES {
             let middle = u64::midpoint(low, high);
             if probe(middle)?.is_none_or(|line| is_later(&line)) {
@@ -152,17 +159,21 @@ impl EventStore {
                 let Some(line) = decode(line).filter(is_later) else {
                     return Pick::Skip;
                 };
-                page.cursor = line.id();
-                page.gap |= matches!(line, TaskEventLine::Gap(_));
+                cursor = line.id();
+                gap |= matches!(line, TaskEventLine::Gap(_));
                 match line {
                     TaskEventLine::Event(event) if wanted(&event) => Pick::Take(event),
                     _ => Pick::Skip,
                 }
             })?;
-            (page.events, page.more) = (scan.events, scan.more);
             // The rest of a file may have only earlier lines, and the caller could not get past them.
-            if page.cursor != after || !scan.more || scan.cursor == low {
-                return Ok(page);
+            if cursor != after || !scan.more || scan.cursor == low {
+                return Ok(TaskEventPage {
+                    events: scan.events,
+                    cursor,
+                    more: scan.more,
+                    gap,
+                });
             }
             low = scan.cursor;
         }
@@ -186,8 +197,20 @@ mod tests {
     }
 
     fn event(index: u64) -> TaskEventLine {
-        let (job, kind) = (JobId(index).into(), TaskEventKind::Completed);
-        TaskEventLine::Event(TaskEvent::new(id(index), kind, job, Millis(7)))
+        let kind = TaskEventKind::Completed;
+        TaskEventLine::Event(TaskEvent {
+            id: id(index),
+            kind,
+            job: JobId(index),
+            index: None,
+            task: String::new(),
+            tenant: String::new(),
+            status: kind.status(),
+            progress: 100,
+            timestamp: Millis(7),
+            error: None,
+            array: None,
+        })
     }
 
     fn append(log: &EventStore, indexes: std::ops::RangeInclusive<u64>) {
