@@ -117,15 +117,4 @@ fn parse_place(text: &str) -> Option<HistoryPlace> {
     })
 }
 
-impl From<HistoryPlace> for String {
-    fn from(place: HistoryPlace) -> Self {
-        place.to_string()
-    }
-}
-
-impl TryFrom<String> for HistoryPlace {
-    type Error = ParsePlaceError;
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        text.parse()
-    }
-}
+crate::text_serde::string_conversions!(HistoryPlace);

@@ -23,6 +23,7 @@ pub mod payload;
 pub mod problem;
 pub mod restart;
 pub mod tasks;
+mod text_serde;
 pub mod trace;
 
 #[doc(inline)]

@@ -47,19 +47,7 @@ impl FromStr for Checksum {
     }
 }
 
-impl From<Checksum> for String {
-    fn from(digest: Checksum) -> Self {
-        digest.to_string()
-    }
-}
-
-impl TryFrom<String> for Checksum {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
+crate::text_serde::string_conversions!(Checksum);
 
 /// Computes the [`Checksum`] of the bytes that are written to it.
 pub struct ChecksumWriter(Context);
