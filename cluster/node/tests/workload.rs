@@ -16,7 +16,7 @@ use riftmesh_node::cluster::scheduler::{Planner, Proposer};
 use riftmesh_node::monitoring::workload_view::VoterServices;
 use riftmesh_node::runtime::config::{FileConfig, NodeConfig};
 use riftmesh_node::worker::JobProgram;
-use riftmesh_node::worker::handler::{JobHandler, ProgramTask};
+use riftmesh_node::worker::handler::JobHandler;
 use riftmesh_node::workload::Workload;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::Body;
@@ -36,12 +36,21 @@ struct Logging;
 
 impl Workload for Logging {
     fn jobs(&self) -> Arc<dyn JobHandler> {
-        let (name, program) = ("log".to_owned(), JobProgram::new("/bin/sh", ["-c", SCRIPT]));
-        Arc::new(ProgramTask { name, program })
+        Arc::new(Self)
     }
 
     fn planner(&self, voter: &VoterServices) -> Option<Box<dyn Planner>> {
         Some(Box::new(SubmitOnce(voter.raft.clone())))
+    }
+}
+
+impl JobHandler for Logging {
+    fn tasks(&self) -> BTreeSet<String> {
+        BTreeSet::from(["log".to_owned()])
+    }
+
+    fn program(&self) -> JobProgram {
+        JobProgram::new("/bin/sh", ["-c", SCRIPT])
     }
 }
 

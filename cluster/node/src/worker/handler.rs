@@ -98,19 +98,3 @@ pub trait JobHandler: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(CompletedJob::default())))
     }
 }
-
-/// A task without files, which needs only a name and a program.
-pub struct ProgramTask {
-    pub name: String,
-    pub program: JobProgram,
-}
-
-impl JobHandler for ProgramTask {
-    fn tasks(&self) -> BTreeSet<String> {
-        BTreeSet::from([self.name.clone()])
-    }
-
-    fn program(&self) -> JobProgram {
-        self.program.clone()
-    }
-}

@@ -125,9 +125,15 @@ struct Fixture {
     signal: watch::Sender<GrantSignal>,
 }
 
-fn task(program: JobProgram) -> super::handler::ProgramTask {
-    let name = "test".to_owned();
-    super::handler::ProgramTask { name, program }
+/// Runs a task without files.
+impl JobHandler for JobProgram {
+    fn tasks(&self) -> BTreeSet<String> {
+        BTreeSet::from(["test".to_owned()])
+    }
+
+    fn program(&self) -> JobProgram {
+        self.clone()
+    }
 }
 
 /// Returns the grant of the job that has the number of its token.
@@ -170,7 +176,7 @@ impl Fixture {
     /// Runs a job with `script` as its process. Returns the command that ends it.
     async fn run(&self, script: &str) -> Body {
         let shell = JobProgram::new("/bin/sh", ["-c", script]);
-        self.run_with(task(shell), None).await
+        self.run_with(shell, None).await
     }
 
     async fn run_with(&self, handler: impl JobHandler, time_limit: Option<Millis>) -> Body {
@@ -265,7 +271,7 @@ async fn job_output_is_reported() {
 async fn a_process_that_cannot_start_costs_no_attempt() {
     let fixture = Fixture::new(Leader::default());
     let gone = JobProgram::new(fixture.folder.path().join("deleted"), []);
-    let proposed = fixture.run_with(task(gone), None).await;
+    let proposed = fixture.run_with(gone, None).await;
     assert_released(proposed, MachineFault::CannotStart);
     assert!(fixture.is_in_cooldown());
     let why = fixture.devices.cooldown_reason(Instant::now().into_std());
@@ -354,7 +360,7 @@ async fn a_job_ends_at_its_time_limit() {
     let busy = r#"read job; while sleep 0.1; do echo '{"say":"working"}'; done"#;
     let shell = JobProgram::new("/bin/sh", ["-c", busy]);
     let limit = Millis::from_secs(2);
-    let proposed = fixture.run_with(task(shell), Some(limit)).await;
+    let proposed = fixture.run_with(shell, Some(limit)).await;
     let (job, token) = (JobId(3), FencingToken(3));
     assert_eq!(proposed, Body::TimedOut { job, token });
     assert!(!fixture.is_in_cooldown());
@@ -449,7 +455,7 @@ async fn closes_its_session_if_stopped_at(leader: Leader, is_the_moment: fn(&Bod
         cuda: false,
         devices: Arc::clone(&fixture.devices),
     };
-    let mut executor = fixture.executor(task(JobProgram::own()));
+    let mut executor = fixture.executor(JobProgram::own());
     executor.silence = Millis::from_secs(900);
     let agent = WorkerAgent::new(config, fixture.client(), executor);
     let stop = CancellationToken::new();
