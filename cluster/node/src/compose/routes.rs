@@ -35,11 +35,8 @@ impl Parts {
         let handlers = &services.handlers;
         let mut routes = http::routes::routes(handlers);
         routes.extend(self.workload.start(services));
-        routes.extend(webhook_routes::routes(
-            self.responder.clone(),
-            self.keeper.ring.clone(),
-            Arc::clone(&self.inspector),
-        ));
+        let (responder, inspector) = (self.responder.clone(), Arc::clone(&self.inspector));
+        routes.extend(webhook_routes::routes(responder, inspector));
         routes.extend(files::routes::routes(files));
         routes.extend(self.task_routes(services));
         routes.extend(monitoring::routes::routes(&self.inspector));

@@ -18,23 +18,16 @@ use super::settings::HealthSettings;
 use super::webhook::Webhook;
 use crate::monitoring::inspector::Inspector;
 use crate::peers::answer::invalid;
-use crate::trust::AuthorityRing;
 
 struct Sender {
     responder: Responder,
-    ring: Option<AuthorityRing>,
     inspector: Arc<Inspector>,
     turn: Arc<Semaphore>,
 }
 
-pub fn routes(
-    responder: Responder,
-    ring: Option<AuthorityRing>,
-    inspector: Arc<Inspector>,
-) -> Vec<Route> {
+pub fn routes(responder: Responder, inspector: Arc<Inspector>) -> Vec<Route> {
     let api = RouteMaker(Arc::new(Sender {
         responder,
-        ring,
         inspector,
         turn: Arc::new(Semaphore::new(1)),
     }));
@@ -63,7 +56,8 @@ async fn send(State(sender): State<Arc<Sender>>, Json(()): Json<()>) -> Answer<S
     };
     let failed =
         |why: String| AnswerError::Refused(format!("{name} cannot notify the webhook: {why}"));
-    let webhook = seal::open(sender.ring.as_ref(), &setting.value).map_err(failed)?;
+    let ring = sender.inspector.metrics.keeper.ring.as_ref();
+    let webhook = seal::open(ring, &setting.value).map_err(failed)?;
     let turn = Arc::clone(&sender.turn).try_acquire_owned();
     let turn = turn.map_err(|_| failed("another test is still running".to_owned()))?;
     let message = webhook
@@ -92,7 +86,7 @@ async fn seal_address(
     let expected =
         "expected one address that begins with https:// or http://, of at most 2048 bytes";
     let webhook = webhook.ok_or_else(|| invalid(expected))?;
-    let ring = sender.ring.as_ref();
+    let ring = sender.inspector.metrics.keeper.ring.as_ref();
     let sealed = ring.and_then(|ring| seal::seal(&ring.present(), &webhook));
     let why = "this node has no credential to encrypt the address with; ask a voter";
     let sealed = sealed.ok_or_else(|| invalid(why))?;
