@@ -41,6 +41,22 @@ pub enum EventKind {
 }
 
 impl EventKind {
+    /// All kinds.
+    pub const ALL: [Self; 12] = [
+        Self::Job,
+        Self::Node,
+        Self::Mesh,
+        Self::Leader,
+        Self::Model,
+        Self::Data,
+        Self::Setting,
+        Self::Lock,
+        Self::Trust,
+        Self::Problem,
+        Self::Cluster,
+        Self::Gap,
+    ];
+
     /// The names of the variants, in their order.
     const NAMES: [&str; 12] = [
         "job", "node", "mesh", "leader", "model", "data", "setting", "lock", "trust", "problem",
@@ -57,13 +73,11 @@ impl FromStr for EventKind {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = serde_json::from_value(text.trim().into());
-        known.map_err(|_| {
-            format!(
-                "{text:?} is not a kind of event: {}",
-                Self::NAMES.join(", ")
-            )
-        })
+        let known = Self::ALL
+            .into_iter()
+            .find(|kind| kind.name() == text.trim());
+        let names = Self::NAMES.join(", ");
+        known.ok_or_else(|| format!("{text:?} is not a kind of event: {names}"))
     }
 }
 

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use super::patience::sleep;
 use super::{ApiClient, AskError, CallFailure};
 use crate::tasks::{
-    Checksum, FileInfo, FolderKind, JsonText, LogPage, OfferedTask, ResultPage, TaskEventFilter,
-    TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskStatus, TaskText, WAIT_MAX,
-    WhyAnswer,
+    Checksum, EndedTasks, FileInfo, FolderKind, JsonText, LogPage, OfferedTask, ResultPage,
+    TaskEventFilter, TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskStatus, TaskText,
+    WAIT_MAX, WaitRequest, WhyAnswer,
 };
 
 /// The time for which a request is repeated while the cluster fails over.
@@ -93,6 +93,18 @@ impl TaskClient {
         self.get("/v1/tasks", json!(filter), Duration::ZERO)
     }
 
+    /// Waits until one of the jobs has ended.
+    pub fn wait_any(&self, ids: &[JobId], wait: Duration) -> Result<EndedTasks, AskError> {
+        let request = WaitRequest {
+            ids: ids.to_vec(),
+            wait: Some(wait.min(WAIT_MAX)),
+        };
+        let mut answer: EndedTasks = self.post("/v1/tasks/wait", &request, wait)?;
+        let ended = answer.ended.into_iter().map(|job| self.with_result(job));
+        answer.ended = ended.collect::<Result<_, _>>()?;
+        Ok(answer)
+    }
+
     /// Returns an array's results from `cursor` on, which is 0 at first, and waits for at least one.
     pub fn results(&self, id: JobId, cursor: u64, wait: Duration) -> Result<ResultPage, AskError> {
         let path = format!("/v1/tasks/{id}/results");
@@ -105,6 +117,18 @@ impl TaskClient {
             }
         }
         Ok(page)
+    }
+
+    /// Cancels a job or an array.
+    pub fn cancel(&self, id: JobId) -> Result<TaskJob, AskError> {
+        let path = format!("/v1/tasks/{id}/cancel");
+        self.post(&path, &json!({}), Duration::ZERO)
+    }
+
+    /// Runs a failed job again, or the failed members of an array.
+    pub fn retry(&self, id: JobId) -> Result<TaskJob, AskError> {
+        let once = json!({"client": rand::random::<u64>()});
+        self.post(&format!("/v1/tasks/{id}/retry"), &once, Duration::ZERO)
     }
 
     /// Deletes a job or an array that has ended, with its results and files.
