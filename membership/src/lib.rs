@@ -27,7 +27,7 @@ pub use driver::{Membership, StartError};
 pub use effect::{Input, MeshEffect, MeshEvent, TimerId};
 pub use identity::{GenerationFile, Generations, NodeIdentity};
 pub use message::goodbye;
-pub use metadata::{ADVERTISED_MAX, AdvertisedRole, MetadataError, NodeMetadata, can_advertise};
+pub use metadata::{ADVERTISED_MAX, MetadataError, NodeMetadata, can_advertise};
 pub use peers::{PeerFile, Seeds};
 pub use twin::{Twin, twin_at};
 pub use view::{MembershipView, NodeState, NodeView};

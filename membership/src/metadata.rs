@@ -10,7 +10,7 @@ use std::sync::{Arc, MutexGuard};
 use foca::{BroadcastHandler, Invalidates};
 use riftmesh_base::limits::{MESSAGE_BYTES_MAX, NODE_NAME_BYTES_MAX};
 use riftmesh_base::mutex::Mutex;
-use riftmesh_base::{BlobHash, DecodeError, NodeId, decode, encode};
+use riftmesh_base::{BlobHash, DecodeError, NodeId, Role, decode, encode};
 use riftmesh_transport::relayed;
 use serde::{Deserialize, Serialize};
 
@@ -25,18 +25,12 @@ const _: () = assert!(
     "a full view fits one message"
 );
 
-/// The role that a node claims in gossip. The roster in the log is authoritative.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum AdvertisedRole {
-    Voter,
-    Worker,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMetadata {
     /// The node's display name, which need not be unique.
     pub name: String,
-    pub role: AdvertisedRole,
+    /// The role that the node claims. The roster in the log is authoritative.
+    pub role: Role,
     /// Up to [`ADVERTISED_MAX`] addresses in addition to the one in the node's identity.
     pub advertised: Vec<SocketAddr>,
 }
@@ -247,7 +241,7 @@ mod tests {
             relay: None,
             metadata: Arc::new(NodeMetadata {
                 name: name.to_owned(),
-                role: AdvertisedRole::Worker,
+                role: Role::Worker,
                 advertised: Vec::new(),
             }),
             body: None,

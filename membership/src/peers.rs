@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use riftmesh_base::Role;
 use riftmesh_transport::{Target, relayed};
 use riftmesh_userio::path::replace_file;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::driver::Membership;
-use crate::metadata::AdvertisedRole;
 use crate::view::{MembershipView, NodeState};
 
 pub const PEERS_MAX: usize = 64;
@@ -119,7 +119,7 @@ fn present(view: &MembershipView) -> Vec<Target> {
     });
     let mut others: Vec<_> = others.collect();
     others.sort_by_key(|node| {
-        let votes = node.role() == Some(AdvertisedRole::Voter);
+        let votes = node.role() == Some(Role::Voter);
         (!votes, node.since, node.id)
     });
     let targets = others.into_iter().flat_map(|node| {

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use riftmesh_base::text::printable;
-use riftmesh_base::{Millis, NodeId};
+use riftmesh_base::{Millis, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::bodies::KnownBody;
-use crate::metadata::{AdvertisedRole, NodeMetadata};
+use crate::metadata::NodeMetadata;
 
 /// A node's liveness according to gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ impl NodeView {
     }
 
     /// Returns the role that the node claims, if known.
-    pub fn role(&self) -> Option<AdvertisedRole> {
+    pub fn role(&self) -> Option<Role> {
         self.metadata.as_ref().map(|m| m.role)
     }
 }

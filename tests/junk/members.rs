@@ -13,8 +13,7 @@ use bytes::Bytes;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ClusterId, Millis, NodeId, Role};
 use riftmesh_membership::{
-    AdvertisedRole, Generations, Membership, MembershipSettings, MembershipView, NodeMetadata,
-    NodeState,
+    Generations, Membership, MembershipSettings, MembershipView, NodeMetadata, NodeState,
 };
 use riftmesh_transport::{
     BoxFuture, ClusterAuthority, CredentialError, Handler, Lane, Link, NodeCredential, Peer,
@@ -117,7 +116,7 @@ impl LiveMembers {
                 NoRestarts,
                 NodeMetadata {
                     name: format!("node-{}", node.0),
-                    role: AdvertisedRole::Worker,
+                    role: Role::Worker,
                     advertised: Vec::new(),
                 },
                 seeds,

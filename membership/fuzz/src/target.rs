@@ -10,10 +10,9 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use riftmesh_base::limits::{DATAGRAM_BYTES_MAX, MESSAGE_BYTES_MAX};
-use riftmesh_base::{Millis, NodeId, Seed};
+use riftmesh_base::{Millis, NodeId, Role, Seed};
 use riftmesh_membership::{
-    AdvertisedRole, Agent, Input, MembershipSettings, MeshEffect, NodeIdentity, NodeMetadata,
-    NodeState,
+    Agent, Input, MembershipSettings, MeshEffect, NodeIdentity, NodeMetadata, NodeState,
 };
 
 const BROKEN: u64 = 2;
@@ -140,7 +139,7 @@ impl Members {
             };
             let metadata = NodeMetadata {
                 name: format!("n{node}"),
-                role: AdvertisedRole::Worker,
+                role: Role::Worker,
                 advertised: Vec::new(),
             };
             let seeds: Vec<SocketAddr> = (0..count).map(address).collect();

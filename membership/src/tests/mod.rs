@@ -11,18 +11,16 @@ mod suspects;
 use std::net::SocketAddr;
 
 use foca::Member;
-use riftmesh_base::{Millis, NodeId, Seed, decode, encode};
+use riftmesh_base::{Millis, NodeId, Role, Seed, decode, encode};
 
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::metadata::Announcement;
-use crate::{
-    AdvertisedRole, Agent, Input, MembershipSettings, MeshEffect, NodeIdentity, NodeMetadata,
-};
+use crate::{Agent, Input, MembershipSettings, MeshEffect, NodeIdentity, NodeMetadata};
 
 fn metadata(node: u64) -> NodeMetadata {
     NodeMetadata {
         name: format!("node-{node}"),
-        role: AdvertisedRole::Worker,
+        role: Role::Worker,
         advertised: Vec::new(),
     }
 }

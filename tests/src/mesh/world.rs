@@ -7,10 +7,9 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::limits::DATAGRAM_BYTES_MAX;
-use riftmesh_base::{Millis, NodeId, Seed};
+use riftmesh_base::{Millis, NodeId, Role, Seed};
 use riftmesh_membership::{
-    AdvertisedRole, Agent, Input, MembershipSettings, MeshEffect, MeshEvent, NodeIdentity,
-    NodeMetadata, NodeState,
+    Agent, Input, MembershipSettings, MeshEffect, MeshEvent, NodeIdentity, NodeMetadata, NodeState,
 };
 use riftmesh_transport::Target;
 use riftmesh_transport::relayed::{self, RelayRoute};
@@ -80,7 +79,7 @@ pub fn address(node: u64) -> SocketAddr {
 pub fn metadata(node: u64) -> NodeMetadata {
     NodeMetadata {
         name: format!("node-{node}"),
-        role: AdvertisedRole::Worker,
+        role: Role::Worker,
         advertised: Vec::new(),
     }
 }

@@ -19,7 +19,7 @@ use riftmesh_httpd::answer::Responder;
 use riftmesh_httpd::listener::OwnedListener;
 use riftmesh_httpd::metrics::http::HttpMetrics;
 use riftmesh_membership::{
-    AdvertisedRole, GenerationFile, Membership, MembershipSettings, NodeMetadata, PeerFile, Seeds,
+    GenerationFile, Membership, MembershipSettings, NodeMetadata, PeerFile, Seeds,
 };
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
@@ -286,10 +286,7 @@ fn start_membership(
 ) -> anyhow::Result<Membership> {
     let metadata = NodeMetadata {
         name: config.name.clone(),
-        role: match config.role {
-            Role::Voter => AdvertisedRole::Voter,
-            Role::Worker => AdvertisedRole::Worker,
-        },
+        role: config.role,
         advertised: reach.advertised.clone(),
     };
     let generations = GenerationFile::new(data.path().join(GENERATION_FILE));

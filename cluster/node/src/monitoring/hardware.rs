@@ -224,10 +224,8 @@ mod tests {
     use std::sync::{Arc, OnceLock};
 
     use bytes::Bytes;
-    use riftmesh_base::{NodeId, Seed};
-    use riftmesh_membership::{
-        AdvertisedRole, GenerationFile, MembershipSettings, MembershipView, NodeMetadata,
-    };
+    use riftmesh_base::{NodeId, Role, Seed};
+    use riftmesh_membership::{GenerationFile, MembershipSettings, MembershipView, NodeMetadata};
     use riftmesh_transport::link::{BoxFuture, Handler, Lane, Peer, Refused};
     use riftmesh_transport::{Link, MemoryNetwork};
 
@@ -267,7 +265,7 @@ mod tests {
                 GenerationFile::new(folder.path().join(node.to_string())),
                 NodeMetadata {
                     name: format!("n{node}"),
-                    role: AdvertisedRole::Worker,
+                    role: Role::Worker,
                     advertised: Vec::new(),
                 },
                 vec![address(1)],

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::{Millis, NodeId};
-use riftmesh_membership::{AdvertisedRole, Membership, NodeState};
+use riftmesh_membership::{Membership, NodeState};
 use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::BoxFuture;
 use riftmesh_transport::{Link as _, PeerTraffic, QuicLink, Target};
@@ -116,10 +116,7 @@ impl Gossip {
             node: node.id,
             generation: node.generation,
             name: node.name(),
-            role: node.role().map(|role| match role {
-                AdvertisedRole::Voter => Role::Voter,
-                AdvertisedRole::Worker => Role::Worker,
-            }),
+            role: node.role(),
             address: node.address,
             advertised: node
                 .metadata
@@ -148,7 +145,7 @@ impl MeshView for Gossip {
     fn voters(&self) -> Vec<Target> {
         let view = self.membership.view();
         let nodes = view.nodes.values();
-        let voters = nodes.filter(|node| node.role() == Some(AdvertisedRole::Voter));
+        let voters = nodes.filter(|node| node.role() == Some(Role::Voter));
         let targets = voters.map(|node| Target {
             node: Some(node.id),
             address: node.address,
