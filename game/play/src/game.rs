@@ -8,19 +8,15 @@ const EXAMPLES: usize = 6;
 /// The most characters of a message that quotes its input.
 const MESSAGE_CHARS_MAX: usize = 300;
 
-pub fn legal_moves(position: &Position) -> Vec<Action> {
-    position.legal_actions()
-}
-
 pub fn legal_line(position: &Position) -> String {
-    let moves = notation::format_all(position, &legal_moves(position));
+    let moves = notation::format_all(position, &position.legal_actions());
     format!("legal {}", moves.join(" "))
 }
 
 /// Plays moves until a player has a choice, and returns them. Fails if they end the game.
 pub fn play_forced(position: &mut Position) -> Result<Vec<String>, String> {
     let mut played = Vec::new();
-    while let [forced] = legal_moves(position)[..] {
+    while let [forced] = position.legal_actions()[..] {
         played.push(notation::format(position, forced));
         position.apply(forced);
     }
@@ -75,7 +71,7 @@ pub fn position_of(request: &MoveRequest) -> Result<Position, String> {
 /// Plays the move `text`, after any forced moves that were left out before it.
 fn play(position: &mut Position, text: &str) -> Result<(), String> {
     loop {
-        let legal = legal_moves(position);
+        let legal = position.legal_actions();
         match (parse_legal(position, &legal, text), &legal[..]) {
             (Ok(action), _) => {
                 position.apply(action);

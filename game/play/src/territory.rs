@@ -107,7 +107,7 @@ mod tests {
         let model = LoadedModel::network("test".to_owned(), network).unwrap();
         let mut position_of_third = position.clone();
         while position_of_third.to_move() != Some(Seat(2)) {
-            position_of_third.apply(crate::game::legal_moves(&position_of_third)[0]);
+            position_of_third.apply(position_of_third.legal_actions()[0]);
         }
         for (position, next) in [(position, 2), (position_of_third, 0)] {
             let cells = expected_territory(&model, &position, 0);

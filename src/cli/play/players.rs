@@ -17,7 +17,6 @@ use riftmesh_search::{Search, fixed_action, run};
 use crate::cli::common::model_files::read_model;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
 use riftmesh_selfplay::engine::external::ExternalEngine;
-use riftmesh_selfplay::engine::game::legal_moves;
 
 pub enum Opponent {
     /// An engine that needs no network.
@@ -64,7 +63,7 @@ impl Opponent {
     /// Chooses an action in `position`, which must not be a finished game.
     pub fn action(&mut self, position: &Position, rng: &mut impl Rng) -> anyhow::Result<Action> {
         let action = match self {
-            Self::Fixed(engine) => fixed_action(*engine, position, &legal_moves(position), rng),
+            Self::Fixed(engine) => fixed_action(*engine, position, &position.legal_actions(), rng),
             Self::External(engine) => Some(engine.action(position)?),
             Self::Network { evaluator, play } => decided(position, evaluator, play, rng),
         };
@@ -75,7 +74,7 @@ impl Opponent {
     pub fn turn(&mut self, position: &Position, rng: &mut impl Rng) -> anyhow::Result<Position> {
         let mut end = position.clone();
         loop {
-            end.apply(match legal_moves(&end)[..] {
+            end.apply(match end.legal_actions()[..] {
                 [forced] => forced,
                 _ => self.action(&end, rng)?,
             });

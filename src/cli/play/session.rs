@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use riftmesh_rules::diagram::{ColourMode, Diagram};
 use riftmesh_rules::record::{RecordedMoves, record_game};
 use riftmesh_rules::{Action, Position, RuleOptions, Seat, notation, words};
-use riftmesh_selfplay::engine::game::legal_moves;
 
 use super::input::{self, HELP};
 use crate::output::{count, joined, shown_or};
@@ -91,7 +90,7 @@ impl PlaySession {
     }
 
     fn legal(&self) -> Vec<Action> {
-        legal_moves(self.position())
+        self.position().legal_actions()
     }
 
     pub fn greeting(&self) -> String {
@@ -216,7 +215,7 @@ impl PlaySession {
 
     /// Goes back to the last position in which the user had a choice.
     fn undo(&mut self) -> PlayReply {
-        let had_choice = |it: &Position| self.is_humans_turn(it) && legal_moves(it).len() > 1;
+        let had_choice = |it: &Position| self.is_humans_turn(it) && it.legal_actions().len() > 1;
         let earlier = &self.positions[..self.actions.len()];
         let Some(back) = earlier.iter().rposition(had_choice) else {
             return say("there is nothing of yours to take back");

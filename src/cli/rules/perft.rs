@@ -3,7 +3,6 @@
 use clap::Args;
 use rayon::iter::{IntoParallelRefIterator, ParallelIterator};
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, perft};
-use riftmesh_selfplay::engine::game::legal_moves;
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -64,7 +63,7 @@ pub fn run(args: &PerftArgs) -> anyhow::Result<Exit> {
             sequences: perft(&after, depth - 1),
         }
     };
-    let first_moves: Vec<_> = legal_moves(&position).par_iter().map(count).collect();
+    let first_moves: Vec<_> = position.legal_actions().par_iter().map(count).collect();
     let sequences = first_moves.iter().map(|first| first.sequences).sum();
     let counts = PerftCounts {
         configuration,

@@ -11,7 +11,6 @@ use serde::Deserialize;
 
 pub use self::view::BoardView;
 use self::view::MoveView;
-use crate::game::legal_moves;
 
 /// The maximum length of a list of moves, which bounds the work of one request.
 const MOVES_MAX: usize = 10_000;
@@ -127,7 +126,7 @@ fn parse_move(position: &Position, legal: &[Action], text: &str) -> Result<Optio
 /// Plays passes until a player has something to decide, and returns the legal actions there.
 fn advance_to_decision(position: &mut Position) -> Vec<Action> {
     loop {
-        let legal = legal_moves(position);
+        let legal = position.legal_actions();
         match legal[..] {
             [only] if only.is_pass() => position.apply(only),
             _ => return legal,

@@ -42,7 +42,7 @@ fn whole_games_replay_with_and_without_passes_and_their_choices_look_different()
         let mut position = Position::start(configuration, RuleOptions::default());
         let mut moves = Vec::new();
         while position.outcome().is_none() {
-            let legal = legal_moves(&position);
+            let legal = position.legal_actions();
             if position.geometry().cells() < 100 {
                 let choices = view_of(&position).choices;
                 let looks = choices

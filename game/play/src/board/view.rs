@@ -5,7 +5,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::choices::{self, BoardChoice};
-use crate::game::legal_moves;
 
 /// The distance between rows of hexagons, in cell widths.
 const HEX_ROW_HEIGHT: f32 = 0.866;
@@ -94,7 +93,7 @@ pub struct MoveView {
 impl BoardView {
     pub(super) fn new(position: &Position, history: Vec<MoveView>, line: Vec<MoveView>) -> Self {
         let configuration = position.configuration();
-        let legal = legal_moves(position).into_iter();
+        let legal = position.legal_actions().into_iter();
         let seats = configuration.seats();
         let cells = (0..).take(position.geometry().cells());
         Self {

@@ -7,8 +7,6 @@ use riftmesh_learning::encode::{Encoder, GLOBALS, PackedSquare, planes_of};
 use riftmesh_rules::{Position, notation};
 use serde::Serialize;
 
-use super::game::legal_moves;
-
 /// One decision, in the layout of `data export` and of the ONNX file.
 #[derive(Debug, Serialize)]
 pub struct EncodedDecision {
@@ -38,7 +36,7 @@ impl EncodedDecision {
     /// Encodes the decision in `position`, or the second decision of the recovery that begins with `slide`. A forced
     /// move is an error, because networks never see such positions.
     pub fn new(position: &Position, slide: Option<&str>) -> Result<Self, String> {
-        if let [forced] = legal_moves(position)[..] {
+        if let [forced] = position.legal_actions()[..] {
             return Err(format!(
                 "`{}` is forced, and networks see only choices; play it, or set the option `skip_forced`",
                 notation::format(position, forced)
@@ -120,13 +118,13 @@ mod tests {
     #[test]
     fn the_actions_lead_to_exactly_the_legal_moves() {
         let recovers = |(position, _): &(Position, Action)| {
-            legal_moves(position).contains(&Action::SkipRecovery)
+            position.legal_actions().contains(&Action::SkipRecovery)
         };
         let games = (0..2_000).map(|seed| random_game("square8_4p", seed));
         let mut slides = 0;
         for game in games.filter(|game| game.iter().any(recovers)) {
             for (position, _) in game {
-                let legal = notation::format_all(&position, &legal_moves(&position));
+                let legal = notation::format_all(&position, &position.legal_actions());
                 match legal.len() {
                     1 => assert!(EncodedDecision::new(&position, None).is_err()),
                     _ => assert_eq!(reachable(&position, None, &mut slides), legal),

@@ -14,7 +14,7 @@ use riftmesh_userio::path::parse_path;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::PROTOCOL;
-use super::game::{legal_line, legal_moves, parse_legal, shorten};
+use super::game::{legal_line, parse_legal, shorten};
 use super::lines::{InputLine, read_lines};
 
 const READY_DEADLINE: Duration = Duration::from_secs(20);
@@ -89,7 +89,7 @@ impl ExternalEngine {
         }
         let text = self.ask(&request, "bestmove", MOVE_DEADLINE)?;
         let command = &self.command;
-        parse_legal(position, &legal_moves(position), &text).map_err(|error| {
+        parse_legal(position, &position.legal_actions(), &text).map_err(|error| {
             anyhow!("the engine `{command}` gave a bad move: {error}\nposition: {position}")
         })
     }

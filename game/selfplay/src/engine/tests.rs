@@ -16,7 +16,7 @@ use riftmesh_search::{Evaluator, Step, UniformEvaluator};
 
 use super::command::{EngineCommand, EngineOptions};
 use super::external::words_of;
-use super::game::{legal_moves, position_of};
+use super::game::position_of;
 use super::levels::effort_of;
 use super::models::ModelSet;
 use super::session::EngineSession;
@@ -24,7 +24,7 @@ use super::session::EngineSession;
 pub fn random_game(configuration: &str, seed: u64) -> Vec<(Position, Action)> {
     let mut position = Position::start(configuration.parse().unwrap(), RuleOptions::default());
     let (mut rng, mut game) = (StdRng::seed_from_u64(seed), Vec::new());
-    while let Some(&action) = legal_moves(&position).choose(&mut rng) {
+    while let Some(&action) = position.legal_actions().choose(&mut rng) {
         game.push((position.clone(), action));
         position.apply(action);
     }
@@ -64,7 +64,7 @@ fn every_position_gets_a_legal_line_and_whole_distributions() {
             let effort = effort_of(level).unwrap();
             let result = analyse(AnalysisTask::new(position.clone(), effort, seed));
             let (moves, shares): (Vec<_>, Vec<f32>) = result.probabilities.into_iter().unzip();
-            assert_eq!(moves, legal_moves(&position));
+            assert_eq!(moves, position.legal_actions());
             for shares in [shares, result.values] {
                 let sum: f32 = shares.iter().sum();
                 assert!((sum - 1.0).abs() < 1e-3, "{position}");
@@ -84,7 +84,7 @@ fn excluded_moves_are_never_played() {
     for (position, played) in (0..3).flat_map(|seed| random_game("hex8_2p", seed)) {
         for level in [1, 6] {
             let mut task = AnalysisTask::new(position.clone(), effort_of(level).unwrap(), 1);
-            if legal_moves(&position).contains(&Action::SkipCapture) {
+            if position.legal_actions().contains(&Action::SkipCapture) {
                 captures += 1;
                 let mut task = task.clone();
                 task.restrictions.must_capture = true;
@@ -153,7 +153,7 @@ fn two_rounds_end_a_game_that_three_would_continue() {
 #[test]
 fn forced_moves_may_be_written_or_left_out() {
     let game = random_game("hex8_3p", 1);
-    let is_choice = |(position, _): &(Position, Action)| legal_moves(position).len() > 1;
+    let is_choice = |(position, _): &(Position, Action)| position.legal_actions().len() > 1;
     let end = game[..80].iter().rposition(is_choice).unwrap() + 1;
     for writes_forced in [true, false] {
         let steps = game[..end].iter();

@@ -5,7 +5,6 @@ use axum::extract::{Path, Request};
 use riftmesh_api::play::ServedModel;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_learning::matches::analysis::{AnalysisTask, SearchEffort};
-use riftmesh_play::game::legal_moves;
 use riftmesh_rules::{Action, Position};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -80,7 +79,7 @@ async fn search<'a>(
     let option_of = |action| options.iter().find(|option| plays(option, action));
     let seed = game.rng_seed.unwrap_or_else(rand::random);
     let mut task = AnalysisTask::new(position.clone(), effort, seed);
-    task.candidates = legal_moves(&position);
+    task.candidates = position.legal_actions();
     task.candidates.retain(|it| option_of(*it).is_some());
     if task.candidates.is_empty() {
         return Ok(None);

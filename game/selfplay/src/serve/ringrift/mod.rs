@@ -22,7 +22,6 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{Access, Route, RouteMaker};
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
-use riftmesh_play::game::legal_moves;
 use riftmesh_play::json::parse;
 use riftmesh_play::levels::{LEVELS, effort_of};
 use riftmesh_rules::{Action, Position};
@@ -199,7 +198,7 @@ pub fn legal_answers(body: &[u8]) -> Result<Vec<Value>, String> {
     HistoryFilter::default().append(&mut kept, body);
     let game = parse::<AiMoveRequest>(&kept)?.game_state;
     let position = game.position()?;
-    let legal = legal_moves(&position).into_iter();
+    let legal = position.legal_actions().into_iter();
     Ok(legal
         .filter_map(|action| describe(&game, &position, action))
         .collect())

@@ -7,7 +7,6 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use riftmesh_learning::decision::{Choice, Decision};
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask, SearchEffort};
-use riftmesh_play::game::legal_moves;
 use riftmesh_rules::{Action, Cell, CellContent, Phase, Position, Seat};
 use riftmesh_search::{Evaluation, Game, Leaf, SeatValues, Step};
 use serde::Deserialize;
@@ -84,7 +83,11 @@ fn whole_games_are_read_back() {
         let mut history = Vec::new();
         for (position, action) in random_game(configuration, seed) {
             let found = read(&game_state(&position, &history)).unwrap();
-            assert_eq!(legal_moves(&found), legal_moves(&position), "{position}");
+            assert_eq!(
+                found.legal_actions(),
+                position.legal_actions(),
+                "{position}"
+            );
             assert_eq!(found.flags(), position.flags());
             assert_eq!(found.tracker().rounds, position.tracker().rounds);
             all += 1;
@@ -122,7 +125,7 @@ fn damaged_states_are_refused_or_playable() {
         let number = [0, 1, 2, 5, 12, 255, 32_767, 65_535][rng.random_range(0..8)];
         damaged.replace_range(at..=at, &number.to_string());
         match read(&serde_json::from_str(&damaged).unwrap_or_default()) {
-            Ok(mut position) => position.apply(legal_moves(&position)[0]),
+            Ok(mut position) => position.apply(position.legal_actions()[0]),
             Err(_) => refused += 1,
         }
     }
@@ -133,7 +136,7 @@ fn damaged_states_are_refused_or_playable() {
 fn freezes(position: &Position, action: Action) -> bool {
     let mut after = position.clone();
     after.apply(action);
-    let mut next = legal_moves(&after).into_iter();
+    let mut next = after.legal_actions().into_iter();
     match after.phase() {
         Phase::Lines => next.any(|action| matches!(action, Action::LineWindow { .. })),
         _ => next.all(|action| action == Action::SkipCapture || freezes(&after, action)),
@@ -179,7 +182,8 @@ fn a_long_line_is_avoided_moves_ahead() {
         if position.phase() != Phase::Movement {
             continue;
         }
-        let (bad, good): (Vec<_>, Vec<_>) = legal_moves(&position)
+        let (bad, good): (Vec<_>, Vec<_>) = position
+            .legal_actions()
             .into_iter()
             .partition(|action| freezes(&position, *action));
         if bad.is_empty() || good.is_empty() {
