@@ -288,7 +288,6 @@ impl Block {
 #[cfg(test)]
 mod tests {
     use console::measure_text_width;
-
     use riftmesh_api::answers::{Health, JobCounts, LeaderAnswer, QuorumAnswer};
 
     use super::*;

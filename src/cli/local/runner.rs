@@ -219,8 +219,9 @@ impl LocalRunner {
             let threads = threads.with_context(advice)?;
             // All are joined first, because the scope would replace the panic of a thread that is not.
             let ends = Vec::from_iter(threads.into_iter().map(|thread| thread.join()));
-            let resume = |panic| std::panic::resume_unwind(panic);
-            Result::from_iter(ends.into_iter().map(|end| end.unwrap_or_else(resume)))
+            let ends: Result<Vec<_>, _> = ends.into_iter().collect();
+            let ends = ends.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            ends.into_iter().collect()
         })
     }
 }
