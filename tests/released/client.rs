@@ -4,9 +4,10 @@ use std::error::Error;
 use std::io::BufRead;
 
 use riftmesh::answers::{self, Envelope};
-use riftmesh::client::{ApiClient, AskError, CallFailure};
+use riftmesh::client::{ApiClient, AskError, CallFailure, TaskClient};
 use riftmesh::history;
 use riftmesh::orders::{self, Order, OrderAnswer, OrderId, OrderMark, OrderRequest};
+use riftmesh_api::event_history::EventKind;
 use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::terms::JobRequest;
 use serde_json::Value;
@@ -28,6 +29,12 @@ fn client_methods_keep_their_signatures() {
     has_type(|client: &ApiClient| -> Result<Box<dyn BufRead>, AskError> {
         Ok(Box::new(client.stream("/v1/events")?))
     });
+}
+
+#[test]
+fn calls_that_only_users_make_are_kept() {
+    has_type((ApiClient::from_env, EventKind::ALL));
+    has_type((TaskClient::wait_any, TaskClient::cancel, TaskClient::retry));
 }
 
 #[test]

@@ -179,7 +179,7 @@ impl HealthMonitor {
         members.collect()
     }
 
-    /// Starts the periodic duties. Each has its own loop, so that a slow node or webhook delays no other.
+    /// Starts the periodic duties. Each has its own loop, so that a slow node delays no other.
     pub(crate) fn start(self: Arc<Self>, client: NodeClient, background: &Background) {
         let client = Arc::new(client);
         background.spawn(Arc::clone(&self).keep_checking());
