@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, NodeId, SessionId};
+use riftmesh_base::{FencingToken, JobId, LogIndex, NodeId, SessionId};
 use riftmesh_statemachine::job::{JobPhase, Output, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::{State, Violation};
@@ -118,7 +118,8 @@ pub struct Oracle {
     drained: BTreeMap<NodeId, LogIndex>,
     /// Grants that carried a checkpoint.
     resumed: usize,
-    hashes: BTreeMap<LogIndex, BlobHash>,
+    /// The first state that any replica showed at an index. A clone shares nearly all of its memory.
+    states: BTreeMap<LogIndex, State>,
     /// The highest index at which the state's invariants were checked.
     checked_through: LogIndex,
     /// The highest index acknowledged to any client.
@@ -223,9 +224,9 @@ impl Oracle {
         self.reads
     }
 
-    /// Checks a replica's state hash at `index` against those of the other replicas.
-    pub fn replica_at(&mut self, index: LogIndex, hash: BlobHash) {
-        if *self.hashes.entry(index).or_insert(hash) != hash {
+    /// Checks a replica's state at `index` against those of the other replicas.
+    pub fn replica_at(&mut self, index: LogIndex, state: &State) {
+        if self.states.entry(index).or_insert_with(|| state.clone()) != state {
             self.breaches.push(Breach::Diverged { index });
         }
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use riftmesh_base::{BlobHash, Clock, LogIndex, Millis, NodeId, Seed};
+use riftmesh_base::{Clock, LogIndex, Millis, NodeId, Seed};
 use riftmesh_raft::{OpenError, RaftNode, RaftSettings, RaftStatus, RaftTimings};
 use riftmesh_statemachine::State;
 use riftmesh_transport::memory::MemoryNetwork;
@@ -30,7 +30,7 @@ use crate::trace::Trace;
 /// The ratio of world time to the runtime's clock, which drives elections and disks.
 pub const SPEED: u64 = 20;
 
-/// The number of ticks between state comparisons. Hashing is expensive, and diverged states stay diverged.
+/// The number of ticks between state comparisons. They are expensive, and diverged states stay diverged.
 const COMPARE_EVERY: u64 = 5;
 
 /// Serves a voter's Raft lane until the voter crashes.
@@ -361,12 +361,15 @@ impl Voters {
     pub fn compare(&self) {
         let mut machines = lock(&self.machines);
         for machine in machines.values_mut() {
-            let node = machine.up.as_ref().map(|(node, _)| node);
-            if let Some((index, hash)) = node.and_then(|node| state_beyond(node, machine.compared))
-            {
-                machine.compared = index;
-                lock(&self.oracle).replica_at(index, hash);
-            }
+            let Some((node, _)) = &machine.up else {
+                continue;
+            };
+            node.read(|index, state| {
+                if index > machine.compared {
+                    machine.compared = index;
+                    lock(&self.oracle).replica_at(index, state);
+                }
+            });
         }
     }
 
@@ -395,11 +398,6 @@ impl Voters {
         let oracle = lock(&self.oracle);
         leader.read(|_, state| oracle.is_settled(state).then(|| state.clone()))
     }
-}
-
-/// Returns a node's applied index and state hash, if the index is beyond `compared`.
-fn state_beyond(node: &RaftNode, compared: LogIndex) -> Option<(LogIndex, BlobHash)> {
-    node.read(|index, state| (index > compared).then(|| (index, state.hash())))
 }
 
 /// A clock that shows world time.
