@@ -197,7 +197,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Jobs of a built-in task died recently, and none of their kind has completed since.
+          summary: Built-in jobs died recently, and none of their kind has completed since.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshJobStalled
@@ -205,7 +205,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A running job of a built-in task makes no progress.
+          summary: A running built-in job makes no progress.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshQueueGrowing
@@ -221,7 +221,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A GPU is idle while jobs of a built-in task wait.
+          summary: A GPU is idle while built-in jobs wait.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshNodeCooldown

@@ -118,13 +118,13 @@ problem_codes! {
     NoWorkers = "no-workers", Warning;
     /// Ready jobs fit no worker.
     JobsUnschedulable = "jobs-unschedulable", Warning;
-    /// Jobs of a built-in task died recently, and none of their kind has completed since.
+    /// Built-in jobs died recently, and none of their kind has completed since.
     JobsDead = "jobs-dead", Warning;
-    /// A running job of a built-in task makes no progress, or no store copies the files of a task that has run.
+    /// A running built-in job makes no progress, or no store copies the files of a task that has run.
     JobStalled = "job-stalled", Warning;
     /// The number of ready jobs only rises.
     QueueGrowing = "queue-growing", Warning;
-    /// A GPU is idle while jobs of a built-in task wait.
+    /// A GPU is idle while built-in jobs wait.
     GpuIdle = "gpu-idle", Warning;
     /// A node takes no jobs for a while after faults.
     NodeCooldown = "node-cooldown", Warning;

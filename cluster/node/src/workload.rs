@@ -22,7 +22,7 @@ use crate::worker::handler::JobHandler;
 
 /// The work that a cluster does. All its nodes must have the same.
 pub trait Workload: Send + Sync + 'static {
-    /// Returns the configurations that built-in tasks may name. The state has room for only a few, and never removes
+    /// Returns the configurations that built-in jobs may name. The state has room for only a few, and never removes
     /// any.
     fn configurations(&self) -> Vec<ConfigurationName> {
         Vec::new()

@@ -118,7 +118,7 @@ pub struct HealthFacts {
     pub settings: HealthSettings,
     pub nodes: Vec<NodeFacts>,
     pub running: Vec<Arc<StoredJob>>,
-    /// The numbers of jobs of built-in tasks.
+    /// The numbers of built-in jobs.
     pub counts: Vec<JobCount>,
     pub all_ready: u64,
     /// Dead jobs with no later success of their kind, and the cluster time at which the newest died.

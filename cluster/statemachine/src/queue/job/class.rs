@@ -12,7 +12,7 @@ use crate::queue::terms::Terms;
 /// The requirements and tenant of a job. Jobs of one class can run on the same workers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Class {
-    /// The kind of a built-in task.
+    /// The kind of a built-in job.
     pub kind: Option<JobKind>,
     /// The name of any other task.
     pub(super) task: Option<SmolStr>,

@@ -1,4 +1,4 @@
-//! An index of the jobs of built-in tasks by configuration, kind and state.
+//! An index of the built-in jobs by configuration, kind and state.
 //!
 //! Queries use it to avoid scanning the queue, which may hold 250,000 jobs.
 

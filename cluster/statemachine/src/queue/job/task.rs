@@ -1,4 +1,4 @@
-//! The work of a job as the state knows it. The released [`JobSpec`] can describe only the three built-in tasks.
+//! The work of a job as the state knows it. The released [`JobSpec`] can describe only the three kinds of built-in job.
 
 use std::fmt::{self, Display, Formatter};
 

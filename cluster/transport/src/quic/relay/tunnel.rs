@@ -155,7 +155,7 @@ impl Tunnels {
             relay,
             relay_addresses: Arc::clone(&tunnel.relay_addresses),
         };
-        let task = Task {
+        let carrier = Carrier {
             tunnels: Arc::clone(self),
             to: Target::any_node_at(relay),
             inlet,
@@ -163,12 +163,12 @@ impl Tunnels {
             report,
         };
         tunnels.insert(relay, tunnel.clone());
-        self.runtime.spawn(task.run(waiting));
+        self.runtime.spawn(carrier.run(waiting));
         Some(tunnel)
     }
 }
 
-struct Task {
+struct Carrier {
     tunnels: Arc<Tunnels>,
     to: Target,
     inlet: Inlet,
@@ -176,7 +176,7 @@ struct Task {
     report: watch::Sender<TunnelState>,
 }
 
-impl Task {
+impl Carrier {
     async fn run(self, waiting: mpsc::Receiver<(NodeId, Bytes)>) {
         let ended = match self.open_tunnel().await {
             Ok((connection, node)) => {
