@@ -14,6 +14,7 @@ pub fn command(line: &str) -> Command {
     command
         .args(line.split_whitespace())
         .env_remove("RIFTMESH_ADDR")
+        .env_remove("RIFTMESH_JOIN")
         .stdin(Stdio::null());
     command
 }

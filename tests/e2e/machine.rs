@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use riftmesh::client::ApiClient;
@@ -11,6 +11,7 @@ use riftmesh_api::owner_key::OwnerKey;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::MINUTE;
 use crate::cluster::{Process, free_ports};
 use crate::command::{BINARY, Folder, Shell, stderr};
 use crate::running::{RunningCommand, exit_within};
@@ -25,6 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const TEXT_BYTES_MAX: u64 = 1 << 20;
+const JSON_BYTES_MAX: u64 = 64 << 20;
 
 /// A machine has a directory in a folder that it shares with the others of its cluster. Its commands run in that
 /// folder, and its node in the directory.
@@ -35,6 +37,8 @@ pub struct Machine {
     /// The node's port. The next one is reserved too.
     pub port: u16,
     pub program: PathBuf,
+    /// The node's `--dir`, which is absolute or starts at `dir`.
+    data: PathBuf,
     node: Option<Child>,
 }
 
@@ -54,12 +58,26 @@ impl Machine {
         }
         let dir = folder.join(name);
         fs::create_dir(&dir).unwrap();
+        Self::in_dir(folder, name, dir, "data".into())
+    }
+
+    /// Returns a machine whose node is named after `data`, its data directory in `folder`. That directory is not
+    /// created, so that a backup can be restored there, and neither is a credential.
+    pub fn with_data(folder: &Folder, data: &str) -> Self {
+        let name = data.rsplit('/').next().unwrap();
+        let dir = folder.join(&format!("{name}.machine"));
+        fs::create_dir(&dir).unwrap();
+        Self::in_dir(folder, name, dir, folder.join(data))
+    }
+
+    fn in_dir(folder: &Folder, name: &str, dir: PathBuf, data: PathBuf) -> Self {
         Self {
             name: name.to_owned(),
             folder: folder.clone(),
             dir,
             port: free_ports(2),
             program: BINARY.into(),
+            data,
             node: None,
         }
     }
@@ -97,11 +115,16 @@ impl Machine {
         format!("127.0.0.1:{}", self.port + 1)
     }
 
+    pub fn data(&self) -> PathBuf {
+        self.dir.join(&self.data)
+    }
+
     fn node_command(&self, seeds: &str, options: &str) -> Command {
         let mut command = Command::new(&self.program);
         command
             .current_dir(&self.dir)
-            .args(["node", "run", "--dir", "data"])
+            .args(["node", "run", "--dir"])
+            .arg(&self.data)
             .args(["--seeds", seeds].iter().filter(|_| !seeds.is_empty()))
             .args(["--listen", &self.address(), "--http", &self.address()])
             .args(["--name", &self.name, "--preset", "smoke"])
@@ -203,6 +226,16 @@ impl Machine {
         self.wait(line, || self.try_run(line))
     }
 
+    /// Repeats a command against this node until it exits with `code`.
+    #[track_caller]
+    pub fn until_exit(&self, code: i32, line: &str) -> Output {
+        let addressed = format!("{line} --addr {}", self.address());
+        eventually(|| match self.folder.output(&addressed) {
+            output if output.status.code() == Some(code) => Ok(output),
+            output => Err(format!("{line} should exit with {code}: {output:?}")),
+        })
+    }
+
     pub fn wait_for_leader(&self) {
         self.wait("a leader", || {
             (self.ask("/v1/leader")?["confirmed"] == true).then_some(())
@@ -233,7 +266,7 @@ impl Machine {
     /// Returns where this node's store keeps the file with `hash`.
     pub fn blob(&self, hash: impl Display) -> PathBuf {
         let name = hash.to_string();
-        self.dir.join("data/blobs").join(&name[..2]).join(name)
+        self.data().join("blobs").join(&name[..2]).join(name)
     }
 
     /// Sends `GET path` and returns the plain text response.
@@ -272,6 +305,22 @@ impl Machine {
         Some(envelope.answer)
     }
 
+    /// Sends `GET path` and returns the whole JSON response, without passing it through today's types.
+    pub fn get(&self, path: &str) -> Result<Value, String> {
+        let bytes = self.client().download(path, JSON_BYTES_MAX);
+        let bytes = bytes.map_err(|error| format!("{path}: {error}"))?;
+        Ok(serde_json::from_slice(&bytes).unwrap())
+    }
+
+    /// Waits for a linearizable answer, which reflects every committed entry.
+    #[track_caller]
+    pub fn answer(&self, path: &str) -> Value {
+        eventually(|| match self.get(path)? {
+            mut response if response["mode"] == "linearizable" => Ok(response["answer"].take()),
+            response => Err(format!("{path} is read as {}", response["mode"])),
+        })
+    }
+
     pub fn log(&self) -> String {
         fs::read_to_string(self.dir.join("node.log")).unwrap_or_default()
     }
@@ -280,25 +329,51 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         self.kill();
+        // The log is about to be deleted with the folder, and a failed assertion does not say what the node did.
+        if std::thread::panicking() {
+            eprintln!("--- the whole log of {}\n{}", self.name, self.log());
+        }
     }
 }
 
-/// Polls `poll` until it returns a value. After two minutes, prints the machines' logs and panics.
+/// Polls `poll` until it returns a value. After two minutes, prints the ends of the machines' logs and panics.
+#[track_caller]
 pub fn wait<T>(what: &str, machines: &[&Machine], mut poll: impl FnMut() -> Option<T>) -> T {
     let begin = Instant::now();
+    let found = wait_within(2 * MINUTE, machines, || {
+        poll().ok_or_else(|| what.to_owned())
+    });
+    eprintln!("{what}: after {:.1} s", begin.elapsed().as_secs_f64());
+    found
+}
+
+/// Like [`wait`], for a check that can say what is still wrong. It allows three minutes, because a busy machine is slow
+/// to replay and upgrade a released log.
+#[track_caller]
+pub fn eventually<T>(check: impl FnMut() -> Result<T, String>) -> T {
+    wait_within(3 * MINUTE, &[], check)
+}
+
+#[track_caller]
+fn wait_within<T>(
+    within: Duration,
+    machines: &[&Machine],
+    mut check: impl FnMut() -> Result<T, String>,
+) -> T {
+    let begin = Instant::now();
     loop {
-        if let Some(found) = poll() {
-            eprintln!("{what}: after {:.1} s", begin.elapsed().as_secs_f64());
-            return found;
-        }
-        if begin.elapsed() > Duration::from_secs(120) {
+        let error = match check() {
+            Ok(found) => return found,
+            Err(error) => error,
+        };
+        if begin.elapsed() > within {
             for machine in machines {
                 let log = machine.log();
                 let lines: Vec<_> = log.lines().collect();
                 let last = &lines[lines.len().saturating_sub(20)..];
                 eprintln!("--- {}\n{}", machine.name, last.join("\n"));
             }
-            panic!("{what}: not within two minutes");
+            panic!("not within {within:?}: {error}");
         }
         std::thread::park_timeout(POLL_INTERVAL);
     }

@@ -28,6 +28,8 @@ mod owner;
 mod python;
 mod queue;
 mod reference;
+#[path = "../released/mod.rs"]
+mod released;
 mod running;
 mod screen;
 mod serve;

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 
-use crate::harness::{LOOPBACK, SEGMENTS_VOTER, Sandbox, free_address};
+use super::fixtures::{SEGMENTS_VOTER, renew_credential, start, unpack};
+use crate::cluster::free_ports;
+use crate::command::{Folder, Shell};
+use crate::machine::Machine;
 
 /// The released help of these commands mentioned these flags only in examples of other commands.
 const ONLY_MENTIONED: &[(&str, &str)] = &[
@@ -21,8 +24,8 @@ fn is_only_mentioned(command: &str, flag: &str) -> bool {
 
 /// Asks the parser instead of the help text, so a hidden alias counts and an example does not. The last `--help`
 /// keeps the command from running, even if the flag takes the first one as its value.
-fn accepts(sandbox: &Sandbox, command: &str, flag: &str) -> bool {
-    let output = sandbox.run(&format!("{command} {flag} --help --help"));
+fn accepts(folder: &Folder, command: &str, flag: &str) -> bool {
+    let output = folder.output(&format!("{command} {flag} --help --help"));
     let error = String::from_utf8_lossy(&output.stderr);
     // The error gives the main name of an alias.
     let shown = if flag == "--cuda" { "--gpu" } else { flag };
@@ -31,9 +34,9 @@ fn accepts(sandbox: &Sandbox, command: &str, flag: &str) -> bool {
 
 #[test]
 fn every_released_command_accepts_its_flags() {
-    let sandbox = Sandbox::with(&[]);
-    assert!(!accepts(&sandbox, "status", "--no-such-flag"));
-    assert!(!accepts(&sandbox, "job no-such-command", "--help"));
+    let folder = Folder::new();
+    assert!(!accepts(&folder, "status", "--no-such-flag"));
+    assert!(!accepts(&folder, "job no-such-command", "--help"));
     let mut released_flags = BTreeSet::new();
     for line in include_str!("data/47a9616/commands.txt").lines() {
         let (command, flags) = line
@@ -48,17 +51,17 @@ fn every_released_command_accepts_its_flags() {
         .filter(|(command, flag)| !is_only_mentioned(command, flag))
         // Networks of version 1 are no longer trained.
         .filter(|pair| *pair != ("train", "--network-version"))
-        .filter(|(command, flag)| !accepts(&sandbox, command, flag))
+        .filter(|(command, flag)| !accepts(&folder, command, flag))
         .collect();
     assert!(missing.is_empty(), "no longer accepted: {missing:#?}");
 }
 
 #[test]
 fn failures_without_a_cluster_keep_their_exit_codes() {
-    let sandbox = Sandbox::with(&[]);
-    let closed = free_address();
+    let folder = Folder::new();
+    let closed = format!("127.0.0.1:{}", free_ports(1));
     // This socket takes requests and never answers, so the outcome of an order is unknown.
-    let listener = TcpListener::bind((LOOPBACK, 0)).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = listener.local_addr().unwrap();
     for (code, arguments) in [
         (1, "snapshot inspect missing.snapshot"),
@@ -69,24 +72,25 @@ fn failures_without_a_cluster_keep_their_exit_codes() {
         (64, "status --no-such-flag"),
         (64, "job show"),
     ] {
-        let output = sandbox.run(arguments);
+        let output = folder.output(arguments);
         assert_eq!(output.status.code(), Some(code), "{arguments}: {output:?}");
     }
 }
 
 #[test]
 fn status_exits_with_the_health_of_the_cluster() {
-    let sandbox = Sandbox::with(&[SEGMENTS_VOTER]);
-    sandbox.renew_credential("seg.credential");
-    let [a, b, c] = std::array::from_fn(|_| free_address());
-    let options = format!("--seeds {a},{b},{c} --bootstrap-expect 3");
-    let first = sandbox.voter("a", a, &options);
-    let second = sandbox.voter("b", b, &options);
-    let third = sandbox.voter("c", c, &format!("{options} --slots 1"));
+    let folder = unpack(&[SEGMENTS_VOTER]);
+    renew_credential(&folder, "seg.credential");
+    let mut voters = ["a", "b", "c"].map(|dir| Machine::with_data(&folder, dir));
+    let seeds = voters.each_ref().map(Machine::address).join(",");
+    let [first, second, third] = &mut voters;
+    start(first, &seeds, "--bootstrap-expect 3");
+    start(second, &seeds, "--bootstrap-expect 3");
+    start(third, &seeds, "--bootstrap-expect 3 --slots 1");
     first.until_exit(0, "status");
     first.until_exit(1, "job show j999999");
-    drop(third);
+    third.kill();
     first.until_exit(1, "status");
-    drop(second);
+    second.kill();
     first.until_exit(2, "status");
 }

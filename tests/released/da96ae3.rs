@@ -1,11 +1,11 @@
 //! The state of the second release, revision da96ae3.
 
-use std::net::SocketAddr;
-
 use serde_json::{Value, json};
 
-use crate::harness::{RunningVoter, Sandbox, assert_contains, free_address};
-use crate::state::assert_survives_upgrade;
+use super::fixtures::{assert_contains, recovered, renew_credential, restored, stub_blobs, unpack};
+use super::state::assert_survives_upgrade;
+use crate::command::{Folder, Shell};
+use crate::machine::Machine;
 
 const VOTER: &[u8] = include_bytes!("data/da96ae3/voter.tar.gz");
 const BLOBS: &str = include_str!("data/da96ae3/blobs.txt");
@@ -33,14 +33,14 @@ const LISTS: [(&str, &str, &[&str]); 5] = [
     ),
 ];
 
-fn unpack() -> Sandbox {
-    let sandbox = Sandbox::with(&[VOTER]);
-    sandbox.renew_credential("cluster.credential");
-    sandbox
+fn unpack_voter() -> Folder {
+    let folder = unpack(&[VOTER]);
+    renew_credential(&folder, "cluster.credential");
+    folder
 }
 
-fn recorded(sandbox: &Sandbox, name: &str) -> Value {
-    let bytes = std::fs::read(sandbox.path(&format!("answers/{name}.json"))).unwrap();
+fn recorded(folder: &Folder, name: &str) -> Value {
+    let bytes = std::fs::read(folder.join(&format!("answers/{name}.json"))).unwrap();
     serde_json::from_slice::<Value>(&bytes).unwrap()["answer"].take()
 }
 
@@ -76,13 +76,14 @@ fn without(mut list: Value, fields: &[&str]) -> Value {
 }
 
 /// Checks the voter's answers against the recorded ones. Returns what was not recorded but must not change either.
-fn check_answers(sandbox: &Sandbox, voter: &RunningVoter) -> Value {
-    let status = json!({"cluster": CLUSTER, "jobs": recorded(sandbox, "status")["jobs"]});
+fn check_answers(voter: &Machine) -> Value {
+    let folder = &voter.folder;
+    let status = json!({"cluster": CLUSTER, "jobs": recorded(folder, "status")["jobs"]});
     assert_contains(&voter.answer("/v1/status"), &status);
     for (name, command, ignored) in LISTS {
         let output = voter.until_exit(0, &format!("{command} --json"));
         let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
-        let expected = without(recorded(sandbox, name), ignored);
+        let expected = without(recorded(folder, name), ignored);
         assert_contains(&printed["answer"], &expected);
     }
     let find = |list: &Value, field: &str, value: &str| {
@@ -107,11 +108,9 @@ fn check_answers(sandbox: &Sandbox, voter: &RunningVoter) -> Value {
     })
 }
 
-fn assert_keeps_its_answers(sandbox: &Sandbox, dir: &str, listen: SocketAddr) {
-    sandbox.stub_blobs(dir, BLOBS);
-    assert_survives_upgrade(sandbox, dir, listen, OPTIONS, |voter| {
-        check_answers(sandbox, voter)
-    });
+fn assert_keeps_its_answers(voter: Machine) {
+    stub_blobs(&voter, BLOBS);
+    assert_survives_upgrade(voter, OPTIONS, check_answers);
 }
 
 fn summary() -> Value {
@@ -119,25 +118,18 @@ fn summary() -> Value {
     json!({"cluster": CLUSTER, "level": 8, "nodes": 2, "jobs": jobs})
 }
 
-/// `recover` replaces the address in the voter's log, where a real cluster may be running.
 #[test]
 fn the_voter_keeps_its_answers_through_an_upgrade() {
-    let sandbox = unpack();
+    let folder = unpack_voter();
     let expected = json!({"summary": summary(), "violations": []});
-    assert_contains(&sandbox.json("inspect state nodes/v1"), &expected);
-    let listen = free_address();
-    sandbox.text(&format!("recover nodes/v1 --peers {listen} --yes"));
-    assert_keeps_its_answers(&sandbox, "nodes/v1", listen);
+    assert_contains(&folder.json("inspect state nodes/v1"), &expected);
+    assert_keeps_its_answers(recovered(&folder, "nodes/v1"));
 }
 
 #[test]
 fn the_snapshot_keeps_its_answers_through_an_upgrade() {
-    let sandbox = unpack();
+    let folder = unpack_voter();
     let expected = json!({"summary": summary()});
-    assert_contains(&sandbox.json("snapshot inspect state.snapshot"), &expected);
-    let listen = free_address();
-    sandbox.text(&format!(
-        "snapshot restore state.snapshot --dir restored --listen {listen}"
-    ));
-    assert_keeps_its_answers(&sandbox, "restored", listen);
+    assert_contains(&folder.json("snapshot inspect state.snapshot"), &expected);
+    assert_keeps_its_answers(restored(&folder, "restored"));
 }

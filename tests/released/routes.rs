@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::harness::{FILES, RunningVoter, Sandbox, THREE_VOTERS, eventually, free_address};
-use crate::state::{retire_lost_nodes, upgrade};
+use super::fixtures::{
+    FILES, THREE_VOTERS, renew_credential, restored, start, start_alone, stub_models, unpack,
+};
+use super::state::{retire_lost_nodes, upgrade};
+use crate::machine::{Machine, eventually};
 
 /// This match outlasts the test and needs no network file.
 const LONG_MATCH: &str = concat!(
@@ -58,14 +61,11 @@ fn missing_fields_and_changed_types_are_detected() {
 #[test]
 fn every_released_route_answers_with_its_fields() {
     // The snapshot supplies models and finished jobs. Other fields need a follower, a running job and a ready job.
-    let sandbox = Sandbox::with(&[THREE_VOTERS, FILES]);
-    sandbox.renew_credential("cluster.credential");
-    let [a, b] = std::array::from_fn(|_| free_address());
-    sandbox.text(&format!(
-        "snapshot restore state.snapshot --dir a --listen {a}"
-    ));
-    sandbox.stub_models("a");
-    let first = sandbox.voter("a", a, &format!("--seeds {a}"));
+    let folder = unpack(&[THREE_VOTERS, FILES]);
+    renew_credential(&folder, "cluster.credential");
+    let mut first = restored(&folder, "a");
+    stub_models(&first);
+    start_alone(&mut first, "");
     retire_lost_nodes(&first);
     // The restored models have no holders.
     first.until_exit(0, "model import network");
@@ -74,7 +74,8 @@ fn every_released_route_answers_with_its_fields() {
             format!("--configuration hex8_2p --priority 255 --key {key} --payload {LONG_MATCH}");
         first.until_exit(0, &format!("job submit {job}"));
     }
-    let second = sandbox.voter("b", b, &format!("--seeds {a} --slots 1"));
+    let mut second = Machine::with_data(&folder, "b");
+    start(&mut second, &first.address(), "--slots 1");
     first.until_exit(0, "raft add-voter b");
     assert_fields(&[&first, &second]);
     upgrade(&first);
@@ -82,7 +83,7 @@ fn every_released_route_answers_with_its_fields() {
 }
 
 /// Polls until every field has been seen, because some appear only after gossip or a progress report.
-fn assert_fields(voters: &[&RunningVoter]) {
+fn assert_fields(voters: &[&Machine]) {
     let mut missing: BTreeMap<String, BTreeSet<String>> =
         serde_json::from_str(include_str!("data/answers.json")).unwrap();
     eventually(|| {

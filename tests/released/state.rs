@@ -1,16 +1,17 @@
 //! Released data directories and snapshots open whole, and keep their contents through an upgrade.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use riftmesh_statemachine::level::LEVEL;
 use serde_json::{Value, json};
 
-use crate::files::CHAMPION;
-use crate::harness::{
-    FILES, RunningVoter, SEGMENTS_VOTER, Sandbox, THREE_VOTERS, assert_contains, eventually,
-    free_address,
+use super::files::CHAMPION;
+use super::fixtures::{
+    FILES, SEGMENTS_VOTER, THREE_VOTERS, assert_contains, recovered, renew_credential, restored,
+    start_alone, stub_models, unpack,
 };
+use crate::command::Shell;
+use crate::machine::{Machine, eventually};
 
 const CLUSTER: &str = "82fb2063211a0016cabdacad20348732";
 const VOTERS: [&str; 3] = ["33a81bcbc68a6c12", "39e1259f788f10f8", "a98705bf99dcb006"];
@@ -34,7 +35,7 @@ const AT_SHUTDOWN: Finished = Finished {
 };
 
 /// Retires the released nodes that did not come back, because a voter in the roster that is silent blocks an upgrade.
-pub fn retire_lost_nodes(voter: &RunningVoter) {
+pub fn retire_lost_nodes(voter: &Machine) {
     let own = voter.answer("/v1/leader")["node"].take();
     for member in voter.answer("/v1/members").as_array().unwrap() {
         if member["node"] != own {
@@ -48,7 +49,7 @@ pub fn retire_lost_nodes(voter: &RunningVoter) {
 }
 
 /// Runs `cluster upgrade`, which raises one level at a time, until it is refused at this build's level.
-pub fn upgrade(voter: &RunningVoter) {
+pub fn upgrade(voter: &Machine) {
     eventually(|| {
         let refusal = String::from_utf8(voter.until_exit(1, "cluster upgrade").stderr).unwrap();
         refusal
@@ -60,25 +61,26 @@ pub fn upgrade(voter: &RunningVoter) {
 /// Runs `check` on a single voter before and after an upgrade, after a restart that replays the log, and after a
 /// restart from a new snapshot. Each result must contain the first one. The caller must first stub the blobs.
 pub fn assert_survives_upgrade(
-    sandbox: &Sandbox,
-    dir: &str,
-    listen: SocketAddr,
+    mut voter: Machine,
     options: &str,
-    check: impl Fn(&RunningVoter) -> Value,
+    check: impl Fn(&Machine) -> Value,
 ) {
-    let start = || sandbox.voter(dir, listen, &format!("--seeds {listen} {options}"));
-    let voter = start();
+    start_alone(&mut voter, options);
     let before = check(&voter);
     retire_lost_nodes(&voter);
     upgrade(&voter);
     assert_contains(&check(&voter), &before);
-    drop(voter);
-    let voter = start();
+    voter.kill();
+    start_alone(&mut voter, options);
     assert_contains(&check(&voter), &before);
     voter.until_exit(0, "raft snapshot");
-    drop(voter);
-    assert_contains(&check(&start()), &before);
-    let state = sandbox.json(&format!("inspect state {dir}"));
+    voter.kill();
+    start_alone(&mut voter, options);
+    assert_contains(&check(&voter), &before);
+    voter.kill();
+    let data = voter.data();
+    let dir = data.strip_prefix(voter.folder.path()).unwrap().display();
+    let state = voter.folder.json(&format!("inspect state {dir}"));
     assert_contains(
         &state,
         &json!({"summary": {"level": LEVEL}, "violations": []}),
@@ -86,7 +88,7 @@ pub fn assert_survives_upgrade(
 }
 
 /// Lists settings without those in which this build's scheduler records what the cluster learns.
-fn set_by_operators(voter: &RunningVoter, route: &str) -> Value {
+fn set_by_operators(voter: &Machine, route: &str) -> Value {
     let mut settings = voter.answer(route);
     settings
         .as_array_mut()
@@ -96,7 +98,7 @@ fn set_by_operators(voter: &RunningVoter, route: &str) -> Value {
 }
 
 /// Checks the state of the three voters, and returns its finished jobs and its model records.
-fn check_cluster(voter: &RunningVoter, finished: &Finished) -> Value {
+fn check_cluster(voter: &Machine, finished: &Finished) -> Value {
     let settings = json!([
         {"key": "autopilot.voters", "value": "3", "revision": 1, "author": "fixture"},
         {"key": "notes.color", "value": "blue", "revision": 2, "author": "fixture"},
@@ -144,15 +146,15 @@ fn check_cluster(voter: &RunningVoter, finished: &Finished) -> Value {
 /// hashes therefore show that old entries still have their old effects.
 #[test]
 fn all_three_voters_replay_to_the_same_state() {
-    let sandbox = Sandbox::with(&[THREE_VOTERS]);
+    let folder = unpack(&[THREE_VOTERS]);
     let log = json!({"engine": "sled", "entry_count": 1854, "log": {"vote": [1, VOTERS[0]], "committed": 1852}});
     let jobs = json!({"ready": 5, "leased": 0, "done": AT_SHUTDOWN.jobs, "dead": 0});
     let summary = json!({"cluster": CLUSTER, "level": 7, "nodes": 4, "jobs": jobs, "locks": 1, "settings": 2});
     let expected =
         json!({"last": [1, 1853], "voters": VOTERS, "summary": summary, "violations": []});
     let hashes = ["v1", "v2", "v3"].map(|name| {
-        assert_contains(&sandbox.json(&format!("inspect log nodes/{name}")), &log);
-        let mut state = sandbox.json(&format!("inspect state nodes/{name}"));
+        assert_contains(&folder.json(&format!("inspect log nodes/{name}")), &log);
+        let mut state = folder.json(&format!("inspect state nodes/{name}"));
         assert_contains(&state, &expected);
         state["hash"].take()
     });
@@ -168,49 +170,47 @@ fn all_three_voters_replay_to_the_same_state() {
 /// records, where a real cluster may be running.
 #[test]
 fn sled_voters_keep_their_state_through_an_upgrade() {
-    let sandbox = Sandbox::with(&[THREE_VOTERS]);
-    sandbox.renew_credential("cluster.credential");
+    let folder = unpack(&[THREE_VOTERS]);
+    renew_credential(&folder, "cluster.credential");
     for dir in ["nodes/v1", "nodes/v2"] {
-        let listen = free_address();
-        sandbox.text(&format!("recover {dir} --peers {listen} --yes"));
-        sandbox.stub_models(dir);
-        assert_survives_upgrade(&sandbox, dir, listen, "", |voter| {
-            check_cluster(voter, &AT_SHUTDOWN)
-        });
+        let voter = recovered(&folder, dir);
+        stub_models(&voter);
+        assert_survives_upgrade(voter, "", |voter| check_cluster(voter, &AT_SHUTDOWN));
     }
 }
 
 /// The voter lives a little longer at each start, so it is killed before, within and after the raise.
 #[test]
 fn a_voter_that_is_killed_while_it_raises_its_level_loses_nothing() {
-    let sandbox = Sandbox::with(&[THREE_VOTERS]);
-    sandbox.renew_credential("cluster.credential");
-    let (dir, listen) = ("nodes/v3", free_address());
-    sandbox.text(&format!("recover {dir} --peers {listen} --yes"));
-    sandbox.stub_models(dir);
-    let start = || sandbox.voter(dir, listen, &format!("--seeds {listen}"));
+    let folder = unpack(&[THREE_VOTERS]);
+    renew_credential(&folder, "cluster.credential");
+    let dir = "nodes/v3";
+    let mut voter = recovered(&folder, dir);
+    stub_models(&voter);
     let mut lifetime = Duration::from_millis(100);
     eventually(|| {
-        let voter = start();
+        start_alone(&mut voter, "");
         std::thread::park_timeout(lifetime);
-        drop(voter);
+        voter.kill();
         lifetime = lifetime * 3 / 2;
-        let state = sandbox.json(&format!("inspect state {dir}"));
+        let state = folder.json(&format!("inspect state {dir}"));
         assert_contains(&state, &json!({"violations": []}));
         let raised = state["summary"]["level"] == 9;
         raised.ok_or_else(|| state.to_string())
     });
-    check_cluster(&start(), &AT_SHUTDOWN);
+    start_alone(&mut voter, "");
+    check_cluster(&voter, &AT_SHUTDOWN);
 }
 
 #[test]
 fn a_segments_voter_keeps_its_state_through_an_upgrade() {
-    let sandbox = Sandbox::with(&[SEGMENTS_VOTER]);
-    sandbox.renew_credential("seg.credential");
+    let folder = unpack(&[SEGMENTS_VOTER]);
+    renew_credential(&folder, "seg.credential");
     let log = json!({"node": "4d040df1ea9e4ead", "engine": "segments", "entry_count": 11});
-    assert_contains(&sandbox.json("inspect log seg"), &log);
-    sandbox.stub_models("seg");
-    assert_survives_upgrade(&sandbox, "seg", free_address(), "", |voter| {
+    assert_contains(&folder.json("inspect log seg"), &log);
+    let voter = Machine::with_data(&folder, "seg");
+    stub_models(&voter);
+    assert_survives_upgrade(voter, "", |voter| {
         let settings = set_by_operators(voter, "/v1/settings");
         assert_contains(
             &settings,
@@ -218,23 +218,18 @@ fn a_segments_voter_keeps_its_state_through_an_upgrade() {
         );
         settings[0]["changed"].clone()
     });
-    assert_eq!(sandbox.json("inspect log seg")["engine"], "segments");
+    assert_eq!(folder.json("inspect log seg")["engine"], "segments");
 }
 
 #[test]
 fn a_restored_snapshot_keeps_its_state_through_an_upgrade() {
-    let sandbox = Sandbox::with(&[THREE_VOTERS, FILES]);
-    sandbox.renew_credential("cluster.credential");
+    let folder = unpack(&[THREE_VOTERS, FILES]);
+    renew_credential(&folder, "cluster.credential");
     let jobs = json!({"ready": 3, "leased": 2, "done": AT_SNAPSHOT.jobs});
     let summary = json!({"cluster": CLUSTER, "level": 7, "sessions": 1, "jobs": jobs});
     let expected = json!({"last": [1, 997], "voters": VOTERS, "summary": summary});
-    assert_contains(&sandbox.json("snapshot inspect state.snapshot"), &expected);
-    let listen = free_address();
-    sandbox.text(&format!(
-        "snapshot restore state.snapshot --dir restored --listen {listen}"
-    ));
-    sandbox.stub_models("restored");
-    assert_survives_upgrade(&sandbox, "restored", listen, "", |voter| {
-        check_cluster(voter, &AT_SNAPSHOT)
-    });
+    assert_contains(&folder.json("snapshot inspect state.snapshot"), &expected);
+    let voter = restored(&folder, "restored");
+    stub_models(&voter);
+    assert_survives_upgrade(voter, "", |voter| check_cluster(voter, &AT_SNAPSHOT));
 }

@@ -6,7 +6,7 @@ mod client;
 mod commands;
 mod da96ae3;
 mod files;
-mod harness;
+mod fixtures;
 mod routes;
 mod state;
 mod third;
