@@ -14,11 +14,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::command::{Folder, Shell};
+use crate::machine::Machine;
 
 /// Nodes started by `up` here: three voters and a worker.
 const NODES: u16 = 4;
-/// The number of ports to reserve, including one for a node that a test adds.
-const PORTS: u16 = NODES + 1;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub struct Cluster {
@@ -26,7 +25,7 @@ pub struct Cluster {
     port: u16,
     up: Option<Child>,
     /// A node that was started without `up`.
-    added: Option<Child>,
+    added: Option<Machine>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +35,7 @@ impl Cluster {
     pub fn new() -> Self {
         Self {
             folder: Folder::new(),
-            port: free_ports(PORTS),
+            port: free_ports(NODES),
             up: None,
             added: None,
         }
@@ -68,27 +67,14 @@ impl Cluster {
 
     /// Starts a node `v4` with the voter role, without adding it to the Raft membership.
     pub fn add_voter(&mut self) {
-        let own = self.added_address();
-        let log = File::create(self.data().join("nodes/v4.log")).unwrap();
+        let mut voter = Machine::with_data(&self.folder, "data/nodes/v4");
         let seeds = self.addresses()[..3].join(",");
-        let line = format!(
-            "node run --name v4 --preset smoke --listen {own} --http {own} --seeds {seeds}"
-        );
-        let node = self
-            .folder
-            .command(&line)
-            .arg("--credential")
-            .arg(self.data().join("cluster.credential"))
-            .arg("--dir")
-            .arg(self.data().join("nodes/v4"))
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        self.added = Some(node);
+        voter.start(&seeds, "--credential ../data/cluster.credential");
+        self.added = Some(voter);
     }
 
     pub fn added_address(&self) -> String {
-        format!("127.0.0.1:{}", self.port + NODES)
+        self.added.as_ref().unwrap().address()
     }
 
     pub fn data(&self) -> PathBuf {
@@ -215,8 +201,11 @@ impl Cluster {
         let everything: BTreeSet<_> = self.everything().into_iter().collect();
         assert!(everything.len() > usize::from(NODES), "{everything:?}");
         everything.into_iter().for_each(Process::kill);
-        for mut started in [self.up.take(), self.added.take()].into_iter().flatten() {
-            started.wait().unwrap();
+        if let Some(mut up) = self.up.take() {
+            up.wait().unwrap();
+        }
+        if let Some(added) = &mut self.added {
+            added.kill();
         }
     }
 
@@ -276,10 +265,6 @@ impl Drop for Cluster {
             self.everything().into_iter().for_each(Process::kill);
             up.kill().ok();
             up.wait().ok();
-        }
-        if let Some(mut added) = self.added.take() {
-            added.kill().ok();
-            added.wait().ok();
         }
     }
 }
