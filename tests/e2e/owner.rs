@@ -9,7 +9,7 @@ use std::thread;
 
 use riftmesh::client::ApiClient;
 use riftmesh_api::owner_key::{OwnerKey, key_folders};
-use rustix::process::{Gid, Uid, geteuid};
+use rustix::process::{Gid, Uid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::Value;
 
@@ -154,13 +154,17 @@ fn check_routes(address: &str) {
 
 #[test]
 fn a_stranger_gets_only_health_metrics_members_and_moves() {
+    let voter = voter_with_secrets(&Folder::new());
+    check_routes(&voter.address());
+    check_routes(&forwarder(voter.address()));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn another_account_gets_no_more_than_a_stranger_and_none_of_the_nodes_files() {
     let folder = Folder::new();
     let voter = voter_with_secrets(&folder);
     let addresses = [voter.address(), forwarder(voter.address())];
-    if !geteuid().is_root() {
-        eprintln!("not tested as another user: not root");
-        return addresses.iter().for_each(|address| check_routes(address));
-    }
     // Only what the node has made itself may keep the stranger out.
     for open in [folder.path(), &voter.dir] {
         fs::set_permissions(open, Permissions::from_mode(0o755)).unwrap();
