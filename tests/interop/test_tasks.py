@@ -382,6 +382,26 @@ def test_a_job_for_the_gpu_ends_the_idle_programs_of_other_tenants(launcher, tmp
     wait_for("their end", lambda: not any(process.exists() for process in processes), 20)
 
 
+def test_tasks_that_reserve_parts_of_a_gpu_run_at_the_same_time(launcher, tmp_path_factory):
+    started, config = tmp_path_factory.mktemp("started"), launcher.directory / "gpu.toml"
+    config.write_text(f"task.shell = {{ command = ['sh', 'input/run.sh'], gpu = true, allow-write = ['{started}'] }}")
+    (voter,) = launcher.voters()
+    stop_learning(voter)
+    # No driver reports the memory of a simulated GPU, so the worker is told. The two parts fill it exactly.
+    gpu = ("--gpu", "simulated", "--gpu-memory-mib", "1000")
+    launcher.node("w", [voter], "--role", "worker", "--kinds", "evaluate", *gpu, "--config", config)
+    wait_for("its offer", lambda: voter.ask("/v1/tasks/offers"))
+    with riftmesh.Cluster(voter.address) as cluster:
+
+        def submit(own, other, mib):
+            # Each task waits for the other's file, so the first never ends if it has the GPU to itself.
+            script = f"touch {started}/{own}; until [ -e {started}/{other} ]; do sleep 0.05; done"
+            return shell(cluster, script, device="cuda", gpu_memory_mib=mib)
+
+        for job in (submit("a", "b", 400), submit("b", "a", 600)):
+            job.result(TIMEOUT_SECONDS)
+
+
 def test_a_tenant_sees_only_its_own(nodes, cluster):
     def client(tenant):
         key = nodes[0].run("key", "create", "--scope", "submit", "--tenant", tenant)
