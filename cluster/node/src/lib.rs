@@ -164,7 +164,7 @@ fn runtime(name: &str) -> anyhow::Result<Runtime> {
     runtime.with_context(|| format!("cannot start the {name} threads"))
 }
 
-/// Aborts on uncaught panics. A clean crash and restart is safer than running without one of the tasks
+/// Aborts on uncaught panics. A clean crash and restart is safer than running without one of the background loops
 /// (`docs/internals/safety-rules.md`).
 fn abort_on_panic() {
     let print = std::panic::take_hook();

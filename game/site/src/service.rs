@@ -8,7 +8,7 @@ use riftmesh_base::BlobHash;
 use riftmesh_base::game::requests::{
     AnalysisAnswer, AnalysisRequest, MoveRequest, PlayersAnswer, PredictAnswer, ServedModel,
 };
-use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::analysis::{Analysis, AnalysisSpec, SearchEffort};
 use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_learning::{Backend, Checkpoint, CpuPrecision};
 use riftmesh_play::game::{play_forced, position_of, shorten};
@@ -137,8 +137,8 @@ impl SiteService {
         let mut predictions = Vec::with_capacity(position_count(&request)?);
         for position in parse_positions(&request)? {
             let model = self.model(&position)?;
-            let task = AnalysisTask::new(position.clone(), SearchEffort::default(), 0);
-            let mut analysis = Analysis::new(task);
+            let spec = AnalysisSpec::new(position.clone(), SearchEffort::default(), 0);
+            let mut analysis = Analysis::new(spec);
             while self.advance(&mut analysis, &model, Duration::ZERO) == Step::Evaluate {}
             predictions.push(prediction(&position, analysis.result(), &model));
         }
@@ -159,7 +159,7 @@ impl SiteService {
         let seed = request.seed.unwrap_or(seed);
         let running = RunningMove {
             model: self.model(&position)?,
-            analysis: Analysis::new(AnalysisTask::new(position.clone(), effort, seed)),
+            analysis: Analysis::new(AnalysisSpec::new(position.clone(), effort, seed)),
             position,
             territory: wants_territory.then_some(seed),
         };

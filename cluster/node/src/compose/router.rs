@@ -74,7 +74,7 @@ impl NodeHandler {
             });
             answer.await
         };
-        // The `JoinSet` aborts the task if the call is dropped.
+        // The `JoinSet` aborts the tokio task if the call is dropped.
         let mut answering = JoinSet::new();
         answering.spawn_on(respond, &self.work);
         match answering.join_next().await {

@@ -97,7 +97,7 @@ impl Parts {
         }
         self.serve(Some(raft.clone()), local, service.issuer.get().cloned());
         self.watch_consensus(&raft, &known);
-        self.start_voter_tasks(&voter, &service, &clients);
+        self.start_voter_loops(&voter, &service, &clients);
         let mesh = Arc::clone(&self.mesh);
         let autopilot = Autopilot { raft, mesh, report };
         self.background.spawn(autopilot.run());
@@ -105,7 +105,7 @@ impl Parts {
         Ok(self.services(http, Some((voter, answers)), clients))
     }
 
-    fn start_voter_tasks(
+    fn start_voter_loops(
         &self,
         voter: &VoterServices,
         service: &Arc<VoterService>,

@@ -181,7 +181,7 @@ impl Inventory {
         mut sweep: Sweep,
     ) -> Result<BTreeMap<BlobHash, CopyWorth>, StorageError> {
         let now = wall_clock();
-        // Another task may delete a file at any time. The next look at the disk notices that.
+        // The node may delete a file elsewhere at any time. The next look at the disk notices that.
         let age = |blob: &BlobHash| Some(now.since(blobs.store.last_use(blob).ok()?));
         let (mut named, mut unnamed) = (Vec::new(), Vec::new());
         for (blob, standing) in std::mem::take(&mut sweep.standings) {

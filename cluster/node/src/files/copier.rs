@@ -32,13 +32,13 @@ struct UnfitFile(BlobHash);
 struct Download {
     bytes: u64,
     holder: Option<NodeId>,
-    task: AbortHandle,
+    handle: AbortHandle,
 }
 
 pub struct Copier {
     blobs: Arc<BlobAccess>,
     waiting: Vec<CopyOrder>,
-    tasks: JoinSet<(BlobHash, anyhow::Result<()>)>,
+    copies: JoinSet<(BlobHash, anyhow::Result<()>)>,
     running: BTreeMap<BlobHash, Download>,
     /// The last pause of each file that has been tried, and its end. A success has one too, because a plan may be older
     /// than its report.
@@ -50,7 +50,7 @@ impl Copier {
         Self {
             blobs,
             waiting: Vec::new(),
-            tasks: JoinSet::new(),
+            copies: JoinSet::new(),
             running: BTreeMap::new(),
             tried: BTreeMap::new(),
         }
@@ -63,7 +63,7 @@ impl Copier {
         let unordered = self
             .running
             .extract_if(.., |file, _| !ordered.contains(file));
-        unordered.for_each(|(_, download)| download.task.abort());
+        unordered.for_each(|(_, download)| download.handle.abort());
         self.waiting = orders;
     }
 
@@ -99,11 +99,11 @@ impl Copier {
             room -= bytes;
             let blobs = Arc::clone(&self.blobs);
             let copying = async move { (file, copy(&blobs, &order).await) };
-            let task = self.tasks.spawn(copying);
+            let handle = self.copies.spawn(copying);
             let download = Download {
                 bytes,
                 holder,
-                task,
+                handle,
             };
             self.running.insert(file, download);
         }
@@ -111,7 +111,7 @@ impl Copier {
 
     /// Waits until a download ends, and returns its file if that is now on the disk. This is cancel safe.
     pub async fn next(&mut self) -> Option<BlobHash> {
-        let (file, outcome) = match self.tasks.join_next().await {
+        let (file, outcome) = match self.copies.join_next().await {
             Some(Ok(ended)) => ended,
             Some(Err(_aborted)) => return None,
             None => return std::future::pending().await,

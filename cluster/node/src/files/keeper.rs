@@ -1,6 +1,6 @@
 //! A node's loop over its files: it offers room, copies, compares its disk with the table, and collects.
 //!
-//! One task makes all reports and deletions, so a copy is never deleted between the check that it exists and its
+//! One loop makes all reports and deletions, so a copy is never deleted between the check that it exists and its
 //! report.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! The long polls of idle workers at the leader.
 //!
-//! One task watches the state and wakes only as many workers as the ready jobs need. No other worker is woken for those
+//! One loop watches the state and wakes only as many workers as the ready jobs need. No other worker is woken for those
 //! jobs until the woken worker's claim is answered or times out. A submission takes a waiting worker's claim along, so
 //! that its job starts after one commit.
 
@@ -36,7 +36,7 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 pub struct WaitingRoom {
     raft: RaftNode,
     workers: Mutex<Workers>,
-    /// Tells the room's task that jobs are no longer set aside for a woken worker.
+    /// Tells the room's loop that jobs are no longer set aside for a woken worker.
     left: Arc<Notify>,
     opened: Instant,
 }
@@ -74,7 +74,7 @@ struct Waiting {
 }
 
 impl WaitingRoom {
-    /// Creates an empty room. Its task runs on the current runtime until the room is dropped.
+    /// Creates an empty room. Its loop runs on the current runtime until the room is dropped.
     pub fn open(raft: RaftNode) -> Arc<Self> {
         let (mut applied, left) = (raft.applied(), Arc::<Notify>::default());
         let room = Arc::new(Self {

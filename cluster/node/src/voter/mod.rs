@@ -71,7 +71,7 @@ pub struct VoterService {
 }
 
 impl VoterService {
-    /// Creates the service and spawns its background task on the current runtime.
+    /// Creates the service and spawns its background loop on the current runtime.
     pub fn new(
         clock: Arc<dyn Clock>,
         answers: Arc<QueryHandler>,

@@ -189,7 +189,7 @@ struct Machines {
     blobs: Arc<BlobStore>,
     _folder: tempfile::TempDir,
     begun: FirstEntries,
-    /// The running voters and their bootstrap tasks.
+    /// The running voters and the handles of their bootstraps.
     voters: BTreeMap<u64, (Arc<Voter>, JoinHandle<anyhow::Result<()>>)>,
 }
 

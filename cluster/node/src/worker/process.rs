@@ -353,7 +353,7 @@ impl Drop for RunningJob {
             return;
         }
         self.runner.output().close();
-        // If the lock is held, another task is already ending the process.
+        // If the lock is held, another caller is already ending the process.
         if let Ok(mut exit) = self.runner.exit.try_lock()
             && let Err(error) = exit.process.start_kill()
         {

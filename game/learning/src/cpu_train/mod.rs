@@ -31,7 +31,7 @@ use crate::step::rows::TrainingRow;
 pub const CHUNK_ROWS: usize = 8;
 /// The number of chunk gradients held at once, unless there are more threads. This limits the memory.
 const CHUNKS: usize = 16;
-/// The number of gradient elements that one task sums across chunks.
+/// The number of gradient elements that a thread sums across chunks at a time.
 const PART: usize = 8_192;
 
 /// Computes on as many threads as rayon's pool has.
@@ -157,12 +157,12 @@ impl CpuGradient {
             let chunks = wave.len().div_ceil(CHUNK_ROWS);
             let missing = chunks.saturating_sub(sums.len());
             sums.extend((0..missing).map(|_| zeros(net.sums_len)));
-            let tasks = wave.par_chunks(CHUNK_ROWS).zip(&mut sums[..chunks]);
-            let task = |(rows, sums): (&[TrainingRow], &mut AVec<f32>)| {
+            let parts = wave.par_chunks(CHUNK_ROWS).zip(&mut sums[..chunks]);
+            let pass = |(rows, sums): (&[TrainingRow], &mut AVec<f32>)| {
                 sums.fill(0.0);
                 run(&net, rows, objective, workspaces, Some(sums))
             };
-            losses.extend(tasks.with_max_len(1).map(task).collect::<Vec<_>>());
+            losses.extend(parts.with_max_len(1).map(pass).collect::<Vec<_>>());
             accumulate(&mut all, &sums[..chunks]);
         }
         (total(&losses), net.gradient(weights, &all))
@@ -179,8 +179,8 @@ impl CpuGradient {
         let net = TrainNet::new(weights, &self.grid);
         let objective = Objective::new(loss, rows);
         let workspaces = &self.workspaces;
-        let task = |rows: &[TrainingRow]| run(&net, rows, objective, workspaces, None);
-        let tasks = rows.par_chunks(CHUNK_ROWS).with_max_len(1);
-        total(&tasks.map(task).collect::<Vec<_>>())
+        let pass = |rows: &[TrainingRow]| run(&net, rows, objective, workspaces, None);
+        let parts = rows.par_chunks(CHUNK_ROWS).with_max_len(1);
+        total(&parts.map(pass).collect::<Vec<_>>())
     }
 }

@@ -39,7 +39,7 @@ pub struct SearchEffort {
 }
 
 #[derive(Debug, Clone)]
-pub struct AnalysisTask {
+pub struct AnalysisSpec {
     /// The position, which must not be a finished game.
     pub position: Position,
     pub effort: SearchEffort,
@@ -51,7 +51,7 @@ pub struct AnalysisTask {
     pub restrictions: MoveRestrictions,
 }
 
-impl AnalysisTask {
+impl AnalysisSpec {
     pub fn new(position: Position, effort: SearchEffort, seed: u64) -> Self {
         Self {
             position,
@@ -89,8 +89,8 @@ impl AnalysisResult {
 
 #[derive(Debug)]
 pub struct Analysis {
-    task: AnalysisTask,
-    /// The forced moves between the task's position and `root`.
+    spec: AnalysisSpec,
+    /// The forced moves between the spec's position and `root`.
     forced: Vec<Action>,
     root: Decision,
     /// `None` if the forced moves end the game.
@@ -103,16 +103,16 @@ pub struct Analysis {
 
 impl Analysis {
     /// Starts an analysis. A forced move is not searched; its values are those of the next decision.
-    pub fn new(mut task: AnalysisTask) -> Self {
+    pub fn new(mut spec: AnalysisSpec) -> Self {
         let mut forced = Vec::new();
-        let root = Decision::after(task.position.clone(), &mut |action| forced.push(action));
+        let root = Decision::after(spec.position.clone(), &mut |action| forced.push(action));
         if !forced.is_empty() {
-            task.effort = SearchEffort::default();
-            task.candidates.clear();
+            spec.effort = SearchEffort::default();
+            spec.candidates.clear();
         }
         let mut analysis = Self {
-            rng: Xoshiro256PlusPlus::seed_from_u64(task.seed ^ task.position.key()),
-            task,
+            rng: Xoshiro256PlusPlus::seed_from_u64(spec.seed ^ spec.position.key()),
+            spec,
             forced,
             root,
             search: None,
@@ -128,7 +128,7 @@ impl Analysis {
     /// Perhaps draws a choice from the root's policy, flattened by the share of mistakes. So a strong level errs with a
     /// plausible move, and one that always errs plays at random.
     fn draw_mistake(&mut self, logits: &[f64]) -> Option<usize> {
-        let share = self.task.effort.mistakes;
+        let share = self.spec.effort.mistakes;
         if self.rng.random::<f64>() >= share {
             return None;
         }
@@ -139,7 +139,7 @@ impl Analysis {
     }
 
     fn start_search(&mut self) {
-        let (root, effort) = (self.root.clone(), self.task.effort);
+        let (root, effort) = (self.root.clone(), self.spec.effort);
         let settings = SearchSettings {
             simulations: effort.simulations,
             algorithm: Algorithm::Gumbel(self.settings()),
@@ -149,21 +149,21 @@ impl Analysis {
         self.search = Some(Search::with_noise(root, settings, noise));
     }
 
-    /// Returns whether the task permits each choice of `decision`, which is the root until that has been evaluated.
+    /// Returns whether the spec permits each choice of `decision`, which is the root until that has been evaluated.
     fn allowed(&self, decision: &Decision) -> Vec<bool> {
-        let (task, is_root) = (&self.task, !self.is_root_evaluated);
-        let is_restricted = task.restrictions != MoveRestrictions::default()
-            && decision.decider() == task.position.to_move();
+        let (spec, is_root) = (&self.spec, !self.is_root_evaluated);
+        let is_restricted = spec.restrictions != MoveRestrictions::default()
+            && decision.decider() == spec.position.to_move();
         let mut allowed = match is_restricted {
-            true => task.restrictions.allowed(decision, is_root),
+            true => spec.restrictions.allowed(decision, is_root),
             false => vec![true; decision.choices().len()],
         };
-        if is_root && task.effort.is_gentle {
+        if is_root && spec.effort.is_gentle {
             narrow(&mut allowed, |index| !is_ambush(decision, index));
         }
         if is_root {
             narrow(&mut allowed, |index| {
-                let mut candidates = task.candidates.iter();
+                let mut candidates = spec.candidates.iter();
                 candidates
                     .any(|action| decision.choice_toward(*action) == decision.choices()[index])
             });
@@ -174,7 +174,7 @@ impl Analysis {
     /// The numbers in which a CPU should evaluate. A search gains more from the speed of 8 bits than it loses. Without
     /// one, the answer shows the network's outputs, which people compare with those of another runtime.
     pub fn precision(&self) -> CpuPrecision {
-        if self.task.effort.simulations > 0 {
+        if self.spec.effort.simulations > 0 {
             CpuPrecision::Int8
         } else {
             CpuPrecision::F32
@@ -183,7 +183,7 @@ impl Analysis {
 
     /// Makes the analysis end as soon as it has a move.
     pub fn stop(&mut self) {
-        self.task.effort.time = Some(Duration::ZERO);
+        self.spec.effort.time = Some(Duration::ZERO);
     }
 
     /// Runs until evaluations are needed or a limit is reached. `elapsed` is the time since the move was asked for.
@@ -191,7 +191,7 @@ impl Analysis {
         let Some(search) = &mut self.search else {
             return Step::Done;
         };
-        if self.task.effort.time.is_some_and(|time| elapsed >= time) {
+        if self.spec.effort.time.is_some_and(|time| elapsed >= time) {
             search.stop();
         }
         search.step()
@@ -268,7 +268,7 @@ impl Analysis {
         let mut order: Vec<_> = (0..slide.choices().len()).collect();
         order.sort_by_key(|index| Some(&slide.choices()[*index]) != expected);
         let limits = self.settings().final_check(simulations);
-        if self.task.effort.simulations > 0
+        if self.spec.effort.simulations > 0
             && let Sifted::Safe(kept) | Sifted::Winning(kept) = slide.sift(&order, limits)
         {
             order = kept;
@@ -277,14 +277,14 @@ impl Analysis {
     }
 
     fn settings(&self) -> GumbelSettings {
-        let (usual, effort) = (GumbelSettings::default(), self.task.effort);
+        let (usual, effort) = (GumbelSettings::default(), self.spec.effort);
         // The final check follows the search and cannot be interrupted.
         let in_time = |time: Duration| CHECK_STEPS_PER_MS.saturating_mul(time.as_millis() as u64);
         GumbelSettings {
             deepens: effort.deepens,
             check_steps: effort.time.map_or(u64::MAX, in_time).min(usual.check_steps),
             // The proof does not know which moves the player may make in its next turn.
-            forces_wins: self.task.restrictions == MoveRestrictions::default(),
+            forces_wins: self.spec.restrictions == MoveRestrictions::default(),
             ..usual
         }
     }
@@ -294,7 +294,7 @@ impl Analysis {
         if let Some(only) = self.forced.first() {
             return vec![(*only, 1.0)];
         }
-        let legal = self.task.position.legal_actions();
+        let legal = self.spec.position.legal_actions();
         let groups =
             legal.chunk_by(|a, b| self.root.choice_toward(*a) == self.root.choice_toward(*b));
         let shares = groups.zip(policy).flat_map(|(group, probability)| {

@@ -160,7 +160,7 @@ impl RowStream {
             block
         };
         let (sender, receiver) = sync_channel(1);
-        // A panic that left this task would abort the process. Nobody receives the block if the caller has panicked.
+        // A panic that left this closure would abort the process. Nobody receives the block if the caller has panicked.
         self.pool
             .spawn(move || drop(sender.send(catch_unwind(AssertUnwindSafe(build)))));
         self.ahead = Some(receiver);

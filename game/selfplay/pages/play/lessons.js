@@ -10,7 +10,7 @@ import { describeEffects } from "./words.js";
  * @typedef {object} LessonPlan
  * @property {string} title
  * @property {string} setup the moves before the lesson
- * @property {string} task
+ * @property {string} heading
  * @property {string} rule
  * @property {string} solution one way to do it, for hints
  * @property {(turn: Step[]) => boolean} isSolvedBy
@@ -23,7 +23,7 @@ const PLANS = [
   {
     title: "Moving",
     setup: "",
-    task: "Place rings, then move them",
+    heading: "Place rings, then move them",
     rule: "Choose any cell and put up to three rings on it. That stack then moves in a straight line, at least as many cells as it has rings.",
     solution: "P29x2 M29-32",
     isSolvedBy: () => true,
@@ -34,7 +34,7 @@ const PLANS = [
   {
     title: "Markers",
     setup: "P29x1 M29-27 P30x1 M30-4 P27x1",
-    task: "Pass over both markers",
+    heading: "Pass over both markers",
     rule: "Passing over another player's marker makes it yours. Passing over your own makes it your territory, for good. 31 cells of territory win.",
     solution: "M27-32",
     isSolvedBy: (turn) => totalEffects(turn).turned > 0 && totalEffects(turn).gained > 0,
@@ -44,7 +44,7 @@ const PLANS = [
   {
     title: "Capturing",
     setup: "P27x1 M27-28 P47x1 M47-30 sc P28x1",
-    task: "Jump over the orange ring",
+    heading: "Jump over the orange ring",
     rule: "A stack captures by jumping over another. Its cap, the rings of one colour at its top, must be at least as high as the other's.",
     solution: "C28x30-32",
     isSolvedBy: (turn) => totalEffects(turn).captured > 0,
@@ -54,7 +54,7 @@ const PLANS = [
   {
     title: "Lines",
     setup: "P28x1 M28-29 P1x1 M1-2 sp M29-30 sp M2-3 sp M30-31 sp M3-9 P31x1",
-    task: "Leave a fourth marker in the row",
+    heading: "Leave a fourth marker in the row",
     rule: "Four of your markers in a row are a line, which becomes your territory. Move the stack away, and its marker completes this one.",
     solution: "M31-48 L28,29,30,31 EL48",
     isSolvedBy: (turn) => turn.some(({ move }) => move.startsWith("L")),
@@ -64,7 +64,7 @@ const PLANS = [
   {
     title: "Regions",
     setup: "P11x1 M11-19 P56x2 M56-26 sp M19-28 P25x1 M25-17 sp M28-36 sp M17-10 sp M36-43 sp M10-9 P43x1",
-    task: "Close the wall and take the corner",
+    heading: "Close the wall and take the corner",
     rule: "Markers can wall off a region. If some player has no stack in it, you may take it with its wall and its rings. Move the stack to close this one.",
     solution: "M43-46 T18,26-27,35 ET46",
     isSolvedBy: (turn) => turn.some(({ move }) => move.startsWith("T")),
@@ -129,7 +129,7 @@ export class Lesson extends Table {
     if (this.obstacle) return this.#verdict();
     const prompt = { ...super.prompt, news: "" };
     const isUntouched = !this.#turn.length && !this.entry.hasBegun;
-    return isUntouched ? { ...prompt, heading: this.plan.task, text: this.plan.rule } : prompt;
+    return isUntouched ? { ...prompt, heading: this.plan.heading, text: this.plan.rule } : prompt;
   }
 
   /** @returns {Prompt} */

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use riftmesh_api::play::MoveRequest;
-use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisTask};
+use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisSpec};
 use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_learning::{Backend, CpuPrecision};
 use riftmesh_rules::diagram::{ColourMode, Diagram};
@@ -166,8 +166,8 @@ impl<'a> EngineSession<'a> {
             (self.say)(&format!("info seat {seat} forced {skipped}"));
         }
         let effort = limits.effort((TREE_CELLS_MAX / position.geometry().cells()) as u32);
-        let task = AnalysisTask::new(position.clone(), effort, self.options.seed);
-        let mut analysis = Analysis::new(task);
+        let spec = AnalysisSpec::new(position.clone(), effort, self.options.seed);
+        let mut analysis = Analysis::new(spec);
         let (start, mut next_info, mut reported) = (Instant::now(), INFO_INTERVAL, 0);
         while analysis.step(start.elapsed()) == Step::Evaluate {
             let evaluations = evaluator.evaluate(&analysis.leaves().collect::<Vec<_>>());

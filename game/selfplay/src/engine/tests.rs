@@ -10,7 +10,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use riftmesh_api::play::MoveRequest;
 use riftmesh_learning::Backend;
-use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisSpec, SearchEffort};
 use riftmesh_rules::{Action, Position, RuleOptions, VictoryRule, notation};
 use riftmesh_search::{Evaluator, Step, UniformEvaluator};
 
@@ -32,8 +32,8 @@ pub fn random_game(configuration: &str, seed: u64) -> Vec<(Position, Action)> {
 }
 
 /// Runs an analysis in which each evaluation takes a millisecond.
-fn analyse(task: AnalysisTask) -> AnalysisResult {
-    let (mut analysis, mut elapsed) = (Analysis::new(task), Duration::ZERO);
+fn analyse(spec: AnalysisSpec) -> AnalysisResult {
+    let (mut analysis, mut elapsed) = (Analysis::new(spec), Duration::ZERO);
     while analysis.step(elapsed) == Step::Evaluate {
         let evaluations = UniformEvaluator.evaluate(&analysis.leaves().collect::<Vec<_>>());
         elapsed += Duration::from_millis(evaluations.len() as u64);
@@ -62,7 +62,7 @@ fn every_position_gets_a_legal_line_and_whole_distributions() {
     for (seed, level) in seeds.zip(1..=7) {
         for (mut position, _) in random_game("square8_4p", seed) {
             let effort = effort_of(level).unwrap();
-            let result = analyse(AnalysisTask::new(position.clone(), effort, seed));
+            let result = analyse(AnalysisSpec::new(position.clone(), effort, seed));
             let (moves, shares): (Vec<_>, Vec<f32>) = result.probabilities.into_iter().unzip();
             assert_eq!(moves, position.legal_actions());
             for shares in [shares, result.values] {
@@ -83,16 +83,16 @@ fn excluded_moves_are_never_played() {
     let mut captures = 0;
     for (position, played) in (0..3).flat_map(|seed| random_game("hex8_2p", seed)) {
         for level in [1, 6] {
-            let mut task = AnalysisTask::new(position.clone(), effort_of(level).unwrap(), 1);
+            let mut spec = AnalysisSpec::new(position.clone(), effort_of(level).unwrap(), 1);
             if position.legal_actions().contains(&Action::SkipCapture) {
                 captures += 1;
-                let mut task = task.clone();
-                task.restrictions.must_capture = true;
-                assert_ne!(analyse(task).line[0], Action::SkipCapture);
+                let mut spec = spec.clone();
+                spec.restrictions.must_capture = true;
+                assert_ne!(analyse(spec).line[0], Action::SkipCapture);
             }
             if matches!(played, Action::Move { .. }) {
-                task.candidates = vec![played];
-                assert_eq!(analyse(task).line[0], played);
+                spec.candidates = vec![played];
+                assert_eq!(analyse(spec).line[0], played);
             }
         }
     }
@@ -105,8 +105,8 @@ fn the_lowest_levels_do_not_wall_a_beginner_off() {
     let text = "RR1;square8;2;A;1;TP;-;a;0::0:0;0;16,1,0/17,0,0;0:1,44:2;1,8/;/";
     let position = Position::parse_partial(text, RuleOptions::default()).unwrap();
     let takes = |level, seed| {
-        let task = AnalysisTask::new(position.clone(), effort_of(level).unwrap(), seed);
-        analyse(task).line[0] != Action::SkipTerritory
+        let spec = AnalysisSpec::new(position.clone(), effort_of(level).unwrap(), seed);
+        analyse(spec).line[0] != Action::SkipTerritory
     };
     assert!((1..=4).all(|level| (0..20).all(|seed| !takes(level, seed))));
     assert!(takes(7, 0));
@@ -128,7 +128,7 @@ fn a_time_limit_keeps_every_simulation() {
             deepens: true,
             ..SearchEffort::default()
         };
-        let simulations = analyse(AnalysisTask::new(start.clone(), effort, 1)).simulations;
+        let simulations = analyse(AnalysisSpec::new(start.clone(), effort, 1)).simulations;
         assert!(expected.contains(&simulations), "{simulations} in {ms} ms");
     }
 }

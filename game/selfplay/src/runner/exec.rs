@@ -203,11 +203,11 @@ fn parse(line: &str) -> anyhow::Result<Event> {
     })
 }
 
-/// Runs `task` on a new thread and sends its result to the main thread.
+/// Runs `work` on a new thread and sends its result to the main thread.
 fn spawn(
     name: &str,
     sender: &SyncSender<Event>,
-    task: impl FnOnce() -> Event + Send + 'static,
+    work: impl FnOnce() -> Event + Send + 'static,
 ) -> std::io::Result<()> {
     let sender = sender.clone();
     // Search, training and the kernel compiler recurse and keep arrays on the stack; be generous.
@@ -215,7 +215,7 @@ fn spawn(
         .name(name.to_owned())
         .stack_size(64 << 20);
     // The main thread may already be exiting.
-    thread.spawn(move || drop(sender.send(task()))).map(drop)
+    thread.spawn(move || drop(sender.send(work()))).map(drop)
 }
 
 fn work(assignment: &Assignment, mut node: ToNode, stop: &AtomicBool) -> ChildLine {

@@ -9,7 +9,7 @@ use riftmesh_api::play::{
 };
 use riftmesh_httpd::answer::json;
 use riftmesh_httpd::error::ApiError;
-use riftmesh_learning::matches::analysis::AnalysisTask;
+use riftmesh_learning::matches::analysis::AnalysisSpec;
 use riftmesh_play::game::{play_forced, position_of};
 use riftmesh_play::moves::{effort, move_answer, parse_positions, position_count, prediction};
 use serde::Serialize;
@@ -33,8 +33,8 @@ pub async fn choose_move(call: ServeCall, request: Request) -> Result<Response, 
         play_forced(&mut position).map_err(invalid_position)?;
     }
     let seed = request.seed.unwrap_or_else(rand::random);
-    let task = AnalysisTask::new(position.clone(), effort, seed);
-    let (result, model) = call.search(task).await?;
+    let spec = AnalysisSpec::new(position.clone(), effort, seed);
+    let (result, model) = call.search(spec).await?;
     let territory = match wants_territory {
         true => Some(call.territory(&position, seed).await?),
         false => None,

@@ -9,7 +9,7 @@ use crate::routes::play::try_later;
 use axum::http::StatusCode;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_learning::Backend;
-use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask};
+use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisSpec};
 use riftmesh_play::models::LoadedModel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -40,12 +40,12 @@ pub struct SearchPool {
 }
 
 struct ThreadHandle {
-    /// Bounded by the places that the tasks hold.
-    queue: Sender<(AnalysisTask, TaskContext)>,
+    /// Bounded by the places that the analyses hold.
+    queue: Sender<(AnalysisSpec, CallContext)>,
     load: Arc<AtomicUsize>,
 }
 
-pub(super) struct TaskContext {
+pub(super) struct CallContext {
     /// The model at the request's arrival. A new champion does not affect a running search.
     pub model: Arc<LoadedModel>,
     pub arrived: Instant,
@@ -53,10 +53,10 @@ pub(super) struct TaskContext {
     pub reservation: Reservation,
 }
 
-/// A task's share of the queue and of its thread's load, released on drop.
+/// An analysis's share of the queue and of its thread's load, released on drop.
 pub(super) struct Reservation {
     load: Arc<AtomicUsize>,
-    /// The size of the task's tree, in simulations times cells.
+    /// The size of its tree, in simulations times cells.
     pub cells: usize,
     _places: Arc<OwnedSemaphorePermit>,
 }
@@ -72,10 +72,10 @@ impl SearchPool {
     pub fn start(threads: usize, capacity: u32, backend: Backend) -> std::io::Result<Self> {
         let counters = Arc::<PoolCounters>::default();
         let start = |_| {
-            let ((queue, tasks), counters) = (channel(), Arc::clone(&counters));
+            let ((queue, inbox), counters) = (channel(), Arc::clone(&counters));
             std::thread::Builder::new()
                 .name("search".to_owned())
-                .spawn(move || worker::run(&tasks, backend, &counters))?;
+                .spawn(move || worker::run(&inbox, backend, &counters))?;
             Ok(ThreadHandle {
                 queue,
                 load: Arc::default(),
@@ -93,20 +93,20 @@ impl SearchPool {
         })
     }
 
-    /// Returns the results of one request's tasks, in order. Dropping the future abandons them. Fails with status 503
-    /// if the queue is full or the deadline passes, and 500 if an evaluation fails.
+    /// Returns the results of one request's analyses, in order. Dropping the future abandons them. Fails with status
+    /// 503 if the queue is full or the deadline passes, and 500 if an evaluation fails.
     pub async fn analyse(
         &self,
-        tasks: Vec<(Arc<LoadedModel>, AnalysisTask)>,
+        specs: Vec<(Arc<LoadedModel>, AnalysisSpec)>,
         arrived: Instant,
     ) -> Result<Vec<AnalysisResult>, ApiError> {
-        let needed = tasks.len().div_ceil(POSITIONS_PER_PLACE) as u32;
+        let needed = specs.len().div_ceil(POSITIONS_PER_PLACE) as u32;
         let places = Arc::new(self.take_places(needed.min(self.capacity))?);
-        let mut replies = Vec::with_capacity(tasks.len());
-        for (model, task) in tasks {
+        let mut replies = Vec::with_capacity(specs.len());
+        for (model, spec) in specs {
             let load = |thread: &&ThreadHandle| thread.load.load(Ordering::Relaxed);
             let thread = self.threads.iter().min_by_key(load).ok_or_else(failed)?;
-            let cells = (task.effort.simulations as usize + 1) * task.position.geometry().cells();
+            let cells = (spec.effort.simulations as usize + 1) * spec.position.geometry().cells();
             thread.load.fetch_add(cells, Ordering::Relaxed);
             let reservation = Reservation {
                 load: Arc::clone(&thread.load),
@@ -114,13 +114,13 @@ impl SearchPool {
                 _places: Arc::clone(&places),
             };
             let (reply, result) = oneshot::channel();
-            let context = TaskContext {
+            let context = CallContext {
                 model,
                 arrived,
                 reply,
                 reservation,
             };
-            thread.queue.send((task, context)).map_err(|_| failed())?;
+            thread.queue.send((spec, context)).map_err(|_| failed())?;
             replies.push(result);
         }
         let results = in_time(arrived, futures::future::try_join_all(replies)).await?;

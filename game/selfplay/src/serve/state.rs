@@ -11,7 +11,7 @@ use axum::http::request::Parts;
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::play::ServedModel;
 use riftmesh_httpd::error::ApiError;
-use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisSpec, SearchEffort};
 use riftmesh_play::models::{LoadedModel, ModelSet};
 use riftmesh_play::moves::limit_effort;
 use riftmesh_play::territory::expected_territory;
@@ -89,25 +89,25 @@ impl ServeCall {
     /// Fails with status 403 if the effort exceeds the limit, 404 without a model, or as [`SearchPool::analyse`] does.
     pub async fn search(
         &self,
-        mut task: AnalysisTask,
+        mut spec: AnalysisSpec,
     ) -> Result<(AnalysisResult, ServedModel), ApiError> {
-        limit_effort(&mut task.effort, self.simulations_max).map_err(|message| {
+        limit_effort(&mut spec.effort, self.simulations_max).map_err(|message| {
             ApiError::new(StatusCode::FORBIDDEN, "too-many-simulations", message)
         })?;
-        let model = self.model(&task.position)?;
-        let tasks = vec![(Arc::clone(model), task)];
-        let mut results = self.state.pool.analyse(tasks, self.arrived).await?;
+        let model = self.model(&spec.position)?;
+        let specs = vec![(Arc::clone(model), spec)];
+        let mut results = self.state.pool.analyse(specs, self.arrived).await?;
         Ok((results.remove(0), model.label.clone()))
     }
 
     /// Evaluates positions without a search.
     pub async fn evaluate(&self, positions: &[Position]) -> Result<Vec<AnalysisResult>, ApiError> {
-        let mut tasks = Vec::new();
+        let mut specs = Vec::new();
         for position in positions {
-            let task = AnalysisTask::new(position.clone(), SearchEffort::default(), 0);
-            tasks.push((Arc::clone(self.model(position)?), task));
+            let spec = AnalysisSpec::new(position.clone(), SearchEffort::default(), 0);
+            specs.push((Arc::clone(self.model(position)?), spec));
         }
-        self.state.pool.analyse(tasks, self.arrived).await
+        self.state.pool.analyse(specs, self.arrived).await
     }
 
     /// Estimates who will own each cell.

@@ -7,13 +7,13 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Weak};
 
 use riftmesh_learning::device::choice::panic_text;
-use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask};
+use riftmesh_learning::matches::analysis::{Analysis, AnalysisSpec};
 use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_learning::{Backend, CpuPrecision};
 use riftmesh_play::models::LoadedModel;
 use riftmesh_search::Step;
 
-use super::pool::{PoolCounters, TaskContext};
+use super::pool::{CallContext, PoolCounters};
 use crate::engine::TREE_CELLS_MAX;
 
 const RUNNING_MAX: usize = 256;
@@ -23,7 +23,7 @@ const GPU_BATCH_CELLS: usize = 1_024 * 64;
 
 struct Running {
     analysis: Box<Analysis>,
-    context: TaskContext,
+    context: CallContext,
 }
 
 struct SearchThread<'a> {
@@ -34,9 +34,9 @@ struct SearchThread<'a> {
     evaluators: Vec<(Weak<LoadedModel>, CpuPrecision, Box<dyn CountingEvaluator>)>,
 }
 
-/// Answers tasks until the channel closes.
+/// Runs analyses until the channel closes.
 pub(super) fn run(
-    tasks: &Receiver<(AnalysisTask, TaskContext)>,
+    inbox: &Receiver<(AnalysisSpec, CallContext)>,
     backend: Backend,
     counters: &PoolCounters,
 ) {
@@ -47,23 +47,23 @@ pub(super) fn run(
         evaluators: Vec::new(),
     };
     // A network whose outputs are not finite makes the search panic. That fails its batch, and the others go on.
-    while let Err(panic) = catch_unwind(AssertUnwindSafe(|| thread.serve(tasks))) {
+    while let Err(panic) = catch_unwind(AssertUnwindSafe(|| thread.serve(inbox))) {
         tracing::error!("a search failed: {}", panic_text(panic.as_ref()));
         thread.evaluators.clear();
     }
 }
 
 impl SearchThread<'_> {
-    fn serve(&mut self, tasks: &Receiver<(AnalysisTask, TaskContext)>) {
+    fn serve(&mut self, inbox: &Receiver<(AnalysisSpec, CallContext)>) {
         loop {
             if self.running.is_empty() {
-                let Ok(task) = tasks.recv() else { return };
-                self.start(task);
+                let Ok(next) = inbox.recv() else { return };
+                self.start(next);
             }
             while self.has_room()
-                && let Ok(task) = tasks.try_recv()
+                && let Ok(next) = inbox.try_recv()
             {
-                self.start(task);
+                self.start(next);
             }
             let mut batch = self.next_batch();
             self.evaluate(&mut batch);
@@ -77,8 +77,8 @@ impl SearchThread<'_> {
         self.running.len() < RUNNING_MAX && cells.sum::<usize>() < TREE_CELLS_MAX
     }
 
-    fn start(&mut self, (task, context): (AnalysisTask, TaskContext)) {
-        let analysis = Box::new(Analysis::new(task));
+    fn start(&mut self, (spec, context): (AnalysisSpec, CallContext)) {
+        let analysis = Box::new(Analysis::new(spec));
         self.running.push_back(Running { analysis, context });
     }
 

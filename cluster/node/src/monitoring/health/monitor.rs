@@ -1,4 +1,4 @@
-//! A voter's view of the cluster's problems, shared by `status`, the metrics and the background tasks.
+//! A voter's view of the cluster's problems, shared by `status`, the metrics and the background loops.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};

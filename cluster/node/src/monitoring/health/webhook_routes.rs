@@ -63,7 +63,7 @@ async fn send(State(sender): State<Arc<Sender>>, Json(()): Json<()>) -> Answer<S
     let message = webhook
         .format(settings.format)
         .render_test(&voter.health.cluster(), name);
-    // A task of its own keeps the turn if the caller hangs up.
+    // A tokio task of its own keeps the turn if the caller hangs up.
     let delivery = tokio::spawn(async move {
         let _turn = turn;
         webhook.deliver(message).await

@@ -1,7 +1,7 @@
 //! Keeps the end of the process's log for `node logs`.
 //!
 //! Lines go to memory, so that logging never waits for the data directory's disk and can be read when that is full. A
-//! task copies them to the folder `logs`, from which the next run reads them back.
+//! loop copies them to the folder `logs`, from which the next run reads them back.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -89,7 +89,7 @@ pub fn last(count: u16) -> Vec<String> {
     RING.lock().last(count.into())
 }
 
-/// Reads back the lines of earlier runs from a locked data directory, and returns the task that saves new ones.
+/// Reads back the lines of earlier runs from a locked data directory, and returns the loop that saves new ones.
 pub fn keep_in(data: &Path) -> impl Future<Output = ()> + use<> {
     let file = RotatedFile {
         dir: data.join("logs"),

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::{Path, Request};
 use riftmesh_api::play::ServedModel;
 use riftmesh_httpd::error::ApiError;
-use riftmesh_learning::matches::analysis::{AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::analysis::{AnalysisSpec, SearchEffort};
 use riftmesh_rules::{Action, Position};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -78,13 +78,13 @@ async fn search<'a>(
     let plays = |option: &Value, action| stands_for(kind, option, &position, action);
     let option_of = |action| options.iter().find(|option| plays(option, action));
     let seed = game.rng_seed.unwrap_or_else(rand::random);
-    let mut task = AnalysisTask::new(position.clone(), effort, seed);
-    task.candidates = position.legal_actions();
-    task.candidates.retain(|it| option_of(*it).is_some());
-    if task.candidates.is_empty() {
+    let mut spec = AnalysisSpec::new(position.clone(), effort, seed);
+    spec.candidates = position.legal_actions();
+    spec.candidates.retain(|it| option_of(*it).is_some());
+    if spec.candidates.is_empty() {
         return Ok(None);
     }
-    let (result, model) = call.search(task).await?;
+    let (result, model) = call.search(spec).await?;
     Ok(option_of(result.line[0]).map(|option| (option, model)))
 }
 

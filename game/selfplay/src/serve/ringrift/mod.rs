@@ -21,7 +21,7 @@ use riftmesh_base::Scope;
 use riftmesh_base::time::wall_clock;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{Access, Route, RouteMaker};
-use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisSpec, SearchEffort};
 use riftmesh_play::json::parse;
 use riftmesh_play::levels::{LEVELS, effort_of};
 use riftmesh_rules::{Action, Position};
@@ -174,9 +174,9 @@ async fn search(
     call.notices().move_asked();
     let position = game.position().map_err(invalid_position)?;
     let restrictions = game.restrictions(&position);
-    let mut task = AnalysisTask::new(position.clone(), effort, seed);
-    task.restrictions = restrictions.clone();
-    let (result, model) = call.search(task).await?;
+    let mut spec = AnalysisSpec::new(position.clone(), effort, seed);
+    spec.restrictions = restrictions.clone();
+    let (result, model) = call.search(spec).await?;
     if restrictions.leads_to_long_line(&position, result.line[0]) {
         call.notices().long_line(game);
     }

@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use riftmesh_learning::decision::{Choice, Decision};
-use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::analysis::{Analysis, AnalysisSpec, SearchEffort};
 use riftmesh_rules::{Action, Cell, CellContent, Phase, Position, Seat};
 use riftmesh_search::{Evaluation, Game, Leaf, SeatValues, Step};
 use serde::Deserialize;
@@ -154,9 +154,9 @@ fn search(
         simulations,
         ..SearchEffort::default()
     };
-    let mut analysis = Analysis::new(AnalysisTask {
+    let mut analysis = Analysis::new(AnalysisSpec {
         restrictions: game.restrictions(position),
-        ..AnalysisTask::new(position.clone(), effort, 1)
+        ..AnalysisSpec::new(position.clone(), effort, 1)
     });
     while analysis.step(Duration::ZERO) == Step::Evaluate {
         let evaluate = |leaf: Leaf<'_, Decision>| {
