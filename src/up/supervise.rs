@@ -110,7 +110,7 @@ impl Process {
                 Ok(status) => {
                     // The peers are told of a crash on the node's behalf, so that they need not wait for a timeout.
                     if !status.success()
-                        && let Err(error) = self.command.supervision.testify()
+                        && let Err(error) = self.command.supervision.announce_exit()
                     {
                         let (error, node) = (format!("{error:#}"), &self.command.name);
                         tracing::debug!(

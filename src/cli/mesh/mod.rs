@@ -78,7 +78,7 @@ pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
             print_of_node(ask, &ask.client().get("/v1/mesh/timing")?, print_timing)
         }
         MeshCommand::Leave { force, ask } => leave(*force, ask),
-        MeshCommand::Testify(args) => testify(args),
+        MeshCommand::Testify(args) => announce_exit(args),
     }
 }
 
@@ -137,7 +137,7 @@ pub struct TestifyArgs {
     json: bool,
 }
 
-fn testify(args: &TestifyArgs) -> anyhow::Result<Exit> {
+fn announce_exit(args: &TestifyArgs) -> anyhow::Result<Exit> {
     let config = args.config.as_deref().map(config_file::node).transpose()?;
     let (dir, credential, seeds) = match config {
         Some(config) => (config.dir, config.credential, config.seeds.look_up_now()),
@@ -148,7 +148,7 @@ fn testify(args: &TestifyArgs) -> anyhow::Result<Exit> {
         credential: args.credential.clone().or(credential),
         seeds,
     };
-    let heard = node.testify()?;
+    let heard = node.announce_exit()?;
     match heard {
         heard if args.json => json(&serde_json::json!({"heard": heard}))?,
         0 => eprint_line(

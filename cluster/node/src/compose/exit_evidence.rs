@@ -37,7 +37,7 @@ pub struct SupervisedNode {
 impl SupervisedNode {
     /// Announces that the node's last generation has exited, and returns the number of members that acknowledged. Fails
     /// if the node is still running or has never run.
-    pub fn testify(&self) -> anyhow::Result<usize> {
+    pub fn announce_exit(&self) -> anyhow::Result<usize> {
         let path = self.dir.join(GENERATION_FILE);
         ensure!(path.exists(), "no node has run in {}", self.dir.display());
         // The directory lock proves that the node is not running, and keeps it from starting meanwhile.
@@ -113,7 +113,7 @@ mod tests {
             seeds: Vec::new(),
         };
         let assert_refused = |why| {
-            let error = supervision.testify().unwrap_err().to_string();
+            let error = supervision.announce_exit().unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         };
         assert_refused("no node has run");

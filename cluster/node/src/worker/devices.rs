@@ -105,10 +105,10 @@ fn cooldown_range(fault: MachineFault) -> (Duration, Duration) {
 /// The replicated state counts a GPU in cooldown as idle, and so grants jobs that no other GPU has room for. They must
 /// not join a user's job, which may have reserved all memory. The loop's jobs are small and short, so they are joined.
 fn takes_jobs(devices: &[DeviceState], now: Instant) -> impl Fn(&DeviceState) -> bool + use<> {
-    let rests = move |device: &DeviceState| device.cooldown_reason(now).is_some();
-    let any_rests = devices.iter().any(rests);
+    let in_cooldown = move |device: &DeviceState| device.cooldown_reason(now).is_some();
+    let any_cooldown = devices.iter().any(in_cooldown);
     let reserves = |job: &BoundJob| !job.is_planned && job.needs.device == DeviceNeed::Cuda;
-    move |device| !(rests(device) || any_rests && device.jobs.values().any(reserves))
+    move |device| !(in_cooldown(device) || any_cooldown && device.jobs.values().any(reserves))
 }
 
 impl WorkerDevices {
@@ -151,8 +151,15 @@ impl WorkerDevices {
             let same = state.jobs.values().filter(|job| job.kind == kind).count();
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
             let is_full = kind.is_some_and(|kind| !self.has_room(state, kind));
-            let rests = state.cooldown_reason(now).is_some();
-            (rests, !takes_jobs(state), is_taken, is_full, same, slots)
+            let in_cooldown = state.cooldown_reason(now).is_some();
+            (
+                in_cooldown,
+                !takes_jobs(state),
+                is_taken,
+                is_full,
+                same,
+                slots,
+            )
         };
         let least = (0..states.len()).min_by_key(|index| load(&states[*index]));
         let index = least.unwrap_or(0);
@@ -388,14 +395,14 @@ mod tests {
         let (devices, now) = (gpus(&["cuda:0", "cuda:1", "cuda:2"]), Instant::now());
         let job = needs(DeviceNeed::Cuda);
         let bind = |token, is_planned| devices.bind(FencingToken(token), &job, is_planned, now);
-        let rest = bind(1, true).fail(MachineFault::NoDevice, "lost", now);
+        let cooldown = bind(1, true).fail(MachineFault::NoDevice, "lost", now);
         let (first, shared, second) = (bind(2, false), bind(3, true), bind(4, false));
         assert_eq!(
             [&first.name, &shared.name, &second.name],
             ["cuda:1", "cuda:2", "cuda:2"]
         );
         assert!(!devices.any_available(now));
-        assert!(devices.any_available(now + rest));
+        assert!(devices.any_available(now + cooldown));
         drop(second);
         assert!(devices.any_available(now));
         let _training = planned(&devices, 5, JobKind::Train);

@@ -99,8 +99,8 @@ impl NodeFacts {
     pub fn takes_jobs(&self) -> bool {
         let is_gone = self.gossip.state.is_some_and(gossip::is_gone);
         let waits = self.cooldown.as_ref().is_some_and(|it| it.left > Millis(0));
-        let rests = waits || self.gossip.cooldown.is_some();
-        self.session.is_some() && !is_gone && !self.draining && !rests
+        let in_cooldown = waits || self.gossip.cooldown.is_some();
+        self.session.is_some() && !is_gone && !self.draining && !in_cooldown
     }
 
     /// True if it takes jobs and is also granted some.
