@@ -151,15 +151,8 @@ impl WorkerDevices {
             let same = state.jobs.values().filter(|job| job.kind == kind).count();
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
             let is_full = kind.is_some_and(|kind| !self.has_room(state, kind));
-            let in_cooldown = state.cooldown_reason(now).is_some();
-            (
-                in_cooldown,
-                !takes_jobs(state),
-                is_taken,
-                is_full,
-                same,
-                slots,
-            )
+            let cooling = state.cooldown_reason(now).is_some();
+            (cooling, !takes_jobs(state), is_taken, is_full, same, slots)
         };
         let least = (0..states.len()).min_by_key(|index| load(&states[*index]));
         let index = least.unwrap_or(0);
