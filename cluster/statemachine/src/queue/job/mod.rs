@@ -11,7 +11,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod output;
 mod stored;
 pub(crate) mod table;
-mod task;
+mod work;
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,7 +27,7 @@ pub use ahead::SlotGroup;
 pub use granted::GrantedJob;
 pub use output::{MatchRecord, ModelRecord, Openings, Output, Player, SegmentRecord};
 pub use stored::{JobOwner, StoredJob};
-pub use task::{Task, TaskGrant, TaskSpec};
+pub use work::{Task, TaskGrant, TaskSpec};
 
 /// The kind of work. The worker agent has one runner for each.
 #[derive(
