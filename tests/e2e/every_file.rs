@@ -13,7 +13,7 @@ use riftmesh_node::peers::protocol::exchange::{Exchange, Room};
 use riftmesh_node::peers::protocol::{Request, Response};
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::files::FileClass;
-use riftmesh_statemachine::job::{self, JobKind, JobSpec, ModelRecord, SegmentRecord, TaskGrant};
+use riftmesh_statemachine::job::{self, JobKind, JobSpec, ModelRecord, SegmentRecord, WorkGrant};
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::roster::NodeRecord;
@@ -85,7 +85,7 @@ fn plant(site: &Site, class: FileClass) -> Option<Vec<u8>> {
                 steps: 1,
                 holder,
             };
-            let TaskGrant { job, token, .. } = site.grant(JobKind::Train, 200);
+            let WorkGrant { job, token, .. } = site.grant(JobKind::Train, 200);
             site.propose(Body::complete(job, token, vec![job::Output::Model(model)]));
             Some(weights)
         }
@@ -343,7 +343,7 @@ impl Site {
     }
 
     /// Gives a new job to a worker that exists only in the log.
-    fn grant(&self, kind: JobKind, priority: u8) -> TaskGrant {
+    fn grant(&self, kind: JobKind, priority: u8) -> WorkGrant {
         let (node, spec) = (RENTAL, JobSpec::plain(kind, configuration(), "{}"));
         self.propose(Body::AdmitNode(NodeRecord {
             id: node,
@@ -395,7 +395,7 @@ impl Site {
             model: None,
             holder,
         };
-        let TaskGrant { job, token, .. } = self.grant(JobKind::Selfplay, 200);
+        let WorkGrant { job, token, .. } = self.grant(JobKind::Selfplay, 200);
         self.propose(Body::complete(
             job,
             token,
@@ -412,7 +412,7 @@ impl Site {
             done: 1,
             holder,
         };
-        let TaskGrant { job, token, .. } = self.grant(JobKind::Train, 100);
+        let WorkGrant { job, token, .. } = self.grant(JobKind::Train, 100);
         self.propose(Body::Checkpoint {
             job,
             token,

@@ -20,7 +20,7 @@ use riftmesh_node::worker::handler::JobHandler;
 use riftmesh_node::workload::Workload;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::Body;
-use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
+use riftmesh_statemachine::job::{JobOwner, Work, WorkSpec};
 use riftmesh_transport::link::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +58,7 @@ struct SubmitOnce(RaftNode);
 
 impl Planner for SubmitOnce {
     fn round<'a>(&'a mut self, proposer: &'a Proposer) -> BoxFuture<'a, ()> {
-        let job = |number: u64| TaskSpec::plain(Task::Named("log".into()), number.to_string());
+        let job = |number: u64| WorkSpec::plain(Work::Named("log".into()), number.to_string());
         let jobs = (0..JOBS).map(|number| job(number).into()).collect();
         let owner = JobOwner::Planner;
         Box::pin(async move {

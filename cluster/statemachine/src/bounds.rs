@@ -83,7 +83,7 @@ pub const ARCHIVE_COPY_TIMEOUT: Millis = Millis::from_secs(600);
 pub const ARCHIVE_OUTBOX_MAX: usize = 16;
 /// The maximum number of labels of a job or a worker.
 pub const LABELS_MAX: usize = 16;
-/// The maximum number of named tasks that a worker offers.
+/// The maximum number of tasks that a worker offers.
 pub const TASKS_MAX: usize = 256;
 /// The maximum length of a label or of a tenant's name.
 pub const LABEL_BYTES_MAX: usize = 64;

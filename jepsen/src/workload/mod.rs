@@ -98,7 +98,7 @@ impl WorkloadKind {
 }
 
 /// The body of a client thread, which runs until the phase ends.
-pub type Work<'a> = fn(&mut Process<'a>, &RunPhase) -> anyhow::Result<()>;
+pub type Duty<'a> = fn(&mut Process<'a>, &RunPhase) -> anyhow::Result<()>;
 
 pub struct Clients {
     cluster: Cluster,
@@ -145,14 +145,14 @@ impl Clients {
     }
 
     /// Returns one function per client thread: those of `workloads`, scaled by `threads`, and the read probes.
-    pub fn work(&self, workloads: &[WorkloadKind], threads: usize) -> Vec<Work<'_>> {
-        let mut work: Vec<Work<'_>> = Vec::new();
+    pub fn work(&self, workloads: &[WorkloadKind], threads: usize) -> Vec<Duty<'_>> {
+        let mut work: Vec<Duty<'_>> = Vec::new();
         let mut add = |count, one| work.extend(vec![one; count]);
         let half = threads.div_ceil(2);
         for workload in workloads {
             match workload {
                 WorkloadKind::Queue => {
-                    add(2, Process::submit_until as Work<'_>);
+                    add(2, Process::submit_until as Duty<'_>);
                     add(1, Process::read_until);
                     add(1, Process::chain_until);
                     add(1, Process::delay_until);

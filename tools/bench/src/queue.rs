@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use riftmesh_node::peers::client::{NodeClient, deadlines};
-use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
+use riftmesh_statemachine::job::{JobOwner, Work, WorkSpec};
 use riftmesh_statemachine::{Body, Reply};
 
 use crate::cluster::{BenchCluster, TASK};
@@ -32,7 +32,7 @@ pub async fn rate(plan: &Plan, slots: u16, folder: &Path) -> anyhow::Result<Figu
 }
 
 async fn submit_batch(user: &NodeClient) -> anyhow::Result<()> {
-    let job = |_| TaskSpec::plain(Task::Named(TASK.into()), PAYLOAD).into();
+    let job = |_| WorkSpec::plain(Work::Named(TASK.into()), PAYLOAD).into();
     let body = Body::SubmitTasks {
         owner: JobOwner::User,
         jobs: (0..BATCH).map(job).collect(),

@@ -1,6 +1,6 @@
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::bounds::ARCHIVE_BATCH_JOBS;
-use riftmesh_statemachine::job::{JobOwner, JobPhase, Task, TaskSpec};
+use riftmesh_statemachine::job::{JobOwner, JobPhase, Work, WorkSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::script::{
     ArchiveFiles, apply_one, copy_archive, end_one_job, ended_jobs,
@@ -124,7 +124,7 @@ fn the_tenant_filter_reaches_into_the_archive() {
 }
 
 fn end_one_task(state: &mut State) -> JobId {
-    let mut spec = TaskSpec::plain(Task::Named("resize".into()), "{}");
+    let mut spec = WorkSpec::plain(Work::Named("resize".into()), "{}");
     spec.setup = Some(Box::new(TaskSetup::default()));
     let (owner, jobs) = (JobOwner::User, vec![spec.into()]);
     let Reply::Submitted { jobs } = apply_one(state, Body::SubmitTasks { owner, jobs }) else {

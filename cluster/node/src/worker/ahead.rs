@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use riftmesh_statemachine::bounds::{AHEAD_JOBS_MAX, FAULTS_BEFORE_COOLDOWN};
-use riftmesh_statemachine::job::{GrantedJob, SlotGroup, TaskGrant};
+use riftmesh_statemachine::job::{GrantedJob, SlotGroup, WorkGrant};
 use tokio::time::Instant;
 
 /// The work that each free slot gets with one claim.
@@ -84,7 +84,7 @@ impl Lookahead {
     }
 
     /// Removes the jobs that have waited too long, and those that `is_unwanted`.
-    pub fn take(&mut self, is_unwanted: impl Fn(&TaskGrant) -> bool) -> Vec<GrantedJob> {
+    pub fn take(&mut self, is_unwanted: impl Fn(&WorkGrant) -> bool) -> Vec<GrantedJob> {
         let goes = |(granted, since): &(GrantedJob, Instant)| {
             since.elapsed() >= WAIT_MAX || is_unwanted(&granted.grant)
         };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use riftmesh_base::FencingToken;
 use riftmesh_base::mutex::Mutex;
-use riftmesh_statemachine::job::{DeviceNeed, JobKind, Needs, TaskSpec};
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, Needs, WorkSpec};
 
 use super::warm::WarmRunner;
 use super::wire::DeviceTotals;
@@ -58,7 +58,7 @@ struct DeviceState {
 
 #[derive(Debug, Clone, Copy)]
 pub struct BoundJob {
-    /// `None` for a named task.
+    /// `None` for a task.
     pub kind: Option<JobKind>,
     pub needs: Needs,
     /// True for a job that the workload's planner submitted.
@@ -138,7 +138,7 @@ impl WorkerDevices {
     pub fn bind(
         self: &Arc<Self>,
         token: FencingToken,
-        spec: &TaskSpec,
+        spec: &WorkSpec,
         is_planned: bool,
         now: Instant,
     ) -> BoundDevice {
@@ -338,13 +338,13 @@ pub(super) const ONE_OF_EACH_KIND: GpuSharing = GpuSharing {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_statemachine::job::Task;
+    use riftmesh_statemachine::job::Work;
 
     use super::*;
     use crate::worker::JobProgram;
 
-    fn spec(kind: JobKind, device: DeviceNeed) -> TaskSpec {
-        let mut spec = TaskSpec::plain(Task::BuiltIn(kind, "hex8_2p".parse().unwrap()), "{}");
+    fn spec(kind: JobKind, device: DeviceNeed) -> WorkSpec {
+        let mut spec = WorkSpec::plain(Work::BuiltIn(kind, "hex8_2p".parse().unwrap()), "{}");
         spec.needs.device = device;
         spec
     }
@@ -355,7 +355,7 @@ mod tests {
         devices.bind(FencingToken(token), &spec, true, Instant::now())
     }
 
-    fn needs(device: DeviceNeed) -> TaskSpec {
+    fn needs(device: DeviceNeed) -> WorkSpec {
         spec(JobKind::Evaluate, device)
     }
 

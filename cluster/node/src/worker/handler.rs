@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::{BlobHash, Millis, NodeId};
-use riftmesh_statemachine::job::{Output, TaskGrant};
+use riftmesh_statemachine::job::{Output, WorkGrant};
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use crate::peers::client::NodeClient;
 
 #[derive(Clone, Copy)]
 pub struct LocalJob<'a> {
-    pub grant: &'a TaskGrant,
+    pub grant: &'a WorkGrant,
     pub node: NodeId,
     pub client: &'a NodeClient,
     pub blobs: &'a BlobAccess,

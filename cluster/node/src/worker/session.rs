@@ -340,7 +340,7 @@ mod tests {
     use std::assert_matches;
 
     use riftmesh_statemachine::bounds::FAULTS_BEFORE_COOLDOWN;
-    use riftmesh_statemachine::job::{JobKind, Task, TaskSpec};
+    use riftmesh_statemachine::job::{JobKind, Work, WorkSpec};
     use riftmesh_statemachine::roster::abilities::Abilities;
     use riftmesh_statemachine::task::{ArrayMember, TaskSetup};
     use riftmesh_transport::link::BoxFuture;
@@ -369,7 +369,7 @@ mod tests {
     }
 
     fn member(index: u32, slots: u16) -> GrantedJob {
-        let mut spec = TaskSpec::plain(Task::Named("t".into()), "{}");
+        let mut spec = WorkSpec::plain(Work::Named("t".into()), "{}");
         let member = Some(ArrayMember {
             array: JobId(0),
             index,
@@ -414,7 +414,7 @@ mod tests {
     async fn a_slot_is_inherited_only_within_its_task_and_tenant() {
         let mut session = session();
         let (mut other_task, mut other_tenant) = (member(2, 0), member(3, 0));
-        other_task.grant.spec.task = Task::Named("other".into());
+        other_task.grant.spec.task = Work::Named("other".into());
         other_tenant.grant.spec.setup.as_mut().unwrap().tenant = "other".to_owned();
         session.exchanged(answer(&[other_task, other_tenant, member(4, 0)]));
         let next = run_member(&mut session, GrantSignal::Save).await;
@@ -482,7 +482,7 @@ mod tests {
         let sharing = crate::worker::devices::ONE_OF_EACH_KIND;
         let devices = Arc::new(WorkerDevices::new(&[runner]).shared_by(sharing));
         let (token, now) = (FencingToken(2), Instant::now());
-        let spec = TaskSpec::plain(Task::BuiltIn(JobKind::Train, "test".parse().unwrap()), "{}");
+        let spec = WorkSpec::plain(Work::BuiltIn(JobKind::Train, "test".parse().unwrap()), "{}");
         let _training = devices.bind(FencingToken(1), &spec, true, now.into_std());
         let device = devices.bind(token, &spec, false, now.into_std());
         let mut session = session();

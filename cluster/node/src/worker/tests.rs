@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use riftmesh_base::limits::SESSION_TTL;
 use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, NodeId, Seed};
-use riftmesh_statemachine::job::{Grant, JobSpec, MatchRecord, Output, Player, TaskSpec};
+use riftmesh_statemachine::job::{Grant, JobSpec, MatchRecord, Output, Player, WorkSpec};
 use riftmesh_statemachine::roster::Role;
 use riftmesh_storage::BlobStore;
 use riftmesh_transport::MemoryNetwork;
@@ -137,7 +137,7 @@ impl JobHandler for JobProgram {
 }
 
 /// Returns the grant of the job that has the number of its token.
-pub fn granted(token: FencingToken, spec: TaskSpec) -> GrantedJob {
+pub fn granted(token: FencingToken, spec: WorkSpec) -> GrantedJob {
     GrantedJob {
         grant: Grant {
             job: JobId(token.0),

@@ -167,7 +167,7 @@ impl From<Cause> for Refusal {
             Cause::GpuMemoryWithoutDevice => {
                 Invalid("a job that needs GPU memory must ask for a CUDA device".to_owned())
             }
-            Cause::OutputOfTask => Invalid("a named task has no outputs".to_owned()),
+            Cause::OutputOfTask => Invalid("a task has no outputs".to_owned()),
             Cause::InvalidSetup => Invalid("the job's terms do not suit a user's task".to_owned()),
             Cause::NoOutput { job } => Invalid(format!(
                 "{job} is no single task of this tenant, so its output cannot be an input"

@@ -10,7 +10,7 @@ use crate::cause::{Cause, Quantity};
 use crate::display::{list, ordered};
 use crate::form::added;
 use crate::legacy::level8;
-use crate::queue::job::{JobOwner, StoredJob, TaskSpec};
+use crate::queue::job::{JobOwner, StoredJob, WorkSpec};
 use crate::queue::order::Ordered;
 use crate::queue::purpose::JobPurpose;
 use crate::queue::terms::{JobRequest, Terms};
@@ -42,7 +42,7 @@ pub struct NewJob {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTask {
-    pub spec: TaskSpec,
+    pub spec: WorkSpec,
     #[serde(default, skip_serializing_if = "Terms::is_default")]
     pub terms: Terms,
     /// The job's options, at most one of each kind.
@@ -62,8 +62,8 @@ impl NewTask {
     }
 }
 
-impl From<TaskSpec> for NewTask {
-    fn from(spec: TaskSpec) -> Self {
+impl From<WorkSpec> for NewTask {
+    fn from(spec: WorkSpec) -> Self {
         Self {
             spec,
             terms: Terms::default(),

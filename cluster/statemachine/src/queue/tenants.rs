@@ -13,7 +13,7 @@ use crate::effect::Effect;
 use crate::legacy::level8::stride::Stride;
 use crate::queue::job::class::Class;
 use crate::queue::job::lifecycle::{check_full, check_name, check_sum};
-use crate::queue::job::{DeviceNeed, TaskSpec};
+use crate::queue::job::{DeviceNeed, WorkSpec};
 use crate::queue::terms::{TenantShare, Terms};
 use crate::reply::{Replied, Reply};
 use crate::state::State;
@@ -48,7 +48,7 @@ impl State {
     }
 
     /// Checks that new jobs fit their tenants' shares and the limits on tenants and classes.
-    pub(crate) fn check_shares(&self, fresh: &[(&TaskSpec, &Terms)]) -> Result<(), Cause> {
+    pub(crate) fn check_shares(&self, fresh: &[(&WorkSpec, &Terms)]) -> Result<(), Cause> {
         let mut jobs: BTreeMap<&str, u64> = BTreeMap::new();
         let mut classes = BTreeSet::new();
         for (spec, terms) in fresh {
@@ -82,7 +82,7 @@ impl State {
     }
 }
 
-pub(crate) fn check_terms(spec: &TaskSpec, terms: &Terms) -> Result<(), Cause> {
+pub(crate) fn check_terms(spec: &WorkSpec, terms: &Terms) -> Result<(), Cause> {
     if !terms.tenant.is_empty() {
         check_label(NameKind::Tenant, &terms.tenant)?;
     }

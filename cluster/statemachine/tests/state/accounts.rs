@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use riftmesh_base::{JobId, Millis};
-use riftmesh_statemachine::job::{JobKind, JobSpec, JobState, TaskGrant};
+use riftmesh_statemachine::job::{JobKind, JobSpec, JobState, WorkGrant};
 use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, TenantShare, Terms};
@@ -15,7 +15,7 @@ use crate::common::{apply_quickly, assert_survives_a_snapshot, claim, entry, nam
 /// One worker, whose jobs take as many seconds as their payloads say.
 struct Cluster {
     state: State,
-    running: Vec<(Millis, TaskGrant)>,
+    running: Vec<(Millis, WorkGrant)>,
 }
 
 impl Cluster {
@@ -73,7 +73,7 @@ impl Cluster {
             entry(&mut self.state, Millis(1_000), Vec::new());
             let now = self.state.now();
             let ended: Vec<_> = self.running.extract_if(.., |run| run.0 <= now).collect();
-            for (_, TaskGrant { job, token, .. }) in ended {
+            for (_, WorkGrant { job, token, .. }) in ended {
                 let outputs = Vec::new();
                 self.apply(Body::complete(job, token, outputs));
             }

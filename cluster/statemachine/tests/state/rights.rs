@@ -3,7 +3,7 @@
 use riftmesh_base::{ApiKeyId, BlobHash, JobId, JoinTokenId, Millis, NodeId, Role, Scope};
 use riftmesh_statemachine::files::{FileVerb, StoreOffer};
 use riftmesh_statemachine::form;
-use riftmesh_statemachine::job::{GrantedJob, JobKind, Output, Player, Task, TaskSpec};
+use riftmesh_statemachine::job::{GrantedJob, JobKind, Output, Player, Work, WorkSpec};
 use riftmesh_statemachine::submission::NewTask;
 use riftmesh_statemachine::task::{NewUpload, Obstacle, TaskInput, TaskSetup, TaskVerb, Uploader};
 use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
@@ -83,7 +83,7 @@ impl Cluster {
         self.done(Body::Trust(verb));
     }
 
-    fn submit(&mut self, spec: TaskSpec, tenant: &str) {
+    fn submit(&mut self, spec: WorkSpec, tenant: &str) {
         let mut job = NewTask::from(spec);
         tenant.clone_into(&mut job.terms.tenant);
         self.done(submission(job));
@@ -98,7 +98,7 @@ impl Cluster {
     /// Submits a job of each task, and returns the tasks that the worker is granted.
     fn granted_tasks(&mut self) -> String {
         for task in ["a", "b"] {
-            self.submit(TaskSpec::plain(Task::Named(task.into()), "{}"), "");
+            self.submit(WorkSpec::plain(Work::Named(task.into()), "{}"), "");
         }
         let granted = self.claim();
         granted
@@ -200,7 +200,7 @@ fn a_workers_own_copy_is_not_enough_while_the_only_voter_drains() {
 fn a_grant_names_its_folders_and_their_pieces() {
     let mut cluster = Cluster::new(10, rights(&["a"], false));
     cluster.upload_folder_from(VOTER);
-    let mut spec = TaskSpec::plain(Task::Named("a".into()), "{}");
+    let mut spec = WorkSpec::plain(Work::Named("a".into()), "{}");
     let inputs = vec![TaskInput {
         folder: Some(FOLDER),
         ..TaskInput::default()
@@ -224,8 +224,8 @@ fn a_tenants_match_decides_no_promotion() {
     let (name, model, simulations) = ("hex8_2p".parse().unwrap(), BlobHash([0xb1; 32]), 64);
     let counted = |level, tenant, opponent| {
         let mut cluster = Cluster::new(level, NodeRights::default());
-        let task = Task::BuiltIn(JobKind::Evaluate, Clone::clone(&name));
-        cluster.submit(TaskSpec::plain(task, "{}"), tenant);
+        let task = Work::BuiltIn(JobKind::Evaluate, Clone::clone(&name));
+        cluster.submit(WorkSpec::plain(task, "{}"), tenant);
         let grant = cluster.claim().remove(0).grant;
         let candidate = Player::Model { model, simulations };
         let outputs = vec![Output::Match(won(candidate, opponent))];
@@ -245,7 +245,7 @@ fn a_tenants_match_decides_no_promotion() {
 #[test]
 fn the_upgrade_gives_each_submit_key_a_tenant_that_nobody_has() {
     let mut cluster = Cluster::new(9, NodeRights::default());
-    cluster.submit(TaskSpec::plain(Task::Named("a".into()), "{}"), "lab");
+    cluster.submit(WorkSpec::plain(Work::Named("a".into()), "{}"), "lab");
     let keys = [
         (Scope::Submit, "ana"),
         (Scope::Submit, "lab"),

@@ -1,15 +1,15 @@
-//! Jobs of named tasks have no board, and go only to workers that offer their task.
+//! Jobs of tasks have no board, and go only to workers that offer their task.
 
 use std::assert_matches;
 
 use riftmesh_base::{Engine, FencingToken, JobId, Millis};
-use riftmesh_statemachine::job::{JobState, MatchRecord, Openings, Output, Player, Task, TaskSpec};
+use riftmesh_statemachine::job::{JobState, MatchRecord, Openings, Output, Player, Work, WorkSpec};
 use riftmesh_statemachine::{Body, Reply, State};
 
 use crate::common::{apply, claim, entry, offer_of, opening, state_at, submission, won};
 
 fn submit(task: &str) -> Body {
-    submission(TaskSpec::plain(Task::Named(task.into()), "{}").into())
+    submission(WorkSpec::plain(Work::Named(task.into()), "{}").into())
 }
 
 fn open(task: &str) -> Body {
@@ -31,7 +31,7 @@ fn a_job_waits_for_a_worker_with_its_task() {
     let complete = |outputs| Body::complete(job, token, outputs);
     let played = won(Player::Random, Player::Heuristic);
     let reply = apply(&mut state, complete(vec![Output::Match(played)]));
-    assert_eq!(reply.to_string(), "refused: a named task has no outputs");
+    assert_eq!(reply.to_string(), "refused: a task has no outputs");
     assert_eq!(apply(&mut state, complete(Vec::new())), Reply::Done);
 
     let record = state.job_record(job).unwrap();

@@ -10,7 +10,7 @@ use riftmesh_base::{BlobHash, ConfigurationName, Millis};
 use riftmesh_learning::games::segment::Segment;
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::job::{
-    MatchRecord, ModelRecord, Openings, Output, SegmentRecord, TaskGrant,
+    MatchRecord, ModelRecord, Openings, Output, SegmentRecord, WorkGrant,
 };
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
@@ -235,7 +235,7 @@ async fn store(
     }
 }
 
-fn log_output(grant: &TaskGrant, finished: &FinishedJob) {
+fn log_output(grant: &WorkGrant, finished: &FinishedJob) {
     let (job, processor_ms) = (grant.job, finished.processor_ms);
     match &finished.output {
         JobOutput::Segment {

@@ -24,7 +24,7 @@ use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::job::{JobOwner, StoredJob, Task, TaskSpec};
+use riftmesh_statemachine::job::{JobOwner, StoredJob, Work, WorkSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::submission::{JobOption, NewTask};
 use riftmesh_statemachine::task::{ArraySpec, TaskInput, TaskSetup, TaskVerb, Uploader};
@@ -342,7 +342,7 @@ fn array_of(CheckedText { text, items }: &CheckedText) -> Result<Option<ArraySpe
 /// Returns the job without its uploaded folders.
 fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError> {
     let params = text.params.as_ref().map_or("{}", |params| params.as_str());
-    let mut spec = TaskSpec::plain(Task::Named(text.task.as_str().into()), params);
+    let mut spec = WorkSpec::plain(Work::Named(text.task.as_str().into()), params);
     // The name also makes this node's own retries safe.
     let name = text.name.clone().filter(|name| !name.is_empty());
     spec.unique_key = Some(name.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())));
@@ -390,7 +390,7 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
 
 /// True if two submissions would compute the same, and as often.
 fn is_same_work(known: &StoredJob, new: &NewTask) -> bool {
-    let work = |spec: &TaskSpec| {
+    let work = |spec: &WorkSpec| {
         let inputs = spec.setup.iter().flat_map(|setup| setup.inputs.clone());
         let inputs = inputs.map(|it| (it.folder.filter(|_| it.from.is_none()), it.from, it.path));
         let array = spec.array().map(|array| (array.count, array.items));

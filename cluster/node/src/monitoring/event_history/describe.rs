@@ -87,7 +87,7 @@ pub fn effect(
         Effect::Trust(inner) => split_variant(json!(inner)),
         _ => split_variant(json!(effect)),
     };
-    // Only its tenant may read the error of a named task.
+    // Only its tenant may read the error of a task.
     let attempt = job.and_then(|job| job.kind.and(job.attempt.as_ref()));
     let text = match (effect, attempt) {
         (Effect::JobFailed { .. }, Some(attempt)) => format!("{text}: {}", attempt.end),

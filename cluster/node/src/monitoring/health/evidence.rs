@@ -203,7 +203,7 @@ fn is_similar(one: &StoredJob, other: &StoredJob) -> bool {
 #[cfg(test)]
 mod tests {
     use riftmesh_statemachine::Body;
-    use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
+    use riftmesh_statemachine::job::{JobOwner, Work, WorkSpec};
 
     use super::*;
     use crate::monitoring::health::world::HealthWorld;
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn the_error_of_a_task_is_not_quoted() {
         let mut world = HealthWorld::at_level(9, 1);
-        let mut spec = TaskSpec::plain(Task::Named("t".into()), "{}");
+        let mut spec = WorkSpec::plain(Work::Named("t".into()), "{}");
         spec.setup = Some(Box::default());
         let (owner, jobs) = (JobOwner::User, vec![spec.into()]);
         world.apply(Body::SubmitTasks { owner, jobs });

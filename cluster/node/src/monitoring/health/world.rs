@@ -12,7 +12,7 @@ use riftmesh_membership::NodeState;
 use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Batch, Loss};
 use riftmesh_statemachine::job::{
-    JobKind, JobOwner, JobPhase, JobSpec, ModelRecord, Output, SegmentRecord, Task, TaskSpec,
+    JobKind, JobOwner, JobPhase, JobSpec, ModelRecord, Output, SegmentRecord, Work, WorkSpec,
 };
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::reply::Reply;
@@ -127,7 +127,7 @@ impl HealthWorld {
 
     /// Submits a job of a task that no worker offers. It needs level 9.
     pub fn submit_named(&mut self, owner: JobOwner) -> JobId {
-        let jobs = vec![TaskSpec::plain(Task::Named("log".into()), "1").into()];
+        let jobs = vec![WorkSpec::plain(Work::Named("log".into()), "1").into()];
         match self.reply_to(Body::SubmitTasks { owner, jobs }) {
             Reply::Submitted { jobs } => jobs[0],
             other => panic!("{other}"),

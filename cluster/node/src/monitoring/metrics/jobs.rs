@@ -42,12 +42,12 @@ const CANCELLED: AttemptLabels = ("cancelled", "");
 
 type AttemptLabels = (&'static str, &'static str);
 
-/// Returns the built-in kinds, and `None` for the named tasks.
+/// Returns the built-in kinds, and `None` for the tasks.
 pub(super) fn kinds() -> impl Iterator<Item = Option<JobKind>> {
     JobKind::ALL.map(Some).into_iter().chain([None])
 }
 
-/// All named tasks share a label, because users choose their names.
+/// All tasks share a label, because users choose their names.
 pub(super) fn kind_label(kind: Option<JobKind>) -> String {
     kind.map_or_else(|| "task".to_owned(), |kind| kind.to_string())
 }
@@ -179,7 +179,7 @@ fn loss_label(loss: Loss) -> &'static str {
 /// A job at the time of an effect: what the effect itself does not say about it.
 #[derive(Debug)]
 pub struct JobContext {
-    /// `None` for a named task.
+    /// `None` for a task.
     pub kind: Option<JobKind>,
     pub tenant: String,
     /// An array makes no attempts of its own.

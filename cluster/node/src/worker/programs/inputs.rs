@@ -10,7 +10,7 @@ use anyhow::{Context, bail, ensure};
 use riftmesh_api::tasks::{ITEM_BYTES_MAX, check_nesting};
 use riftmesh_base::{BlobHash, FencingToken, JobId};
 use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
-use riftmesh_statemachine::job::TaskGrant;
+use riftmesh_statemachine::job::WorkGrant;
 use riftmesh_statemachine::task::{ArrayMember, TaskInput};
 use riftmesh_tasks::folder::{
     FolderError, FolderManifest, FolderPiece, ITEM_FILES, ITEMS_FILE, copy_file, unpack,
@@ -81,7 +81,7 @@ type Open<'a> = &'a dyn Fn(&FolderPiece) -> io::Result<File>;
 impl Programs {
     pub(super) async fn prepare(
         &self,
-        grant: &TaskGrant,
+        grant: &WorkGrant,
         workspace: &Workspace,
     ) -> anyhow::Result<PreparedProgram> {
         let setup = grant.spec.setup.as_deref();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::bounds::LOG_TEXT_BYTES_MAX;
-use riftmesh_statemachine::job::TaskGrant;
+use riftmesh_statemachine::job::WorkGrant;
 use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding, TaskResult, Uploader};
 use riftmesh_tasks::folder::{FolderError, FolderLayout, FolderPacker};
@@ -103,7 +103,7 @@ impl Programs {
     /// Returns the ending once its files have their second copy, or once `signal` ends the wait for that.
     pub(super) async fn publish(
         &self,
-        grant: &TaskGrant,
+        grant: &WorkGrant,
         result: TaskResult,
         log: &OpenLog,
         workspace: &Workspace,
@@ -156,7 +156,7 @@ impl Programs {
 
     async fn store(
         &self,
-        grant: &TaskGrant,
+        grant: &WorkGrant,
         is_done: bool,
         log: &OpenLog,
         workspace: Workspace,

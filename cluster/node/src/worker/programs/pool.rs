@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_base::LogIndex;
-use riftmesh_statemachine::job::{TaskGrant, TaskSpec};
+use riftmesh_statemachine::job::{WorkGrant, WorkSpec};
 use riftmesh_tasks::process::{Launch, ProgramSlot, reaper};
 use riftmesh_tasks::settings::TaskSettings;
 use riftmesh_tasks::survey::{SecretModes, TaskSurvey};
@@ -50,7 +50,7 @@ impl Programs {
     /// Returns an idle slot that suits the job and whose files are unchanged, or else a new one in its place.
     pub(super) async fn take_slot(
         &self,
-        grant: &TaskGrant,
+        grant: &WorkGrant,
         device: &str,
     ) -> anyhow::Result<PooledSlot> {
         let (spec, entry) = (&grant.spec, grant.token.index());
@@ -154,7 +154,7 @@ impl Programs {
     }
 
     /// Ends the idle programs of other tasks and tenants on a GPU, because the queue counts their memory as free.
-    pub fn clear_gpu(&self, device: &str, spec: &TaskSpec) {
+    pub fn clear_gpu(&self, device: &str, spec: &WorkSpec) {
         let is_own = |slot: &PooledSlot| {
             spec.task.name() == Some(&slot.task) && slot.tenant == spec.tenant()
         };

@@ -38,7 +38,7 @@ pub struct Abilities {
     /// True if each of its GPUs runs several jobs in one process.
     pub warm_gpu: bool,
     pub reads_lists: bool,
-    /// The named tasks that it runs, at most `TASKS_MAX`. Below level 9 there are none.
+    /// The tasks that it runs, at most `TASKS_MAX`. Below level 9 there are none.
     pub tasks: BTreeSet<String>,
     /// The most jobs at once, for those tasks that have a limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -5,7 +5,7 @@
 
 use riftmesh_base::JobId;
 
-use crate::queue::job::{Player, TaskSpec};
+use crate::queue::job::{Player, WorkSpec};
 use crate::queue::purpose::JobPurpose;
 use crate::state::State;
 
@@ -26,7 +26,7 @@ pub(crate) fn purposes(state: &State) -> impl Iterator<Item = (JobId, JobPurpose
     jobs.filter_map(|job| Some((job.id, purpose(state, &job.spec)?)))
 }
 
-fn purpose(state: &State, spec: &TaskSpec) -> Option<JobPurpose> {
+fn purpose(state: &State, spec: &WorkSpec) -> Option<JobPurpose> {
     let configuration = spec.configuration()?;
     let find = |short: &str| {
         let registry = &state.configurations.get(configuration)?.registry;

@@ -51,7 +51,7 @@ pub(crate) static SECTIONS: &[(&str, ReadSection)] = &[
 
 /// Replay must write archive batches in their old form, because the hash of its bytes names a batch.
 pub(crate) fn encode_jobs(jobs: &[StoredJob]) -> Vec<u8> {
-    // Every job has this form, because named tasks need level 9.
+    // Every job has this form, because tasks need level 9.
     let jobs = jobs.iter().filter_map(|job| job.released(job.note.clone()));
     encode(&jobs.collect::<Vec<_>>())
 }

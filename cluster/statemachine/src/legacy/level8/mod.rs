@@ -6,7 +6,7 @@ pub mod slicing;
 pub(crate) mod stride;
 
 use crate::queue::attempt::{AttemptEnd, JobAttempt, ReplayDifference};
-use crate::queue::job::{JobOwner, TaskSpec};
+use crate::queue::job::{JobOwner, WorkSpec};
 use crate::state::{ReadSection, SECTIONS, State};
 
 /// The sections of snapshot versions 5 and 6, in their order.
@@ -48,7 +48,7 @@ fn parse(error: &str) -> Option<ReplayDifference> {
 }
 
 /// Returns the planner if the job's unique key looks like one of the planner's.
-pub(crate) fn owner(spec: &TaskSpec) -> JobOwner {
+pub(crate) fn owner(spec: &WorkSpec) -> JobOwner {
     let key = spec.unique_key.as_deref();
     match key.and_then(|key| key.split_once('/')) {
         Some(("selfplay" | "train" | "match" | "floor" | "yardstick", rest))

@@ -12,7 +12,7 @@ use crate::bounds::{AHEAD_JOBS_MAX, EXCHANGE_BYTES};
 use crate::queue::job::class::Class;
 use crate::queue::job::leases::Turn;
 use crate::queue::job::table::spec_bytes;
-use crate::queue::job::{DeviceNeed, GrantedJob, StoredJob, Task, TaskSpec};
+use crate::queue::job::{DeviceNeed, GrantedJob, StoredJob, Work, WorkSpec};
 use crate::state::State;
 
 /// The jobs that inherit each other's slots: those of one task and one tenant, so that the limits of both still hold.
@@ -23,10 +23,10 @@ pub struct SlotGroup {
     tenant: SmolStr,
 }
 
-impl TaskSpec {
-    /// Returns the group of a job that may be claimed ahead. It has a named task, and needs one slot and no GPU.
+impl WorkSpec {
+    /// Returns the group of a job that may be claimed ahead. It has a task, and needs one slot and no GPU.
     pub fn slot_group(&self) -> Option<SlotGroup> {
-        let Task::Named(task) = &self.task else {
+        let Work::Named(task) = &self.task else {
             return None;
         };
         (self.needs.slots <= 1 && self.needs.device == DeviceNeed::Any).then(|| SlotGroup {

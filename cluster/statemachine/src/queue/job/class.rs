@@ -5,7 +5,7 @@ use smol_str::SmolStr;
 
 use crate::cluster::roster::Session;
 use crate::queue::accounts::Account;
-use crate::queue::job::{DeviceNeed, JobKind, Task, TaskSpec};
+use crate::queue::job::{DeviceNeed, JobKind, Work, WorkSpec};
 use crate::queue::tenants::{TenantKey, Tenants};
 use crate::queue::terms::Terms;
 
@@ -27,12 +27,12 @@ pub(crate) struct Class {
 }
 
 impl Class {
-    pub fn of(spec: &TaskSpec, terms: &Terms) -> Self {
+    pub fn of(spec: &WorkSpec, terms: &Terms) -> Self {
         Self {
             kind: spec.kind(),
             task: match &spec.task {
-                Task::Named(name) => Some(name.clone()),
-                Task::BuiltIn(..) => None,
+                Work::Named(name) => Some(name.clone()),
+                Work::BuiltIn(..) => None,
             },
             device: spec.needs.device,
             slots: spec.needs.slots,
@@ -154,7 +154,7 @@ mod tests {
             let mut queue = Queue::default();
             for (task, labels, slots, tenant) in jobs {
                 let terms = Terms { tenant, labels: Vec::from_iter(labels), ..Terms::default() };
-                let spec = TaskSpec::plain(Task::Named(task.into()), "");
+                let spec = WorkSpec::plain(Work::Named(task.into()), "");
                 let mut job = StoredJob::new(JobOwner::User, spec, terms, Millis(0));
                 (job.state, job.spec.needs.slots) = (JobState::Ready, slots);
                 queue.enter(job);
@@ -183,8 +183,8 @@ mod tests {
         ) {
             let job = |label: &str, configuration: &str| {
                 let terms = Terms { labels: vec![label.to_owned()], ..Terms::default() };
-                let task = Task::BuiltIn(JobKind::Selfplay, configuration.parse().unwrap());
-                StoredJob::new(JobOwner::User, TaskSpec::plain(task, ""), terms, Millis(0))
+                let task = Work::BuiltIn(JobKind::Selfplay, configuration.parse().unwrap());
+                StoredJob::new(JobOwner::User, WorkSpec::plain(task, ""), terms, Millis(0))
             };
             let (mut queue, mut unfinished) = (Queue::default(), BTreeSet::new());
             queue.rebuild(true);

@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::form::added;
 use crate::legacy::level8;
-use crate::queue::job::{JobOwner, TaskGrant, TaskSpec};
+use crate::queue::job::{JobOwner, WorkGrant, WorkSpec};
 use crate::queue::preemption::JobCheckpoint;
 use crate::queue::submission::{JobOption, time_limit};
 use crate::reply::Reply;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantedJob {
-    pub grant: TaskGrant,
+    pub grant: WorkGrant,
     pub owner: JobOwner,
     /// The checkpoint from which to resume.
     #[serde(default, skip_serializing_if = "added::is_default")]
@@ -45,7 +45,7 @@ impl GrantExtras {
         Self(checkpoints, options)
     }
 
-    pub fn join(self, grants: impl Iterator<Item = (TaskGrant, JobOwner)>) -> Vec<GrantedJob> {
+    pub fn join(self, grants: impl Iterator<Item = (WorkGrant, JobOwner)>) -> Vec<GrantedJob> {
         let (mut checkpoints, options) = (BTreeMap::from_iter(self.0), BTreeMap::from_iter(self.1));
         let jobs = grants.map(|(grant, owner)| GrantedJob {
             owner,
@@ -59,7 +59,7 @@ impl GrantExtras {
 }
 
 impl Reply {
-    /// Returns the oldest reply that can hold these jobs. None has a place for owners or named tasks, so workers get
+    /// Returns the oldest reply that can hold these jobs. None has a place for owners or tasks, so workers get
     /// [`State::grants_after`](crate::State::grants_after) instead.
     pub fn granting(jobs: &[GrantedJob]) -> Self {
         let grants = jobs.iter().map(|job| &job.grant);
@@ -96,7 +96,7 @@ impl Reply {
             other => return Err(other),
         };
         let grants = grants.iter().map(|grant| {
-            let spec = TaskSpec::from(grant.spec.clone());
+            let spec = WorkSpec::from(grant.spec.clone());
             let owner = level8::owner(&spec);
             (grant.with(spec), owner)
         });

@@ -117,7 +117,7 @@ impl State {
         groups.collect()
     }
 
-    /// Counts the ready jobs by tenant and kind. Named tasks have no kind.
+    /// Counts the ready jobs by tenant and kind. Tasks have no kind.
     pub fn ready_counts(&self) -> BTreeMap<(String, Option<JobKind>), usize> {
         let mut counts = BTreeMap::new();
         for (class, jobs) in self.queue.ready_classes() {

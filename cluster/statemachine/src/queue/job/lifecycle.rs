@@ -8,7 +8,7 @@ use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::effect::Effect;
 use crate::note::JobEvent;
 use crate::queue::job::table::estimated_bytes;
-use crate::queue::job::{JobPhase, JobSpec, JobState, StoredJob, TaskSpec};
+use crate::queue::job::{JobPhase, JobSpec, JobState, StoredJob, WorkSpec};
 use crate::queue::order::Ordered;
 use crate::queue::submission::check_options;
 use crate::queue::task::ArrayRun;
@@ -18,7 +18,7 @@ use crate::reply::{Replied, Reply};
 use crate::state::State;
 
 /// The jobs of a submission that no unfinished job already stands for by its unique key.
-pub(crate) type FreshJobs<'a> = [(&'a TaskSpec, &'a Terms)];
+pub(crate) type FreshJobs<'a> = [(&'a WorkSpec, &'a Terms)];
 
 impl State {
     /// Checks that all of `jobs` can enter. `check_workload` checks for room in tables that the queue does not know.
@@ -63,7 +63,7 @@ impl State {
         job
     }
 
-    pub(crate) fn first_state(&self, spec: &TaskSpec, policy: AfterPolicy) -> JobState {
+    pub(crate) fn first_state(&self, spec: &WorkSpec, policy: AfterPolicy) -> JobState {
         let until = spec.not_before;
         if self.waits(spec, policy) {
             JobState::Waiting
@@ -74,14 +74,14 @@ impl State {
         }
     }
 
-    pub(crate) fn waits(&self, spec: &TaskSpec, policy: AfterPolicy) -> bool {
+    pub(crate) fn waits(&self, spec: &WorkSpec, policy: AfterPolicy) -> bool {
         let live = spec.after.iter().any(|job| self.queue.is_live(*job));
         let mut known = spec.after.iter().filter_map(|job| self.queue.get(*job));
         live && !(policy == AfterPolicy::AnyDone && known.any(|job| job.state == JobState::Done))
     }
 
     /// Checks that the dependencies of a new job exist and can still satisfy its policy.
-    fn check_after(&self, spec: &TaskSpec, policy: AfterPolicy) -> Result<(), Cause> {
+    fn check_after(&self, spec: &WorkSpec, policy: AfterPolicy) -> Result<(), Cause> {
         let mut failed = 0;
         for job in &spec.after {
             // A member leaves the queue without waking anybody, so only its array can be waited for.
@@ -298,7 +298,7 @@ pub fn check_job(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
     check_terms(spec, terms)
 }
 
-fn check_spec(spec: &TaskSpec, may_be_guest: bool) -> Result<(), Cause> {
+fn check_spec(spec: &WorkSpec, may_be_guest: bool) -> Result<(), Cause> {
     let key_bytes = spec.unique_key.as_ref().map_or(0, String::len);
     if let Some(name) = spec.task.name() {
         check_label(NameKind::Task, name)?;

@@ -27,7 +27,7 @@ pub use ahead::SlotGroup;
 pub use granted::GrantedJob;
 pub use output::{MatchRecord, ModelRecord, Openings, Output, Player, SegmentRecord};
 pub use stored::{JobOwner, StoredJob};
-pub use work::{Task, TaskGrant, TaskSpec};
+pub use work::{Work, WorkGrant, WorkSpec};
 
 /// The kind of work. The worker agent has one runner for each.
 #[derive(
@@ -132,14 +132,14 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
-    /// Creates a job with the defaults of [`TaskSpec::plain`].
+    /// Creates a job with the defaults of [`WorkSpec::plain`].
     pub fn plain(
         kind: JobKind,
         configuration: ConfigurationName,
         payload: impl Into<String>,
     ) -> Self {
-        let task = Task::BuiltIn(kind, configuration.clone());
-        TaskSpec::plain(task, payload.into()).into_released(kind, configuration)
+        let task = Work::BuiltIn(kind, configuration.clone());
+        WorkSpec::plain(task, payload.into()).into_released(kind, configuration)
     }
 }
 

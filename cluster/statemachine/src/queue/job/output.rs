@@ -10,7 +10,7 @@ use crate::cause::{Cause, Quantity};
 use crate::display::short;
 use crate::form::added;
 use crate::queue::job::JobKind;
-use crate::queue::job::Task;
+use crate::queue::job::Work;
 
 pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
 
@@ -288,9 +288,9 @@ impl fmt::Display for MatchRecord {
     }
 }
 
-pub(super) fn check_outputs(task: &Task, outputs: &[Output]) -> Result<(), Cause> {
+pub(super) fn check_outputs(task: &Work, outputs: &[Output]) -> Result<(), Cause> {
     Quantity::Outputs.check(outputs.len())?;
-    let Task::BuiltIn(kind, _) = *task else {
+    let Work::BuiltIn(kind, _) = *task else {
         return outputs.is_empty().ok_or(Cause::OutputOfTask);
     };
     outputs.iter().try_for_each(|output| match (kind, output) {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::form::added;
 use crate::note::{JobEvent, Note};
-use crate::queue::job::{JobRecord, JobState, Output, TaskSpec};
+use crate::queue::job::{JobRecord, JobState, Output, WorkSpec};
 use crate::queue::purpose::JobPurpose;
 use crate::queue::submission::{JobOption, time_limit};
 use crate::queue::task::TaskEnding;
@@ -28,7 +28,7 @@ pub struct StoredJob {
     pub id: JobId,
     /// A recurring job passes its owner on to its successor.
     pub owner: JobOwner,
-    pub spec: TaskSpec,
+    pub spec: WorkSpec,
     #[serde(default, skip_serializing_if = "Terms::is_default")]
     pub terms: Terms,
     /// The job's time limit and trace, in the order in which they were submitted.
@@ -69,7 +69,7 @@ pub struct StoredJob {
 
 impl StoredJob {
     /// Creates the record of a job that has yet to enter the queue, which gives it its id and its state.
-    pub(crate) fn new(owner: JobOwner, spec: TaskSpec, terms: Terms, now: Millis) -> Self {
+    pub(crate) fn new(owner: JobOwner, spec: WorkSpec, terms: Terms, now: Millis) -> Self {
         Self {
             id: JobId(0),
             owner,
@@ -93,7 +93,7 @@ impl StoredJob {
     }
 
     /// Creates a job that is derived from this one: a member of an array, or the successor of a recurring job.
-    pub(crate) fn derive(&self, spec: TaskSpec, now: Millis) -> Self {
+    pub(crate) fn derive(&self, spec: WorkSpec, now: Millis) -> Self {
         Self {
             options: self.options.clone(),
             is_preemptible: self.is_preemptible,
@@ -117,7 +117,7 @@ impl StoredJob {
         self.options.iter().find_map(JobOption::trace)
     }
 
-    /// Returns the job as released clients see it, with its note as a sentence. They cannot read a named task.
+    /// Returns the job as released clients see it, with its note as a sentence. They cannot read a task.
     pub fn rendered(&self) -> Option<JobRecord> {
         self.released(self.note.to_string())
     }

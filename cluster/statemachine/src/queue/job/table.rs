@@ -13,7 +13,7 @@ use crate::queue::accounts::Account;
 use crate::queue::change::Change;
 use crate::queue::job::class::Class;
 use crate::queue::job::index::QueueIndex;
-use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, StoredJob, TaskSpec};
+use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, StoredJob, WorkSpec};
 use crate::queue::tenants::Tenants;
 use crate::queue::terms::{KeyScope, Terms};
 
@@ -66,13 +66,13 @@ pub(crate) fn class(record: &StoredJob) -> Class {
 }
 
 /// Estimates the size of a job in bytes. The estimate decides refusals, so changing it needs a new level.
-pub(crate) fn estimated_bytes(spec: &TaskSpec, terms: &Terms) -> u64 {
+pub(crate) fn estimated_bytes(spec: &WorkSpec, terms: &Terms) -> u64 {
     let labels: usize = terms.labels.iter().map(|label| 24 + label.len()).sum();
     (spec_bytes(spec) + labels + terms.tenant.len()) as u64
 }
 
 /// Estimates the part of a job that its worker receives.
-pub(super) fn spec_bytes(spec: &TaskSpec) -> usize {
+pub(super) fn spec_bytes(spec: &WorkSpec) -> usize {
     let key = spec.unique_key.as_ref().map_or(0, String::len);
     let inputs = spec.setup.iter().flat_map(|setup| &setup.inputs);
     let inputs = inputs.map(|input| 64 + input.path.as_ref().map_or(0, String::len));

@@ -11,14 +11,14 @@ use crate::queue::job::{DeviceNeed, Grant, JobKind, JobSpec, Needs, RetryPolicy}
 use crate::queue::task::{ArrayMember, ArraySpec, TaskSetup};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Task {
+pub enum Work {
     /// Self-play, training or a match, whose outputs go to the configuration.
     BuiltIn(JobKind, ConfigurationName),
-    /// A task that workers offer under this name. It needs level 9, and has no outputs.
+    /// A task, which workers offer under this name. It needs level 9, and has no outputs.
     Named(SmolStr),
 }
 
-impl Task {
+impl Work {
     pub fn built_in(&self) -> Option<(JobKind, &ConfigurationName)> {
         match self {
             Self::BuiltIn(kind, configuration) => Some((*kind, configuration)),
@@ -34,12 +34,13 @@ impl Task {
     }
 }
 
-/// A job's task with its parameters and limits. The other fields mean what they mean in a [`JobSpec`].
+/// A job's work with its parameters and limits. The other fields mean what they mean in a [`JobSpec`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct TaskSpec {
-    pub task: Task,
-    /// The parameters, which only the task understands.
+pub struct WorkSpec {
+    /// The stored form fixes this name.
+    pub task: Work,
+    /// The parameters, which only the runner or the program understands.
     pub payload: SmolStr,
     /// Higher is granted first.
     pub priority: u8,
@@ -83,12 +84,12 @@ fn is_plain_retry(retry: &RetryPolicy) -> bool {
     *retry == plain_retry()
 }
 
-pub type TaskGrant = Grant<TaskSpec>;
+pub type WorkGrant = Grant<WorkSpec>;
 
-impl TaskSpec {
+impl WorkSpec {
     /// Creates a job with defaults: priority 100, one slot on any device, no delay, and three attempts with a backoff
     /// that starts at one second.
-    pub fn plain(task: Task, payload: impl Into<SmolStr>) -> Self {
+    pub fn plain(task: Work, payload: impl Into<SmolStr>) -> Self {
         Self {
             task,
             payload: payload.into(),
@@ -143,10 +144,10 @@ impl TaskSpec {
     }
 }
 
-impl From<JobSpec> for TaskSpec {
+impl From<JobSpec> for WorkSpec {
     fn from(spec: JobSpec) -> Self {
         Self {
-            task: Task::BuiltIn(spec.kind, spec.configuration),
+            task: Work::BuiltIn(spec.kind, spec.configuration),
             payload: spec.payload.into(),
             priority: spec.priority,
             unique_key: spec.unique_key,
@@ -159,7 +160,7 @@ impl From<JobSpec> for TaskSpec {
     }
 }
 
-impl Display for Task {
+impl Display for Work {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::BuiltIn(kind, configuration) => write!(f, "{kind} for {configuration}"),

@@ -8,7 +8,7 @@ impl Cluster {
         self.apply(Body::SubmitTasks { owner, jobs });
     }
 
-    fn spec(&self, job: JobId) -> &TaskSpec {
+    fn spec(&self, job: JobId) -> &WorkSpec {
         &self.state.job_record(job).unwrap().spec
     }
 }
@@ -123,7 +123,7 @@ fn jobs_that_lost_their_worker_together_are_not_claimed_ahead_again() {
 fn a_node_on_trial_gets_nothing_ahead() {
     let mut cluster = Cluster::new();
     // Only the faults of jobs without a setup count against a node.
-    let mut plain = TaskSpec::plain(Task::Named("t".into()), "{}");
+    let mut plain = WorkSpec::plain(Work::Named("t".into()), "{}");
     plain.retry.attempts_max = 1;
     cluster.submit_many(&plain.into(), 30);
     for _ in 0..3 {

@@ -330,7 +330,7 @@ fn a_tenant_beyond_its_quota_waits_and_is_refused_until_there_is_room() {
 #[test]
 fn no_retry_follows_a_failure_that_is_gone() {
     let built_in = JobSpec::plain(JobKind::Evaluate, "hex8_2p".parse().unwrap(), "{}");
-    let dependants = [task_of(""), array(2, None), TaskSpec::from(built_in).into()];
+    let dependants = [task_of(""), array(2, None), WorkSpec::from(built_in).into()];
     for dependant in dependants {
         for (level, why) in [(9, "may have failed"), (LEVEL, "j1 is dead")] {
             let mut cluster = Cluster::at(level);

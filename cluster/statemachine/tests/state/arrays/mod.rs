@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId, SessionId};
 use riftmesh_statemachine::command::Loss;
-use riftmesh_statemachine::job::{GrantedJob, JobOwner, JobPhase, Task, TaskSpec};
+use riftmesh_statemachine::job::{GrantedJob, JobOwner, JobPhase, Work, WorkSpec};
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::submission::NewTask;
@@ -31,7 +31,7 @@ struct Cluster {
 }
 
 fn task(setup: TaskSetup) -> NewTask {
-    let mut spec = TaskSpec::plain(Task::Named("t".into()), "{}");
+    let mut spec = WorkSpec::plain(Work::Named("t".into()), "{}");
     spec.retry.backoff = Millis(0);
     spec.after = setup.inputs.iter().filter_map(|input| input.from).collect();
     spec.setup = Some(Box::new(setup));

@@ -15,7 +15,7 @@ use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{BatchError, Body, Loss};
 use riftmesh_statemachine::job::{
     DeviceNeed, JobKind, JobOwner, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player,
-    RetryPolicy, SegmentRecord, Task, TaskSpec,
+    RetryPolicy, SegmentRecord, Work, WorkSpec,
 };
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::lock::{LockGuard, LockVerb};
@@ -480,8 +480,8 @@ fn attempts() -> Vec<Body> {
         .chain([Body::SubmitTasks {
             owner: JobOwner::Planner,
             jobs: vec![
-                TaskSpec::plain(Task::Named("resize".into()), "{}").into(),
-                TaskSpec::from(spec()).into(),
+                WorkSpec::plain(Work::Named("resize".into()), "{}").into(),
+                WorkSpec::from(spec()).into(),
             ],
         }])
         .collect()

@@ -3,7 +3,7 @@
 use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::JobId;
 use riftmesh_statemachine::Body;
-use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
+use riftmesh_statemachine::job::{JobOwner, Work, WorkSpec};
 use riftmesh_statemachine::task::TaskVerb;
 
 use crate::monitoring::health::world::HealthWorld;
@@ -11,7 +11,7 @@ use crate::monitoring::health::world::HealthWorld;
 #[test]
 fn a_full_room_is_a_problem_until_jobs_are_deleted() {
     let mut world = HealthWorld::at_level(9, 2);
-    let mut spec = TaskSpec::plain(Task::Named("t".into()), "1".repeat(16_000));
+    let mut spec = WorkSpec::plain(Work::Named("t".into()), "1".repeat(16_000));
     spec.setup = Some(Box::default());
     let (owner, jobs) = (JobOwner::User, vec![spec.into()]);
     let submission = Body::SubmitTasks { owner, jobs };
