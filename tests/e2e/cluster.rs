@@ -229,7 +229,7 @@ impl Cluster {
         fs::read_to_string(self.folder.join("up.out")).unwrap()
     }
 
-    /// The last lines of every log, for a failed test.
+    /// The last lines of each log that `up` writes, for a failed test.
     fn logs(&self) -> String {
         let nodes = fs::read_dir(self.data().join("nodes"))
             .into_iter()

@@ -1,4 +1,4 @@
-//! Unpacks what the releases wrote, and makes it safe to start a voter on it.
+//! Unpacks what the releases wrote, and prepares voters to start on it.
 
 use std::fs;
 

@@ -50,7 +50,7 @@ fn fetched(voter: &Machine, job: &str) -> String {
     std::fs::read_to_string(voter.folder.join("fetched/upper.txt")).unwrap()
 }
 
-/// Their logs end at different entries, so Raft must first settle them.
+/// Their logs end at different entries, so Raft must first settle them, and `recover` cannot replace their addresses.
 #[test]
 fn the_killed_voters_agree_as_the_release_did_and_keep_that_through_an_upgrade() {
     let folder = unpack(&[KILLED_VOTERS]);

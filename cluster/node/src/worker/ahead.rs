@@ -21,7 +21,7 @@ struct TaskRuns {
     failures_in_a_row: usize,
 }
 
-/// The usual duration of each named task, and the jobs that wait for a slot.
+/// The usual duration of each task, and the jobs that wait for a slot.
 #[derive(Default)]
 pub struct Lookahead {
     tasks: BTreeMap<String, TaskRuns>,

@@ -53,7 +53,7 @@ pub struct InvalidJob(pub String);
 
 /// Runs a workload's jobs on a worker. The defaults are for jobs without files.
 pub trait JobHandler: Send + Sync + 'static {
-    /// Returns the names of its tasks, beside the built-in ones that
+    /// Returns the names of its tasks, beside the kinds of built-in job that
     /// [`NodeConfig::kinds`](crate::runtime::config::NodeConfig) selects.
     fn tasks(&self) -> BTreeSet<String> {
         BTreeSet::new()

@@ -82,7 +82,7 @@ pub struct WorkerAgent {
     config: AgentConfig,
     client: Arc<NodeClient>,
     executor: Box<dyn JobExecutor>,
-    /// True if it offers tasks, for which it claims even without room for a built-in one.
+    /// True if it offers tasks, for which it claims even without room for a built-in job.
     has_tasks: bool,
 }
 

@@ -30,7 +30,7 @@ const GATHER_MAX: Duration = Duration::from_millis(40);
 
 struct Running {
     job: JobId,
-    /// The name of its task, unless that is built in.
+    /// The name of its task, or `None` for a built-in job.
     task: Option<String>,
     /// The jobs that may inherit its slot.
     group: Option<SlotGroup>,

@@ -216,7 +216,7 @@ impl Reference {
             Body::Release { job, token, reason } => self.release(*job, *token, *reason),
             Body::TimedOut { .. } if self.level < 8 => Err("conflict"),
             Body::SetQuotas { .. } | Body::ReportTime { .. } if self.level < 8 => Err("conflict"),
-            Body::SubmitTasks { .. } => unreachable!("`tasks.rs` tests tasks"),
+            Body::SubmitTasks { .. } => unreachable!("`tasks.rs` tests this command"),
             Body::Task(_) => unreachable!("`arrays.rs` tests users' tasks"),
             Body::Files { .. } | Body::Retain { .. } | Body::TrimArchive { .. } => {
                 unreachable!("`files.rs` and `archive.rs` test these")

@@ -157,12 +157,12 @@ impl CpuGradient {
             let chunks = wave.len().div_ceil(CHUNK_ROWS);
             let missing = chunks.saturating_sub(sums.len());
             sums.extend((0..missing).map(|_| zeros(net.sums_len)));
-            let parts = wave.par_chunks(CHUNK_ROWS).zip(&mut sums[..chunks]);
+            let pairs = wave.par_chunks(CHUNK_ROWS).zip(&mut sums[..chunks]);
             let pass = |(rows, sums): (&[TrainingRow], &mut AVec<f32>)| {
                 sums.fill(0.0);
                 run(&net, rows, objective, workspaces, Some(sums))
             };
-            losses.extend(parts.with_max_len(1).map(pass).collect::<Vec<_>>());
+            losses.extend(pairs.with_max_len(1).map(pass).collect::<Vec<_>>());
             accumulate(&mut all, &sums[..chunks]);
         }
         (total(&losses), net.gradient(weights, &all))
@@ -180,7 +180,7 @@ impl CpuGradient {
         let objective = Objective::new(loss, rows);
         let workspaces = &self.workspaces;
         let pass = |rows: &[TrainingRow]| run(&net, rows, objective, workspaces, None);
-        let parts = rows.par_chunks(CHUNK_ROWS).with_max_len(1);
-        total(&parts.map(pass).collect::<Vec<_>>())
+        let chunks = rows.par_chunks(CHUNK_ROWS).with_max_len(1);
+        total(&chunks.map(pass).collect::<Vec<_>>())
     }
 }

@@ -14,7 +14,7 @@ use crate::queue::terms::Terms;
 pub(crate) struct Class {
     /// The kind of a built-in job.
     pub kind: Option<JobKind>,
-    /// The name of any other task.
+    /// The name of a task.
     pub(super) task: Option<SmolStr>,
     pub(super) device: DeviceNeed,
     pub(super) slots: u16,

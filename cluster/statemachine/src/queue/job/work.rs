@@ -14,7 +14,7 @@ use crate::queue::task::{ArrayMember, ArraySpec, TaskSetup};
 pub enum Work {
     /// Self-play, training or a match, whose outputs go to the configuration.
     BuiltIn(JobKind, ConfigurationName),
-    /// A task, which workers offer under this name. It needs level 9, and has no outputs.
+    /// A task, which workers offer under this name. It needs level 9, and reports no segments, models or matches.
     Named(SmolStr),
 }
 
@@ -123,7 +123,7 @@ impl WorkSpec {
         Some(self.task.built_in()?.1)
     }
 
-    /// Returns the job in the form that released clients read, if its task is built in.
+    /// Returns the job in the form that released clients read, if it is built in.
     pub fn released(&self) -> Option<JobSpec> {
         let (kind, configuration) = self.task.built_in()?;
         Some(self.clone().into_released(kind, configuration.clone()))
