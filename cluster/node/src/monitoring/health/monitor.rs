@@ -60,7 +60,7 @@ pub struct HealthMonitor {
 }
 
 impl HealthMonitor {
-    /// Creates a monitor. Its problems age only once it is [started](Self::start).
+    /// Creates a monitor. Its problems age only once it is started.
     pub fn new(
         voter: VoterServices,
         expires: watch::Receiver<Expiries>,
