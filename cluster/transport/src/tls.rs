@@ -15,8 +15,8 @@ use rustls::server::{
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, PeerIncompatible, RootCertStore,
-    ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, NamedGroup, PeerIncompatible,
+    RootCertStore, ServerConfig, SignatureScheme,
 };
 
 use crate::identity::{CredentialError, NodeCredential, NodeName, crypto};
@@ -167,7 +167,12 @@ fn roots(credential: &NodeCredential) -> Result<RootCertStore, CredentialError> 
     reason = "ring has no post-quantum key exchange, but aws-lc is a large build in C"
 )]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    let mut provider = ring::default_provider();
+    // The default is P-384, for which ring has no fast code.
+    provider
+        .kx_groups
+        .sort_by_key(|group| group.name() != NamedGroup::X25519);
+    Arc::new(provider)
 }
 
 /// Trusts a single authority, identified by the hash of its certificate. The server must include that certificate in
@@ -225,5 +230,15 @@ impl ServerCertVerifier for PinnedAuthority {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         let algorithms = &self.provider.signature_verification_algorithms;
         algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_exchanged_with_x25519_whatever_the_librarys_default() {
+        assert_eq!(crypto_provider().kx_groups[0].name(), NamedGroup::X25519);
     }
 }
