@@ -135,7 +135,10 @@ impl Settings {
                 author: change.author.clone(),
                 changed: change.at,
             };
-            self.records.insert(change.key.clone(), record);
+            match self.records.get_mut(&change.key) {
+                Some(known) => *known = record,
+                None => drop(self.records.insert(change.key.clone(), record)),
+            }
         } else {
             self.records.remove(&change.key);
         }
@@ -204,17 +207,19 @@ impl State {
 }
 
 fn check_expected(write: &SettingWrite, known: Option<&SettingRecord>) -> Result<(), Cause> {
-    let found = known.map(|record| record.revision);
-    let (key, expected) = (write.key.clone(), write.expected);
-    match (expected, found) {
+    let key = || write.key.clone();
+    match (write.expected, known.map(|record| record.revision)) {
         (Expected::Any, _) | (Expected::Absent, None) => Ok(()),
         (Expected::Revision(wanted), Some(revision)) if wanted == revision => Ok(()),
-        (Expected::Absent, Some(revision)) => Err(Cause::SettingExists { key, revision }),
+        (Expected::Absent, Some(revision)) => Err(Cause::SettingExists {
+            key: key(),
+            revision,
+        }),
         (Expected::Revision(wanted), Some(revision)) => Err(Cause::RevisionChanged {
-            key,
+            key: key(),
             revision,
             wanted,
         }),
-        (Expected::Revision(wanted), None) => Err(Cause::SettingMissing { key, wanted }),
+        (Expected::Revision(wanted), None) => Err(Cause::SettingMissing { key: key(), wanted }),
     }
 }
