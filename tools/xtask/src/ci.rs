@@ -33,7 +33,6 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     step("deny");
     deny(root)?;
 
-    // Before the long checks, so that the tests of the site find its module built.
     step("WebAssembly");
     site::check(root)?;
 
