@@ -15,8 +15,8 @@ use rustls::server::{
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, NamedGroup, PeerIncompatible,
-    RootCertStore, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, PeerIncompatible, RootCertStore,
+    ServerConfig, SignatureScheme,
 };
 
 use crate::identity::{CredentialError, NodeCredential, NodeName, crypto};
@@ -94,7 +94,7 @@ pub(crate) fn join_client(
         voter,
         provider: crypto_provider(),
     };
-    let mut config = ClientConfig::builder_with_provider(crypto_provider())
+    let mut config = ClientConfig::builder_with_provider(client_provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(crypto)?
         .dangerous()
@@ -106,7 +106,7 @@ pub(crate) fn join_client(
 }
 
 pub(crate) fn client(credential: &NodeCredential) -> Result<ClientConfig, CredentialError> {
-    let mut config = ClientConfig::builder_with_provider(crypto_provider())
+    let mut config = ClientConfig::builder_with_provider(client_provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(crypto)?
         .with_root_certificates(roots(credential)?)
@@ -167,12 +167,15 @@ fn roots(credential: &NodeCredential) -> Result<RootCertStore, CredentialError> 
     reason = "ring has no post-quantum key exchange, but aws-lc is a large build in C"
 )]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
-    let mut provider = ring::default_provider();
-    // The default is P-384, for which ring has no fast code.
-    provider
-        .kx_groups
-        .sort_by_key(|group| group.name() != NamedGroup::X25519);
-    Arc::new(provider)
+    Arc::new(ring::default_provider())
+}
+
+/// Offers only X25519. A server of rustls picks P-384 whenever that is offered, and ring has no fast code for it.
+fn client_provider() -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider {
+        kx_groups: vec![ring::kx_group::X25519],
+        ..Arc::unwrap_or_clone(crypto_provider())
+    })
 }
 
 /// Trusts a single authority, identified by the hash of its certificate. The server must include that certificate in
@@ -235,10 +238,29 @@ impl ServerCertVerifier for PinnedAuthority {
 
 #[cfg(test)]
 mod tests {
+    use rustls::{ClientConnection, Connection, HandshakeKind, NamedGroup, ServerConnection};
+
     use super::*;
+    use crate::fixtures::{CLUSTER, authority, issue};
+
+    fn send(from: &mut Connection, to: &mut Connection) {
+        let mut bytes = Vec::new();
+        from.write_tls(&mut bytes).unwrap();
+        to.read_tls(&mut &bytes[..]).unwrap();
+        to.process_new_packets().unwrap();
+    }
 
     #[test]
-    fn keys_are_exchanged_with_x25519_whatever_the_librarys_default() {
-        assert_eq!(crypto_provider().kx_groups[0].name(), NamedGroup::X25519);
+    fn nodes_exchange_keys_with_x25519_in_one_round_trip() {
+        let node = issue(&authority(), 1, Role::Voter);
+        let name = NodeName::any_of(CLUSTER).try_into().unwrap();
+        let client = ClientConnection::new(client(&node).unwrap().into(), name);
+        let server = ServerConnection::new(server(&node).unwrap().into());
+        let (mut client, mut server) = (client.unwrap().into(), server.unwrap().into());
+        send(&mut client, &mut server);
+        send(&mut server, &mut client);
+        assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full));
+        let group = client.negotiated_key_exchange_group().unwrap();
+        assert_eq!(group.name(), NamedGroup::X25519);
     }
 }

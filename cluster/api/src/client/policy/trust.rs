@@ -38,11 +38,7 @@ impl ClientTrust {
             deprecated,
             reason = "ring has no post-quantum key exchange, but aws-lc is a large build in C"
         )]
-        let mut provider = rustls::crypto::ring::default_provider();
-        // The default is P-384, for which ring has no fast code.
-        provider
-            .kx_groups
-            .sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+        let provider = rustls::crypto::ring::default_provider();
         let algorithms = provider.signature_verification_algorithms;
         let config = ClientConfig::builder_with_provider(provider.into())
             .with_safe_default_protocol_versions()?
