@@ -153,7 +153,13 @@ fn work(soak: &Soak, shared: &Mutex<Shared>, began: Instant) {
         shared.summary.seeds += 1;
         match outcome {
             Ok(after) => shared.summary.after.extend(after),
-            Err(why) => shared.summary.failures.push((seed, why)),
+            Err(why) => {
+                // The summary of a long soak comes hours later.
+                if soak.mutant.is_none() {
+                    eprintln!("seed {seed} has failed");
+                }
+                shared.summary.failures.push((seed, why));
+            }
         }
         report_progress(&mut shared, began);
     }
