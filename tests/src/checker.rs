@@ -146,10 +146,12 @@ impl Checker {
             self.compare_log(observation);
             self.check_vote(observation);
         }
+        // Each voter starts at the same entry, because one that has installed a snapshot lacks some of the new ones.
+        let checked = self.committed();
         for observation in observations {
             if let Some(status) = &observation.status {
                 self.check_growth(observation, status);
-                self.check_commits(observation, status);
+                self.check_commits(observation, status, checked);
             }
         }
         for observation in observations {
@@ -299,7 +301,7 @@ impl Checker {
     }
 
     /// Checks that this voter's committed entries match those seen on other voters.
-    fn check_commits(&mut self, observation: &Observation<'_>, status: &RaftStatus) {
+    fn check_commits(&mut self, observation: &Observation<'_>, status: &RaftStatus, checked: u64) {
         let Some(committed) = status.committed else {
             return;
         };
@@ -312,7 +314,7 @@ impl Checker {
             None => (newest, NodeId(u64::MAX)),
         };
         // Earlier entries were compared when they were new, and log matching covers the rest.
-        let from = self.committed().min(committed.0);
+        let from = checked.min(committed.0);
         for (&index, line) in observation.accepted.lines.range(from..=committed.0) {
             let known = self.committed.entry(index).or_insert_with(|| Committed {
                 author: leader_id(line),

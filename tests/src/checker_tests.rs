@@ -103,3 +103,25 @@ fn later_leader_must_have_committed_entries() {
     };
     assert_eq!(incomplete(&seen), [breach]);
 }
+
+/// Entry 2 takes the votes of nodes 3 and 4. Node 1, which the checker sees first, has that entry only in a snapshot.
+#[test]
+fn a_change_of_voters_counts_although_a_snapshot_hides_it_from_one_node() {
+    let mut whole = log(&[FIRST; 3]);
+    for (index, voters) in [(1, 1..=4), (2, 1..=2)] {
+        whole.lines.get_mut(&index).unwrap().voters = Some(vec![voters.map(NodeId).collect()]);
+    }
+    let mut purged = whole.clone();
+    (purged.lines, purged.purged) = (purged.lines.split_off(&3), 2);
+    let observe = |node, committed, log| Observation {
+        node: NodeId(node),
+        generation: 1,
+        status: Some(status(node, LOWER, committed)),
+        accepted: log,
+        durable: log,
+    };
+    let mut checker = Checker::default();
+    checker.check_tick(&[1, 2, 3].map(|node| observe(node, 1, &whole)));
+    checker.check_tick(&[observe(1, 3, &purged), observe(2, 3, &whole)]);
+    assert_eq!(checker.breaches(), []);
+}
