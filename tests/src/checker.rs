@@ -146,12 +146,10 @@ impl Checker {
             self.compare_log(observation);
             self.check_vote(observation);
         }
-        // Each voter starts at the same entry, because one that has installed a snapshot lacks some of the new ones.
-        let checked = self.committed();
         for observation in observations {
             if let Some(status) = &observation.status {
                 self.check_growth(observation, status);
-                self.check_commits(observation, status, checked);
+                self.check_commits(observation, status);
             }
         }
         for observation in observations {
@@ -301,10 +299,14 @@ impl Checker {
     }
 
     /// Checks that this voter's committed entries match those seen on other voters.
-    fn check_commits(&mut self, observation: &Observation<'_>, status: &RaftStatus, checked: u64) {
+    fn check_commits(&mut self, observation: &Observation<'_>, status: &RaftStatus) {
         let Some(committed) = status.committed else {
             return;
         };
+        // A voter that has just installed a snapshot would lead the checker past entries that it has not read.
+        if observation.accepted.purged > self.committed() {
+            return;
+        }
         // A voter without a known leader may be in a term that it has yet to write, so assume the highest leader id of
         // the newest term. That may date the commit too late, but never too early.
         let votes = self.memories.values().filter_map(|seen| seen.vote);
@@ -314,7 +316,7 @@ impl Checker {
             None => (newest, NodeId(u64::MAX)),
         };
         // Earlier entries were compared when they were new, and log matching covers the rest.
-        let from = checked.min(committed.0);
+        let from = self.committed().min(committed.0);
         for (&index, line) in observation.accepted.lines.range(from..=committed.0) {
             let known = self.committed.entry(index).or_insert_with(|| Committed {
                 author: leader_id(line),

@@ -122,6 +122,9 @@ fn a_change_of_voters_counts_although_a_snapshot_hides_it_from_one_node() {
     };
     let mut checker = Checker::default();
     checker.check_tick(&[1, 2, 3].map(|node| observe(node, 1, &whole)));
-    checker.check_tick(&[observe(1, 3, &purged), observe(2, 3, &whole)]);
+    for committed in [1, 3] {
+        checker.check_tick(&[observe(1, 3, &purged), observe(2, committed, &whole)]);
+    }
+    assert_eq!(checker.committed(), 3);
     assert_eq!(checker.breaches(), []);
 }
