@@ -18,6 +18,9 @@ from harness import ROOT, accessibility_findings, benchmark_result
 from nodes import BINARY, Launcher, Server, free_port, riftmesh, wait_for
 from playwright.sync_api import Browser, Page, expect
 
+# The first test may have to install a toolchain and compile the WebAssembly.
+pytestmark = pytest.mark.timeout(1800)
+
 XTASK = Path(os.environ.get("RIFTMESH_XTASK", ROOT / "target/debug/riftmesh-xtask"))
 BOARDS = ("hex8", "square8", "square19", "hexagonal")
 CONFIGURATIONS = [f"{board}_{players}p" for board in BOARDS for players in (2, 3, 4)]

@@ -161,7 +161,7 @@ fn roots(credential: &NodeCredential) -> Result<RootCertStore, CredentialError> 
     Ok(roots)
 }
 
-/// Returns the algorithms of every TLS connection that a node accepts or opens to another.
+/// Returns the algorithms of every TLS connection that a node accepts.
 #[expect(
     deprecated,
     reason = "ring has no post-quantum key exchange, but aws-lc is a large build in C"

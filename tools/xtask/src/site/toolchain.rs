@@ -29,9 +29,6 @@ impl WasmToolchain {
         }
         let tools = root.join("target/tools");
         std::fs::create_dir_all(&tools)?;
-        // CI runs the lints and the tests at once.
-        let lock = std::fs::File::create(tools.join("rust.lock"))?;
-        lock.lock()?;
         let prefix = tools.join(format!("rust-{CONDA_VERSION}"));
         let finished = prefix.join("installed");
         if !finished.exists() {
