@@ -1,4 +1,4 @@
-//! The checks that must pass before a merge, except for `cargo test`, which `.ci/run` runs itself.
+//! The checks that must pass before a merge, except for `cargo test`. `.ci/run` runs them all.
 
 use std::path::Path;
 
@@ -36,10 +36,11 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     step("WebAssembly");
     site::check(root)?;
 
-    lint(root, BURN_FEATURES)?;
+    lint(root, BURN_FEATURES)
+}
 
-    // `cargo test` leaves these out, because burn is slow to build.
-    step("burn on the CPU");
+/// Runs the tests that `cargo test` leaves out, because burn is slow to build.
+pub fn compare_with_burn(root: &Path) -> anyhow::Result<()> {
     let test = "test --locked --profile burn-check -p riftmesh-learning --features burn-cpu --lib --test suite -- burn";
     shell::cargo(root, test, &[])
 }

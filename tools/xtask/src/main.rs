@@ -27,6 +27,8 @@ struct Arguments {
 enum Task {
     /// Runs all pre-merge checks except the tests: format, tidy, features, deny, WebAssembly, lint.
     Ci,
+    /// Compares our networks and gradients with burn's, on the CPU.
+    Burn,
     /// Runs clippy and rustdoc with warnings denied, without the code for GPUs.
     Lint,
     /// Checks this repository's own rules: crate graph, file lengths, comment width, banned names, links. Counts the
@@ -58,6 +60,7 @@ fn main() -> ExitCode {
     let root = repository_root();
     let outcome = match Arguments::parse().task {
         Task::Ci => ci::run(&root),
+        Task::Burn => ci::compare_with_burn(&root),
         Task::Lint => ci::lint(&root, ""),
         Task::Tidy { warnings } => tidy::run(&root, warnings),
         Task::Netns(arguments) => netns::run(&root, &arguments),
