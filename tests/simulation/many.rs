@@ -156,7 +156,8 @@ fn work(soak: &Soak, shared: &Mutex<Shared>, began: Instant) {
             Err(why) => {
                 // The summary of a long soak comes hours later.
                 if soak.mutant.is_none() {
-                    eprintln!("seed {seed} has failed");
+                    let end_of_progress = if stderr().is_terminal() { "\n" } else { "" };
+                    eprintln!("{end_of_progress}seed {seed} has failed");
                 }
                 shared.summary.failures.push((seed, why));
             }

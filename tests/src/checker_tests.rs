@@ -104,7 +104,7 @@ fn later_leader_must_have_committed_entries() {
     assert_eq!(incomplete(&seen), [breach]);
 }
 
-/// Entry 2 takes the votes of nodes 3 and 4. Node 1, which the checker sees first, has that entry only in a snapshot.
+/// Entry 2 removes nodes 3 and 4 from the voters. Node 1, which the checker sees first, has it only in a snapshot.
 #[test]
 fn a_change_of_voters_counts_although_a_snapshot_hides_it_from_one_node() {
     let mut whole = log(&[FIRST; 3]);

@@ -94,7 +94,11 @@ async fn settle(voters: &Voters) -> Result<u64, String> {
 
 /// Returns `after`, or the first violation that the checker has found.
 fn unless_broken(voters: &Voters, after: Duration) -> Result<Duration, String> {
+    let purged = voters.leader().and_then(|leader| leader.status().purged);
     let checker = lock(&voters.checker);
+    if purged.is_some_and(|purged| purged.0 > checker.committed()) {
+        return Err("entries were purged before the checker had read them".to_owned());
+    }
     let broken = checker.breaches().first().map(ToString::to_string);
     broken.map_or(Ok(after), Err)
 }
