@@ -1,6 +1,6 @@
 """Runs the benchmarks of `tools/bench` for a moment. No figure is judged.
 
-`builtin.sh` and the peers of `task_speed.py` have no short form.
+`builtin.sh` and the peers of `task_speed.py` have no short form. `.ci/tools` does not install RabbitMQ.
 """
 
 import json

@@ -19,7 +19,7 @@ from nodes import BINARY, Launcher, Server, free_port, riftmesh, wait_for
 from playwright.sync_api import Browser, Page, expect
 
 # The first test may have to install a toolchain and compile the WebAssembly.
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = pytest.mark.timeout(1200)
 
 XTASK = Path(os.environ.get("RIFTMESH_XTASK", ROOT / "target/debug/riftmesh-xtask"))
 BOARDS = ("hex8", "square8", "square19", "hexagonal")

@@ -18,7 +18,7 @@ const LINT_VARIABLES: &[(&str, &str)] = &[
     ("RUSTDOCFLAGS", "-Dwarnings"),
 ];
 
-/// Runs every check and stops at the first that fails.
+/// Runs every check that is no test, and stops at the first that fails.
 pub fn run(root: &Path) -> anyhow::Result<()> {
     step("format");
     let setup = "install it with `rustup component add rustfmt`";
