@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[Group]); 7] = [
             ),
             (
                 "Jobs",
-                "slots kinds gpu gpu-memory-mib label tasks-on-voter job-silence",
+                "slots kinds gpu gpu-memory-mib label any-code tasks-on-voter job-silence",
             ),
             ("Network", "listen advertise dial-out pause-tolerance"),
             (

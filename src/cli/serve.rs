@@ -164,7 +164,7 @@ fn too_many(threads: usize) -> String {
 
 /// Must run before any thread starts, because threads inherit their priority.
 fn follow_parent() -> anyhow::Result<()> {
-    lower_priority()?;
+    lower_priority();
     in_background("parent", || {
         // An error, like the end of the input, means that the node is gone.
         std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).ok();

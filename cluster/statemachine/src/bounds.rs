@@ -123,6 +123,8 @@ pub const KEEP_MIN: Millis = Millis(1_000);
 pub const KEEP_MAX: Millis = Millis::from_secs(365 * 24 * 3_600);
 /// The maximum length of a task's result or error.
 pub const RESULT_BYTES_MAX: usize = 4 << 10;
+/// The maximum length of a member's result from level 10 on. It may be longer, because it soon moves to a file.
+pub const MEMBER_RESULT_BYTES_MAX: usize = 256 << 10;
 /// The maximum length of a log that is kept in the state.
 pub const LOG_TEXT_BYTES_MAX: usize = 2 << 10;
 pub const MEMBERS_MAX: u32 = 10_000_000;

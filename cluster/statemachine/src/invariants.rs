@@ -125,7 +125,7 @@ impl State {
             if id.0 > self.nodes.opened {
                 found.push(format!("{id} was never given out"));
             }
-            let mut needed = 0;
+            let (mut needed, mut reserved) = (0, 0);
             let (mut devices, mut sharers, mut memory) = (0, 0, 0);
             for job in &session.held {
                 let record = self.queue.get(*job);
@@ -137,7 +137,9 @@ impl State {
                     needed += u32::from(record.spec.needs.slots);
                     let device = record.spec.needs.device == DeviceNeed::Cuda;
                     let shares = device && record.terms.gpu_memory_mib > 0;
-                    devices += usize::from(device && !shares);
+                    let needs = record.spec.task_needs();
+                    reserved += u64::from(needs.memory_mib);
+                    devices += usize::from(device && !shares) * needs.gpus() as usize;
                     sharers += usize::from(shares);
                     memory += u64::from(record.terms.gpu_memory_mib);
                 }
@@ -145,6 +147,9 @@ impl State {
             let offered = session.record.slots;
             if needed != u32::from(session.slots_used) || needed > u32::from(offered) {
                 found.push(format!("{id} miscounts or exceeds its {offered} slots"));
+            }
+            if reserved != session.memory_used || !session.has_memory_free(0) {
+                found.push(format!("{id} miscounts or overcommits its memory"));
             }
             // A device for each job, or jobs that fit the memory of one device together.
             let gpus = usize::from(session.record.cuda) + session.abilities.further_gpus as usize;

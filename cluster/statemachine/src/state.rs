@@ -156,7 +156,7 @@ impl State {
             if let Some(lease) = record.state.lease()
                 && let Some(session) = self.nodes.sessions.get_mut(&lease.session)
             {
-                session.reserve(record.id, record.spec.needs, &record.terms);
+                session.reserve(record, record.spec.needs.slots);
                 if record.spec.is_ahead() {
                     session.ahead.insert(lease.token, record.id);
                 }

@@ -9,6 +9,11 @@ use riftmesh_base::size::parse_mebibytes;
 use riftmesh_userio::path::{folder_of, parse_path};
 use serde::{Deserialize, Deserializer};
 
+use crate::process::project::{COMMAND_TASK, STARTER};
+
+/// The task that runs Python functions which come with its jobs.
+pub const PYTHON_TASK: &str = "python";
+
 /// The variables that every task takes from the node's environment.
 const INHERITED: [&str; 3] = ["PATH", "LANG", "TZ"];
 const USER_BASE: &str = "PYTHONUSERBASE";
@@ -17,6 +22,7 @@ const USER_BASE: &str = "PYTHONUSERBASE";
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct TaskSettings {
     /// The program and its arguments. Words that start with `./` are relative to the configuration file.
+    #[serde(default)]
     pub command: Vec<String>,
     /// True if the program stays alive between jobs.
     #[serde(default)]
@@ -36,6 +42,9 @@ pub struct TaskSettings {
     /// The most bytes in a job's folder.
     #[serde(default, deserialize_with = "size")]
     pub disk_limit: Option<u64>,
+    /// True if each tenant gets a folder that outlasts its jobs, which `XDG_CACHE_HOME` names.
+    #[serde(default)]
+    pub cache: bool,
     /// `false` leaves the confinement to the command, such as a container.
     pub confine: Option<bool>,
     /// Further paths that the program may read and run.
@@ -64,10 +73,14 @@ impl TaskOffers {
     /// hold a join token.
     pub fn new(
         mut tasks: BTreeMap<String, TaskSettings>,
-        config_file: &Path,
+        config_file: Option<&Path>,
     ) -> Result<Self, String> {
         for (name, task) in &mut tasks {
-            let resolved = check_task_name(name).and_then(|()| task.resolve(config_file));
+            let checked = match name.as_str() {
+                COMMAND_TASK => task.start_any_command(),
+                name => check_task_name(name),
+            };
+            let resolved = checked.and_then(|()| task.resolve(config_file));
             resolved.map_err(|why| format!("[task.{}]: {why}", name.escape_debug()))?;
         }
         Ok(Self(tasks))
@@ -88,6 +101,44 @@ impl TaskOffers {
     }
 }
 
+/// Adds the tasks that run code from their jobs, unless they have a table. Returns false if this machine has no Python
+/// with the package `riftmesh`, and so can run commands but no functions.
+pub fn add_any_code(tables: &mut BTreeMap<String, TaskSettings>) -> bool {
+    tables.entry(COMMAND_TASK.to_owned()).or_default();
+    if !tables.contains_key(PYTHON_TASK) {
+        let Some(python) = python_with_package() else {
+            return false;
+        };
+        let table = TaskSettings {
+            command: vec![python, "-m".to_owned(), "riftmesh".to_owned()],
+            pass_env: vec!["PYTHONPATH".to_owned()],
+            warm: true,
+            gpu: true,
+            cache: true,
+            ..TaskSettings::default()
+        };
+        tables.insert(PYTHON_TASK.to_owned(), table);
+    }
+    true
+}
+
+/// The wheel puts this program beside its environment's Python, which need not be in `PATH`.
+fn python_with_package() -> Option<String> {
+    let beside = std::env::current_exe().map(|own| own.with_file_name("python3"));
+    let has_package = |python: &PathBuf| {
+        let mut import = std::process::Command::new(python);
+        let import = import
+            .args(["-c", "import riftmesh.worker"])
+            .current_dir("/");
+        import.output().is_ok_and(|output| output.status.success())
+    };
+    let found = beside
+        .into_iter()
+        .chain(["python3".into()])
+        .find(has_package);
+    text_of(&found?).ok()
+}
+
 fn check_task_name(name: &str) -> Result<(), String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if (1..=64).contains(&name.len()) && name.bytes().all(is_plain) {
@@ -101,9 +152,25 @@ impl TaskSettings {
         self.confine != Some(false)
     }
 
-    fn resolve(&mut self, config_file: &Path) -> Result<(), String> {
-        let config_file = std::path::absolute(config_file).map_err(|error| error.to_string())?;
-        let base = folder_of(&config_file);
+    fn start_any_command(&mut self) -> Result<(), String> {
+        if self.warm || !self.command.is_empty() {
+            return Err(
+                "this task gets its command from each job; remove command and warm".to_owned(),
+            );
+        }
+        self.command = Vec::from(STARTER.map(String::from));
+        // Python would keep its output back, because a log is no terminal.
+        self.env
+            .entry("PYTHONUNBUFFERED".to_owned())
+            .or_insert("1".to_owned());
+        (self.gpu, self.cache) = (true, true);
+        Ok(())
+    }
+
+    fn resolve(&mut self, config_file: Option<&Path>) -> Result<(), String> {
+        let config_file = config_file.map(std::path::absolute).transpose();
+        let config_file = config_file.map_err(|error| error.to_string())?;
+        let base = config_file.as_deref().map_or(Path::new("/"), folder_of);
         if self.jobs_per_process.is_some() && !self.warm {
             return Err("jobs-per-process needs warm = true".to_owned());
         }
@@ -148,7 +215,7 @@ impl TaskSettings {
                 }
             }
         }
-        self.hide.push(config_file);
+        self.hide.extend(config_file);
         Ok(())
     }
 }
@@ -195,7 +262,7 @@ mod tests {
 
     fn offers(text: &str) -> Result<TaskOffers, String> {
         let tables = toml::from_str(text).map_err(|error| error.to_string())?;
-        TaskOffers::new(tables, Path::new("/etc/mesh/node.toml"))
+        TaskOffers::new(tables, Some(Path::new("/etc/mesh/node.toml")))
     }
 
     #[test]
@@ -215,6 +282,7 @@ mod tests {
             ("a.command = []", "[task.a]: command is empty"),
             ("a.command = ['no such program']", "not in PATH"),
             ("a.command = ['./a.sh']", "not executable"),
+            ("any-command.command = ['sh']", "from each job"),
             ("'a b'.command = ['sh']", "a task's name"),
             ("a = { command = ['sh'], slots = 0 }", "nonzero"),
             (

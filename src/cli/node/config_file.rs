@@ -12,7 +12,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Parser};
 use riftmesh_node::runtime::config::NodeConfig;
-use riftmesh_tasks::settings::{TaskOffers, TaskSettings};
+use riftmesh_tasks::settings::{TaskOffers, TaskSettings, add_any_code};
 use riftmesh_userio::spelling::nearest;
 use riftmesh_userio::text::read_text;
 use toml::de::{DeArray, DeTable, DeValue};
@@ -71,20 +71,27 @@ pub(super) fn node_with(arguments: &[impl AsRef<OsStr>]) -> anyhow::Result<NodeC
     }
 }
 
-pub fn tasks(path: &Path) -> anyhow::Result<TaskOffers> {
-    #[derive(serde::Deserialize)]
+/// Returns the tasks in the tables of a file, and with `runs_any_code` those that get their code from each job.
+pub fn tasks(path: Option<&Path>, runs_any_code: bool) -> anyhow::Result<TaskOffers> {
+    #[derive(Default, serde::Deserialize)]
     struct Tables {
         #[serde(default)]
         task: BTreeMap<String, TaskSettings>,
     }
     // A pipe can be read only once, and the options have been read from it.
-    if !path.is_file() {
-        return Ok(TaskOffers::default());
+    let (path, mut tables) = (path.filter(|path| path.is_file()), Tables::default());
+    if let Some(path) = path {
+        let text = read_text(path, FILE_BYTES_MAX).context("--config")?;
+        tables = toml::from_str(&text)
+            .map_err(|error| error_at(path, &text, error.span(), error.message()))?;
     }
-    let text = read_text(path, FILE_BYTES_MAX).context("--config")?;
-    let tables: Tables = toml::from_str(&text)
-        .map_err(|error| error_at(path, &text, error.span(), error.message()))?;
-    TaskOffers::new(tables.task, path).map_err(|why| anyhow::anyhow!("{}: {why}", path.display()))
+    if runs_any_code && !add_any_code(&mut tables.task) {
+        eprintln!(
+            "note: this node runs commands but no Python functions, because python3 lacks the package riftmesh"
+        );
+    }
+    let source = path.unwrap_or(Path::new("--any-code")).display();
+    TaskOffers::new(tables.task, path).map_err(|why| anyhow::anyhow!("{source}: {why}"))
 }
 
 /// Returns an error that names the line of the file in which `span` starts.

@@ -129,7 +129,10 @@ pub struct RunArgs {
     /// Kinds of jobs this node runs
     #[arg(long, value_delimiter = ',', default_value = "selfplay,train,evaluate")]
     kinds: Vec<KindArg>,
-    /// Run the [task.NAME] tables of --config although this node is a voter, whose keys control the cluster
+    /// Run code that comes with jobs: the commands of `riftmesh run`, and Python functions
+    #[arg(long)]
+    any_code: bool,
+    /// Run --any-code and the [task.NAME] tables of --config although this node is a voter, whose keys control the cluster
     #[arg(long)]
     tasks_on_voter: bool,
     /// GPUs to spread jobs over: `all`, `cuda:0`, `cuda:0,cuda:1` or `wgpu:0`; append `:bf16` for mixed precision with
@@ -329,10 +332,15 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let (lifeline, only_checks, is_alone) = (args.lifeline || args.trial, args.check, args.alone);
     let has_default_slots = args.slots.is_none();
     let (file, tasks_on_voter) = (args.config.clone(), args.tasks_on_voter || args.alone);
+    let runs_any_code = args.any_code;
     let (mut config, workload) = args.check()?;
-    if let Some(file) = file {
-        config.tasks = super::config_file::tasks(&file)?;
-    }
+    config.tasks = super::config_file::tasks(file.as_deref(), runs_any_code)?;
+    // It then adds a second label of its own, for its memory.
+    let most = LABELS_MAX - 2;
+    ensure!(
+        config.tasks.is_empty() || config.labels.len() <= most,
+        "--label: a node that offers tasks has at most {most} labels"
+    );
     ensure!(
         config.tasks.is_empty() || config.role == Role::Worker || tasks_on_voter,
         "a voter runs no tasks, because its keys control the cluster; offer them on a worker, or add --tasks-on-voter"

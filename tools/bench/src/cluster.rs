@@ -138,6 +138,7 @@ impl BenchCluster {
                 slots,
                 kinds: Vec::new(),
                 gpu_memory_mib: 0,
+                memory_mib: 0,
                 labels: BTreeSet::new(),
                 cuda: false,
                 devices: Arc::new(WorkerDevices::new(&[])),

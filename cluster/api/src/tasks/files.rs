@@ -166,11 +166,11 @@ pub struct UploadStatus {
 /// A part of a job's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogPage {
-    /// The text, in which bytes that are not UTF-8 are replaced.
+    /// The text, in which bytes that are not UTF-8 are replaced. A line tells where the next attempt begins.
     pub text: String,
     /// The offset of the next page.
     pub offset: u64,
-    /// Identifies the attempt that wrote the log. A request that names another one gets this log from its beginning.
+    /// Identifies the attempt that wrote the end of the text. The next page goes on with it and with all later ones.
     pub attempt: u64,
     /// True if the job has ended and this is the last page.
     pub ended: bool,

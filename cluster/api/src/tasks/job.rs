@@ -129,6 +129,9 @@ pub struct TaskJob {
     pub tenant: String,
     /// Its parameters.
     pub params: JsonText,
+    /// The item of a member. Only a request for that one member, with `item=true`, gets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub item: Option<JsonText>,
     /// Higher runs first.
     pub priority: u8,
     /// Its state in four words.
@@ -144,6 +147,18 @@ pub struct TaskJob {
     pub result_in_file: bool,
     /// The end of its last error.
     pub error: Option<String>,
+    /// The code with which the program of its last attempt has failed. A signal counts as 128 more than its number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<i32>,
+    /// The MiB of memory that it has asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_mib: Option<u32>,
+    /// The most MiB of memory that its last attempt was seen to use. A very short one is not measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peak_memory_mib: Option<u32>,
+    /// True if it has published a state, from which its next attempt would go on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_state: bool,
     /// The last thing that happened to it.
     pub note: String,
     /// The name of the node that runs it or ran it last.
@@ -255,6 +270,9 @@ pub struct MemberResult {
     /// The end of a failed member's error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The code with which a failed member's program has exited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<i32>,
     /// True if it has output files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_files: bool,

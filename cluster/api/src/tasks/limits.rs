@@ -7,6 +7,7 @@ use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
 use riftmesh_statemachine::bounds::{MEMBERS_MAX, NAME_BYTES_MAX};
 use riftmesh_statemachine::cause::{Cause, NameKind, Quantity};
 use riftmesh_statemachine::check_label;
+use riftmesh_statemachine::job::DeviceNeed;
 use serde::de::IgnoredAny;
 
 use super::TaskText;
@@ -179,6 +180,16 @@ impl TaskText {
                 "`every` repeats only a single job that reads no other job's output".to_owned(),
             );
         }
+        if self.gpus == Some(0) || self.memory_mib == Some(0) {
+            return Err(
+                "`gpus` and `memory_mib` are at least 1; leave them out to ask for none".to_owned(),
+            );
+        }
+        if self.gpus.is_some()
+            && (self.gpu_memory_mib.is_some() || self.device == Some(DeviceNeed::Any))
+        {
+            return Err("`gpus` asks for whole GPUs, so it goes with neither `gpu_memory_mib` nor the device `any`".to_owned());
+        }
         self.check_quantities().map_err(|cause| cause.to_string())?;
         let mut items = self.items.iter().flatten().enumerate();
         items.try_for_each(|(index, item)| {
@@ -197,7 +208,7 @@ impl TaskText {
         let inputs = self.input_from.len() + usize::from(self.input.is_some());
         Quantity::Inputs.check(inputs)?;
         Quantity::Dependencies.check(self.after.len())?;
-        Quantity::Labels.check(self.labels.len())?;
+        Quantity::Labels.check(self.labels.len() + usize::from(self.node.is_some()))?;
         let millis = |time| Millis::from(time).0;
         let uploaded = self.items_upload.as_ref().map(|items| items.count);
         let given = [

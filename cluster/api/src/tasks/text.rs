@@ -24,7 +24,7 @@ pub struct TaskText {
     pub name: Option<String>,
     /// The files of the input folder.
     pub input: Option<UploadedFolder>,
-    /// Outputs of other jobs for the input folder. The job waits for those jobs.
+    /// Other jobs, arrays or members whose output files and results it gets. The job waits for them.
     #[serde(default)]
     pub input_from: Vec<OutputOf>,
     /// The jobs and arrays that must be done first.
@@ -40,6 +40,17 @@ pub struct TaskText {
     /// The MiB of GPU memory to reserve, for a job that shares a GPU. The default is a whole GPU.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gpu_memory_mib: Option<u32>,
+    /// The number of whole GPUs that the job needs on one worker. It implies the device `cuda`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub gpus: Option<u16>,
+    /// The MiB of memory to reserve. An attempt that uses more fails. By default there is no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub memory_mib: Option<u32>,
+    /// The name or id of the only node that may run it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
     /// The labels that its worker must have.
     #[serde(default)]
     pub labels: Vec<String>,
@@ -93,9 +104,16 @@ pub struct TaskText {
 /// Another job's output as an input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct OutputOf {
-    /// The job that makes the output.
+    /// The job or the array that makes the output. Each member's files lie in a folder that is named by its index.
     pub job: JobId,
+    /// The index of the only member to take. If that has yet to succeed, the job waits for the whole array.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<u32>,
+    /// The subfolder of the input folder in which the files lie.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub into: Option<String>,
     /// One file of that output. The default is all of them.
     pub name: Option<String>,
 }
@@ -103,7 +121,12 @@ pub struct OutputOf {
 impl OutputOf {
     /// Names one file of a job's output, or all of them.
     pub fn new(job: JobId, name: Option<String>) -> Self {
-        Self { job, name }
+        Self {
+            job,
+            index: None,
+            into: None,
+            name,
+        }
     }
 }
 

@@ -448,6 +448,7 @@ impl Parts {
             cuda: !self.config.gpus.is_empty(),
             devices: Arc::clone(&self.devices),
             gpu_memory_mib: self.config.gpu_memory_mib,
+            memory_mib: worker::memory_for_tasks()?,
             labels: self.config.labels.clone(),
             // The rest of the grace is for handing over the files.
             save_within: self.config.stop_grace.duration() * 2 / 3,

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::Parts;
 use crate::http::tasks::{self, TaskHandler};
-use crate::monitoring::hardware::device_at;
+use crate::monitoring::hardware::{device_at, memory};
 use crate::peers::client::ClientFactory;
 use crate::runtime::config::NodeConfig;
 use crate::worker::handler::JobHandler;
@@ -63,6 +63,13 @@ impl Parts {
         };
         tasks::routes(&Arc::new(handler), &services.handlers)
     }
+}
+
+/// Returns the MiB that tasks may reserve. A tenth of the memory, and at most 1 GiB, stays for the node and the system.
+pub(super) fn memory_for_tasks() -> anyhow::Result<u32> {
+    let mut system = sysinfo::System::new().context("cannot read the machine's memory")?;
+    let mib = memory(&mut system).0 >> 20;
+    Ok((mib - (mib / 10).min(1_024)).try_into()?)
 }
 
 pub(super) struct TestedDevices {

@@ -160,6 +160,29 @@ impl BlobAccess {
             .await
     }
 
+    /// Like [`Self::obtain`] for a tenant's files. It asks nobody about those that are here.
+    pub async fn obtain_private(
+        &self,
+        client: &NodeClient,
+        wanted: &[BlobHash],
+    ) -> anyhow::Result<Obtained> {
+        let pins = Vec::from_iter(wanted.iter().map(|hash| self.pin(*hash)));
+        let missing = wanted.iter().filter(|hash| !self.store.contains(hash));
+        let missing = Vec::from_iter(missing.copied());
+        if !missing.is_empty() {
+            Box::pin(self.obtain(client, None, &missing)).await?;
+        }
+        let files = wanted
+            .iter()
+            .map(|hash| (*hash, self.store.path(hash)))
+            .collect();
+        Ok(Obtained {
+            files,
+            pins,
+            ..Obtained::default()
+        })
+    }
+
     /// Obtains `networks` with their manifests, and the `optional` blobs that are available. The others are listed in
     /// `Obtained::missing`, and are waited for only while most of them are missing.
     pub async fn gather(

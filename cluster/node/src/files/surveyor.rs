@@ -141,6 +141,9 @@ impl Surveyor {
             FileRequest::Uncopied { blobs } => {
                 FileResponse::Uncopied(uncopied(state, node, &blobs))
             }
+            FileRequest::Upstream { job, position } => {
+                FileResponse::Upstream(state.upstream_results(node, job, position))
+            }
             FileRequest::Risk { without } => FileResponse::Risk(risk(state, without, 0)),
             FileRequest::Losses { without } => FileResponse::Risk(risk(state, without, LOSSES_MAX)),
         })

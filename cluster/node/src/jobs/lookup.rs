@@ -217,7 +217,7 @@ pub fn last_node(state: &State, job: &StoredJob) -> Option<NodeId> {
     holder.or_else(|| Some(state.attempts(job.id).last()?.node))
 }
 
-fn nodes_called(state: &State, name: &str) -> Result<Vec<NodeId>, AnswerError> {
+pub fn nodes_called(state: &State, name: &str) -> Result<Vec<NodeId>, AnswerError> {
     let roster = state.roster().into_iter().map(|row| row.node.record);
     let named = roster.filter(|node| node.name == name).map(|node| node.id);
     // An id is accepted as it is, because its node may have left.

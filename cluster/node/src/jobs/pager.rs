@@ -15,7 +15,8 @@ use crate::files::BlobAccess;
 use crate::peers::client::{NodeClient, deadlines};
 use crate::runtime::background::whenever_leading;
 
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The estimated size of a full page. A running array keeps as much again in the state, for the clients that follow it.
 const PAGE_BYTES: u64 = 1 << 20;
 /// The results of all arrays in the state, beyond which pages are stored before they are full.
@@ -24,12 +25,18 @@ const TOTAL_BYTES_MAX: u64 = 8 << 20;
 pub async fn run(raft: RaftNode, blobs: Arc<BlobAccess>, client: NodeClient) {
     let lead = || async {
         loop {
-            sleep(INTERVAL).await;
+            let mut pause = INTERVAL;
             for array in raft.read(|_, state| due_arrays(state)) {
-                if let Err(error) = store_page(&raft, &blobs, &client, array).await {
-                    tracing::warn!(%array, "cannot store results; retrying: {error:#}");
+                match store_page(&raft, &blobs, &client, array).await {
+                    // An array stops while too many of its results wait.
+                    Ok(()) => pause = Duration::ZERO,
+                    Err(error) => {
+                        tracing::warn!(%array, "cannot store results; retrying: {error:#}");
+                        sleep(RETRY_PAUSE).await;
+                    }
                 }
             }
+            sleep(pause).await;
         }
     };
     whenever_leading(&raft, lead).await;
@@ -51,7 +58,7 @@ async fn store_page(
     let first = run.paged();
     let stored = blobs.new_files(move |files| {
         let mut bytes = 0;
-        let results = Vec::from_iter(run.unpaged.iter().take_while(|result| {
+        let results = Vec::from_iter(run.unpaged.iter().map(Arc::as_ref).take_while(|result| {
             bytes += result.bytes();
             bytes <= PAGE_BYTES
         }));

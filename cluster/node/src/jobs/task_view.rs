@@ -1,6 +1,7 @@
 //! Describes tasks, members and reasons for waiting to clients.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use riftmesh_api::tasks::{
     ArrayCounts, JsonText, MemberResult, OfferedTask, TaskJob, TaskRef, WhyAnswer, WorkerVerdict,
@@ -22,7 +23,7 @@ pub enum Found<'a> {
     /// It is a member that has yet to be given out.
     Pending,
     /// It is a member that has ended.
-    Ended(MemberEnding),
+    Ended(Arc<MemberEnding>),
 }
 
 impl Found<'_> {
@@ -97,6 +98,14 @@ fn retries(failures: u32, last: Option<&TaskEnding>) -> u32 {
     failures.saturating_sub(is_final.into())
 }
 
+fn peak(ending: &TaskEnding) -> Option<u32> {
+    (ending.peak_mib > 0).then_some(ending.peak_mib)
+}
+
+fn has_log(ending: &TaskEnding) -> bool {
+    ending.log.is_some() || !ending.earlier.is_empty()
+}
+
 fn date(state: &State, at: Millis) -> Millis {
     state.date_of(at).unwrap_or_default()
 }
@@ -127,6 +136,7 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
         name: spec.unique_key.clone(),
         tenant: job.terms.tenant.clone(),
         params: json(&spec.payload),
+        item: None,
         priority: spec.priority,
         status: phase.into(),
         state: phase,
@@ -134,6 +144,10 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
         result,
         result_in_file,
         error,
+        exit_code: current.and_then(|it| it.exit_code),
+        memory_mib: Some(spec.task_needs().memory_mib).filter(|mib| *mib > 0),
+        peak_memory_mib: ending.and_then(peak),
+        has_state: spec.setup.as_ref().is_some_and(|it| it.state.is_some()),
         note: job.note.to_string(),
         node: attempts.last().map(|last| node_name(state, last.node)),
         created_at: date(state, job.submitted),
@@ -145,7 +159,7 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
         losses: job.losses,
         attempts,
         has_files: ending.is_some_and(|it| it.output.is_some()),
-        has_log: ending.is_some_and(|it| it.log.is_some()),
+        has_log: ending.is_some_and(has_log),
         lost_files: 0,
         array,
     }
@@ -178,6 +192,8 @@ pub fn describe_found(
         result,
         result_in_file,
         error: ending.map_or(unfinished, |it| it.result.error()),
+        exit_code: ending.and_then(|it| it.exit_code),
+        peak_memory_mib: ending.and_then(peak),
         note: String::new(),
         node: ended.and_then(|it| Some(node_name(state, it.node?))),
         started_at: None,
@@ -187,7 +203,7 @@ pub fn describe_found(
         losses: 0,
         attempts: Vec::new(),
         has_files: ending.is_some_and(|it| it.output.is_some()),
-        has_log: ending.is_some_and(|it| it.log.is_some()),
+        has_log: ending.is_some_and(has_log),
         array: None,
         ..array
     }
@@ -197,8 +213,8 @@ pub fn describe_result(result: &MemberEnding) -> MemberResult {
     let (ending, mut view) = (&result.ending, MemberResult::default());
     (view.index, view.status) = (result.index.into(), result.phase.into());
     (view.result, view.result_in_file) = inline_result(ending);
-    view.error = ending.result.error();
-    (view.has_files, view.has_log) = (ending.output.is_some(), ending.log.is_some());
+    (view.error, view.exit_code) = (ending.result.error(), ending.exit_code);
+    (view.has_files, view.has_log) = (ending.output.is_some(), has_log(ending));
     view
 }
 

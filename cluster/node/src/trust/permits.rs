@@ -6,6 +6,7 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::Output;
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::setting::SettingWrite;
+use riftmesh_statemachine::task::TaskVerb;
 use riftmesh_statemachine::trust::TrustVerb;
 
 use crate::peers::client::Caller;
@@ -93,6 +94,7 @@ fn may_propose(worker: NodeId, body: &Body, is_own: impl Fn(SessionId) -> bool) 
             Output::Model(model) => model.holder == worker,
             Output::Match(_) => true,
         }),
+        Body::Task(TaskVerb::Resume { session, .. }) => is_own(*session),
         Body::Task(verb) => verb.lease().is_some(),
         Body::Progress { .. }
         | Body::Fail { .. }

@@ -11,20 +11,20 @@ use riftmesh_statemachine::task::{QUOTA_KEY, QUOTA_MIB, TaskVerb, Uploader};
 use riftmesh_statemachine::terms::{JobRequest, KeyScope};
 use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyRecord;
+use riftmesh_tasks::process::project::COMMAND_TASK;
+use riftmesh_tasks::settings::PYTHON_TASK;
 
 use crate::peers::protocol::KeyedRequest;
 use crate::runtime::settings::{Mebibytes, Setting, declare};
 
 declare! {
-    /// Lets keys with the scope `submit` use the task `python`, and so run any code on the workers that offer it.
+    /// Lets keys with the scope `submit` run any code on the workers that allow it: commands with `riftmesh run`, and
+    /// functions with the task `python`.
     const MAY_RUN_PYTHON: Setting<bool> = Setting::new("keys.python", false);
     /// The size of the inputs, outputs and logs of each tenant's tasks. Copies do not count. Until it is set, a tenant
     /// also gets at most half of the stores' room.
     const QUOTA: Setting<Mebibytes> = Setting::new(QUOTA_KEY, Mebibytes(QUOTA_MIB));
 }
-
-/// The task that runs functions which come with its jobs.
-const PYTHON_TASK: &str = "python";
 
 fn report_of(body: &Body) -> Option<(JobId, FencingToken)> {
     match body {
@@ -141,7 +141,11 @@ pub fn permit_key(
         }
         Body::Cancel { job, .. }
         | Body::TakeBack { job, .. }
-        | Body::Task(TaskVerb::Delete { job }) => check_owner(*job, tenant, state),
+        | Body::Task(
+            TaskVerb::Delete { job }
+            | TaskVerb::CancelMember { array: job, .. }
+            | TaskVerb::RetryMember { array: job, .. },
+        ) => check_owner(*job, tenant, state),
         _ => denied(),
     }
 }
@@ -163,9 +167,12 @@ fn check_task(job: &NewTask, tenant: &str, state: &State) -> Result<(), String> 
         let tenant = describe(tenant);
         return Err(format!("this key submits tasks only for {tenant}"));
     }
-    if job.spec.task.name() == Some(PYTHON_TASK) && !MAY_RUN_PYTHON.read(state).unwrap_or(false) {
-        let why = "only admin keys may use the task `python`; `riftmesh config set keys.python true` lets others";
-        return Err(why.to_owned());
+    if let Some(task @ (PYTHON_TASK | COMMAND_TASK)) = job.spec.task.name()
+        && !MAY_RUN_PYTHON.read(state).unwrap_or(false)
+    {
+        return Err(format!(
+            "only admin keys may use the task `{task}`, which runs any code; `riftmesh config set keys.python true` lets others"
+        ));
     }
     Ok(())
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::text::printable;
-use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId};
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::bounds::GAME_FILES_MAX;
+use riftmesh_statemachine::bounds::{GAME_FILES_MAX, RESULT_BYTES_MAX};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::files::{FileClass, FileVerb};
-use riftmesh_statemachine::task::{NewUpload, TaskVerb, Uploader};
+use riftmesh_statemachine::task::{NewUpload, TaskResult, TaskVerb, Uploader};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 
@@ -24,6 +24,8 @@ use crate::peers::protocol::{Holder, Located, Response};
 
 /// The longest wait for second copies. It is below the time after which a client also asks the next voter.
 const COPIES_WAIT: Duration = Duration::from_millis(300);
+/// The time after which a worker offers a long result again.
+const PAGING_WAIT: Millis = Millis(200);
 
 impl VoterService {
     pub(super) async fn files(&self, node: NodeId, request: FileRequest) -> Checked<Response> {
@@ -114,6 +116,14 @@ impl VoterService {
                     "{configuration} has {GAME_FILES_MAX} files of games; lower `learning.keep-games`"
                 );
                 return Err(Response::Invalid { reason });
+            }
+            // The room for tasks has a place for a short result of each running job, and not for a long one.
+            Body::Task(TaskVerb::End { ending, .. }) => {
+                let is_long = matches!(&ending.result, TaskResult::Done(json) if json.len() > RESULT_BYTES_MAX);
+                if is_long && self.raft.read(|_, state| state.is_paging_behind()) {
+                    let retry_after = PAGING_WAIT;
+                    return Err(Response::Overloaded { retry_after });
+                }
             }
             _ => {
                 if let Some((class, bytes)) = self.raft.read(|_, state| new_bytes(state, body)) {

@@ -85,6 +85,8 @@ pub struct BoundDevice {
     token: FencingToken,
     /// The name given to `riftmesh node run --gpu`, or `cpu`.
     pub name: String,
+    /// The other GPUs of a task that has asked for several.
+    further: Vec<BoundDevice>,
     since: Instant,
 }
 
@@ -142,6 +144,19 @@ impl WorkerDevices {
         is_planned: bool,
         now: Instant,
     ) -> BoundDevice {
+        let bind = || self.bind_one(token, spec, is_planned, now);
+        let mut first = bind();
+        first.further = Vec::from_iter((0..spec.task_needs().further_gpus).map(|_| bind()));
+        first
+    }
+
+    fn bind_one(
+        self: &Arc<Self>,
+        token: FencingToken,
+        spec: &WorkSpec,
+        is_planned: bool,
+        now: Instant,
+    ) -> BoundDevice {
         let (kind, needs) = (spec.kind(), spec.needs);
         let mut states = self.states.lock();
         let takes_jobs = takes_jobs(&states, now);
@@ -152,7 +167,16 @@ impl WorkerDevices {
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
             let is_full = kind.is_some_and(|kind| !self.has_room(state, kind));
             let cooling = state.cooldown_reason(now).is_some();
-            (cooling, !takes_jobs(state), is_taken, is_full, same, slots)
+            let has_it = state.jobs.contains_key(&token);
+            (
+                has_it,
+                cooling,
+                !takes_jobs(state),
+                is_taken,
+                is_full,
+                same,
+                slots,
+            )
         };
         let least = (0..states.len()).min_by_key(|index| load(&states[*index]));
         let index = least.unwrap_or(0);
@@ -170,6 +194,7 @@ impl WorkerDevices {
             index,
             token,
             name: state.name.clone(),
+            further: Vec::new(),
             since: now,
         }
     }
@@ -273,6 +298,12 @@ impl DeviceState {
 }
 
 impl BoundDevice {
+    /// Returns the names of all the job's devices.
+    pub fn names(&self) -> Vec<String> {
+        let all = [self].into_iter().chain(&self.further);
+        all.map(|device| device.name.clone()).collect()
+    }
+
     /// Returns the runner of the job's GPU, or `None` for the CPU.
     pub fn runner(&self) -> Option<Arc<WarmRunner>> {
         self.devices.states.lock()[self.index].runner.clone()
@@ -412,6 +443,18 @@ mod tests {
         assert_ne!(first.name, second.name);
         assert_eq!(busier.name, second.name);
         assert_eq!(devices.kinds_with_room(&[JobKind::Train], now), []);
+    }
+
+    #[test]
+    fn a_task_gets_as_many_idle_gpus_as_it_has_asked_for() {
+        let devices = gpus(&["cuda:0", "cuda:1", "cuda:2"]);
+        let _other = planned(&devices, 1, JobKind::Train);
+        let mut task = needs(DeviceNeed::Cuda);
+        task.setup.get_or_insert_default().needs.further_gpus = 1;
+        let bound = devices.bind(FencingToken(2), &task, false, Instant::now());
+        assert_eq!(bound.names(), ["cuda:1", "cuda:2"]);
+        drop(bound);
+        assert_eq!(devices.jobs().iter().map(|it| it.1).sum::<usize>(), 1);
     }
 
     #[test]

@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
-use riftmesh_base::{FencingToken, JobId};
+use riftmesh_base::{FencingToken, JobId, SessionId};
 use riftmesh_statemachine::bounds::EXCHANGE_BYTES;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::form;
 use riftmesh_statemachine::reply::Refusal;
+use riftmesh_statemachine::task::TaskVerb;
 use tokio::time::Instant;
 
 use super::grant::failure;
@@ -19,6 +20,12 @@ struct Ending {
     at: Instant,
     /// True if it stands for an ending that was refused.
     is_substitute: bool,
+}
+
+impl Ending {
+    fn is_of_task(&self) -> bool {
+        matches!(self.body, Body::Task(TaskVerb::End { .. }))
+    }
 }
 
 /// A queue of endings, oldest first. Each stays until the leader has answered it, because its job stays leased for as
@@ -40,6 +47,40 @@ impl Endings {
             at: Instant::now(),
             is_substitute: false,
         });
+    }
+
+    pub fn has_tasks(&self) -> bool {
+        self.queue.iter().any(Ending::is_of_task)
+    }
+
+    /// Begins anew in `session`. It asks for the lease of each task that has ended, just before its ending, and then
+    /// for those of the `running` tasks.
+    pub fn resume(
+        &mut self,
+        session: SessionId,
+        running: impl Iterator<Item = (JobId, FencingToken)>,
+    ) {
+        let resume = |job, token| {
+            Body::Task(TaskVerb::Resume {
+                session,
+                job,
+                token,
+            })
+        };
+        for ending in std::mem::take(self)
+            .queue
+            .into_iter()
+            .filter(Ending::is_of_task)
+        {
+            self.push(ending.job, ending.token, resume(ending.job, ending.token));
+            self.queue.push_back(ending);
+        }
+        running.for_each(|(job, token)| self.push(job, token, resume(job, token)));
+    }
+
+    /// True while the leader has yet to say whether a running task has its lease again.
+    pub fn resumes(&self, token: FencingToken) -> bool {
+        self.queue.iter().any(|ending| ending.token == token)
     }
 
     pub fn is_empty(&self) -> bool {

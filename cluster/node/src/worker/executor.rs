@@ -95,8 +95,8 @@ impl JobExecutor for ProcessExecutor {
     }
 
     fn release_idle(&self) {
-        if let Some(programs) = &self.programs {
-            programs.end_expired();
+        if let Some(programs) = self.programs.clone() {
+            tokio::task::spawn_blocking(move || programs.release_idle());
         }
     }
 
@@ -105,7 +105,9 @@ impl JobExecutor for ProcessExecutor {
         let (kind, task) = (grant.spec.kind().map(display), grant.spec.task.name());
         if let Some(programs) = &self.programs {
             if grant.spec.needs.device == DeviceNeed::Cuda {
-                programs.clear_gpu(device, &grant.spec);
+                for device in job.device.names() {
+                    programs.clear_gpu(&device, &grant.spec);
+                }
             }
             if grant.spec.setup.is_some() {
                 tracing::debug!(job = %grant.job, task, "granted");

@@ -2,7 +2,8 @@
 //! reports the results.
 //!
 //! Only the log grants work. If no keep-alive is acked for a TTL, the jobs may be granted to others, so the agent kills
-//! their processes.
+//! the built-in ones. Users' tasks may be hours of work. They run on until the leader says that they are no longer this
+//! node's, and the next session asks for their leases.
 
 mod ahead;
 mod devices;
@@ -33,7 +34,7 @@ use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner};
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::roster::NodeRecord;
-use riftmesh_statemachine::roster::abilities::Abilities;
+use riftmesh_statemachine::roster::abilities::{Abilities, memory_label};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_transport::link::BoxFuture;
 use tokio::task::JoinSet;
@@ -71,6 +72,8 @@ pub struct AgentConfig {
     pub kinds: Vec<JobKind>,
     /// The memory in MiB that jobs may reserve on the GPUs, or zero.
     pub gpu_memory_mib: u32,
+    /// The memory in MiB that tasks may reserve.
+    pub memory_mib: u32,
     pub labels: BTreeSet<String>,
     pub cuda: bool,
     pub devices: Arc<WorkerDevices>,
@@ -113,6 +116,8 @@ impl WorkerAgent {
     /// Runs until `stop` is cancelled. On return all jobs have ended.
     pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         self.executor.start()?;
+        // The last session, while tasks of it run on.
+        let mut ended: Option<Session> = None;
         while !stop.is_cancelled() {
             let mut opening = std::pin::pin!(self.open_session());
             let opened = tokio::select! {
@@ -123,19 +128,31 @@ impl WorkerAgent {
                     if let Ok(Ok(session)) = timeout(LEAVE_MAX - GOODBYE_MIN, opening).await {
                         self.close_session(session.id, deadline).await;
                     }
-                    return Ok(());
+                    break;
                 }
             };
             match opened {
-                Ok(session) => {
+                Ok(mut session) => {
                     tracing::info!(session = %session.id, slots = self.config.slots, "session open");
-                    self.serve(session, &stop).await;
+                    if let Some(ended) = ended.take() {
+                        session.inherit(ended);
+                    }
+                    ended = self.serve(session, &stop).await;
                 }
                 Err(error) => {
+                    // A node that was revoked or replaced will not get its tasks back.
+                    if let Some(mut ended) =
+                        ended.take_if(|_| matches!(error, CallFailure::Refused(_)))
+                    {
+                        ended.jobs.shutdown().await;
+                    }
                     tracing::warn!(%error, "no session yet");
                     timeout(Duration::from_secs(1), stop.cancelled()).await.ok();
                 }
             }
+        }
+        if let Some(mut ended) = ended {
+            ended.jobs.shutdown().await;
         }
         Ok(())
     }
@@ -173,11 +190,14 @@ impl WorkerAgent {
         let gpus = usize::from(config.cuda) * config.devices.jobs().len();
         // Only jobs that reserve memory share a GPU. If its size is unknown, each planned job reserves one MiB.
         let least_mib = gpus as u32 * u32::from(config.devices.sharing.jobs);
-        let given = Offer {
+        let mut given = Offer {
             gpu_memory_mib: config.gpu_memory_mib.max(least_mib),
             labels: config.labels.iter().cloned().collect(),
             ..Offer::plain(config.slots, config.cuda)
         };
+        given
+            .labels
+            .extend(self.has_tasks.then(|| memory_label(config.memory_mib)));
         let mut offer = offer::with_abilities(given, &config.kinds, gpus);
         self.executor.offer(&mut offer.abilities);
         Body::OpenSession {
@@ -187,8 +207,9 @@ impl WorkerAgent {
         }
     }
 
-    /// Runs a session until the node stops, the session expires, or no leader has responded for a whole TTL.
-    async fn serve(&self, mut session: Session, stop: &CancellationToken) {
+    /// Runs a session until the node stops, the session expires, or no leader has responded for a whole TTL and no task
+    /// runs. Returns it if the next one is to take over its tasks.
+    async fn serve(&self, mut session: Session, stop: &CancellationToken) -> Option<Session> {
         let [mut beat, mut cleanup] = [KEEPALIVE_EVERY.duration(); 2].map(ticks);
         let mut beats: JoinSet<Beat> = JoinSet::new();
         let mut exchange: Option<OpenExchange> = None;
@@ -197,7 +218,7 @@ impl WorkerAgent {
             if saving.is_some() && session.is_idle() {
                 break Loss::Left;
             }
-            if session.has_expired() {
+            if session.has_expired() && !session.keep_only_tasks() {
                 tracing::warn!("no leader for a whole TTL: giving up the session and its jobs");
                 break Loss::Silent;
             }
@@ -281,11 +302,24 @@ impl WorkerAgent {
         };
         // The grants of a pending claim would belong to a closed session.
         drop(exchange);
+        if reason == Loss::Silent
+            && saving.is_none()
+            && session.keep_only_tasks()
+            && self.can_resume().await
+        {
+            return Some(session);
+        }
         let (id, deadline) = (session.id, Instant::now() + LEAVE_MAX);
         self.leave(session, reason, deadline - GOODBYE_MIN).await;
         if reason == Loss::Left {
             self.close_session(id, deadline).await;
         }
+        None
+    }
+
+    async fn can_resume(&self) -> bool {
+        let level = self.client.level(10, deadlines::KEEPALIVE).await;
+        level.is_ok_and(|level| level >= 10)
     }
 
     /// Closes the session, so that the leader need not wait for it to expire.

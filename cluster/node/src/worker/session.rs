@@ -32,6 +32,8 @@ struct Running {
     job: JobId,
     /// The name of its task, or `None` for a built-in job.
     task: Option<String>,
+    /// True for a user's task, which runs on while no leader answers.
+    runs_on: bool,
     /// The jobs that may inherit its slot.
     group: Option<SlotGroup>,
     slots: u16,
@@ -120,6 +122,29 @@ impl Session {
         self.acked.elapsed() >= self.ttl
     }
 
+    /// Stops the jobs that must not outlast the session's time to live. Returns true if users' tasks are left.
+    pub fn keep_only_tasks(&mut self) -> bool {
+        self.give_back_waiting(|_| true);
+        for running in self.running.values().filter(|running| !running.runs_on) {
+            running.signal.send_if_modified(|signal| {
+                let leaving = GrantSignal::Leaving(Loss::Silent);
+                std::mem::replace(signal, leaving) != leaving
+            });
+        }
+        self.running.values().any(|running| running.runs_on) || self.endings.has_tasks()
+    }
+
+    /// Takes over the tasks of the session before this one, and asks the leader for their leases. Those that were
+    /// granted elsewhere stop at the first keep-alive after its answer.
+    pub fn inherit(&mut self, ended: Self) {
+        (self.running, self.jobs, self.endings) = (ended.running, ended.jobs, ended.endings);
+        let tasks = self.running.iter().filter(|(_, running)| running.runs_on);
+        let tasks = tasks.map(|(token, running)| (running.job, *token));
+        self.endings.resume(self.id, tasks);
+        // Their grants are no news, while every new one has a later token.
+        self.seen = ended.seen;
+    }
+
     /// False after two keep-alives without an answer. Saved work could then hardly be recorded.
     pub fn has_leader(&self) -> bool {
         self.acked.elapsed() < 3 * KEEPALIVE_EVERY.duration()
@@ -137,6 +162,7 @@ impl Session {
         let running = Running {
             job: grant.job,
             task: grant.spec.task.name().map(str::to_owned),
+            runs_on: grant.spec.setup.is_some(),
             group: grant.spec.slot_group(),
             slots: grant.spec.needs.slots,
             device: Arc::new(device),
@@ -273,6 +299,7 @@ impl Session {
     /// Returns the jobs for a keep-alive. Only a job's newest grant is named, because the answer names no tokens.
     fn held(&self) -> Vec<(JobId, FencingToken)> {
         let running = self.running.iter().map(|(token, one)| (one.job, *token));
+        let running = running.filter(|(_, token)| !self.endings.resumes(*token));
         let waiting = self.ahead.waiting.iter();
         let waiting = waiting.map(|(it, _)| (it.grant.job, it.grant.token));
         let newest: BTreeMap<_, _> = running.chain(waiting).collect();

@@ -451,6 +451,7 @@ async fn closes_its_session_if_stopped_at(leader: Leader, is_the_moment: fn(&Bod
         slots: 1,
         kinds: riftmesh_statemachine::job::JobKind::ALL.to_vec(),
         gpu_memory_mib: 0,
+        memory_mib: 0,
         labels: BTreeSet::new(),
         cuda: false,
         devices: Arc::clone(&fixture.devices),

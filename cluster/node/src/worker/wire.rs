@@ -7,6 +7,7 @@
 
 use std::path::PathBuf;
 
+pub use riftmesh_tasks::process::lower_priority;
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::fault::MachineFault;

@@ -170,7 +170,7 @@ impl From<Cause> for Refusal {
             Cause::OutputOfTask => Invalid("a task has no outputs".to_owned()),
             Cause::InvalidSetup => Invalid("the job's terms do not suit a user's task".to_owned()),
             Cause::NoOutput { job } => Invalid(format!(
-                "{job} is no single task of this tenant, so its output cannot be an input"
+                "{job} is no task, array or member of this tenant, so its output cannot be an input"
             )),
             Cause::NotFinished { job, phase } => {
                 Conflict(format!("{job} is {phase}; cancel it first"))

@@ -307,7 +307,8 @@ impl Body {
             {
                 10
             }
-            Self::Task(TaskVerb::Renew { .. }) => 10,
+            Self::Task(verb) if verb.needs_level_10() => 10,
+            Self::SubmitTasks { jobs, .. } if jobs.iter().any(NewTask::needs_level_10) => 10,
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
             Self::Claim { ahead, .. } if !ahead.is_empty() => 9,
             Self::Complete { processor, .. } if processor.is_some() => 9,

@@ -418,7 +418,7 @@ impl State {
             let session = self.nodes.sessions.get(&lease.session);
             let session = session.filter(|session| self.gets_work(session))?;
             let mut without = session.clone();
-            without.give_back(*job, record.spec.needs, &record.terms);
+            without.give_back(record);
             (class.fits(&without) && self.takes_task(&without, class)).then_some(*job)
         };
         less_urgent.find_map(|(_, job)| makes_room(job))

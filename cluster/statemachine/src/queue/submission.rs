@@ -53,6 +53,11 @@ pub struct NewTask {
 }
 
 impl NewTask {
+    pub fn needs_level_10(&self) -> bool {
+        let setup = self.spec.setup.as_ref();
+        setup.is_some_and(|setup| setup.needs_level_10())
+    }
+
     pub(crate) fn record(&self, owner: JobOwner, now: Millis) -> StoredJob {
         StoredJob {
             options: self.options.clone(),

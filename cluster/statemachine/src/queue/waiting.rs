@@ -28,7 +28,7 @@ impl IdleWorker {
     fn takes(&self, job: &StoredJob) -> usize {
         let needs = &job.spec.needs;
         let has_whole_device = needs.device == DeviceNeed::Cuda && job.terms.gpu_memory_mib == 0;
-        if has_whole_device {
+        if has_whole_device || job.spec.task_needs().memory_mib > 0 {
             1
         } else {
             usize::from(self.slots / needs.slots.max(1)).max(1)

@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{Mode, OFlags, mkdirat, open, openat, symlinkat};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, mkdirat, open, openat, symlinkat};
 use rustix::io::Errno;
 
 const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
@@ -16,8 +16,11 @@ pub(super) fn open_folder(base: &Path, path: &Path, creates: bool) -> io::Result
         let enter = |outer: &OwnedFd| openat(outer, part, FOLDER | OFlags::NOFOLLOW, Mode::empty());
         folder = match enter(&folder) {
             Err(Errno::NOENT) if creates => {
-                mkdirat(&folder, part, Mode::RWXU | Mode::RWXG | Mode::RWXO)?;
-                enter(&folder)?
+                match mkdirat(&folder, part, Mode::RWXU | Mode::RWXG | Mode::RWXO) {
+                    // Several parts of a folder may be unpacked at once.
+                    Ok(()) | Err(Errno::EXIST) => enter(&folder)?,
+                    Err(error) => return Err(error.into()),
+                }
             }
             entered => entered?,
         };
@@ -39,11 +42,18 @@ pub(super) fn open_file(base: &Path, path: &Path) -> io::Result<File> {
 }
 
 /// Creates a new file, and the folders on its way.
-pub(super) fn create_file(base: &Path, path: &Path, is_executable: bool) -> io::Result<File> {
+pub fn create_file(base: &Path, path: &Path, is_executable: bool) -> io::Result<File> {
     let (folder, name) = split(path)?;
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     let mode = Mode::from_raw_mode(if is_executable { 0o777 } else { 0o666 });
     Ok(openat(open_folder(base, folder, true)?, name, flags, mode)?.into())
+}
+
+/// Gives the file `original` the further name `path`, and creates the folders on its way.
+pub(super) fn create_hard_link(base: &Path, path: &Path, original: &Path) -> io::Result<()> {
+    let (folder, name) = split(path)?;
+    let folder = open_folder(base, folder, true)?;
+    Ok(linkat(CWD, original, folder, name, AtFlags::empty())?)
 }
 
 /// Creates the link `path` in `base`, and the folders on its way. Fails if the way passes a link, from where the target

@@ -7,6 +7,7 @@ mod beneath;
 mod layout;
 mod listing;
 mod pack;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -19,10 +20,12 @@ use serde::{Deserialize, Serialize};
 
 use self::layout::{below, join};
 
-pub use self::beneath::create_link;
+pub use self::beneath::{create_file, create_link};
 pub use self::layout::{FolderLayout, link_target};
 pub use self::listing::FolderListing;
 pub use self::pack::{FolderPacker, copy_file, piece_buffer, unpack};
+pub(crate) use self::shared::backdate;
+pub use self::shared::{SharedInputs, SharedUses};
 
 pub const PIECE_BYTES_MAX: u64 = 16 << 20;
 /// The most pieces in a folder, which is 64 GiB.
@@ -281,6 +284,26 @@ impl FolderManifest {
             }
         };
         self.pieces_over(from..to).map(range).collect()
+    }
+
+    /// Like [`Self::ranges`] for the contents of several files, one after another. Neighbours in a piece share a range.
+    pub fn joined_ranges(&self, files: &[FolderFile], within: Range<u64>) -> Vec<PieceRange> {
+        let (mut joined, mut start) = (Vec::<PieceRange>::new(), 0);
+        for file in files {
+            let own = within.start.saturating_sub(start)..within.end.saturating_sub(start);
+            for range in self.ranges(file, own) {
+                match joined.last_mut() {
+                    Some(last)
+                        if (last.piece, last.start + last.bytes) == (range.piece, range.start) =>
+                    {
+                        last.bytes += range.bytes
+                    }
+                    _ => joined.push(range),
+                }
+            }
+            start += file.bytes;
+        }
+        joined
     }
 
     /// Returns a folder with only the file or subfolder `name`, which is called `as_name` there. An empty name stands

@@ -12,7 +12,7 @@ use ring::digest::{Context, SHA256};
 use super::beneath::{create_file, create_link, open_file, open_folder};
 use super::{
     FolderError, FolderFile, FolderListing, FolderManifest, FolderPiece, PIECE_BYTES_MAX,
-    check_counts, check_name,
+    SharedUses, check_counts, check_name,
 };
 
 pub(super) fn failed(
@@ -172,18 +172,26 @@ pub fn copy_file(
 }
 
 /// Writes the folder to `into`, which lies in `workspace`. It follows no link in there, and fails instead of
-/// overwriting a file.
+/// overwriting a file. With `shared`, large files are links to those that other jobs use too.
 pub fn unpack(
     manifest: &FolderManifest,
     workspace: &Path,
     into: &Path,
+    shared: Option<&SharedUses>,
     mut open: impl FnMut(&FolderPiece) -> io::Result<File>,
 ) -> Result<(), FolderError> {
     let mut files: Vec<_> = manifest.files().iter().collect();
     // In the order of the stream, each piece is needed only once.
     files.sort_by_key(|file| file.offset);
     for file in files {
-        let created = create_file(workspace, &into.join(&file.name), file.executable);
+        let path = into.join(&file.name);
+        let fill = |to: &mut File| copy_file(manifest, file, &mut open, to);
+        if let Some(shared) = shared
+            && shared.link(file, workspace, &path, fill)?
+        {
+            continue;
+        }
+        let created = create_file(workspace, &path, file.executable);
         let mut created = created.map_err(failed("create", &file.name))?;
         copy_file(manifest, file, &mut open, &mut created)?;
     }

@@ -6,6 +6,8 @@
 
 #[cfg(target_os = "linux")]
 mod confine;
+mod memory;
+pub mod project;
 pub mod reaper;
 mod slot;
 mod starter;
@@ -16,6 +18,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::memory::{MemoryWatch, ProcessTable, lower_priority};
 pub use self::slot::{ProgramEnd, ProgramEvent, ProgramSlot};
 pub use self::workspace::Workspace;
 use crate::survey::AllowedPaths;
@@ -43,18 +46,27 @@ pub fn unenforced() -> Option<&'static str> {
 pub struct Launch {
     /// The program's path and its arguments.
     pub command: Vec<String>,
-    /// Its whole environment, apart from `HOME` and `TMPDIR`.
+    /// Its whole environment, apart from the variables that name its folders.
     pub env: BTreeMap<String, String>,
     /// The folder of its [`Workspace`], which it may always use.
     pub folder: PathBuf,
     /// What else it may use. With `None` that is all that its user may.
     pub allowed: Option<AllowedPaths>,
+    /// Its rank among the processes that the kernel kills for memory, from 0 to 1,000.
+    pub oom_score: u16,
+}
+
+/// What one job adds to the [`Launch`] of a cold program.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invocation {
+    pub arguments: Vec<String>,
+    pub env: BTreeMap<String, String>,
 }
 
 /// A line from the node to the reaper, after the [`Launch`].
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 enum Order {
-    Start,
+    Start(Invocation),
     Terminate,
     Kill,
 }

@@ -16,7 +16,7 @@ use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::starter::Starter;
-use super::{Launch, Order, Report, Workspace, line};
+use super::{Launch, Order, Report, Workspace, line, lower_priority};
 
 /// The reaper's name among the processes. `pkill -9 riftmesh` must leave it to clean up.
 pub const NAME: &CStr = c"task-reaper";
@@ -67,6 +67,10 @@ async fn serve() -> io::Result<()> {
     let launch: Launch = serde_json::from_str(&launch)?;
     let workspace = Workspace::at(launch.folder.clone());
     let mut starter = Starter::new(&launch);
+    if let Err(error) = lower_priority(launch.oom_score) {
+        let warning = format!("riftmesh: cannot lower the program's priority: {error}\n");
+        io::Write::write_all(&mut io::stderr(), warning.as_bytes())?;
+    }
     let mut program: Option<Program> = None;
     loop {
         // Without a subreaper, the end of a shell's command sends no signal to this process.
@@ -76,9 +80,9 @@ async fn serve() -> io::Result<()> {
             order = orders.next_line() => match order? {
                 None => return Ok(()),
                 Some(order) => match serde_json::from_str(&order)? {
-                    Order::Start => {
+                    Order::Start(own) => {
                         let started = starter.as_mut().map_err(|why| why.clone());
-                        let started = started.and_then(|it| it.start(&launch, &workspace));
+                        let started = started.and_then(|it| it.start(&launch, &own, &workspace));
                         program = started.as_ref().ok().copied().map(Program::new);
                         started.err().map(Report::CannotStart)
                     }

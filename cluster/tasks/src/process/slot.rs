@@ -13,7 +13,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 use tokio::process::{Child, Command};
 
 use super::reaper::kill_session;
-use super::{Launch, Order, Report, Workspace, line};
+use super::{Invocation, Launch, Order, Report, Workspace, line};
 use crate::log::OpenLog;
 
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -25,6 +25,8 @@ const LAST_CHUNKS_MAX: usize = 32;
 pub enum ProgramEvent {
     /// The work done, and the total.
     Progress(u64, u64),
+    /// The program waits for its `state` folder to be copied. [`ProgramSlot::answer_checkpoint`] lets it go on.
+    Checkpoint,
     Ended(ProgramEnd),
 }
 
@@ -51,6 +53,8 @@ struct ProgramMessage {
     result: Option<Box<RawValue>>,
     error: Option<String>,
     retry: Option<bool>,
+    #[serde(default)]
+    checkpoint: bool,
 }
 
 fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
@@ -77,6 +81,7 @@ fn parse_message(line: &[u8]) -> Result<Option<ProgramEvent>, String> {
     let end = match (message.error, message.result, message.progress) {
         (Some(error), ..) => ProgramEnd::Failed { error, retry },
         (_, Some(result), _) => ProgramEnd::Done(result.get().to_owned()),
+        _ if message.checkpoint => return Ok(Some(ProgramEvent::Checkpoint)),
         (.., progress) => return Ok(progress.map(|(done, all)| ProgramEvent::Progress(done, all))),
     };
     Ok(Some(ProgramEvent::Ended(end)))
@@ -102,6 +107,8 @@ pub struct ProgramSlot {
     is_signalled: bool,
     /// True if the program has died of another signal than SIGTERM, or lost its reaper.
     pub has_crashed: bool,
+    /// The code of the program's exit, if that is not 0. As in a shell, a signal counts as 128 more than its number.
+    pub exit_code: Option<i32>,
     /// True if it must get no further job.
     is_spent: bool,
 }
@@ -142,6 +149,7 @@ impl ProgramSlot {
             is_running: false,
             is_signalled: false,
             has_crashed: false,
+            exit_code: None,
             is_spent: false,
         })
     }
@@ -158,7 +166,20 @@ impl ProgramSlot {
             && is_silent(&self.channel)
     }
 
-    pub async fn begin(&mut self, mut job: Vec<u8>) -> io::Result<()> {
+    /// Returns the id of the reaper, below which all processes of the program are.
+    pub fn reaper_id(&self) -> Option<u32> {
+        self.reaper.as_ref()?.id()
+    }
+
+    pub fn answer_checkpoint(&mut self, is_saved: bool) {
+        self.unsent
+            .extend(format!("{{\"saved\":{is_saved}}}\n").bytes());
+        // A program that does not read the answer would leave it for the next job.
+        self.is_spent = true;
+    }
+
+    pub async fn begin(&mut self, mut job: Vec<u8>, own: Invocation) -> io::Result<()> {
+        self.exit_code = None;
         job.push(b'\n');
         if self.is_warm {
             self.unsent = job;
@@ -169,7 +190,7 @@ impl ProgramSlot {
             io::Write::write_all(&mut std::fs::File::create_new(path)?, &job)?;
         }
         if !std::mem::replace(&mut self.is_running, true) {
-            self.orders.write_all(&line(&Order::Start)?).await?;
+            self.orders.write_all(&line(&Order::Start(own))?).await?;
         }
         Ok(())
     }
@@ -274,6 +295,11 @@ impl ProgramSlot {
             Some(Report::Signalled(signal)) => signal != Signal::TERM.as_raw(),
             Some(Report::Exited(_) | Report::CannotStart(_)) => false,
             None => true,
+        };
+        self.exit_code = match report {
+            Some(Report::Exited(code @ 1..)) => Some(code),
+            Some(Report::Signalled(signal)) => Some(128 + signal),
+            _ => None,
         };
         self.is_spent |= self.is_warm || report.is_none();
         let how = match (report, self.named.take()) {

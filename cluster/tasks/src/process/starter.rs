@@ -12,7 +12,7 @@ use rustix::process::Pid;
 
 #[cfg(target_os = "linux")]
 use super::confine::Confinement;
-use super::{Launch, Workspace};
+use super::{Invocation, Launch, Workspace};
 
 /// The surroundings that all starts of one program share.
 pub(super) struct Starter {
@@ -36,7 +36,12 @@ impl Starter {
         })
     }
 
-    pub(super) fn start(&mut self, launch: &Launch, workspace: &Workspace) -> Result<Pid, String> {
+    pub(super) fn start(
+        &mut self,
+        launch: &Launch,
+        own: &Invocation,
+        workspace: &Workspace,
+    ) -> Result<Pid, String> {
         let (program, arguments) = launch.command.split_first().ok_or("the command is empty")?;
         let home = workspace.home();
         // The system's cleaner removes old entries of /tmp. Where that is read-only, the long name has to do.
@@ -45,10 +50,14 @@ impl Starter {
         let mut command = Command::new(program);
         command
             .args(arguments)
+            .args(&own.arguments)
             .env_clear()
             .env("HOME", &home)
             .env("TMPDIR", self.short_home.as_ref().map_or(&home, |it| &it.0))
+            .env("RIFTMESH_JOB", workspace.job())
+            .env("RIFTMESH_STATE", workspace.part("state"))
             .envs(&launch.env)
+            .envs(&own.env)
             .current_dir(workspace.job())
             .stdin(Stdio::null())
             .stdout(io::stderr())

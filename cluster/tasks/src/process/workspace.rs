@@ -95,7 +95,7 @@ impl Workspace {
 }
 
 /// Visits each entry before those in it, and follows no link.
-fn walk(top: &Path, mut visit: impl FnMut(&Path, &fs::Metadata)) {
+pub(super) fn walk(top: &Path, mut visit: impl FnMut(&Path, &fs::Metadata)) {
     let mut open = vec![top.to_owned()];
     while let Some(path) = open.pop() {
         let Ok(metadata) = path.symlink_metadata() else {

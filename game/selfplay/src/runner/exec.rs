@@ -13,7 +13,7 @@ use anyhow::Context;
 use riftmesh_base::build::uses_linux;
 use riftmesh_learning::device::choice::keep_kernels_in;
 use riftmesh_node::runtime::fault::MachineFault;
-use riftmesh_node::worker::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
+use riftmesh_node::worker::wire::{self, Addressed, ChildLine, SAVE_LINE, Saved};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -22,13 +22,9 @@ use super::run::{self, JobError, RemainingWork, ResumePoint};
 use super::save::{CHECKPOINT_FILE, write_checkpoint};
 use super::warm::{GpuWatch, WarmSettings, self_test};
 
-/// Jobs run at low priority, so that heartbeats and interactive programs go first.
-const NICE: i32 = 10;
-
 /// The OOM score adjustment, from -1,000 to 1,000. It is above the node's default of 0, because a job is cheaper to
 /// lose than a voter.
-const OOM_SCORE: i32 = 500;
-const OOM_SCORE_FILE: &str = "/proc/self/oom_score_adj";
+const OOM_SCORE: u16 = 500;
 
 /// The longest time between two looks at the GPU.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
@@ -65,14 +61,10 @@ pub fn run(warm: Option<&WarmSettings>) -> bool {
 }
 
 /// Makes a node's child process yield the processor to the node, and die first when memory runs out.
-pub fn lower_priority() -> std::io::Result<()> {
-    rustix::process::nice(NICE)?;
-    if uses_linux()
-        && let Err(error) = raise_oom_score()
-    {
-        run::print_warning(&format!("cannot write {OOM_SCORE_FILE}: {error}"));
+pub fn lower_priority() {
+    if let Err(error) = wire::lower_priority(OOM_SCORE) {
+        run::print_warning(&format!("cannot lower this process's priority: {error}"));
     }
-    Ok(())
 }
 
 /// Ctrl-C, Slurm and service managers signal all of a node's processes. The node then asks its jobs to save their work.
@@ -94,7 +86,7 @@ fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<Chi
     if uses_linux() {
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     }
-    lower_priority()?;
+    lower_priority();
     ignore_stop_signals()?;
     let (sender, events) = sync_channel(EVENTS_MAX);
     watch_stdin(sender.clone())?;
@@ -149,15 +141,6 @@ fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<Chi
 
 fn is_device_failure(line: &ChildLine) -> bool {
     matches!(line, ChildLine::Failed { machine, .. } if *machine == Some(MachineFault::NoDevice))
-}
-
-/// Makes the OOM killer prefer this process to its node. Never lowers the score, which would need privileges.
-fn raise_oom_score() -> std::io::Result<()> {
-    let score = std::fs::read_to_string(OOM_SCORE_FILE)?;
-    if matches!(score.trim().parse(), Ok(OOM_SCORE..)) {
-        return Ok(());
-    }
-    std::fs::write(OOM_SCORE_FILE, OOM_SCORE.to_string())
 }
 
 /// Returns the final message to the node. Writes a checkpoint only if training was interrupted.

@@ -15,6 +15,7 @@ use riftmesh_base::Scope::Read;
 use riftmesh_httpd::answer::{AnswerError, FILE, from_json};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{Route, RouteMaker};
+use riftmesh_statemachine::State;
 use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::job::Lease;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding};
@@ -31,8 +32,10 @@ use crate::jobs::task_view::{Found, has_ended};
 use crate::peers::answer::refused;
 use crate::peers::protocol::Inspection;
 
-/// The interval at which a reader looks whether a job has begun to print.
+/// The longest interval at which a reader looks whether a job has begun to print.
 const LOG_INTERVAL: Duration = Duration::from_millis(200);
+/// The line between the logs of two attempts.
+const NEXT_ATTEMPT: &str = "\nriftmesh: the next attempt begins\n";
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -53,8 +56,9 @@ struct OneFile {
     index: Option<u64>,
     /// The folder. The default is `output`.
     folder: Option<FolderKind>,
-    /// The file's name, as the list has it.
-    name: String,
+    /// The file's name, as the list has it. Without it, the contents of all files follow each other in the order of the
+    /// list with `all`.
+    name: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -76,11 +80,11 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
             .query::<InFolder>()
             .answers::<Envelope<Vec<FileInfo>>>(),
         api.get("/v1/tasks/{id}/file", Read, download)
-            .summary("Downloads one of them, or a `Range` of it.")
+            .summary("Downloads one of them or all, or a `Range` of that.")
             .query::<OneFile>()
             .answers_with(FILE),
         api.get("/v1/tasks/{id}/log", Read, log)
-            .summary("Returns what a task has printed.")
+            .summary("Returns what a task has printed in its latest attempts.")
             .query::<LogPlace>()
             .query::<WaitParameter>()
             .answers::<Envelope<LogPage>>(),
@@ -136,15 +140,18 @@ impl TaskHandler {
         Ok(from_json(&self.inspector.member(&worker, log).await?)?.answer)
     }
 
-    async fn stored_log(&self, ending: &TaskEnding, from: u64) -> Result<LogPart, AnswerError> {
+    async fn stored_log(&self, stored: &EndingLog, from: u64) -> Result<LogPart, AnswerError> {
         let mut log = TaskLog::default();
-        match &ending.log {
-            Some(EndingLog::File(file)) => log = self.read(*file, TaskLog::decode).await?,
-            Some(EndingLog::Text(text)) => log.append(text.as_bytes()),
-            None => {}
+        match stored {
+            EndingLog::File(file) => log = self.read(*file, TaskLog::decode).await?,
+            EndingLog::Text(text) => log.append(text.as_bytes()),
         }
         let part = log.read(from);
-        Ok((String::from_utf8_lossy_owned(part.bytes), part.next))
+        // The reader of a lost attempt may have seen more than its last checkpoint has kept.
+        Ok((
+            String::from_utf8_lossy_owned(part.bytes),
+            part.next.max(from),
+        ))
     }
 }
 
@@ -162,17 +169,26 @@ async fn list(
 ) -> Answer<Vec<FileInfo>> {
     let job = TaskRef::new(id, query.index);
     let (stored, result) = node.folder(&viewer, job, query.folder).await?;
+    let manifest = listed(stored, result, query.folder)?;
+    Ok(node.responder.linearizable(entries(&manifest, query.all)))
+}
+
+/// Returns the part of a stored folder that counts as the folder of this `kind`.
+fn listed(
+    stored: Arc<FolderManifest>,
+    result: Option<String>,
+    kind: Option<FolderKind>,
+) -> Result<Arc<FolderManifest>, AnswerError> {
     let split = result.map(|name| stored.split_result(&name, RESULT_BYTES_MAX));
     let split = split.transpose().map_err(unavailable)?.flatten();
-    let manifest = match (query.folder, split) {
+    Ok(match (kind, split) {
         (Some(FolderKind::Result), Some((result, _))) => Arc::new(result),
         (Some(FolderKind::Result), None) => Arc::default(),
         // No answer has room for this result, so the file that its stand-in names must be found.
         (None, Some((result, _))) if result.bytes() > INLINE_BYTES_MAX => stored,
         (_, Some((_, others))) => Arc::new(others),
         (_, None) => stored,
-    };
-    Ok(node.responder.linearizable(entries(&manifest, query.all)))
+    })
 }
 
 fn entries(manifest: &FolderManifest, has_all: bool) -> Vec<FileInfo> {
@@ -223,18 +239,24 @@ async fn download(
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let job = TaskRef::new(id, query.index);
-    let (manifest, _) = node.folder(&viewer, job, query.folder).await?;
-    let missing = || AnswerError::NotFound(format!("{job} has no file {:?}", query.name));
-    let file = manifest.file(&query.name).ok_or_else(missing)?;
+    let (mut manifest, result) = node.folder(&viewer, job, query.folder).await?;
+    let files = if let Some(name) = &query.name {
+        let missing = || AnswerError::NotFound(format!("{job} has no file {name:?}"));
+        std::slice::from_ref(manifest.file(name).ok_or_else(missing)?)
+    } else {
+        manifest = listed(manifest, result, query.folder)?;
+        manifest.files()
+    };
+    let bytes = files.iter().map(|file| file.bytes).sum();
     let asked = headers.get(header::RANGE).and_then(|it| it.to_str().ok());
-    let asked = asked.and_then(|range| parse_range(range, file.bytes));
-    let range = asked.clone().unwrap_or(0..file.bytes);
+    let asked = asked.and_then(|range| parse_range(range, bytes));
+    let range = asked.clone().unwrap_or(0..bytes);
     if asked.is_some() && range.is_empty() {
-        let message = format!("the file has {} bytes", file.bytes);
+        let message = format!("the file has {bytes} bytes");
         let status = StatusCode::RANGE_NOT_SATISFIABLE;
         return Err(ApiError::new(status, "invalid", message));
     }
-    let parts = manifest.ranges(file, range.clone());
+    let parts = manifest.joined_ranges(files, range.clone());
     // An error in the body has no words. The client then asks for the rest, and gets them here.
     if let Some(first) = parts.first() {
         node.piece(first.piece.hash).await?;
@@ -251,7 +273,7 @@ async fn download(
     if asked.is_none() {
         return Ok(response);
     }
-    let place = format!("bytes {}-{}/{}", range.start, range.end - 1, file.bytes);
+    let place = format!("bytes {}-{}/{bytes}", range.start, range.end - 1);
     let place = [(header::CONTENT_RANGE, place)];
     Ok((StatusCode::PARTIAL_CONTENT, place, response).into_response())
 }
@@ -272,11 +294,17 @@ async fn log(
     Query(place): Query<LogPlace>,
 ) -> Answer<LogPage> {
     let (job, end) = (TaskRef::new(id, place.index), Instant::now() + wait);
-    let mut page = LogPage::default();
+    let (mut page, mut pause) = (LogPage::default(), LOG_INTERVAL / 16);
     (page.offset, page.attempt) = (place.offset.unwrap_or(0), place.attempt.unwrap_or(0));
-    let offset_in = |attempt: u64| match place.attempt {
-        Some(asked) if asked != attempt => 0,
-        _ => place.offset.unwrap_or(0),
+    // A reader that names no attempt has its offset in the first.
+    let offset_in =
+        |page: &LogPage, attempt| page.offset * u64::from([0, attempt].contains(&page.attempt));
+    let add = |page: &mut LogPage, (text, offset): LogPart, attempt| {
+        if ![0, attempt].contains(&page.attempt) {
+            page.text += NEXT_ATTEMPT;
+        }
+        page.text += &text;
+        (page.offset, page.attempt) = (offset, attempt);
     };
     loop {
         let state = node.confirmed().await?;
@@ -289,28 +317,33 @@ async fn log(
             Found::Job(job) => job.state.lease().map(|lease| (job.id, lease)),
             Found::Pending | Found::Ended(_) => None,
         };
-        let stored = found.ending().and_then(|it| Some((it, it.token?.0)));
-        let read = match (running, stored) {
-            (Some((job, lease)), _) => {
-                match node.running_log(job, lease, offset_in(lease.token.0)).await {
-                    // The worker may have died, and then the job goes on elsewhere.
-                    Err(_) if !wait.is_zero() => None,
-                    part => part?.map(|part| (part, lease.token.0)),
-                }
+        for (token, stored) in found.ending().into_iter().flat_map(TaskEnding::logs) {
+            if token.0 >= page.attempt && running.is_none_or(|(_, lease)| lease.token != token) {
+                let part = node.stored_log(stored, offset_in(&page, token.0)).await?;
+                add(&mut page, part, token.0);
             }
-            (None, Some((ending, attempt))) if attempt >= page.attempt => {
-                Some((node.stored_log(ending, offset_in(attempt)).await?, attempt))
+        }
+        if let Some((job, lease)) = running {
+            match node
+                .running_log(job, lease, offset_in(&page, lease.token.0))
+                .await
+            {
+                Ok(Some(part)) => add(&mut page, part, lease.token.0),
+                Err(error) if wait.is_zero() && page.text.is_empty() => return Err(error),
+                // The worker may have died, and then the job goes on elsewhere.
+                Ok(None) | Err(_) => {}
             }
-            (None, _) => None,
-        };
-        if let Some(((text, offset), attempt)) = read {
-            (page.text, page.offset, page.attempt) = (text, offset, attempt);
         }
         page.ended = running.is_none() && has_ended(&state, job);
         if page.ended || !page.text.is_empty() || Instant::now() >= end {
             return Ok(node.responder.linearizable(page));
         }
-        tokio::time::sleep(LOG_INTERVAL).await;
+        // A start or an end shows in the state at once. A worker may need a moment to begin a job that it was granted.
+        let (own, asked) = (job.own_id(), running.map(|(_, lease)| lease.token));
+        let token = |state: &State| Some(state.job_record(own)?.state.lease()?.token);
+        let is_news = |state: &State| has_ended(state, job) || token(state) != asked;
+        node.raft()?.wait_until(pause, is_news).await;
+        pause = LOG_INTERVAL.min(pause * 2);
     }
 }
 

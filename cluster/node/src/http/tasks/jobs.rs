@@ -52,6 +52,16 @@ struct Member {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+struct Shown {
+    /// The index of one member of an array.
+    index: Option<u64>,
+    /// True to get the member's item too.
+    #[serde(default)]
+    item: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 struct Cursor {
     /// The `cursor` of the previous page.
     cursor: Option<u64>,
@@ -67,8 +77,14 @@ struct TaskChange {
 
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(handler));
-    let cancel = |node, viewer, id, body| change(node, viewer, id, body, Order::CancelJob);
-    let retry = |node, viewer, id, body| change(node, viewer, id, body, Order::RetryJob);
+    let cancel = |node, viewer, id, member, body| {
+        let of_member = |array, index| TaskVerb::CancelMember { array, index };
+        change(node, viewer, id, member, body, Order::CancelJob, of_member)
+    };
+    let retry = |node, viewer, id, member, body| {
+        let of_member = |array, index| TaskVerb::RetryMember { array, index };
+        change(node, viewer, id, member, body, Order::RetryJob, of_member)
+    };
     vec![
         api.get("/v1/tasks", Read, list)
             .summary("Lists tasks and arrays, newest first.")
@@ -83,7 +99,7 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
             .answers::<Envelope<EndedTasks>>(),
         api.get("/v1/tasks/{id}", Read, show)
             .summary("Returns a task, an array or a member.")
-            .query::<Member>()
+            .query::<Shown>()
             .query::<WaitParameter>()
             .answers::<Envelope<TaskJob>>(),
         api.get("/v1/tasks/{id}/results", Read, results)
@@ -95,11 +111,13 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
             .summary("Says for each worker what keeps a job waiting.")
             .answers::<Envelope<WhyAnswer>>(),
         api.post("/v1/tasks/{id}/cancel", Submit, cancel)
-            .summary("Cancels a task or an array.")
+            .summary("Cancels a task, an array or a member.")
+            .query::<Member>()
             .body::<TaskChange>()
             .answers::<Envelope<TaskJob>>(),
         api.post("/v1/tasks/{id}/retry", Submit, retry)
-            .summary("Runs a failed task again, or an array's failed members.")
+            .summary("Runs a failed task or member again, or an array's failed members.")
+            .query::<Member>()
             .body::<TaskChange>()
             .answers::<Envelope<TaskJob>>(),
         api.post("/v1/tasks/{id}/delete", Submit, delete)
@@ -201,7 +219,7 @@ async fn show(
     viewer: Viewer,
     Path(id): Path<JobId>,
     Wait(wait): Wait,
-    Query(Member { index }): Query<Member>,
+    Query(Shown { index, item }): Query<Shown>,
 ) -> Answer<TaskJob> {
     if wait > WATCH_FIRST
         && index.is_none()
@@ -213,7 +231,13 @@ async fn show(
     check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
     let job = TaskRef::new(id, index);
     let state = node.until(wait, |state| has_ended(state, job)).await?;
-    node.described(&viewer, &state, job, INLINE_BYTES_MAX).await
+    let mut described = node
+        .described(&viewer, &state, job, INLINE_BYTES_MAX)
+        .await?;
+    if let Some(index) = index.filter(|_| item) {
+        described.answer.item = node.item(viewer.find(&state, id)?, index).await?;
+    }
+    Ok(described)
 }
 
 async fn results(
@@ -269,11 +293,20 @@ async fn change(
     Extract(node): Handler,
     viewer: Viewer,
     Path(id): Path<JobId>,
+    Query(Member { index }): Query<Member>,
     Json(body): Json<TaskChange>,
     order: fn(JobId) -> Order,
+    of_member: fn(JobId, u32) -> TaskVerb,
 ) -> Answer<TaskJob> {
     let order = order(id);
-    viewer.find(&node.confirmed().await?, id)?;
+    if let Some(member) = check_index(viewer.find(&node.confirmed().await?, id)?, index)? {
+        node.propose(Body::Task(of_member(id, member))).await?;
+        let (state, job) = (
+            node.raft()?.read(|_, state| state.clone()),
+            TaskRef::new(id, index),
+        );
+        return node.described(&viewer, &state, job, 0).await;
+    }
     let number = |client| Seed(client).derive(&format!("{order:?}"), 0).0;
     let client = body.client.map_or_else(rand::random, number);
     let (request, mark) = (OrderRequest { client, order }, OrderMark { after: None });

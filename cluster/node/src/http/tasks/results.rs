@@ -7,12 +7,14 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use riftmesh_api::tasks::{
-    JsonText, PAGE_RESULTS_MAX, ResultPage, TaskJob, TaskRef, check_nesting,
+    ITEM_BYTES_MAX, JsonText, PAGE_RESULTS_MAX, ResultPage, TaskJob, TaskRef, check_item,
+    check_nesting,
 };
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_httpd::answer::AnswerError;
@@ -20,7 +22,9 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::job::{JobPhase, StoredJob};
 use riftmesh_statemachine::task::{ArrayRun, MemberEnding, TaskEnding, decode_page};
-use riftmesh_tasks::folder::{ENCODED_BYTES_MAX, FolderManifest, FolderPiece, copy_file};
+use riftmesh_tasks::folder::{
+    ENCODED_BYTES_MAX, FolderManifest, FolderPiece, ITEMS_FILE, copy_file,
+};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -129,11 +133,13 @@ impl TaskHandler {
         &self,
         page: &mut ResultPage,
         run: &ArrayRun,
-        results: impl Iterator<Item = &'a MemberEnding>,
+        results: impl Iterator<Item = &'a Arc<MemberEnding>>,
     ) -> Result<(), AnswerError> {
         let (end, mut bytes) = (Instant::now() + PAGE_TIME, 0);
         for result in results.take(PAGE_RESULTS_MAX) {
-            if result.phase == JobPhase::Done || result.seq >= run.retried_at {
+            let still_counts =
+                || result.seq >= run.retried_at && run.failed.contains(&result.index);
+            if result.phase == JobPhase::Done || still_counts() {
                 let (mut view, ending) = (describe_result(result), Some(&result.ending));
                 let fields = ResultFields(
                     &mut view.result,
@@ -235,7 +241,7 @@ impl TaskHandler {
             return Ok(Found::Pending);
         }
         if let Some(result) = run.unpaged.iter().rfind(|result| result.index == index) {
-            return Ok(Found::Ended(result.clone()));
+            return Ok(Found::Ended(Arc::clone(result)));
         }
         for page in run.pages.iter().rev() {
             if !(page.indexes.0..=page.indexes.1).contains(&index) {
@@ -243,10 +249,47 @@ impl TaskHandler {
             }
             let results = self.page(page.file).await?;
             if let Some(result) = results.iter().rfind(|result| result.index == index) {
-                return Ok(Found::Ended(result.clone()));
+                return Ok(Found::Ended(Arc::clone(result)));
             }
         }
         Ok(Found::Pending)
+    }
+
+    /// Reads the item of a member from its array's file of lines.
+    pub(super) async fn item(
+        &self,
+        array: &StoredJob,
+        index: u64,
+    ) -> Result<Option<JsonText>, AnswerError> {
+        let Some(items) = array.spec.array().and_then(|array| array.items) else {
+            return Ok(None);
+        };
+        let manifest = self.manifest(items).await?;
+        let ranges = manifest
+            .file(ITEMS_FILE)
+            .map(|file| manifest.ranges(file, 0..file.bytes));
+        let (mut skipped, mut line) = (0, Vec::new());
+        for range in ranges.into_iter().flatten() {
+            let piece = self.piece(range.piece.hash).await?;
+            let search = spawn_blocking(move || {
+                let mut bytes = vec![0; range.bytes as usize];
+                File::open(piece.path())?.read_exact_at(&mut bytes, range.start)?;
+                // A line may begin in one piece and end in the next.
+                for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+                    if skipped == index {
+                        line.extend(part);
+                    }
+                    skipped += u64::from(part.ends_with(b"\n"));
+                }
+                io::Result::Ok((skipped, line))
+            });
+            (skipped, line) = search.await.map_err(unavailable)?.map_err(unavailable)?;
+            if line.ends_with(b"\n") || line.len() > ITEM_BYTES_MAX + "\r\n".len() {
+                break;
+            }
+        }
+        let item = serde_json::from_slice::<JsonText>(&line).ok();
+        Ok(item.filter(|item| check_item(item.as_str()).is_ok()))
     }
 
     pub(super) async fn manifest(&self, file: BlobHash) -> Shared<FolderManifest> {
@@ -254,7 +297,7 @@ impl TaskHandler {
         self.recent.manifests.get(file, read).await
     }
 
-    pub(super) async fn page(&self, file: BlobHash) -> Shared<Vec<MemberEnding>> {
+    pub(super) async fn page(&self, file: BlobHash) -> Shared<Vec<Arc<MemberEnding>>> {
         let read = self.read(file, decode_page);
         self.recent.pages.get(file, read).await
     }
@@ -319,7 +362,7 @@ impl TaskHandler {
 /// The latest reads, because a client fetches the files of a folder and the members of an array one by one.
 pub struct RecentReads {
     manifests: RecentFiles<FolderManifest>,
-    pages: RecentFiles<Vec<MemberEnding>>,
+    pages: RecentFiles<Vec<Arc<MemberEnding>>>,
     pieces: RecentFiles<BorrowedBlob>,
 }
 

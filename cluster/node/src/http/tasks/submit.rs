@@ -24,10 +24,13 @@ use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::job::{JobOwner, StoredJob, Work, WorkSpec};
+use riftmesh_statemachine::job::{DeviceNeed, JobOwner, StoredJob, Work, WorkSpec};
 use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::roster::abilities::node_label;
 use riftmesh_statemachine::submission::{JobOption, NewTask};
-use riftmesh_statemachine::task::{ArraySpec, TaskInput, TaskSetup, TaskVerb, Uploader};
+use riftmesh_statemachine::task::{
+    ArrayPart, ArraySpec, TaskInput, TaskNeeds, TaskSetup, TaskVerb, Uploader,
+};
 use riftmesh_statemachine::terms::{KeyScope, Terms};
 use riftmesh_tasks::folder::{
     FolderFile, FolderLayout, FolderManifest, FolderPacker, FolderPiece, ITEM_FILES, ITEMS_FILE,
@@ -42,6 +45,7 @@ use super::text::{CheckedText, ItemLines};
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::files::NewFiles;
 use crate::http::submit::wrong_content_type;
+use crate::jobs::lookup::nodes_called;
 use crate::jobs::task_view::has_ended;
 use crate::peers::answer::refused;
 use crate::runtime::fault::MachineFault;
@@ -340,7 +344,7 @@ fn array_of(CheckedText { text, items }: &CheckedText) -> Result<Option<ArraySpe
 }
 
 /// Returns the job without its uploaded folders.
-fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError> {
+fn new_task(state: &State, text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError> {
     let params = text.params.as_ref().map_or("{}", |params| params.as_str());
     let mut spec = WorkSpec::plain(Work::Named(text.task.as_str().into()), params);
     // The name also makes this node's own retries safe.
@@ -348,13 +352,22 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
     spec.unique_key = Some(name.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())));
     spec.after.clone_from(&text.after);
     for output in &text.input_from {
-        if let Some(name) = &output.name {
+        for name in output.name.iter().chain(&output.into) {
             check_name(name).map_err(invalid)?;
         }
-        spec.after.push(output.job);
+        // A member that has succeeded does not depend on how its array ends.
+        if !output
+            .index
+            .is_some_and(|index| state.is_member_done(output.job, index))
+        {
+            spec.after.push(output.job);
+        }
+        let whole = state.array(output.job).map(|_| ArrayPart::Whole);
         setup.inputs.push(TaskInput {
             from: Some(output.job),
             path: output.name.clone(),
+            part: output.index.map(ArrayPart::Member).or(whole),
+            into: output.into.clone(),
             ..TaskInput::default()
         });
     }
@@ -362,7 +375,12 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
     spec.after.dedup();
     spec.priority = text.priority.unwrap_or(spec.priority);
     spec.needs.slots = text.slots.unwrap_or(spec.needs.slots);
-    spec.needs.device = text.device.unwrap_or(spec.needs.device);
+    let implied = text.gpus.map(|_| DeviceNeed::Cuda);
+    spec.needs.device = text.device.or(implied).unwrap_or(spec.needs.device);
+    setup.needs = TaskNeeds {
+        memory_mib: text.memory_mib.unwrap_or(0),
+        further_gpus: text.gpus.unwrap_or(0).saturating_sub(1),
+    };
     spec.retry.attempts_max = text.attempts.unwrap_or(spec.retry.attempts_max);
     spec.retry.backoff = text.backoff.map_or(spec.retry.backoff, Millis::from);
     let backoff_max = spec.retry.backoff_max.max(spec.retry.backoff);
@@ -376,6 +394,19 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
         every: text.every.map(Millis::from),
         ..Terms::default()
     };
+    if let Some(name) = &text.node {
+        let mut nodes = nodes_called(state, name)?;
+        if nodes.len() > 1 {
+            // A machine that was wiped leaves its name behind.
+            nodes.retain(|node| state.node(*node).is_some_and(|it| it.session.is_some()));
+        }
+        let [node] = nodes[..] else {
+            return Err(invalid(format!(
+                "several nodes are called `{name}`; give an id from `riftmesh node list`"
+            )));
+        };
+        terms.labels.push(node_label(node));
+    }
     terms.labels.sort_unstable();
     terms.labels.dedup();
     spec.setup = Some(Box::new(setup));
@@ -392,7 +423,16 @@ fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerErro
 fn is_same_work(known: &StoredJob, new: &NewTask) -> bool {
     let work = |spec: &WorkSpec| {
         let inputs = spec.setup.iter().flat_map(|setup| setup.inputs.clone());
-        let inputs = inputs.map(|it| (it.folder.filter(|_| it.from.is_none()), it.from, it.path));
+        let inputs = inputs.map(|it| {
+            let member = it.part.filter(|part| *part != ArrayPart::Whole);
+            (
+                it.folder.filter(|_| it.from.is_none()),
+                it.from,
+                member,
+                it.path,
+                it.into,
+            )
+        });
         let array = spec.array().map(|array| (array.count, array.items));
         let call = (spec.task.clone(), spec.payload.clone());
         (call, Vec::from_iter(inputs), array)
@@ -414,14 +454,20 @@ async fn submit(
         tenant: tenant.clone(),
         ..TaskSetup::default()
     };
-    let mut task = new_task(&text, setup)?;
+    if text.node.is_some() || !text.input_from.is_empty() {
+        node.confirmed().await?;
+    }
+    let mut task = node
+        .raft()?
+        .read(|_, state| new_task(state, &text, setup))?;
     if let Some(delay) = text.delay {
         let now = node.confirmed().await?.now() + node.raft()?.time_since_entry().into();
         task.spec.not_before = now + delay.into();
     }
-    if text.every.is_some() {
+    if text.every.is_some() || task.needs_level_10() {
         let state = node.until(LEVEL_PATIENCE, State::has_level_10).await?;
-        let why = "`every` needs level 10; run `riftmesh cluster upgrade`";
+        let why = "`every`, `gpus`, `memory_mib`, and arrays or subfolders as inputs need level 10; run \
+            `riftmesh cluster upgrade`";
         state.has_level_10().ok_or_else(|| invalid(why))?;
     }
     let submission = |task: &NewTask| Body::SubmitTasks {

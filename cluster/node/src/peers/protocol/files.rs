@@ -4,6 +4,7 @@ use riftmesh_api::files::RiskAnswer;
 use riftmesh_base::{BlobHash, JobId, Millis, NodeId};
 use riftmesh_statemachine::files::{FileClass, StoreOffer};
 use riftmesh_statemachine::preemption::JobCheckpoint;
+use riftmesh_statemachine::task::UpstreamResults;
 use serde::{Deserialize, Serialize};
 
 use super::Holder;
@@ -36,6 +37,11 @@ pub enum FileRequest {
     Losses {
         without: Vec<NodeId>,
     },
+    /// Asks for the results behind an input of a job that the caller holds. It needs level 10.
+    Upstream {
+        job: JobId,
+        position: usize,
+    },
 }
 
 /// The answer to the [`FileRequest`] of the same name.
@@ -48,6 +54,7 @@ pub enum FileResponse {
     Risk(RiskAnswer),
     EarlierCheckpoint(Option<JobCheckpoint>),
     Uncopied(Vec<BlobHash>),
+    Upstream(UpstreamResults),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -28,6 +28,7 @@ pub fn agent_config(generation: u64) -> AgentConfig {
         slots: 1,
         kinds: JobKind::ALL.to_vec(),
         gpu_memory_mib: 0,
+        memory_mib: 0,
         labels: [].into(),
         cuda: false,
         devices: Arc::new(WorkerDevices::new(&[])),

@@ -6,21 +6,21 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use riftmesh_api::tasks::{ITEM_BYTES_MAX, check_nesting};
 use riftmesh_base::{BlobHash, FencingToken, JobId};
-use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
-use riftmesh_statemachine::job::WorkGrant;
-use riftmesh_statemachine::task::{ArrayMember, TaskInput};
+use riftmesh_statemachine::task::ArrayMember;
 use riftmesh_tasks::folder::{
     FolderError, FolderManifest, FolderPiece, ITEM_FILES, ITEMS_FILE, copy_file, unpack,
 };
-use riftmesh_tasks::process::Workspace;
+use riftmesh_tasks::process::Invocation;
+use riftmesh_tasks::process::project::{COMMAND_TASK, CommandParams, SentFiles};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::task::spawn_blocking;
 
-use super::Programs;
+use super::upstream::source_of;
+use super::{Attempt, Programs};
 use crate::runtime::fault::MissingBlob;
 use crate::worker::grant::WORK_DIR;
 
@@ -37,6 +37,12 @@ struct JobDescription<'a> {
     tenant: &'a str,
     attempt: u32,
     token: FencingToken,
+    slots: u16,
+    /// The longest result that needs no file.
+    result_bytes_max: usize,
+    /// The jobs whose outputs and results it has got.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    input_from: Vec<String>,
     params: &'a RawValue,
     #[serde(skip_serializing_if = "Option::is_none")]
     item: Option<Box<RawValue>>,
@@ -44,6 +50,9 @@ struct JobDescription<'a> {
 
 pub struct PreparedProgram {
     pub job: Vec<u8>,
+    pub own: Invocation,
+    /// The folder of a command as it was sent.
+    pub sent: Option<SentFiles>,
     pub has_files: bool,
 }
 
@@ -79,16 +88,14 @@ impl ArrayItems {
 type Open<'a> = &'a dyn Fn(&FolderPiece) -> io::Result<File>;
 
 impl Programs {
-    pub(super) async fn prepare(
-        &self,
-        grant: &WorkGrant,
-        workspace: &Workspace,
-    ) -> anyhow::Result<PreparedProgram> {
+    pub(super) async fn prepare(&self, attempt: &Attempt<'_>) -> anyhow::Result<PreparedProgram> {
+        let grant = attempt.grant;
+        let task = grant.spec.task.name().unwrap_or_default();
         let setup = grant.spec.setup.as_deref();
         let setup = setup.context("it is no user's task")?;
         let (mut parts, mut item) = (Vec::new(), None);
-        for input in &setup.inputs {
-            parts.push(self.part(input).await?);
+        if !setup.inputs.is_empty() {
+            parts = Box::pin(self.gather(attempt, &setup.inputs)).await?;
         }
         if let Some(ArrayMember { index, items, .. }) = setup.member
             && let Some(items) = items
@@ -100,28 +107,53 @@ impl Programs {
                 parts.push(items.manifest.select(&own, "")?);
             }
         }
-        let has_files = !parts.is_empty() || setup.state.is_some();
+        let has_files = !(parts.is_empty() && setup.inputs.is_empty()) || setup.state.is_some();
         if !parts.is_empty() {
             let input = FolderManifest::merge(&parts)?;
-            self.unpack(input, workspace, "input").await?;
+            self.unpack(input, attempt, "input").await?;
         }
         if let Some(state) = setup.state {
             let state = self.manifest(state).await?;
-            self.unpack(state, workspace, "state").await?;
+            self.unpack(state, attempt, "state").await?;
+        }
+        let (mut own, mut sent) = (Invocation::default(), None);
+        let index = setup.member.map(|member| member.index);
+        if task == COMMAND_TASK {
+            let params = serde_json::from_str::<CommandParams>(&grant.spec.payload);
+            own = params
+                .context("its parameters are no command")?
+                .invocation(index, item.as_deref());
+            ensure!(!own.arguments.is_empty(), "its command is empty");
+            let workspace = attempt.workspace.clone();
+            sent = Some(spawn_blocking(move || SentFiles::of(&workspace)).await??);
         }
         let job = serde_json::to_vec(&JobDescription {
             id: setup.member.map_or(grant.job, |member| member.array),
-            index: setup.member.map(|member| member.index),
-            task: grant.spec.task.name().unwrap_or_default(),
+            index,
+            task,
             tenant: &setup.tenant,
             attempt: grant.attempt,
             token: grant.token,
+            slots: grant.spec.needs.slots,
+            result_bytes_max: attempt.result_bytes_max(),
+            input_from: Vec::from_iter(
+                setup
+                    .inputs
+                    .iter()
+                    .filter_map(source_of)
+                    .map(|it| it.to_string()),
+            ),
             params: serde_json::from_str(&grant.spec.payload)
                 .context("its parameters are not JSON")?,
             item,
         })?;
         ensure!(!job.contains(&b'\n'), "its parameters are not on one line");
-        Ok(PreparedProgram { job, has_files })
+        Ok(PreparedProgram {
+            job,
+            own,
+            sent,
+            has_files,
+        })
     }
 
     async fn load(&self, items: BlobHash) -> anyhow::Result<ArrayItems> {
@@ -145,50 +177,39 @@ impl Programs {
         Ok(ArrayItems { manifest, lines })
     }
 
-    async fn part(&self, input: &TaskInput) -> anyhow::Result<FolderManifest> {
-        let mut manifest = match (input.folder, input.from) {
-            (Some(folder), _) => self.manifest(folder).await?,
-            (None, Some(job)) => bail!("{job} has left no output files"),
-            (None, None) => FolderManifest::default(),
-        };
-        if let (Some(name), Some(job)) = (&input.result_file, input.from)
-            && let Some((_, others)) = manifest.split_result(name, RESULT_BYTES_MAX)?
-        {
-            ensure!(others.has_folder(""), "{job} has left no output files");
-            manifest = others;
-        }
-        let Some(path) = &input.path else {
-            return Ok(manifest);
-        };
-        let name = path.rsplit('/').next().unwrap_or(path);
-        let part = manifest.select(path, name);
-        part.context("cannot take its input from the other job's output")
+    pub(super) async fn manifest(&self, folder: BlobHash) -> anyhow::Result<FolderManifest> {
+        Ok(FolderManifest::decode(&self.whole(folder).await?)?)
     }
 
-    async fn manifest(&self, folder: BlobHash) -> anyhow::Result<FolderManifest> {
-        let _obtained = match self.blobs.local(&folder) {
-            Some(_) => None,
-            None => Some(self.blobs.obtain(&self.client, None, &[folder]).await?),
-        };
+    /// Returns the contents of a small file.
+    pub(super) async fn whole(&self, file: BlobHash) -> anyhow::Result<Vec<u8>> {
+        let _obtained = self.blobs.obtain_private(&self.client, &[file]).await?;
         let blobs = Arc::clone(&self.blobs);
-        match spawn_blocking(move || blobs.read_whole(&folder)).await? {
-            Ok(bytes) => Ok(FolderManifest::decode(&bytes)?),
+        match spawn_blocking(move || blobs.read_whole(&file)).await? {
+            Ok(bytes) => Ok(bytes),
             Err(reason) => {
-                self.blobs.set_damaged_aside(vec![folder]).await;
-                Err(unusable(folder, reason))
+                self.blobs.set_damaged_aside(vec![file]).await;
+                Err(unusable(file, reason))
             }
         }
     }
 
-    async fn unpack(
+    pub(super) async fn unpack(
         &self,
         manifest: FolderManifest,
-        workspace: &Workspace,
+        attempt: &Attempt<'_>,
         part: &str,
     ) -> anyhow::Result<()> {
-        let (into, workspace) = (workspace.part(part), workspace.clone());
+        let (into, workspace) = (attempt.workspace.part(part), attempt.workspace.clone());
+        let shared = (part == "input").then(|| Arc::clone(&attempt.shared));
         self.read(manifest, move |manifest, open| {
-            Ok(unpack(manifest, workspace.folder(), &into, open)?)
+            Ok(unpack(
+                manifest,
+                workspace.folder(),
+                &into,
+                shared.as_deref(),
+                open,
+            )?)
         })
         .await
     }
@@ -202,7 +223,7 @@ impl Programs {
         let mut pieces: Vec<_> = manifest.pieces().iter().map(|piece| piece.hash).collect();
         pieces.sort_unstable();
         pieces.dedup();
-        let obtained = self.blobs.obtain(&self.client, None, &pieces).await?;
+        let obtained = self.blobs.obtain_private(&self.client, &pieces).await?;
         let read = spawn_blocking(move || {
             let obtained = obtained;
             let open = |piece: &FolderPiece| {

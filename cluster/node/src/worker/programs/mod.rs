@@ -1,40 +1,46 @@
 //! Runs the jobs of the programs that the node's operator offers (`docs/programming/task-programs.md`).
 
+mod checkpoints;
 mod inputs;
 mod outputs;
 mod pool;
+mod upstream;
+mod watching;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use anyhow::Context;
 use riftmesh_base::mutex::Mutex;
-use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
+use riftmesh_statemachine::bounds::{MEMBER_RESULT_BYTES_MAX, RESULT_BYTES_MAX};
 use riftmesh_statemachine::command::{Body, Loss};
+use riftmesh_statemachine::job::WorkGrant;
 use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::task::{TaskEnding, TaskResult, TaskVerb};
+use riftmesh_tasks::folder::{SharedInputs, SharedUses};
 use riftmesh_tasks::log::{OpenLog, RunningLogs};
-use riftmesh_tasks::process::{ProgramEnd, ProgramEvent, Workspace, can_confine, unenforced};
+use riftmesh_tasks::process::project::SentFiles;
+use riftmesh_tasks::process::{MemoryWatch, ProcessTable, Workspace, can_confine, unenforced};
 use riftmesh_tasks::settings::TaskOffers;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use self::inputs::{ARRAYS_KEPT, ArrayItems, ITEMS_LIFE};
+use self::outputs::Leavings;
 use self::pool::PooledSlot;
 use super::executor::StartedJob;
-use super::grant::GrantSignal;
-use super::supervisor::{JobPace, JobTurn, SAVE_MAX, Supervisor};
+use super::grant::{GrantSignal, WORK_DIR};
 use crate::files::{BlobAccess, RecentFiles};
-use crate::peers::client::NodeClient;
+use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::protocol::files::FilePolicy;
-use crate::runtime::disk::DiskSpace;
 use crate::runtime::fault::MachineFault;
 
-/// The folder that is kept as the output of an attempt that has failed.
-const FAILURE_FOLDER: &str = "output/.failure";
+/// The pause before a question to the voters is asked again.
+const ASK_PAUSE: Duration = Duration::from_millis(200);
 
 pub struct ProgramConfig {
     pub offers: TaskOffers,
@@ -53,6 +59,10 @@ pub struct Programs {
     /// The number of reapers that were started.
     opened: AtomicU64,
     arrays: RecentFiles<ArrayItems>,
+    shared: Arc<SharedInputs>,
+    /// The caches that programs have used. Each of their slots holds a reference.
+    caches: Mutex<BTreeSet<Arc<PathBuf>>>,
+    processes: ProcessTable,
     blobs: Arc<BlobAccess>,
     logs: RunningLogs,
     client: NodeClient,
@@ -78,6 +88,9 @@ impl Programs {
         }
         Self {
             arrays: RecentFiles::new(ARRAYS_KEPT, ITEMS_LIFE),
+            shared: SharedInputs::new(config.dir.join(WORK_DIR)),
+            caches: Mutex::default(),
+            processes: ProcessTable::default(),
             config,
             idle: Mutex::default(),
             opened: AtomicU64::new(0),
@@ -122,15 +135,31 @@ impl Programs {
 
     async fn attempt(&self, job: &StartedJob, log: &OpenLog) -> anyhow::Result<TaskEnding> {
         let (grant, signal) = (&job.granted.grant, &mut job.signal.clone());
-        let mut slot = self.take_slot(grant, &job.device.name).await?;
-        let workspace = slot.program.workspace.clone();
-        let prepared = tokio::select! {
+        let mut slot = self.take_slot(grant, job.device.names()).await?;
+        let preparing = async {
+            let attempt = Attempt {
+                grant,
+                log,
+                workspace: slot.program.workspace.clone(),
+                shared: Arc::new(self.shared.for_job(grant.spec.tenant())),
+                level: self.level().await,
+            };
+            anyhow::Ok((self.prepare(&attempt).await?, attempt))
+        };
+        let (prepared, attempt) = tokio::select! {
             biased;
-            prepared = self.prepare(grant, &workspace) => prepared?,
+            prepared = preparing => prepared?,
             _ = signal.changed() => return Ok(TaskResult::Cancelled.into()),
         };
-        slot.program.begin(prepared.job).await?;
-        let (result, saves) = self.supervise(job, &mut slot, log, signal).await;
+        slot.program.begin(prepared.job, prepared.own).await?;
+        let limit = u64::from(grant.spec.task_needs().memory_mib) << 20;
+        let mut memory = MemoryWatch::new((limit > 0).then_some(limit));
+        let (checkpoints, taken) = watch::channel(None);
+        let (mut result, mut saves) = tokio::select! {
+            biased;
+            end = self.supervise(job, &attempt, &mut slot, signal, &mut memory, &checkpoints) => end,
+            never = self.publish_checkpoints(&attempt, taken) => never,
+        };
         for (path, outcome) in slot.modes.restore() {
             let (job, path) = (grant.job, path.display());
             let change = format!("the mode of {path} changed during the job");
@@ -139,171 +168,100 @@ impl Programs {
                 Err(error) => tracing::error!(%job, "{change}: {error}"),
             }
         }
+        if attempt.shared.are_disturbed() {
+            attempt.tell("a job has changed an input that others read too; this one runs again with its own copy");
+            (result, saves) = (TaskResult::Cancelled, false);
+        }
         let is_done = matches!(result, TaskResult::Done(_));
         if !is_done {
             slot.keeps_list_until = Instant::now();
         }
-        let part = |name: &str, is_wanted: bool| {
-            (is_wanted && workspace.has_files(name)).then(|| workspace.part(name))
+        let mut leavings = Leavings {
+            state: (saves && attempt.workspace.has_files("state"))
+                .then(|| attempt.workspace.part("state")),
+            checkpoint: checkpoints.send_replace(None).filter(|_| !is_done),
+            may_lack_files: prepared.sent.is_some(),
+            output: None,
         };
-        let is_failed = matches!(result, TaskResult::Failed { .. });
-        let has_evidence = is_failed && !workspace.part("output").is_symlink();
-        let output = part("output", is_done).or_else(|| part(FAILURE_FOLDER, has_evidence));
-        let state = part("state", saves);
-        let has_used_files = prepared.has_files || output.is_some() || !is_done;
-        let (result, folders) = (checked(result), [output, state]);
-        let ending = self.publish(grant, result, log, &workspace, folders, signal);
-        let ending = ending.await;
+        // A failed attempt's files are its evidence.
+        if result != TaskResult::Cancelled {
+            match attempt.output(prepared.sent).await {
+                Ok(output) => leavings.output = output,
+                Err(error) if is_done => result = TaskResult::failed(format!("{error:#}"), false),
+                Err(error) => attempt.tell(format_args!("{error:#}")),
+            }
+        }
+        let has_used_files = prepared.has_files || leavings.output.is_some() || !is_done;
+        let mut ending = TaskEnding::from(attempt.checked(result));
+        if attempt.level >= 10 {
+            let has_failed = matches!(ending.result, TaskResult::Failed { .. });
+            ending.exit_code = slot.program.exit_code.filter(|_| has_failed);
+            ending.peak_mib = memory.peak.div_ceil(1 << 20).try_into().unwrap_or(u32::MAX);
+        }
+        let ending = self.publish(&attempt, ending, leavings, signal).await;
         self.put_back(slot, has_used_files).await;
         Ok(ending)
     }
-}
 
-/// Turns a result that the state has no room for into a failure.
-fn checked(result: TaskResult) -> TaskResult {
-    match result {
-        TaskResult::Done(json) if json.len() > RESULT_BYTES_MAX => {
-            let bytes = json.len();
-            let why = format!(
-                "the result has {bytes} bytes, and {RESULT_BYTES_MAX} are allowed; write it to output/"
-            );
-            TaskResult::failed(why, false)
+    /// Returns the cluster's level, which says what an ending may hold. At the newest level it asks nobody.
+    async fn level(&self) -> u32 {
+        loop {
+            match self.client.level(10, deadlines::COMMAND).await {
+                Ok(level) => return level,
+                Err(_) => sleep(ASK_PAUSE).await,
+            }
         }
-        result => result,
     }
 }
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The time from SIGTERM to SIGKILL for a job that has nothing to save.
-const STOP_GRACE: Duration = Duration::from_secs(1);
-/// A job with fewer bytes than this is not blamed for a full disk.
-const BLAMELESS_BYTES: u64 = 16 << 20;
-/// The pause after measuring a folder is this many times as long as the measuring took.
-const REST_FACTOR: u32 = 20;
-/// The end of the log that stands in the error of a crash.
-const QUOTED_BYTES: u64 = 1_000;
-/// The words in which programs report a refusal by Landlock, which tells the node nothing, each with the keys of the
-/// task's table that lift it.
-const HINTS: [(&[&str], &str); 2] = [
-    (
-        &[
-            "ermission denied",
-            "PermissionError",
-            "PermissionDenied",
-            "EACCES",
-            "AccessDenied",
-            "No module named",
-            "cannot open shared object",
-            "unable to open database",
-        ],
-        "allow-read and allow-write",
-    ),
-    (&["Operation not permitted"], "confine = false"),
-];
+/// One run of a program.
+struct Attempt<'a> {
+    grant: &'a WorkGrant,
+    log: &'a OpenLog,
+    workspace: Workspace,
+    shared: Arc<SharedUses>,
+    /// The cluster's level at its start.
+    level: u32,
+}
 
-impl Programs {
-    /// Runs a program under its supervisor: reports its progress, limits its files, and stops it with signals.
-    ///
-    /// Returns the job's outcome, and true if it has stopped in time to go on from its `state` folder.
-    async fn supervise(
-        &self,
-        job: &StartedJob,
-        slot: &mut PooledSlot,
-        log: &OpenLog,
-        signal: &mut watch::Receiver<GrantSignal>,
-    ) -> (TaskResult, bool) {
-        let (program, settings) = (&mut slot.program, &slot.settings);
-        let mut supervisor = Supervisor::new(signal, None, job.granted.time_limit, CHECK_INTERVAL);
-        let cancelled = |grace| Some((TaskResult::Cancelled, grace));
-        let (mut first_stop, mut measure) = (None, Instant::now());
-        let end = loop {
-            let stop = match supervisor.next(program.next(log)).await {
-                JobTurn::News(ProgramEvent::Ended(end)) => break end,
-                JobTurn::News(ProgramEvent::Progress(done, total)) => {
-                    job.progress.set(done, total);
-                    None
-                }
-                JobTurn::Signal(GrantSignal::Continue) => None,
-                JobTurn::Signal(GrantSignal::Save | GrantSignal::Preempt) => cancelled(SAVE_MAX),
-                JobTurn::Signal(GrantSignal::Over) => cancelled(STOP_GRACE),
-                JobTurn::Signal(GrantSignal::Leaving(_)) => cancelled(Duration::ZERO),
-                JobTurn::Checked(JobPace::OverTime) => Some((TaskResult::TimedOut, STOP_GRACE)),
-                JobTurn::Checked(_) if supervisor.is_stopping || Instant::now() < measure => None,
-                JobTurn::Checked(_) => {
-                    let began = Instant::now();
-                    let trouble = self
-                        .check_disk(&program.workspace, settings.disk_limit)
-                        .await;
-                    measure = began + began.elapsed() * REST_FACTOR;
-                    trouble.map(|why| (TaskResult::failed(why, true), Duration::ZERO))
-                }
-                JobTurn::Overdue => {
-                    program.kill().await;
-                    None
-                }
-            };
-            let Some((result, grace)) = stop else {
-                continue;
-            };
-            if !supervisor.is_stopping {
-                program.terminate().await;
-            }
-            supervisor.stop_within(Some(grace));
-            first_stop.get_or_insert((result, grace));
-        };
-        let Some((result, grace)) = first_stop else {
-            let task = job.granted.grant.spec.task.name().unwrap_or_default();
-            return (
-                result_of(end, log, settings.is_confined().then_some(task)),
-                false,
-            );
-        };
-        let may_save = grace == SAVE_MAX;
-        match end {
-            ProgramEnd::Done(json) if may_save => (TaskResult::Done(json), false),
-            // A program that failed, crashed or had to be killed may have left its state half written.
-            ProgramEnd::Failed { .. } => (result, false),
-            _ if supervisor.is_overdue || program.has_crashed => (result, false),
-            _ => (result, may_save),
+impl Attempt<'_> {
+    /// Writes a remark of the node into the job's log.
+    fn tell(&self, remark: impl std::fmt::Display) {
+        self.log.append(format!("riftmesh: {remark}\n").as_bytes());
+    }
+
+    fn result_bytes_max(&self) -> usize {
+        if self.level >= 10 && self.grant.spec.member().is_some() {
+            MEMBER_RESULT_BYTES_MAX
+        } else {
+            RESULT_BYTES_MAX
         }
     }
 
-    /// Says why a job must not write any more. The node stops claiming at its reserve, and stops jobs at half of it.
-    async fn check_disk(&self, workspace: &Workspace, limit: Option<u64>) -> Option<String> {
-        let (workspace, dir) = (workspace.clone(), self.config.dir.clone());
-        let reserve = self.config.policy.borrow().and_then(|it| it.reserve_mib);
-        let look = move || {
-            let is_full = DiskSpace::of(&dir).is_some_and(|it| it.free < it.reserve(reserve) / 2);
-            let bytes = (is_full || limit.is_some()).then(|| workspace.bytes())?;
-            if let Some(mib) = limit.filter(|limit| bytes > *limit).map(|it| it >> 20) {
-                return Some(format!("its files passed the disk-limit of {mib} MiB"));
+    /// Turns a result that the state has no room for into a failure.
+    fn checked(&self, result: TaskResult) -> TaskResult {
+        match result {
+            TaskResult::Done(json) if json.len() > self.result_bytes_max() => {
+                let (bytes, max) = (json.len(), self.result_bytes_max());
+                let why = format!(
+                    "the result has {bytes} bytes, and {max} are allowed; write it to output/"
+                );
+                TaskResult::failed(why, false)
             }
-            let mib = bytes >> 20;
-            (is_full && bytes > BLAMELESS_BYTES)
-                .then(|| format!("the node's disk is nearly full, and the job has {mib} MiB on it"))
-        };
-        spawn_blocking(look).await.ok()?
+            result => result,
+        }
     }
-}
 
-/// Returns the outcome of a program that has ended by itself. `confined` names its task, if that is confined.
-fn result_of(end: ProgramEnd, log: &OpenLog, confined: Option<&str>) -> TaskResult {
-    let tail = || {
-        let log = log.copy();
-        let tail = log.read(log.end().saturating_sub(QUOTED_BYTES)).bytes;
-        String::from_utf8_lossy(&tail).trim_end().to_owned()
-    };
-    let (error, retry) = match end {
-        ProgramEnd::Done(json) => return TaskResult::Done(json),
-        ProgramEnd::Failed { error, retry } => (error, retry),
-        ProgramEnd::Crashed(how) => (format!("{}\n{how}", tail()).trim_start().to_owned(), true),
-    };
-    let shows = |sign: &&str| error.contains(sign) || tail().contains(sign);
-    let hint = |task| Some((task, HINTS.iter().find(|it| it.0.iter().any(shows))?));
-    let Some((task, (_, keys))) = confined.and_then(hint) else {
-        return TaskResult::failed(error, retry);
-    };
-    // Lists show only the last line of an error, so the hint shares it with the cause.
-    let hint = format!("the task is confined; see {keys} in [task.{task}]");
-    TaskResult::failed(format!("{} ({hint})", error.trim_end()), retry)
+    /// Returns the folder with the files to keep, unless there are none. A command leaves them among those `sent`.
+    async fn output(&self, sent: Option<SentFiles>) -> anyhow::Result<Option<PathBuf>> {
+        let name = if sent.is_some() { "input" } else { "output" };
+        if let Some(sent) = sent {
+            let kept = spawn_blocking(move || sent.keep_results()).await?;
+            kept.context("cannot collect the command's results")?;
+        }
+        Ok(self
+            .workspace
+            .has_files(name)
+            .then(|| self.workspace.part(name)))
+    }
 }

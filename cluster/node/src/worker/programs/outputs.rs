@@ -6,16 +6,16 @@ use std::time::Duration;
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::bounds::LOG_TEXT_BYTES_MAX;
-use riftmesh_statemachine::job::WorkGrant;
 use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding, TaskResult, Uploader};
-use riftmesh_tasks::folder::{FolderError, FolderLayout, FolderPacker};
-use riftmesh_tasks::log::{OpenLog, TaskLog};
+use riftmesh_tasks::folder::{FolderError, FolderLayout, FolderManifest, FolderPacker};
+use riftmesh_tasks::log::TaskLog;
 use riftmesh_tasks::process::Workspace;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::Programs;
+use super::checkpoints::Latest;
+use super::{Attempt, Programs};
 use crate::files::NewFiles;
 use crate::worker::grant::GrantSignal;
 
@@ -24,21 +24,36 @@ const COPY_PATIENCE: Duration = Duration::from_secs(300);
 /// The pause between two tries to store the files of a job that is done.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// A stored folder, and the first thing that is missing in it.
-struct StoredFolder {
-    manifest: BlobHash,
-    loss: Option<String>,
+/// What an attempt leaves beside its result and its log.
+#[derive(Clone)]
+pub struct Leavings {
+    pub output: Option<PathBuf>,
+    /// True if the output is whatever a command has left, so that a file which cannot be kept does not fail the job.
+    pub may_lack_files: bool,
+    /// The `state` folder, if the program has stopped in good order.
+    pub state: Option<PathBuf>,
+    /// The last checkpoint, which may not have been published yet.
+    pub checkpoint: Latest,
 }
 
-/// Packs a folder of an attempt, and tells its `log` what it cannot keep as it is.
-fn store_folder(
-    files: &mut NewFiles,
+/// The stored [`Leavings`].
+struct StoredLeavings {
+    /// The output, and the first thing that is missing in it.
+    output: Option<(BlobHash, Option<String>)>,
+    state: Option<BlobHash>,
+    log: Option<EndingLog>,
+}
+
+/// Packs a folder of an attempt, and tells its `log` what it cannot keep as it is. Returns the manifest, and the first
+/// thing that is missing in it.
+pub fn pack_folder(
+    store: impl FnMut(&[u8]) -> std::io::Result<BlobHash>,
     workspace: &Workspace,
     folder: &Path,
     level: u32,
     log: &mut TaskLog,
-) -> anyhow::Result<StoredFolder> {
-    let mut packer = FolderPacker::new(|piece: &[u8]| files.add(piece, None));
+) -> anyhow::Result<(FolderManifest, Option<String>)> {
+    let mut packer = FolderPacker::new(store);
     let mut rest = packer.add_job_folder(workspace.folder(), folder)?;
     // Below level 10, some nodes read only manifests of plain files.
     if level < 10 {
@@ -53,10 +68,14 @@ fn store_folder(
     for remark in rest.notes.iter().chain(&rest.losses) {
         log.append(format!("riftmesh: in {part}/, {remark}\n").as_bytes());
     }
-    Ok(StoredFolder {
-        manifest: files.add_manifest(&manifest)?,
-        loss: rest.losses.into_iter().next(),
-    })
+    Ok((manifest, rest.losses.into_iter().next()))
+}
+
+pub fn store_log(files: &mut NewFiles, log: &TaskLog) -> std::io::Result<Option<EndingLog>> {
+    if !is_long(log) {
+        return Ok(tail_of(log));
+    }
+    Ok(Some(EndingLog::File(files.add(&log.encode(), None)?)))
 }
 
 /// Returns as much of the end of a log as an ending can hold itself.
@@ -80,7 +99,7 @@ fn is_final(failure: &CallFailure) -> bool {
 
 /// Makes a call. For a job that is done it goes on until it succeeds or fails for good, because running the job again
 /// would repeat its effects and make no room. `tell` gets the first failure that it waits out.
-async fn persist<T, F: Future<Output = Result<T, CallFailure>>>(
+pub async fn persist<T, F: Future<Output = Result<T, CallFailure>>>(
     is_done: bool,
     tell: impl Fn(&CallFailure),
     call: impl Fn() -> F,
@@ -103,38 +122,48 @@ impl Programs {
     /// Returns the ending once its files have their second copy, or once `signal` ends the wait for that.
     pub(super) async fn publish(
         &self,
-        grant: &WorkGrant,
-        result: TaskResult,
-        log: &OpenLog,
-        workspace: &Workspace,
-        folders: [Option<PathBuf>; 2],
+        attempt: &Attempt<'_>,
+        mut ending: TaskEnding,
+        mut leavings: Leavings,
         signal: &mut watch::Receiver<GrantSignal>,
     ) -> TaskEnding {
-        let (printed, mut ending) = (log.copy(), TaskEnding::from(result));
+        let printed = attempt.log.copy();
         ending.log = tail_of(&printed);
-        if !is_long(&printed) && folders == [None, None] {
+        let has_state = leavings.state.is_some() || leavings.checkpoint.is_some();
+        if !is_long(&printed) && leavings.output.is_none() && !has_state {
             return ending;
         }
-        let is_done = matches!(ending.result, TaskResult::Done(_));
+        let (is_done, may_lack_files) = (
+            matches!(ending.result, TaskResult::Done(_)),
+            leavings.may_lack_files,
+        );
         // A job that was stopped by its cancellation still stores its log.
         let ends_wait = |signal: &GrantSignal| {
             matches!(signal, GrantSignal::Leaving(_)) || (is_done && *signal == GrantSignal::Over)
         };
+        let storing = async {
+            match self.store(attempt, is_done, leavings.clone()).await {
+                // The state and the log matter more than a failure's other files.
+                Err(error) if !is_done && leavings.output.take().is_some() => {
+                    attempt.tell(format_args!("cannot keep the attempt's files: {error:#}"));
+                    self.store(attempt, is_done, leavings).await
+                }
+                stored => stored,
+            }
+        };
         let stored = tokio::select! {
             biased;
-            stored = self.store(grant, is_done, log, workspace.clone(), folders) => stored,
+            stored = Box::pin(storing) => stored,
             _ = signal.wait_for(ends_wait) => {
                 ending.result = TaskResult::Cancelled;
                 return ending;
             }
         };
         match stored {
-            Ok(([output, state], log)) => {
-                ending.log = log;
-                // A program would take a part of its state for the whole.
-                ending.state = state.filter(|it| it.loss.is_none()).map(|it| it.manifest);
-                ending.output = output.as_ref().map(|it| it.manifest);
-                if let Some(loss) = output.and_then(|it| it.loss).filter(|_| is_done) {
+            Ok(StoredLeavings { output, state, log }) => {
+                let (output, loss) = output.unzip();
+                (ending.output, ending.state, ending.log) = (output, state, log);
+                if let Some(loss) = loss.flatten().filter(|_| is_done && !may_lack_files) {
                     let why =
                         format!("in output/, {loss}; `riftmesh job fetch` gets the other files");
                     ending.result = TaskResult::failed(why, false);
@@ -148,7 +177,7 @@ impl Programs {
                 ending.result = TaskResult::failed(why, retry);
             }
             Err(error) => {
-                tracing::warn!(job = %grant.job, "cannot store the job's log or state: {error:#}")
+                tracing::warn!(job = %attempt.grant.job, "cannot store the job's log or state: {error:#}")
             }
         }
         ending
@@ -156,36 +185,46 @@ impl Programs {
 
     async fn store(
         &self,
-        grant: &WorkGrant,
+        attempt: &Attempt<'_>,
         is_done: bool,
-        log: &OpenLog,
-        workspace: Workspace,
-        folders: [Option<PathBuf>; 2],
-    ) -> anyhow::Result<([Option<StoredFolder>; 2], Option<EndingLog>)> {
-        let (job, token) = (grant.job, grant.token);
+        leavings: Leavings,
+    ) -> anyhow::Result<StoredLeavings> {
         let tell = |failure: &CallFailure| {
             let text = format!("the job is done, and waits until its files are stored: {failure}");
-            tracing::warn!(%job, "{text}");
-            log.append(format!("riftmesh: {text}\n").as_bytes());
+            tracing::warn!(job = %attempt.grant.job, "{text}");
+            attempt.tell(text);
         };
         let level = persist(is_done, tell, || self.client.level(10, COPY_PATIENCE)).await?;
-        let mut printed = log.copy();
+        let (workspace, mut printed) = (attempt.workspace.clone(), attempt.log.copy());
         let stored = self.blobs.new_files(move |files| {
-            let mut store =
-                |path: PathBuf| store_folder(files, &workspace, &path, level, &mut printed);
-            let [output, state] = folders.map(|folder| folder.map(&mut store).transpose());
-            let log = if is_long(&printed) {
-                Some(EndingLog::File(files.add(&printed.encode(), None)?))
-            } else {
-                tail_of(&printed)
+            let mut store = |path: PathBuf| {
+                let keep = |piece: &[u8]| files.add(piece, None);
+                let (manifest, loss) = pack_folder(keep, &workspace, &path, level, &mut printed)?;
+                anyhow::Ok((files.add_manifest(&manifest)?, loss))
             };
-            Ok(([output?, state?], log))
+            let output = leavings.output.map(&mut store).transpose()?;
+            let state = match (leavings.state.map(store).transpose()?, leavings.checkpoint) {
+                // A program would take a part of its state for the whole.
+                (Some((whole, None)), _) => Some(whole),
+                (_, checkpoint) => checkpoint.map(|it| it.store(files)).transpose()?,
+            };
+            let log = store_log(files, &printed)?;
+            Ok(StoredLeavings { output, state, log })
         });
         let (stored, files) = stored.await?;
-        let uploader = || Uploader::Attempt { job, token };
-        let publish = || files.publish(&self.client, uploader(), false, COPY_PATIENCE);
-        persist(is_done, tell, publish).await?;
+        persist(is_done, tell, || self.enter(attempt, &files)).await?;
         Ok(stored)
+    }
+
+    /// Enters an attempt's files in the table, and waits for their second copy.
+    pub(super) async fn enter(
+        &self,
+        attempt: &Attempt<'_>,
+        files: &NewFiles,
+    ) -> Result<(), CallFailure> {
+        let (job, token) = (attempt.grant.job, attempt.grant.token);
+        let by = Uploader::Attempt { job, token };
+        files.publish(&self.client, by, false, COPY_PATIENCE).await
     }
 }
 

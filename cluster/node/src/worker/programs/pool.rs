@@ -1,13 +1,14 @@
 //! The idle reapers of a node, with their warm programs.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
-use riftmesh_base::LogIndex;
+use riftmesh_base::{BlobHash, LogIndex};
 use riftmesh_statemachine::job::{WorkGrant, WorkSpec};
-use riftmesh_tasks::process::{Launch, ProgramSlot, reaper};
+use riftmesh_tasks::process::{Launch, ProgramSlot, Workspace, reaper};
 use riftmesh_tasks::settings::TaskSettings;
 use riftmesh_tasks::survey::{SecretModes, TaskSurvey};
 use tokio::process::Command;
@@ -15,6 +16,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::Programs;
+use crate::runtime::disk::DiskSpace;
 use crate::worker::grant::WORK_DIR;
 
 /// The time for which a warm program is not replaced again for new files beside it, unless they are code or a job
@@ -23,8 +25,40 @@ const LIST_REST: Duration = Duration::from_secs(10);
 const IDLE_MAX: Duration = Duration::from_secs(600);
 /// Surveys that find nothing new take at most the inverse of this share of a warm program's time.
 const SURVEY_REST_FACTOR: u32 = 20;
+/// The folder in the data directory with the tenants' caches.
+const CACHE_DIR: &str = "cache";
+/// Shared inputs that no job uses take at most the inverse of this share of the disk above its reserve.
+const IDLE_INPUTS_SHARE: u64 = 4;
 
-/// A reaper for one task, tenant and device.
+/// The variables by which libraries size their thread pools, which would otherwise each take all cores.
+const THREAD_VARIABLES: [&str; 10] = [
+    "OMP_NUM_THREADS",
+    "OPENBLAS_NUM_THREADS",
+    "MKL_NUM_THREADS",
+    "VECLIB_MAXIMUM_THREADS",
+    "NUMEXPR_NUM_THREADS",
+    "NUMBA_NUM_THREADS",
+    "RAYON_NUM_THREADS",
+    "POLARS_MAX_THREADS",
+    "LOKY_MAX_CPU_COUNT",
+    "PYTHON_CPU_COUNT",
+];
+/// The kernel kills a task without a limit first, then the built-in jobs. One within its limit is not to blame.
+const OOM_SCORE_UNLIMITED: u16 = 1_000;
+const OOM_SCORE_LIMITED: u16 = 100;
+
+/// What the jobs of one process have in common.
+#[derive(PartialEq, Eq)]
+struct Surroundings {
+    /// Tenants share no process, because it remembers their data.
+    tenant: String,
+    /// The names of the GPUs that it sees.
+    gpus: Vec<String>,
+    slots: u16,
+    has_memory_limit: bool,
+}
+
+/// A reaper for the jobs of one task that have the same surroundings.
 pub struct PooledSlot {
     pub program: ProgramSlot,
     pub settings: TaskSettings,
@@ -38,9 +72,9 @@ pub struct PooledSlot {
     /// The time before which it keeps an outdated list.
     pub keeps_list_until: Instant,
     task: String,
-    /// Tenants share no process, because it remembers their data.
-    tenant: String,
-    device: Option<String>,
+    surroundings: Surroundings,
+    /// Keeps its cache from being emptied.
+    cache: Option<Arc<PathBuf>>,
     /// The time from which it gets no job.
     expires: Instant,
     jobs_left: u64,
@@ -51,17 +85,20 @@ impl Programs {
     pub(super) async fn take_slot(
         &self,
         grant: &WorkGrant,
-        device: &str,
+        gpus: Vec<String>,
     ) -> anyhow::Result<PooledSlot> {
         let (spec, entry) = (&grant.spec, grant.token.index());
         let task = spec.task.name().unwrap_or_default();
         let settings = self.config.offers.tasks().get(task);
         let settings = settings.context("this node does not offer the task")?;
-        let tenant = spec.tenant();
-        let device = settings.gpu.then_some(device);
+        let surroundings = Surroundings {
+            tenant: spec.tenant().to_owned(),
+            gpus: if settings.gpu { gpus } else { Vec::new() },
+            slots: spec.needs.slots,
+            has_memory_limit: spec.task_needs().memory_mib > 0,
+        };
         let idle = self.idle.lock().get_mut(task).and_then(|idle| {
-            let suits =
-                |slot: &PooledSlot| slot.tenant == tenant && slot.device.as_deref() == device;
+            let suits = |slot: &PooledSlot| slot.surroundings == surroundings;
             match idle.iter().rposition(suits) {
                 Some(place) => Some(idle.remove(place)),
                 None => idle.pop().filter(suits),
@@ -104,7 +141,9 @@ impl Programs {
         let mut reaper = Command::new(crate::runtime::executable::running());
         reaper.arg0(&*reaper::NAME.to_string_lossy());
         reaper.args(["job", "reap"]);
-        let launch = self.launch(task, settings, device, &survey);
+        let cache = settings.cache.then(|| self.cache(task, spec.tenant()));
+        let cache = cache.transpose().context("cannot make the task's cache")?;
+        let launch = self.launch(task, settings, &surroundings, &survey, cache.as_deref());
         let program = ProgramSlot::open(reaper, &launch, settings.warm).await;
         Ok(PooledSlot {
             program: program.context("cannot prepare the program's process")?,
@@ -114,8 +153,8 @@ impl Programs {
             survey,
             keeps_list_until,
             task: task.to_owned(),
-            tenant: tenant.to_owned(),
-            device: device.map(str::to_owned),
+            surroundings,
+            cache,
             expires: Instant::now() + IDLE_MAX,
             jobs_left: settings.jobs_per_process.map_or(u64::MAX, u64::from),
         })
@@ -149,16 +188,57 @@ impl Programs {
         }
     }
 
-    pub fn end_expired(&self) {
-        self.end_idle(|slot| slot.expires <= Instant::now());
+    fn cache(&self, task: &str, tenant: &str) -> std::io::Result<Arc<PathBuf>> {
+        let name = BlobHash::of(format!("{task}/{tenant}").as_bytes()).to_string();
+        let path = self.config.dir.join(CACHE_DIR).join(&name[..32]);
+        let mut caches = self.caches.lock();
+        std::fs::create_dir_all(&path)?;
+        let known = caches.get(&path).cloned().unwrap_or_else(|| Arc::new(path));
+        caches.insert(Arc::clone(&known));
+        Ok(known)
+    }
+
+    /// Ends the programs that have long been idle, and frees the disk of what no job uses. It blocks.
+    pub fn release_idle(&self) {
+        let reserve = self.config.policy.borrow().and_then(|it| it.reserve_mib);
+        let space = DiskSpace::of(&self.config.dir);
+        let room = space.map(|it| it.free.saturating_sub(it.reserve(reserve)));
+        let is_short = room == Some(0);
+        self.end_idle(|slot| slot.expires <= Instant::now() || (is_short && slot.cache.is_some()));
+        self.shared.sweep(room.unwrap_or(0) / IDLE_INPUTS_SHARE);
+        if !is_short {
+            return;
+        }
+        for entry in self
+            .config
+            .dir
+            .join(CACHE_DIR)
+            .read_dir()
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            // It moves away first, so that a job which starts meanwhile finds no half of it.
+            let (path, caches) = (entry.path(), self.caches.lock());
+            let aside = self.config.dir.join(WORK_DIR).join(entry.file_name());
+            let is_used = caches
+                .get(&path)
+                .is_some_and(|it| Arc::strong_count(it) > 1);
+            if !is_used && std::fs::rename(&path, &aside).is_ok() {
+                drop(caches);
+                tracing::info!("the disk is nearly full; emptying a task's cache");
+                // The node's next start removes what is left.
+                Workspace::remove_tree(&aside).ok();
+            }
+        }
     }
 
     /// Ends the idle programs of other tasks and tenants on a GPU, because the queue counts their memory as free.
-    pub fn clear_gpu(&self, device: &str, spec: &WorkSpec) {
+    pub fn clear_gpu(&self, device: &String, spec: &WorkSpec) {
         let is_own = |slot: &PooledSlot| {
-            spec.task.name() == Some(&slot.task) && slot.tenant == spec.tenant()
+            spec.task.name() == Some(&slot.task) && slot.surroundings.tenant == spec.tenant()
         };
-        self.end_idle(|slot| slot.device.as_deref() == Some(device) && !is_own(slot));
+        self.end_idle(|slot| slot.surroundings.gpus.contains(device) && !is_own(slot));
     }
 
     fn end_idle(&self, ends: impl Fn(&PooledSlot) -> bool) {
@@ -171,18 +251,39 @@ impl Programs {
         &self,
         task: &str,
         settings: &TaskSettings,
-        device: Option<&str>,
+        surroundings: &Surroundings,
         survey: &TaskSurvey,
+        cache: Option<&PathBuf>,
     ) -> Launch {
         let (config, mut env) = (&self.config, settings.env.clone());
-        let gpu = device.and_then(|device| device.strip_prefix("cuda:")?.split(':').next());
-        if gpu.is_some() || device.is_none() {
-            let visible = env.entry("CUDA_VISIBLE_DEVICES".to_owned());
-            visible.or_insert_with(|| gpu.map_or_default(visible_gpu));
+        let threads = env.get(THREAD_VARIABLES[0]).cloned();
+        let threads = threads.unwrap_or_else(|| surroundings.slots.to_string());
+        let mut offer = |name: &str, value: String| {
+            env.entry(name.to_owned()).or_insert(value);
+        };
+        for name in THREAD_VARIABLES {
+            offer(name, threads.clone());
+        }
+        let names = surroundings.gpus.iter();
+        let numbers = names.filter_map(|name| name.strip_prefix("cuda:")?.split(':').next());
+        let visible = Vec::from_iter(numbers.map(visible_gpu));
+        if !visible.is_empty() || !settings.gpu {
+            offer("CUDA_VISIBLE_DEVICES", visible.join(","));
         }
         // The GPU's number names the same card only in the same order.
-        if let (Some(_), Ok(order)) = (gpu, std::env::var("CUDA_DEVICE_ORDER")) {
-            env.entry("CUDA_DEVICE_ORDER".to_owned()).or_insert(order);
+        if let (false, Ok(order)) = (visible.is_empty(), std::env::var("CUDA_DEVICE_ORDER")) {
+            offer("CUDA_DEVICE_ORDER", order);
+        }
+        let mut allowed = settings.is_confined().then(|| survey.allowed.clone());
+        if let Some(cache) = cache {
+            offer("XDG_CACHE_HOME", cache.display().to_string());
+            offer(
+                "UV_PYTHON_INSTALL_DIR",
+                cache.join("python").display().to_string(),
+            );
+            if let Some(allowed) = &mut allowed {
+                allowed.write.insert(cache.into());
+            }
         }
         env.insert("RIFTMESH_TASK".to_owned(), task.to_owned());
         let warm = u8::from(settings.warm).to_string();
@@ -192,7 +293,12 @@ impl Programs {
             command: settings.command.clone(),
             env,
             folder: config.dir.join(WORK_DIR).join(format!("program-{number}")),
-            allowed: settings.is_confined().then(|| survey.allowed.clone()),
+            allowed,
+            oom_score: if surroundings.has_memory_limit {
+                OOM_SCORE_LIMITED
+            } else {
+                OOM_SCORE_UNLIMITED
+            },
         }
     }
 }

@@ -22,6 +22,13 @@ pub const CPU_LABEL: &str = "riftmesh.cpu";
 /// The setting that holds the version of new networks. From level 9 on, its value decides who is granted jobs.
 pub const NETWORK_VERSION_KEY: &str = "learning.network-version";
 const RESERVED: &str = "riftmesh.";
+const MEMORY_PREFIX: &str = "riftmesh.memory-mib=";
+
+/// Returns the label of a worker whose tasks may reserve this much memory. It is no ability for the same reason as
+/// [`RECIPES_LABEL`].
+pub fn memory_label(mib: u32) -> String {
+    format!("{MEMORY_PREFIX}{mib}")
+}
 
 /// Returns a label that only the sessions of `node` imply, from level 8 on.
 pub fn node_label(node: NodeId) -> String {
@@ -113,6 +120,7 @@ impl State {
 pub(crate) struct AbilityIndex {
     pub refused_kinds: BTreeSet<JobKind>,
     pub further_gpus: u32,
+    pub memory_mib: u32,
     pub implied_labels: Vec<String>,
 }
 
@@ -121,8 +129,10 @@ impl AbilityIndex {
         let mut implied_labels = record.abilities.labels();
         implied_labels.extend((!record.cuda).then(|| CPU_LABEL.to_owned()));
         implied_labels.push(node_label(record.node));
+        let memory = |label: &String| label.strip_prefix(MEMORY_PREFIX)?.parse().ok();
         Self {
             implied_labels,
+            memory_mib: record.labels.iter().find_map(memory).unwrap_or(0),
             refused_kinds: record.abilities().refused_kinds.clone(),
             further_gpus: record.gpus().saturating_sub(1).into(),
         }

@@ -16,9 +16,9 @@ use crate::command::Loss;
 use crate::effect::Effect;
 use crate::form::added;
 use crate::queue::job::lifecycle::check_full;
-use crate::queue::job::{DeviceNeed, Needs};
+use crate::queue::job::{DeviceNeed, StoredJob};
 use crate::queue::tenants::{check_label, check_labels};
-use crate::queue::terms::{Offer, Terms};
+use crate::queue::terms::Offer;
 use crate::reply::{Replied, Reply};
 use crate::shared::change_values;
 use crate::state::State;
@@ -113,7 +113,10 @@ pub(crate) struct Session {
     pub slots_used: u16,
     #[serde(skip)]
     pub abilities: AbilityIndex,
-    /// The number of jobs that have a device, or a part of one.
+    /// The memory that its tasks have reserved, in MiB.
+    #[serde(skip)]
+    pub memory_used: u64,
+    /// The number of jobs that have a device, or a part of one. A job with several counts for each.
     #[serde(skip)]
     pub cuda_jobs: u32,
     /// The reserved memory of the device, in MiB.
@@ -132,6 +135,7 @@ impl Session {
             ahead: BTreeMap::new(),
             slots_used: 0,
             abilities: AbilityIndex::default(),
+            memory_used: 0,
             cuda_jobs: 0,
             gpu_memory_used: 0,
             sharers: 0,
@@ -153,34 +157,41 @@ impl Session {
 
     /// Reserves the resources of `job`, which the caller has found free. The sums saturate, so that a damaged snapshot
     /// fails validation instead of overflowing.
-    pub fn reserve(&mut self, job: JobId, needs: Needs, terms: &Terms) {
-        self.held.insert(job);
-        self.slots_used = self.slots_used.saturating_add(needs.slots);
-        if needs.device == DeviceNeed::Cuda {
-            self.cuda_jobs += 1;
-            self.gpu_memory_used = self
-                .gpu_memory_used
-                .saturating_add(terms.gpu_memory_mib.into());
-            self.sharers += u32::from(terms.gpu_memory_mib > 0);
+    pub fn reserve(&mut self, job: &StoredJob, slots: u16) {
+        let (needs, gpu_memory_mib) = (job.spec.task_needs(), job.terms.gpu_memory_mib);
+        self.held.insert(job.id);
+        self.slots_used = self.slots_used.saturating_add(slots);
+        self.memory_used += u64::from(needs.memory_mib);
+        if job.spec.needs.device == DeviceNeed::Cuda {
+            self.cuda_jobs = self.cuda_jobs.saturating_add(needs.gpus());
+            self.gpu_memory_used = self.gpu_memory_used.saturating_add(gpu_memory_mib.into());
+            self.sharers += u32::from(gpu_memory_mib > 0);
         }
     }
 
-    pub fn give_back(&mut self, job: JobId, needs: Needs, terms: &Terms) {
-        self.held.remove(&job);
-        self.slots_used -= needs.slots;
-        if needs.device == DeviceNeed::Cuda {
-            self.gpu_memory_used -= u64::from(terms.gpu_memory_mib);
-            self.sharers -= u32::from(terms.gpu_memory_mib > 0);
-            self.cuda_jobs -= 1;
+    pub fn give_back(&mut self, job: &StoredJob) {
+        let (needs, gpu_memory_mib) = (job.spec.task_needs(), job.terms.gpu_memory_mib);
+        self.held.remove(&job.id);
+        self.slots_used -= job.spec.needs.slots;
+        self.memory_used -= u64::from(needs.memory_mib);
+        if job.spec.needs.device == DeviceNeed::Cuda {
+            self.gpu_memory_used -= u64::from(gpu_memory_mib);
+            self.sharers -= u32::from(gpu_memory_mib > 0);
+            self.cuda_jobs -= needs.gpus();
         }
     }
 
-    /// Returns true if a CUDA device has this much memory free. Zero asks for a whole device.
+    pub fn has_memory_free(&self, mib: u32) -> bool {
+        self.memory_used + u64::from(mib) <= self.abilities.memory_mib.into()
+    }
+
+    /// Returns true if a CUDA device has this much memory free, and `further_gpus` others are idle. Zero asks for a
+    /// whole device.
     ///
     /// The worker gives a job an idle device if it has one. Otherwise the state cannot know which device is shared, so
     /// all jobs together must fit one.
-    pub fn device_free(&self, gpu_memory_mib: u32) -> bool {
-        if self.cuda_jobs <= self.abilities.further_gpus {
+    pub fn device_free(&self, gpu_memory_mib: u32, further_gpus: u16) -> bool {
+        if self.cuda_jobs + u32::from(further_gpus) <= self.abilities.further_gpus {
             return gpu_memory_mib <= self.record.gpu_memory_mib;
         }
         let all_share = gpu_memory_mib > 0 && self.sharers == self.cuda_jobs;

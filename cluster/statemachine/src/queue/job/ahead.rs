@@ -24,12 +24,13 @@ pub struct SlotGroup {
 }
 
 impl WorkSpec {
-    /// Returns the group of a job that may be claimed ahead. It has a task, and needs one slot and no GPU.
+    /// Returns the group of a job that may be claimed ahead. It has a task, and needs one slot and nothing else.
     pub fn slot_group(&self) -> Option<SlotGroup> {
         let Work::Named(task) = &self.task else {
             return None;
         };
-        (self.needs.slots <= 1 && self.needs.device == DeviceNeed::Any).then(|| SlotGroup {
+        let is_plain = self.needs.device == DeviceNeed::Any && self.task_needs().memory_mib == 0;
+        (self.needs.slots <= 1 && is_plain).then(|| SlotGroup {
             task: task.clone(),
             tenant: self.tenant().into(),
         })

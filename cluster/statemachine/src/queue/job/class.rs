@@ -6,6 +6,7 @@ use smol_str::SmolStr;
 use crate::cluster::roster::Session;
 use crate::queue::accounts::Account;
 use crate::queue::job::{DeviceNeed, JobKind, Work, WorkSpec};
+use crate::queue::task::TaskNeeds;
 use crate::queue::tenants::{TenantKey, Tenants};
 use crate::queue::terms::Terms;
 
@@ -19,6 +20,7 @@ pub(crate) struct Class {
     pub(super) device: DeviceNeed,
     pub(super) slots: u16,
     pub(super) gpu_memory_mib: u32,
+    pub(super) needs: TaskNeeds,
     pub(super) labels: Vec<String>,
     pub(super) tenant: TenantKey,
     /// The configuration whose account is charged; see `Queue::class`. It comes last, so that the classes which differ
@@ -37,6 +39,7 @@ impl Class {
             device: spec.needs.device,
             slots: spec.needs.slots,
             gpu_memory_mib: terms.gpu_memory_mib,
+            needs: spec.task_needs(),
             labels: terms.labels.clone(),
             tenant: TenantKey::new(&terms.tenant),
             configuration: None,
@@ -45,7 +48,7 @@ impl Class {
 
     /// Returns the fields that tell classes apart for the limit on their number.
     pub(super) fn without_configuration(&self) -> impl Ord + use<'_> {
-        let needs = (self.device, self.slots, self.gpu_memory_mib);
+        let needs = (self.device, self.slots, self.gpu_memory_mib, self.needs);
         (self.kind, &self.task, needs, &self.labels, &self.tenant)
     }
 
@@ -72,7 +75,20 @@ impl Class {
     pub fn fits(&self, session: &Session) -> bool {
         self.suits(session, &JobKind::ALL)
             && self.slots <= session.slots_free()
-            && (self.device == DeviceNeed::Any || session.device_free(self.gpu_memory_mib))
+            && session.has_memory_free(self.needs.memory_mib)
+            && (self.device == DeviceNeed::Any || self.finds_gpus(session))
+    }
+
+    pub(super) fn finds_gpus(&self, session: &Session) -> bool {
+        session.device_free(self.gpu_memory_mib, self.needs.further_gpus)
+    }
+
+    /// Returns true if `session` has the GPUs that such a job needs, whether or not they are free.
+    pub fn has_gpus(&self, session: &Session) -> bool {
+        self.device == DeviceNeed::Any
+            || (session.record.cuda
+                && self.gpu_memory_mib <= session.record.gpu_memory_mib
+                && u32::from(self.needs.further_gpus) <= session.abilities.further_gpus)
     }
 
     /// Returns true if its tenant may hold such a job when it holds nothing else.
@@ -90,7 +106,7 @@ impl Class {
         if let Some(task) = self.task().filter(|task| !tasks.contains(*task)) {
             next.task = Some(name_after(task, tasks)?.into());
             (next.device, next.slots, next.gpu_memory_mib) = (DeviceNeed::Any, 0, 0);
-            next.labels.clear();
+            (next.needs, next.labels) = Default::default();
         } else {
             let lacking = self.labels.iter().position(|it| !session.has_label(it))?;
             next.labels.truncate(lacking);
@@ -103,14 +119,11 @@ impl Class {
     /// Returns true if `session` could run such a job if it had nothing else to do.
     pub fn suits(&self, session: &Session, kinds: &[JobKind]) -> bool {
         let offer = &session.record;
-        let device = match self.device {
-            DeviceNeed::Any => true,
-            DeviceNeed::Cuda => offer.cuda && self.gpu_memory_mib <= offer.gpu_memory_mib,
-        };
         let offers = |name| offer.abilities.tasks.contains(name);
         let takes =
             |kind| kinds.contains(&kind) && !session.abilities.refused_kinds.contains(&kind);
-        device
+        self.has_gpus(session)
+            && self.needs.memory_mib <= session.abilities.memory_mib
             && self.kind.is_none_or(takes)
             && self.task().is_none_or(offers)
             && self.slots <= offer.slots

@@ -68,7 +68,7 @@ impl State {
         job: JobId,
         turn: Turn,
     ) -> Option<GrantedJob> {
-        let (ordinal, in_turn) = (u16::try_from(self.tokens_issued).ok()?, turn == Turn::Fair);
+        let token = FencingToken::new(self.head.applied, self.tokens_issued.try_into().ok()?);
         let job = match self.array(job) {
             Some(_) => {
                 self.preemptions.end_reservation(job);
@@ -76,22 +76,32 @@ impl State {
             }
             None => job,
         };
-        let claimant = self.nodes.sessions.get_mut(&session)?;
         self.tokens_issued += 1;
+        self.lease(session, job, turn, token)
+    }
+
+    /// Leases a ready job under `token`.
+    pub(crate) fn lease(
+        &mut self,
+        session: SessionId,
+        job: JobId,
+        turn: Turn,
+        token: FencingToken,
+    ) -> Option<GrantedJob> {
+        let (claimant, in_turn) = (self.nodes.sessions.get_mut(&session)?, turn == Turn::Fair);
         let lease = Lease {
             session,
             node: claimant.record.node,
-            token: FencingToken::new(self.head.applied, ordinal),
+            token,
             since: self.head.now,
         };
-        let token = lease.token;
         let record = self.queue.get(job)?;
         let mut needs = record.spec.needs;
         if turn == Turn::Ahead {
             needs.slots = 0;
             claimant.ahead.insert(token, job);
         }
-        claimant.reserve(job, needs, &record.terms);
+        claimant.reserve(record, needs.slots);
         if !self.has_level_9() {
             let (tenant, slots) = (record.terms.tenant.clone(), record.spec.needs.slots);
             self.advance_pass(&tenant, slots, in_turn);
@@ -208,7 +218,7 @@ impl State {
         };
         let session = record.state.lease().map(|lease| lease.session);
         if let Some(session) = session.and_then(|id| self.nodes.sessions.get_mut(&id)) {
-            session.give_back(job, record.spec.needs, &record.terms);
+            session.give_back(record);
         }
         self.preemptions.give_back(record);
         if record.spec.is_ahead() {
@@ -406,7 +416,7 @@ impl State {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(crate) enum Turn {
     /// It is next by rank and share.
     Fair,
     /// A preemption has freed its slots.

@@ -183,6 +183,13 @@ impl State {
     }
 
     pub(crate) fn requeue(&mut self, job: JobId, ordered_at: Option<NodeId>) -> Replied {
+        self.revive(job, ordered_at)?;
+        self.retry_members(job);
+        Ok(Reply::Done)
+    }
+
+    /// Returns a dead or cancelled job to the queue. An array's failed members stay failed.
+    pub(crate) fn revive(&mut self, job: JobId, ordered_at: Option<NodeId>) -> Result<(), Cause> {
         let record = self.job(job)?;
         self.check_requeue(record)?;
         let mut spec = record.spec.clone();
@@ -198,13 +205,12 @@ impl State {
             record.losses = 0;
             record.progress = (0, 0);
         });
-        self.retry_members(job);
         self.resolve_inputs(job);
         if ready {
             self.effects.push(Effect::JobReady { job });
         }
         self.record_order(ordered_at, Ordered::Requeued, vec![job]);
-        Ok(Reply::Done)
+        Ok(())
     }
 
     fn check_requeue(&self, record: &StoredJob) -> Result<(), Cause> {

@@ -14,6 +14,7 @@ use crate::queue::change::Change;
 use crate::queue::job::class::Class;
 use crate::queue::job::index::QueueIndex;
 use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, StoredJob, WorkSpec};
+use crate::queue::task::TaskInput;
 use crate::queue::tenants::Tenants;
 use crate::queue::terms::{KeyScope, Terms};
 
@@ -75,7 +76,8 @@ pub(crate) fn estimated_bytes(spec: &WorkSpec, terms: &Terms) -> u64 {
 pub(super) fn spec_bytes(spec: &WorkSpec) -> usize {
     let key = spec.unique_key.as_ref().map_or(0, String::len);
     let inputs = spec.setup.iter().flat_map(|setup| &setup.inputs);
-    let inputs = inputs.map(|input| 64 + input.path.as_ref().map_or(0, String::len));
+    let names = |input: &TaskInput| input.path.iter().chain(&input.into).map(String::len).sum();
+    let inputs = inputs.map(|input| usize::saturating_add(64, names(input)));
     let text = spec.payload.len() + spec.task.name().map_or(0, str::len) + inputs.sum::<usize>();
     200 + text + key + 8 * spec.after.len()
 }
@@ -302,8 +304,9 @@ impl Queue {
     /// tenant's `place` and then by rank.
     ///
     /// If that job needs more slots than are free, no later job is granted, so that small jobs cannot starve it. In the
-    /// same way a job that waits for the device blocks later CUDA jobs, and a job that waits for its tenant's share
-    /// blocks that tenant's later jobs. The guests of level 8 go first, because they take no slot from anyone.
+    /// same way a job that waits for the device or for memory blocks later jobs that need those, and a job that waits
+    /// for its tenant's share blocks that tenant's later jobs.
+    /// The guests of level 8 go first, because they take no slot from anyone.
     pub fn head_for<'a>(
         &self,
         session: &Session,
@@ -314,14 +317,20 @@ impl Queue {
     ) -> Option<JobId> {
         let mut heads = Vec::from_iter(offered);
         heads.sort_by_cached_key(|(head, class)| (class.slots > 0, place(&class.tenant), *head));
-        let mut device = true;
+        let (mut device, mut memory) = (true, true);
         for (first, class) in heads {
             if !self.may_hold(class, tenants) || is_behind(awaiting, class, &first) {
                 continue;
             }
             if class.device == DeviceNeed::Cuda {
-                device &= session.device_free(class.gpu_memory_mib);
+                device &= class.finds_gpus(session);
                 if !device {
+                    continue;
+                }
+            }
+            if class.needs.memory_mib > 0 {
+                memory &= session.has_memory_free(class.needs.memory_mib);
+                if !memory {
                     continue;
                 }
             }

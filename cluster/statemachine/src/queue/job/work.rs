@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 
 use crate::form::added;
 use crate::queue::job::{DeviceNeed, Grant, JobKind, JobSpec, Needs, RetryPolicy};
-use crate::queue::task::{ArrayMember, ArraySpec, TaskSetup};
+use crate::queue::task::{ArrayMember, ArraySpec, TaskNeeds, TaskSetup};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Work {
@@ -113,6 +113,10 @@ impl WorkSpec {
 
     pub fn member(&self) -> Option<ArrayMember> {
         self.setup.as_ref()?.member
+    }
+
+    pub fn task_needs(&self) -> TaskNeeds {
+        self.setup.as_ref().map_or_default(|setup| setup.needs)
     }
 
     pub fn tenant(&self) -> &str {

@@ -13,6 +13,7 @@ use crate::bounds::{
     UNPAGED_BYTES_MIN,
 };
 use crate::effect::Effect;
+use crate::form::added;
 use crate::note::{JobEvent, Note};
 use crate::queue::change::Change;
 use crate::queue::job::{JobPhase, JobState, StoredJob};
@@ -23,6 +24,9 @@ use crate::state::State;
 pub struct ArrayRun {
     /// The first index that has never been given out.
     next: u32,
+    /// The later indexes that were given out before their turn, to be cancelled.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    early: OrdSet<u32>,
     /// The indexes to give out again, after a retry or a cancellation.
     again: OrdSet<u32>,
     /// The number of members that are jobs now.
@@ -38,8 +42,8 @@ pub struct ArrayRun {
     pub started: Option<Millis>,
     /// The files with the older results, in order.
     pub pages: Vector<ResultFile>,
-    /// The results after those.
-    pub unpaged: Vector<MemberEnding>,
+    /// The results after those. Frozen views share them, because they may be large.
+    pub unpaged: Vector<Arc<MemberEnding>>,
     /// The estimated size of `unpaged`.
     pub unpaged_bytes: u64,
     /// The pages, outputs and logs that the array keeps.
@@ -68,12 +72,33 @@ impl ArrayRun {
 
     /// True if the member waits to be given out.
     pub fn is_pending(&self, index: u32) -> bool {
-        index >= self.next || self.again.contains(&index)
+        (index >= self.next && !self.early.contains(&index)) || self.again.contains(&index)
+    }
+
+    /// Counts a pending member as given out.
+    fn take(&mut self, index: u32) {
+        self.live += 1;
+        if self.again.remove(&index).is_some() {
+            return;
+        }
+        if index != self.next {
+            self.early.insert(index);
+            return;
+        }
+        self.next += 1;
+        while self.early.remove(&self.next).is_some() {
+            self.next += 1;
+        }
+    }
+
+    /// Makes a member pending again, if it has failed.
+    pub(super) fn retry(&mut self, index: u32) {
+        self.again.extend(self.failed.remove(&index));
     }
 
     /// Returns the number of members that wait to be given out.
     fn pending(&self, count: u32) -> usize {
-        (count - self.next) as usize + self.again.len()
+        (count - self.next) as usize - self.early.len() + self.again.len()
     }
 
     /// Begins a turn or goes on with it, and returns true if it is over. A turn is as long as the wait for it, so that
@@ -85,15 +110,16 @@ impl ArrayRun {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        let indexes = self.again.len() + self.failed.len();
+        let indexes = self.again.len() + self.failed.len() + self.early.len();
         self.unpaged_bytes + (8 * indexes + 100 * self.pages.len() + 40 * self.files.len()) as u64
     }
 
     /// True if every member that has been given out is counted once.
     pub(super) fn is_sound(&self) -> bool {
         let listed = (self.again.len() + self.failed.len()) as u64;
-        u64::from(self.next) == listed + u64::from(self.live) + u64::from(self.done)
-            && self.unpaged_bytes == self.unpaged.iter().map(MemberEnding::bytes).sum::<u64>()
+        let given = u64::from(self.next) + self.early.len() as u64;
+        given == listed + u64::from(self.live) + u64::from(self.done)
+            && self.unpaged_bytes == self.unpaged.iter().map(|it| it.bytes()).sum::<u64>()
     }
 }
 
@@ -139,7 +165,7 @@ impl State {
         }
     }
 
-    fn change_array<T>(
+    pub(super) fn change_array<T>(
         &mut self,
         array: JobId,
         change: impl FnOnce(&mut ArrayRun) -> T,
@@ -169,25 +195,37 @@ impl State {
         })
     }
 
+    /// True if so many results wait to be stored that no long one should join them.
+    pub fn is_paging_behind(&self) -> bool {
+        self.tasks.array_bytes.pageable > KEPT_BYTES_MAX
+    }
+
     /// Enters the next member of a ready array as a ready job. One that is claimed `ahead` does not end its turn.
     pub(crate) fn issue_member(&mut self, array: JobId, ahead: bool) -> Option<JobId> {
         let (record, now) = (self.queue.get(array)?, self.now());
-        let (spec, waited) = (record.spec.array()?, now.since(record.changed));
+        let waited = now.since(record.changed);
         if record.state != JobState::Ready || self.is_held_back(array) {
             return None;
         }
-        let mut member = record.derive(record.spec.clone(), now);
-        member.state = JobState::Ready;
-        let (index, has_more, is_turn_over) = self.change_array(array, |run| {
-            let index = run.again.remove_min().unwrap_or_else(|| {
-                run.next += 1;
-                run.next - 1
-            });
-            run.live += 1;
+        let (index, is_turn_over) = self.change_array(array, |run| {
             run.started.get_or_insert(now);
-            let is_turn_over = !ahead && run.take_turn(now, waited);
-            (index, run.pending(spec.count) > 0, is_turn_over)
+            let index = run.again.get_min().copied().unwrap_or(run.next);
+            (index, !ahead && run.take_turn(now, waited))
         })?;
+        let member = self.enter_member(array, index);
+        if is_turn_over && self.queue.get(array)?.state == JobState::Ready {
+            // The array goes to the back of the queue, or its age would keep every later job waiting until its end.
+            self.change_job(array, |record| record.spec.not_before = now);
+        }
+        member
+    }
+
+    /// Enters a pending member as a ready job.
+    pub(super) fn enter_member(&mut self, array: JobId, index: u32) -> Option<JobId> {
+        let record = self.queue.get(array)?;
+        let spec = record.spec.array()?;
+        let mut member = record.derive(record.spec.clone(), self.now());
+        member.state = JobState::Ready;
         member.id = JobId(array.0 + 1 + u64::from(index));
         member.spec.unique_key = None;
         member.spec.after.clear();
@@ -200,11 +238,12 @@ impl State {
                 items,
             });
         }
-        if !has_more {
+        let pending = self.change_array(array, |run| {
+            run.take(index);
+            run.pending(spec.count)
+        })?;
+        if pending == 0 {
             self.change_job(array, |record| record.state = JobState::Waiting);
-        } else if is_turn_over {
-            // The array goes to the back of the queue, or its age would keep every later job waiting until its end.
-            self.change_job(array, |record| record.spec.not_before = now);
         }
         Some(self.queue.insert(member))
     }
@@ -240,7 +279,12 @@ impl State {
             _ => TaskResult::failed(note.to_string(), false),
         };
         ending.token = ending.token.filter(|_| ending.log.is_some());
-        self.keep_for_array(array, &tenant, ending.files());
+        let mut made = Vec::from_iter(ending.files());
+        if let Some(output) = ending.output.filter(|_| self.has_level_10()) {
+            // The right to read a piece for a later job is then quick to check.
+            made.extend(self.with_pieces(&tenant, output));
+        }
+        self.keep_for_array(array, &tenant, made);
         self.tasks.uploads.release(&tenant, named);
         let (spec, at) = (self.queue.get(array)?.spec.array()?, self.now());
         let (failed, is_over) = self.change_array(array, |run| {
@@ -254,7 +298,7 @@ impl State {
                 ending,
             };
             run.unpaged_bytes += result.bytes();
-            run.unpaged.push_back(result);
+            run.unpaged.push_back(Arc::new(result));
             run.live -= 1;
             match phase {
                 JobPhase::Done => run.done += 1,
@@ -311,7 +355,7 @@ impl State {
         self.change_array(array, |run| {
             let rest = run.unpaged.split_off(count);
             let stored = std::mem::replace(&mut run.unpaged, rest);
-            run.unpaged_bytes -= stored.iter().map(MemberEnding::bytes).sum::<u64>();
+            run.unpaged_bytes -= stored.iter().map(|it| it.bytes()).sum::<u64>();
             let indexes = stored.iter().fold((u32::MAX, 0), |(low, high), result| {
                 (low.min(result.index), high.max(result.index))
             });

@@ -1,11 +1,12 @@
 //! The ways in which attempts at tasks and members of arrays end.
 
 use std::fmt::{self, Display, Formatter};
+use std::sync::Arc;
 
 use riftmesh_base::{BlobHash, DecodeError, FencingToken, Millis, NodeId, codec};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{LOG_TEXT_BYTES_MAX, NAME_BYTES_MAX, RESULT_BYTES_MAX};
+use crate::bounds::{ATTEMPTS_KEPT, LOG_TEXT_BYTES_MAX, NAME_BYTES_MAX, RESULT_BYTES_MAX};
 use crate::cause::{Cause, Quantity};
 use crate::form::{self, added};
 use crate::note::JobEvent;
@@ -13,7 +14,7 @@ use crate::queue::job::JobPhase;
 
 const PAGE_MAGIC: [u8; 4] = *b"RMrp";
 const PAGE_VERSION: u16 = 1;
-/// The largest value of [`TaskEnding::bytes`].
+/// The size of the first ending of a single job, at most.
 pub(super) const ENDING_BYTES_MAX: u64 = (100 + RESULT_BYTES_MAX + LOG_TEXT_BYTES_MAX) as u64;
 
 /// A worker's report that an attempt at a task has ended.
@@ -32,11 +33,21 @@ pub struct TaskEnding {
     /// The attempt's fencing token. The state fills it in.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub token: Option<FencingToken>,
+    /// The logs of earlier attempts, oldest first. The state fills them in. This and the next fields need level 10.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub earlier: Vec<(FencingToken, EndingLog)>,
+    /// The code with which the program has exited, if that is not 0.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub exit_code: Option<i32>,
+    /// The most memory that the attempt was seen to use. A short one may never have been measured.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub peak_mib: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskResult {
-    /// The task is done. Its result is JSON of at most `RESULT_BYTES_MAX`, or empty.
+    /// The task is done. Its result is JSON, or empty. It has at most `RESULT_BYTES_MAX`, and a member's
+    /// `MEMBER_RESULT_BYTES_MAX`.
     Done(String),
     Failed {
         /// The error, of which the state keeps the last `RESULT_BYTES_MAX`.
@@ -64,18 +75,41 @@ impl From<TaskResult> for TaskEnding {
             log: None,
             state: None,
             token: None,
+            earlier: Vec::new(),
+            exit_code: None,
+            peak_mib: 0,
         }
     }
 }
 
 impl TaskEnding {
-    /// Returns the uploads of its output and its log.
-    pub fn files(&self) -> impl Iterator<Item = BlobHash> + use<> {
-        let log = match self.log {
-            Some(EndingLog::File(file)) => Some(file),
-            _ => None,
-        };
-        self.output.into_iter().chain(log)
+    /// Returns the uploads of its output and its logs.
+    pub fn files(&self) -> impl Iterator<Item = BlobHash> + '_ {
+        let logs = self.all_logs().filter_map(|log| match log {
+            EndingLog::File(file) => Some(*file),
+            EndingLog::Text(_) => None,
+        });
+        self.output.into_iter().chain(logs)
+    }
+
+    fn all_logs(&self) -> impl Iterator<Item = &EndingLog> {
+        self.earlier.iter().map(|(_, log)| log).chain(&self.log)
+    }
+
+    /// Returns the logs of the latest attempts with their tokens, oldest first.
+    pub fn logs(&self) -> impl Iterator<Item = (FencingToken, &EndingLog)> {
+        let earlier = self.earlier.iter().map(|(token, log)| (*token, log));
+        earlier.chain(self.token.zip(self.log.as_ref()))
+    }
+
+    /// Takes over the logs of other attempts from the report that it replaces.
+    pub(super) fn inherit_logs(&mut self, replaced: &Self) {
+        let others = replaced
+            .logs()
+            .filter(|(token, _)| Some(*token) != self.token);
+        let mut logs = Vec::from_iter(others.map(|(token, log)| (token, log.clone())));
+        logs.drain(..logs.len().saturating_sub(ATTEMPTS_KEPT - 1));
+        self.earlier = logs;
     }
 
     /// Returns the output folder and the name of the file in it that the result stands for, if it has that form.
@@ -96,16 +130,18 @@ impl TaskEnding {
             TaskResult::Done(text) | TaskResult::Failed { error: text, .. } => text.len(),
             TaskResult::TimedOut | TaskResult::Cancelled => 0,
         };
-        let printed = match &self.log {
-            Some(EndingLog::Text(text)) => text.len(),
-            _ => 0,
-        };
-        (100 + result + printed) as u64
+        let printed = self.all_logs().map(|log| match log {
+            EndingLog::Text(text) => text.len(),
+            EndingLog::File(_) => 0,
+        });
+        (100 + result + printed.sum::<usize>() + 50 * self.earlier.len()) as u64
     }
 
     /// Cuts the error and the log. A result cannot be cut.
-    pub(super) fn within_limits(mut self) -> Result<Self, Cause> {
+    pub(super) fn within_limits(mut self, result_max: usize) -> Result<Self, Cause> {
+        self.earlier.clear();
         match &mut self.result {
+            TaskResult::Done(result) if result.len() <= result_max => {}
             TaskResult::Done(result) => Quantity::ResultBytes.check(result.len())?,
             TaskResult::Failed { error, .. } => {
                 *error = last_bytes(error, RESULT_BYTES_MAX).to_owned()
@@ -182,7 +218,7 @@ pub fn encode_page(results: &[&MemberEnding]) -> Vec<u8> {
 }
 
 /// Decodes a page: a file with consecutive endings of one array.
-pub fn decode_page(bytes: &[u8]) -> Result<Vec<MemberEnding>, DecodeError> {
+pub fn decode_page(bytes: &[u8]) -> Result<Vec<Arc<MemberEnding>>, DecodeError> {
     let (payload, _) = codec::open(PAGE_MAGIC, PAGE_VERSION, bytes)?;
     form::decode(payload)
 }

@@ -4,15 +4,17 @@ use riftmesh_base::{BlobHash, FencingToken, JobId, Millis};
 
 use super::array::ArrayBytes;
 use super::ending::last_bytes;
-use super::{ArrayRun, TaskEnding, TaskResult};
-use crate::bounds::{ATTEMPT_ERROR_BYTES_MAX, KEPT_BYTES_MAX};
+use super::{ArrayPart, ArrayRun, TaskEnding, TaskResult};
+use crate::bounds::{
+    ATTEMPT_ERROR_BYTES_MAX, KEPT_BYTES_MAX, MEMBER_RESULT_BYTES_MAX, RESULT_BYTES_MAX,
+};
 use crate::cause::{Capacity, Cause, Quantity};
 use crate::command::Loss;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::change::Change;
 use crate::queue::job::leases::Held;
 use crate::queue::job::lifecycle::check_sum;
-use crate::queue::job::{JobPhase, JobState, StoredJob};
+use crate::queue::job::{DeviceNeed, JobPhase, JobState, StoredJob};
 use crate::queue::terms::AfterPolicy;
 use crate::reply::{Replied, Reply};
 use crate::state::State;
@@ -55,6 +57,9 @@ impl State {
             && setup.inputs.iter().all(|input| input.from.is_none());
         let is_plain = terms.after == AfterPolicy::AllDone && (terms.every.is_none() || may_recur);
         let is_new = setup.member.is_none() && setup.state.is_none();
+        let takes_whole_gpus =
+            job.spec.needs.device == DeviceNeed::Cuda && terms.gpu_memory_mib == 0;
+        let is_plain = is_plain && (setup.needs.further_gpus == 0 || takes_whole_gpus);
         if !(is_plain && is_new && job.spec.kind().is_none() && setup.tenant == terms.tenant) {
             return Err(Cause::InvalidSetup);
         }
@@ -63,13 +68,18 @@ impl State {
         if let Some(array) = setup.array {
             Quantity::Members.check(array.count)?;
         }
-        for from in setup.inputs.iter().filter_map(|input| input.from) {
-            let is_single = |source: &StoredJob| {
-                source.is_kept()
-                    && source.spec.array().is_none()
-                    && source.terms.tenant == terms.tenant
+        for input in &setup.inputs {
+            let Some(from) = input.from else { continue };
+            let waits = job.spec.after.contains(&from);
+            let suits = |source: &StoredJob| match (source.spec.array(), input.part) {
+                (None, None) | (Some(_), Some(ArrayPart::Whole)) => waits,
+                (Some(array), Some(ArrayPart::Member(index))) => {
+                    index < array.count && (waits || self.is_member_done(from, index))
+                }
+                _ => false,
             };
-            if !(self.queue.get(from).is_some_and(is_single) && job.spec.after.contains(&from)) {
+            let source = self.queue.get(from).filter(|it| it.is_kept());
+            if !source.is_some_and(|it| it.terms.tenant == terms.tenant && suits(it)) {
                 return Err(Cause::NoOutput { job: from });
             }
         }
@@ -154,8 +164,13 @@ impl State {
             return Err(Cause::InvalidSetup);
         }
         let tenant = record.terms.tenant.clone();
+        let result_max = if record.spec.member().is_some() && self.has_level_10() {
+            MEMBER_RESULT_BYTES_MAX
+        } else {
+            RESULT_BYTES_MAX
+        };
         self.check_uploaded(&tenant, ending.files().chain(ending.state))?;
-        let mut ending = ending.clone().within_limits()?;
+        let mut ending = ending.clone().within_limits(result_max)?;
         let uploaded = ending.files().chain(ending.state);
         let uploads = &mut self.tasks.uploads;
         let leased = uploaded.filter(|file| !uploads.is_held_by((job, token), *file));
@@ -164,14 +179,8 @@ impl State {
         if held == Held::Cancelling {
             (ending.result, ending.output) = (TaskResult::Cancelled, None);
         }
-        let (result, state) = (ending.result.clone(), ending.state.take());
-        ending.token = Some(token);
-        self.amend_task(job, |record| {
-            record.ending = Some(Box::new(ending));
-            if let Some(setup) = &mut record.spec.setup {
-                setup.state = state.or(setup.state);
-            }
-        });
+        let result = ending.result.clone();
+        self.keep_report(job, token, ending);
         let reply = match result {
             TaskResult::Done(_) => self.complete(job, token, &[], None).map(|_| Reply::Done),
             TaskResult::Failed { error, retry } => {
@@ -189,6 +198,22 @@ impl State {
             self.amend_task(job, |record| record.ending = None);
         }
         reply
+    }
+
+    /// Puts an attempt's report into its job's record, and its state where the next attempt finds it.
+    pub(super) fn keep_report(&mut self, job: JobId, token: FencingToken, mut ending: TaskEnding) {
+        let (has_level_10, state) = (self.has_level_10(), ending.state.take());
+        let is_last = has_level_10 && matches!(ending.result, TaskResult::Done(_));
+        ending.token = Some(token);
+        self.amend_task(job, |record| {
+            if let Some(replaced) = record.ending.as_ref().filter(|_| has_level_10) {
+                ending.inherit_logs(replaced);
+            }
+            record.ending = Some(Box::new(ending));
+            if let Some(setup) = &mut record.spec.setup {
+                setup.state = state.or(setup.state).filter(|_| !is_last);
+            }
+        });
     }
 
     pub(super) fn delete_task(&mut self, job: JobId) -> Replied {

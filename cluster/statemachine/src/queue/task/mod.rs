@@ -3,18 +3,21 @@
 //! A folder is named by the hash of its manifest. Everything here needs level 9.
 
 mod array;
+mod continuing;
 mod ending;
 mod label;
 mod lifecycle;
+mod members;
 mod rests;
 pub(super) mod room;
 mod uploads;
+mod upstream;
 mod why;
 
 use std::fmt::{self, Display, Formatter};
 
 use imbl::{OrdMap, Vector};
-use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
+use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::KEEP_DEFAULT;
@@ -29,6 +32,7 @@ pub use self::ending::{EndingLog, MemberEnding, TaskEnding, TaskResult, decode_p
 pub use self::label::TaskLabel;
 pub use self::room::TenantRoom;
 pub use self::uploads::{NewUpload, QUOTA_KEY, QUOTA_MIB, Upload, Uploader};
+pub use self::upstream::UpstreamResults;
 pub use self::why::Obstacle;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +77,24 @@ pub enum TaskVerb {
     Delete { job: JobId },
     /// Gives a tenant's file one more lease, as if it had been uploaded again. It needs level 10.
     Renew { tenant: String, file: BlobHash },
+    /// Records the uploaded folder from which a later attempt would go on, and the log so far. It needs level 10.
+    Save {
+        job: JobId,
+        token: FencingToken,
+        state: BlobHash,
+        log: Option<EndingLog>,
+    },
+    /// Leases a task again, under the same token, to the node that has lost it with its last session and still runs
+    /// it. It is refused as fenced if the task was granted since. It needs level 10.
+    Resume {
+        session: SessionId,
+        job: JobId,
+        token: FencingToken,
+    },
+    /// Cancels one member of an array, which then counts as failed. It needs level 10.
+    CancelMember { array: JobId, index: u32 },
+    /// Runs one failed member again, and with it those that never ran. It needs level 10.
+    RetryMember { array: JobId, index: u32 },
 }
 
 impl TaskVerb {
@@ -80,13 +102,32 @@ impl TaskVerb {
     pub fn lease(&self) -> Option<(JobId, FencingToken)> {
         match self {
             Self::End { job, token, .. }
+            | Self::Save { job, token, .. }
+            | Self::Resume { job, token, .. }
             | Self::Upload {
                 by: Uploader::Attempt { job, token },
                 ..
             } => Some((*job, *token)),
-            Self::Upload { .. } | Self::Page { .. } | Self::Delete { .. } | Self::Renew { .. } => {
-                None
+            Self::Upload { .. }
+            | Self::Page { .. }
+            | Self::Delete { .. }
+            | Self::Renew { .. }
+            | Self::CancelMember { .. }
+            | Self::RetryMember { .. } => None,
+        }
+    }
+
+    pub(crate) fn needs_level_10(&self) -> bool {
+        match self {
+            Self::Upload { .. } | Self::Page { .. } | Self::Delete { .. } => false,
+            Self::End { ending, .. } => {
+                ending.exit_code.is_some() || ending.peak_mib > 0 || !ending.earlier.is_empty()
             }
+            Self::Renew { .. }
+            | Self::Save { .. }
+            | Self::Resume { .. }
+            | Self::CancelMember { .. }
+            | Self::RetryMember { .. } => true,
         }
     }
 }
@@ -103,6 +144,14 @@ impl Display for TaskVerb {
             Self::Page { array, count, .. } => write!(f, "store {count} results of {array}"),
             Self::Delete { job } => write!(f, "delete {job}"),
             Self::Renew { .. } => f.write_str("renew an upload"),
+            Self::Save { job, token, .. } => write!(f, "save {job} {}", under(token)),
+            Self::Resume {
+                session,
+                job,
+                token,
+            } => write!(f, "resume {job} in {session} {}", under(token)),
+            Self::CancelMember { array, index } => write!(f, "cancel {array}.{index}"),
+            Self::RetryMember { array, index } => write!(f, "retry {array}.{index}"),
         }
     }
 }
@@ -125,6 +174,19 @@ impl State {
             } => self.page_results(*array, *first, *count, *file),
             TaskVerb::Delete { job } => self.delete_task(*job),
             TaskVerb::Renew { tenant, file } => self.renew_upload(tenant, *file),
+            TaskVerb::Save {
+                job,
+                token,
+                state,
+                log,
+            } => self.save_task(*job, *token, *state, log.clone()),
+            TaskVerb::Resume {
+                session,
+                job,
+                token,
+            } => self.resume_task(*session, *job, *token),
+            TaskVerb::CancelMember { array, index } => self.cancel_member(*array, *index),
+            TaskVerb::RetryMember { array, index } => self.retry_member(*array, *index),
         }
     }
 }
@@ -149,6 +211,31 @@ pub struct TaskSetup {
     /// The tenant of the job's terms, which a grant does not carry.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub tenant: String,
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub needs: TaskNeeds,
+}
+
+impl TaskSetup {
+    pub(crate) fn needs_level_10(&self) -> bool {
+        let is_new = |input: &TaskInput| input.part.is_some() || input.into.is_some();
+        self.needs != TaskNeeds::default() || self.inputs.iter().any(is_new)
+    }
+}
+
+/// What a task reserves on its worker beside its slots and one GPU. It needs level 10.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TaskNeeds {
+    /// The memory that it may use. Zero reserves none, and sets no limit.
+    pub memory_mib: u32,
+    /// The number of whole GPUs beyond the first.
+    pub further_gpus: u16,
+}
+
+impl TaskNeeds {
+    /// Returns the number of GPUs, for a job that needs any.
+    pub fn gpus(self) -> u32 {
+        1 + u32::from(self.further_gpus)
+    }
 }
 
 impl Default for TaskSetup {
@@ -160,6 +247,7 @@ impl Default for TaskSetup {
             member: None,
             state: None,
             tenant: String::new(),
+            needs: TaskNeeds::default(),
         }
     }
 }
@@ -169,13 +257,25 @@ impl Default for TaskSetup {
 pub struct TaskInput {
     /// An uploaded folder. With `from`, the state fills it in, unless that job leaves no output.
     pub folder: Option<BlobHash>,
-    /// A single task of the same tenant, whose output this is. The job waits for it.
+    /// A task or an array of the same tenant, whose output this is. The job waits for it.
     pub from: Option<JobId>,
     /// The only file or subfolder to take. `None` takes all.
     pub path: Option<String>,
     /// The file that holds the result of `from`, and is no input. The state fills it in, from level 10.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub result_file: Option<String>,
+    /// The members to take, if `from` is an array. The array keeps their files, and `folder` stays empty.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub part: Option<ArrayPart>,
+    /// The subfolder of the input folder in which the files lie.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub into: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ArrayPart {
+    Whole,
+    Member(u32),
 }
 
 /// Many runs of one task. Member `i` of the array `A` has the id `A + 1 + i`, and is a job only while it is unfinished.

@@ -167,6 +167,16 @@ impl Uploads {
         }
     }
 
+    /// Undoes [`Self::hold_for`].
+    pub fn release_for(&mut self, attempt: AttemptKey, mut files: Vec<BlobHash>) {
+        if let Some((tenant, mut held)) = self.attempts.remove(&attempt) {
+            files.retain(|file| held.remove(file).is_some());
+            self.release(&tenant, files);
+            self.attempts
+                .extend((!held.is_empty()).then_some((attempt, (tenant, held))));
+        }
+    }
+
     /// True if the attempt is a user of the file, which then has no lease of the attempt's.
     pub fn is_held_by(&self, attempt: AttemptKey, file: BlobHash) -> bool {
         let held = self.attempts.get(&attempt);
@@ -528,10 +538,10 @@ impl State {
                 let items = setup.member.and_then(|member| member.items);
                 inputs.chain(items).chain(setup.state)
             });
-            folders.any(|folder| {
-                let upload = self.upload(&job.terms.tenant, folder);
-                folder == file || upload.is_some_and(|upload| upload.parts.contains(&file))
-            })
+            let tenant = &job.terms.tenant;
+            let mut inputs = job.spec.setup.iter().flat_map(|setup| &setup.inputs);
+            folders.any(|folder| self.with_pieces(tenant, folder).any(|it| it == file))
+                || inputs.any(|input| self.is_in_array(tenant, input, file))
         })
     }
 

@@ -6,7 +6,7 @@ use riftmesh_base::{JobId, Millis, NodeId};
 
 use crate::cluster::roster::Session;
 use crate::queue::job::table::class;
-use crate::queue::job::{DeviceNeed, JobKind, StoredJob};
+use crate::queue::job::{JobKind, StoredJob};
 use crate::state::State;
 
 /// The reason why a worker does not start a job. Lasting reasons come first.
@@ -18,8 +18,10 @@ pub enum Obstacle {
     NotAllowed,
     /// The worker lacks this label.
     Label(String),
-    /// The worker has no GPU with enough memory.
+    /// The worker has too few GPUs, or none with enough memory.
     NoGpu,
+    /// The worker has only this many MiB of memory for tasks.
+    Memory(u32),
     /// The worker has only this many slots.
     TooSmall(u16),
     /// The worker's build cannot read the cluster's networks.
@@ -36,7 +38,7 @@ pub enum Obstacle {
     TenantLimit,
     /// The worker runs as many jobs of the task as it allows.
     TaskLimit,
-    /// The worker's slots or its GPU are in use.
+    /// The worker's slots, its memory or its GPUs are in use.
     Busy,
     /// This job goes first.
     Behind(JobId),
@@ -49,6 +51,7 @@ impl Display for Obstacle {
             Self::NotAllowed => f.write_str("may not run this task; see `riftmesh node allow`"),
             Self::Label(label) => write!(f, "lacks the label {label}"),
             Self::NoGpu => f.write_str("has no GPU that fits"),
+            Self::Memory(mib) => write!(f, "has too little memory ({mib} MiB)"),
             Self::TooSmall(slots) => write!(f, "has too few slots ({slots})"),
             Self::Outdated => f.write_str("cannot read networks of version 2; upgrade it"),
             Self::Draining => f.write_str("is being drained"),
@@ -78,7 +81,7 @@ impl State {
             Some(task) => offer.abilities.tasks.contains(task),
             None => job.spec.kind().is_some_and(|kind| offer.takes(kind)),
         };
-        let has_gpu = offer.cuda && job.terms.gpu_memory_mib <= offer.gpu_memory_mib;
+        let memory = session.abilities.memory_mib;
         let mut labels = job.terms.labels.iter();
         let lacking = labels.find(|label| !session.has_label(label));
         let first = self.work_for(offer.node, &JobKind::ALL);
@@ -88,7 +91,8 @@ impl State {
             is_withheld.then_some(Obstacle::NotAllowed),
             (!is_offered).then_some(Obstacle::NotOffered),
             lacking.cloned().map(Obstacle::Label),
-            (needs.device == DeviceNeed::Cuda && !has_gpu).then_some(Obstacle::NoGpu),
+            (!class.has_gpus(session)).then_some(Obstacle::NoGpu),
+            (job.spec.task_needs().memory_mib > memory).then_some(Obstacle::Memory(memory)),
             (needs.slots > offer.slots).then_some(Obstacle::TooSmall(offer.slots)),
             self.is_outdated(offer).then_some(Obstacle::Outdated),
             self.is_draining(session).then_some(Obstacle::Draining),

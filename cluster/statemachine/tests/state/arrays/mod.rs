@@ -21,6 +21,8 @@ use crate::common::{assert_survives_a_snapshot, entry, offer_of, opening, raise,
 
 mod ahead;
 mod keeping;
+mod long_jobs;
+mod members;
 mod sharing;
 
 const FIRST: JobId = JobId(1);
@@ -381,7 +383,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 40, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn each_member_is_done_exactly_once(steps in prop::collection::vec((0..16_u8, any::<prop::sample::Index>()), 0..70)) {
+    fn each_member_is_done_exactly_once(steps in prop::collection::vec((0..19_u8, any::<prop::sample::Index>()), 0..70)) {
         let (mut cluster, mut grants) = (Cluster::new(), Vec::<GrantedJob>::new());
         cluster.submit(array(30, Some(3)));
         for (step, pick) in steps {
@@ -393,6 +395,8 @@ proptest! {
                 (5, _) => drop(cluster.apply(Body::cancel(FIRST))),
                 (6 | 7, _) => drop(cluster.apply(Body::requeue(FIRST))),
                 (8, _) => drop(cluster.after(Millis(40_000), Body::Tick)),
+                (16 | 17, _) => drop(cluster.cancel_member(pick.index(30) as u32)),
+                (18, _) => drop(cluster.retry_member(pick.index(30) as u32)),
                 (9, Some(granted)) => drop(cluster.apply(Body::cancel(granted.grant.job))),
                 (10, Some(granted)) => drop(cluster.end(&granted, TaskResult::Cancelled.into())),
                 (11 | 12, Some(granted)) => drop(cluster.end(&granted, failed(step == 11))),
