@@ -42,7 +42,7 @@ fn send_signals(sender: SyncSender<()>) -> anyhow::Result<()> {
     let mut interrupt = watch(SignalKind::interrupt())?;
     let mut terminate = watch(SignalKind::terminate())?;
     // Keep ignoring SIGHUP under `nohup`, so that the process outlives the terminal.
-    let hangup = (!ignores_hangup()).then(|| watch(SignalKind::hangup()));
+    let hangup = (!riftmesh_node::ignores_hangup()).then(|| watch(SignalKind::hangup()));
     let mut hangup = hangup.transpose()?;
     let forward = async move {
         let mut is_ending = false;
@@ -69,22 +69,6 @@ pub fn in_background(name: &str, work: impl FnOnce() + Send + 'static) -> anyhow
         .name(name.to_owned())
         .spawn(work)?;
     Ok(())
-}
-
-/// True if this process was started with SIGHUP ignored.
-fn ignores_hangup() -> bool {
-    if !riftmesh_base::build::uses_linux() {
-        // A child inherits an ignored signal, and then survives it.
-        let child = std::process::Command::new("/bin/sh")
-            .args(["-c", "kill -HUP $$"])
-            .output();
-        return child.is_ok_and(|child| child.status.success());
-    }
-    // SIGHUP is signal 1, and so the lowest bit of the mask.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .is_some_and(|mask| mask & 1 == 1)
 }
 
 /// Makes the process exit successfully as soon as the reader of stdout, such as `head -1`, closes the pipe. The next

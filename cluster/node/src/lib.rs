@@ -177,13 +177,32 @@ fn abort_on_panic() {
     }));
 }
 
+/// True if this process was started with SIGHUP ignored, as by `nohup`.
+pub fn ignores_hangup() -> bool {
+    if !riftmesh_base::build::uses_linux() {
+        // A child inherits an ignored signal, and then survives it.
+        let child = std::process::Command::new("/bin/sh")
+            .args(["-c", "kill -HUP $$"])
+            .output();
+        return child.is_ok_and(|child| child.status.success());
+    }
+    // SIGHUP is signal 1, and so the lowest bit of the mask.
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask & 1 == 1)
+}
+
 /// Installs signal handlers now, and returns a future that yields the reason for a shutdown request.
 fn asked_to_end(lifeline: bool) -> anyhow::Result<impl Future<Output = &'static str>> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
+    let hangup = (!ignores_hangup()).then(|| signal(SignalKind::hangup()));
+    let mut hangup = hangup.transpose()?;
     Ok(async move {
         tokio::select! {
+            Some(()) = async { hangup.as_mut()?.recv().await } => "the terminal has closed",
             _ = interrupt.recv() => "interrupted",
             _ = terminate.recv() => "asked to terminate",
             () = stdin_closed(), if lifeline => "the parent process closed stdin",

@@ -89,8 +89,14 @@ impl Gauges {
 fn open_nvml(again: bool) -> Result<Nvml, Instant> {
     let opened = Nvml::builder().lib_path(OsStr::new(NVML)).init();
     opened.map_err(|error| {
-        if !again {
-            tracing::info!(%error, "the NVIDIA driver is unavailable: this node reports no GPU");
+        match error {
+            _ if again => {}
+            NvmlError::LibloadingError(_) => {
+                tracing::info!("there is no NVIDIA driver: this node reports no GPU")
+            }
+            error => {
+                tracing::info!(%error, "the NVIDIA driver is unavailable: this node reports no GPU")
+            }
         }
         Instant::now()
     })

@@ -67,7 +67,7 @@ pub fn lower_priority() {
     }
 }
 
-/// Ctrl-C, Slurm and service managers signal all of a node's processes. The node then asks its jobs to save their work.
+/// A terminal, Slurm and service managers signal all of a node's processes. The node then asks its jobs to save.
 fn ignore_stop_signals() -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
@@ -76,6 +76,7 @@ fn ignore_stop_signals() -> std::io::Result<()> {
     // The handlers stay when their streams are dropped.
     signal(SignalKind::interrupt())
         .and(signal(SignalKind::terminate()))
+        .and(signal(SignalKind::hangup()))
         .map(drop)
 }
 

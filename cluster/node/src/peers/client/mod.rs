@@ -329,9 +329,10 @@ impl NodeClient {
             let endings = exchange.endings.into_iter();
             exchange.endings = endings.map(|body| body.at_level(level)).collect();
         }
+        let deadline = deadlines::COMMAND + exchange.upload_time();
         let answer = tokio::select! {
             biased;
-            answer = self.ask_leader(Request::Exchange(exchange), deadlines::COMMAND) => answer?,
+            answer = self.ask_leader(Request::Exchange(exchange), deadline) => answer?,
             () = hurry.cancelled(), if may_wait => return Ok(Exchanged::default()),
         };
         match answer {

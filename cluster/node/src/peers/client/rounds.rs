@@ -92,7 +92,9 @@ fn has_side_effects(request: &Request) -> bool {
 
 pub(super) fn attempt_timeout(request: &Request) -> Duration {
     match request {
-        Request::Exchange(exchange) => ATTEMPT_TIMEOUT + exchange.extra_wait(),
+        Request::Exchange(exchange) => {
+            ATTEMPT_TIMEOUT + exchange.extra_wait() + exchange.upload_time()
+        }
         _ => ATTEMPT_TIMEOUT,
     }
 }
@@ -107,6 +109,7 @@ fn hedge_delay(request: &Request) -> Duration {
             ..
         } => ATTEMPT_TIMEOUT,
         _ if request.lane() == Lane::Poll => attempt_timeout(request),
+        Request::Exchange(exchange) => HEDGE_DELAY + exchange.upload_time(),
         _ => HEDGE_DELAY,
     }
 }

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use riftmesh_base::limits::{BATCH_COMMANDS_MAX, KEEPALIVE_EVERY};
 use riftmesh_base::{FencingToken, Millis, SessionId};
+use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{GrantedJob, JobKind};
 use riftmesh_statemachine::reply::Refusal;
+use riftmesh_statemachine::task::{TaskResult, TaskVerb};
 use serde::{Deserialize, Serialize};
 
 pub const ENDINGS_MAX: usize = 255;
@@ -38,6 +40,19 @@ pub struct Exchange {
 }
 
 impl Exchange {
+    /// Returns the time that its long results take on a link of 400 kbit/s. Unlike a file, they cannot go on from where
+    /// a call broke.
+    pub fn upload_time(&self) -> Duration {
+        let lengths = self.endings.iter().map(|body| match body {
+            Body::Task(TaskVerb::End { ending, .. }) => match &ending.result {
+                TaskResult::Done(json) if json.len() > RESULT_BYTES_MAX => json.len() as u64,
+                _ => 0,
+            },
+            _ => 0,
+        });
+        Duration::from_micros(20 * lengths.sum::<u64>())
+    }
+
     /// True if the leader keeps the call until there is work.
     pub fn may_wait(&self) -> bool {
         self.endings.is_empty()
