@@ -124,6 +124,17 @@ def test_a_failure_keeps_its_files_its_code_its_state_and_every_log(cluster, tmp
     assert log_of(job) == 'first {"saved":true}\n\nriftmesh: the next attempt begins\nsecond\n'
 
 
+def test_a_write_that_the_time_limit_cuts_short_does_not_replace_the_checkpoint(cluster):
+    script = """
+    [ -e state/model ] && exec cat state/model
+    echo whole > state/model; echo '{"checkpoint": true}' >&3; read -r answer <&3
+    echo torn > state/model; exec sleep 600
+    """
+    job = cluster.submit("shell", files={"run.sh": script.encode()}, time_limit=3, backoff=0)
+    job.result(TIMEOUT_SECONDS)
+    assert log_of(job) == "whole\n"
+
+
 def test_thread_pools_get_the_slots_and_tasks_die_before_the_node(cluster):
     script = "echo $OMP_NUM_THREADS $OPENBLAS_NUM_THREADS $(cat /proc/self/oom_score_adj)"
     for options, expected in [

@@ -60,6 +60,14 @@ impl TaskLog {
         }
     }
 
+    /// Returns the offset before a last character that has yet to be printed whole.
+    fn whole_end(&self) -> u64 {
+        let last = self.read(self.end.saturating_sub(3)).bytes;
+        let rest = last.utf8_chunks().last().map_or(&[][..], |it| it.invalid());
+        let may_go_on = str::from_utf8(rest).is_err_and(|error| error.error_len().is_none());
+        self.end - if may_go_on { rest.len() as u64 } else { 0 }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let (older, newer) = self.tail.as_slices();
         [MAGIC, &self.end.to_le_bytes()[..], &self.head, older, newer].concat()
@@ -105,9 +113,13 @@ impl RunningLogs {
     /// the job does not run here, or ends without printing more.
     pub async fn read(&self, job: JobId, from: u64, wait: Duration) -> Option<LogPart> {
         let mut log = self.0.lock().get(&job)?.clone();
-        let grown = async { log.wait_for(|log| log.end > from).await.is_ok() };
+        let grown = async { log.wait_for(|log| log.whole_end() > from).await.is_ok() };
         let is_running = tokio::time::timeout(wait, grown).await.unwrap_or(true);
-        is_running.then(|| log.borrow().read(from))
+        let log = log.borrow();
+        let LogPart { mut bytes, next } = log.read(from);
+        let whole = log.whole_end().max(from).min(next);
+        bytes.truncate(bytes.len() - (next - whole) as usize);
+        is_running.then_some(LogPart { bytes, next: whole })
     }
 }
 
@@ -144,6 +156,22 @@ mod tests {
         assert_eq!(log.encode(), golden);
         assert_eq!(TaskLog::decode(golden), Ok(log));
         assert!((0..golden.len()).all(|end| TaskLog::decode(&golden[..end]).is_err()));
+    }
+
+    #[tokio::test]
+    async fn half_a_character_waits_for_its_rest() {
+        let (logs, job) = (RunningLogs::default(), JobId(1));
+        let (log, mut from) = (logs.open(job), 0);
+        for (printed, read) in [
+            (&b"a\xe2\x82"[..], &b"a"[..]),
+            (b"", b""),
+            (b"\xac\xff", b"\xe2\x82\xac\xff"),
+        ] {
+            log.append(printed);
+            let part = logs.read(job, from, Duration::ZERO).await.unwrap();
+            assert_eq!(part.bytes, read);
+            from = part.next;
+        }
     }
 
     #[test]

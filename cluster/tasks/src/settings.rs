@@ -32,6 +32,9 @@ pub struct TaskSettings {
     /// True if the program sees the job's GPU.
     #[serde(default)]
     pub gpu: bool,
+    /// True if it sees a GPU that the node manages only when its job has reserved one.
+    #[serde(skip)]
+    pub gpu_on_request: bool,
     /// Its environment. Values that start with `./` are relative to the configuration file.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
@@ -114,6 +117,7 @@ pub fn add_any_code(tables: &mut BTreeMap<String, TaskSettings>) -> bool {
             pass_env: vec!["PYTHONPATH".to_owned()],
             warm: true,
             gpu: true,
+            gpu_on_request: true,
             cache: true,
             ..TaskSettings::default()
         };
@@ -163,7 +167,7 @@ impl TaskSettings {
         self.env
             .entry("PYTHONUNBUFFERED".to_owned())
             .or_insert("1".to_owned());
-        (self.gpu, self.cache) = (true, true);
+        (self.gpu, self.gpu_on_request, self.cache) = (true, true, true);
         Ok(())
     }
 

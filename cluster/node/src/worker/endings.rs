@@ -7,7 +7,7 @@ use riftmesh_statemachine::bounds::EXCHANGE_BYTES;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::form;
 use riftmesh_statemachine::reply::Refusal;
-use riftmesh_statemachine::task::TaskVerb;
+use riftmesh_statemachine::task::{TaskEnding, TaskVerb};
 use tokio::time::Instant;
 
 use super::grant::failure;
@@ -23,8 +23,11 @@ struct Ending {
 }
 
 impl Ending {
-    fn is_of_task(&self) -> bool {
-        matches!(self.body, Body::Task(TaskVerb::End { .. }))
+    fn of_task(&self) -> Option<&TaskEnding> {
+        match &self.body {
+            Body::Task(TaskVerb::End { ending, .. }) => Some(ending),
+            _ => None,
+        }
     }
 }
 
@@ -50,7 +53,7 @@ impl Endings {
     }
 
     pub fn has_tasks(&self) -> bool {
-        self.queue.iter().any(Ending::is_of_task)
+        self.queue.iter().any(|ending| ending.of_task().is_some())
     }
 
     /// Begins anew in `session`. It asks for the lease of each task that has ended, just before its ending, and then
@@ -67,11 +70,12 @@ impl Endings {
                 token,
             })
         };
-        for ending in std::mem::take(self)
-            .queue
-            .into_iter()
-            .filter(Ending::is_of_task)
-        {
+        // The files of an ending have gone with the session, so such a task has to run again.
+        let is_whole = |it: &Ending| {
+            it.of_task()
+                .is_some_and(|it| it.files().chain(it.state).next().is_none())
+        };
+        for ending in std::mem::take(self).queue.into_iter().filter(is_whole) {
             self.push(ending.job, ending.token, resume(ending.job, ending.token));
             self.queue.push_back(ending);
         }
@@ -143,6 +147,9 @@ impl Endings {
 mod tests {
     use std::assert_matches;
 
+    use riftmesh_base::BlobHash;
+    use riftmesh_statemachine::task::TaskResult;
+
     use super::*;
 
     fn with_jobs(count: u64) -> Endings {
@@ -163,6 +170,28 @@ mod tests {
         assert_eq!(endings.send(), first);
         endings.answered(Vec::new());
         assert_eq!(endings.send().len(), 2);
+    }
+
+    #[test]
+    fn a_new_session_resumes_the_tasks_whose_endings_name_no_file() {
+        let (mut endings, session) = (with_jobs(1), SessionId(2));
+        for (number, output) in [(1, None), (2, Some(BlobHash::of(b"folder")))] {
+            let (job, token) = (JobId(number), FencingToken(number));
+            let ending = TaskEnding {
+                output,
+                ..TaskResult::Done(String::new()).into()
+            };
+            endings.push(job, token, Body::Task(TaskVerb::End { job, token, ending }));
+        }
+        endings.resume(session, [(JobId(3), FencingToken(3))].into_iter());
+        let sent = Vec::from_iter(
+            endings
+                .send()
+                .iter()
+                .map(|body| Vec::from_iter(body.to_string().split(' ').take(2)).join(" ")),
+        );
+        assert_eq!(sent, ["resume j1", "end j1", "resume j3"]);
+        assert!(endings.resumes(FencingToken(3)));
     }
 
     #[test]

@@ -213,7 +213,7 @@ impl WorkerAgent {
         let [mut beat, mut cleanup] = [KEEPALIVE_EVERY.duration(); 2].map(ticks);
         let mut beats: JoinSet<Beat> = JoinSet::new();
         let mut exchange: Option<OpenExchange> = None;
-        let mut saving: Option<Instant> = None;
+        let (mut saving, began) = (None::<Instant>, Instant::now());
         let reason = loop {
             if saving.is_some() && session.is_idle() {
                 break Loss::Left;
@@ -302,7 +302,9 @@ impl WorkerAgent {
         };
         // The grants of a pending claim would belong to a closed session.
         drop(exchange);
+        // A session that ends at once has not expired. The log may have lost its grants, and would refuse the next too.
         if reason == Loss::Silent
+            && began.elapsed() >= KEEPALIVE_EVERY.duration()
             && saving.is_none()
             && session.keep_only_tasks()
             && self.can_resume().await

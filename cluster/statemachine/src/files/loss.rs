@@ -53,7 +53,8 @@ impl State {
         let is_tenant = |owner: &FileOwner| owner.class() == FileClass::Task;
         if lacking.values().any(|it| it.owners.iter().any(is_tenant)) {
             for job in self.queue.records() {
-                for file in self.uploads_of(job).filter(|it| lacking.contains_key(it)) {
+                let own = self.uploads_of(job).filter(|it| lacking.contains_key(it));
+                for file in BTreeSet::from_iter(own) {
                     let key = (file, job.terms.tenant.as_str());
                     users.entry(key).or_default().push(job.id);
                 }

@@ -9,6 +9,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::mutex::Mutex;
@@ -30,8 +31,10 @@ struct SharedFile {
     bytes: u64,
     /// The file's metadata once it is written. The lock is held while that happens.
     written: Mutex<Option<Metadata>>,
-    /// The number of jobs that have asked for it, and the time of the last.
-    asked: Mutex<(u64, Instant)>,
+    /// The time at which a job has last asked for it.
+    asked: Mutex<Instant>,
+    /// The number of links that jobs have got. Each holds a reference for as long as its job runs.
+    links: Arc<AtomicU64>,
 }
 
 impl Drop for SharedFile {
@@ -79,7 +82,7 @@ impl SharedInputs {
     pub fn sweep(&self, mut room: u64) {
         let (mut files, mut removed) = (self.files.lock(), Vec::new());
         let idle = files.0.iter().filter(|(_, it)| Arc::strong_count(it) == 1);
-        let idle = idle.map(|(key, it)| (it.asked.lock().1.elapsed(), it.bytes, key.clone()));
+        let idle = idle.map(|(key, it)| (it.asked.lock().elapsed(), it.bytes, key.clone()));
         let mut idle = Vec::from_iter(idle);
         idle.sort_unstable();
         for (age, bytes, key) in idle {
@@ -98,8 +101,15 @@ impl SharedInputs {
 pub struct SharedUses {
     all: Arc<SharedInputs>,
     tenant: String,
-    /// Each file, with the number of jobs that had asked for it if no other was using it then.
-    uses: Mutex<Vec<(Arc<SharedFile>, Option<u64>)>>,
+    uses: Mutex<Vec<Link>>,
+}
+
+#[derive(Debug)]
+struct Link {
+    file: Arc<SharedFile>,
+    links: Arc<AtomicU64>,
+    /// Its number among the file's links, if no other was in use when it was made.
+    alone_as: Option<u64>,
 }
 
 impl SharedUses {
@@ -115,7 +125,7 @@ impl SharedUses {
         if file.bytes < SHARED_BYTES_MIN {
             return Ok(false);
         }
-        let (shared, alone_at) = self.ask(file);
+        let shared = self.ask(file);
         let mut written = shared.written.lock();
         let written = match &mut *written {
             Some(known) => known,
@@ -132,12 +142,20 @@ impl SharedUses {
         // Some file systems have no hard links, or only so many. If the name is the trouble, the copy reports it.
         let is_linked = shared.path.metadata().is_ok_and(is_intact)
             && create_hard_link(workspace, path, &shared.path).is_ok();
-        let used = is_linked.then(|| (Arc::clone(&shared), alone_at));
-        self.uses.lock().extend(used);
+        if is_linked {
+            let number = shared.links.fetch_add(1, Ordering::Relaxed) + 1;
+            let alone_as = (Arc::strong_count(&shared.links) == 1).then_some(number);
+            let (file, links) = (Arc::clone(&shared), Arc::clone(&shared.links));
+            self.uses.lock().push(Link {
+                file,
+                links,
+                alone_as,
+            });
+        }
         Ok(is_linked)
     }
 
-    fn ask(&self, file: &FolderFile) -> (Arc<SharedFile>, Option<u64>) {
+    fn ask(&self, file: &FolderFile) -> Arc<SharedFile> {
         let key = (self.tenant.clone(), file.sha256.clone(), file.executable);
         let (files, count) = &mut *self.all.files.lock();
         let shared = files.entry(key).or_insert_with(|| {
@@ -146,22 +164,21 @@ impl SharedUses {
                 path: self.all.folder.join(format!("input-{count}")),
                 bytes: file.bytes,
                 written: Mutex::default(),
-                asked: Mutex::new((0, Instant::now())),
+                asked: Mutex::new(Instant::now()),
+                links: Arc::default(),
             })
         });
-        let mut asked = shared.asked.lock();
-        *asked = (asked.0 + 1, Instant::now());
-        let is_alone = Arc::strong_count(shared) == 1;
-        (Arc::clone(shared), is_alone.then_some(asked.0))
+        *shared.asked.lock() = Instant::now();
+        Arc::clone(shared)
     }
 
     /// True if a file has changed while another name led to it. The job may then have read what it was not sent.
     pub fn are_disturbed(&self) -> bool {
-        self.uses.lock().iter().any(|(shared, alone_at)| {
-            let (now, written) = (shared.path.metadata().ok(), shared.written.lock());
+        self.uses.lock().iter().any(|link| {
+            let (now, written) = (link.file.path.metadata().ok(), link.file.written.lock());
             let both = now.as_ref().zip(written.as_ref());
             let is_same = both.is_some_and(|(now, written)| has_same_contents(now, written));
-            !is_same && *alone_at != Some(shared.asked.lock().0)
+            !is_same && link.alone_as != Some(link.links.load(Ordering::Relaxed))
         })
     }
 }
@@ -198,8 +215,8 @@ mod tests {
 
         fs::write(base.join("2"), "else").unwrap();
         fs::write(base.join("3"), "else").unwrap();
+        assert!(job("a", "4").is_none() && job("b", "5").is_none());
         assert!(first.are_disturbed() && second.are_disturbed() && !alone.are_disturbed());
-        assert!(job("a", "4").is_none());
         drop((first, second, alone));
         all.sweep(0);
         assert_eq!(base.read_dir().unwrap().count(), 3);

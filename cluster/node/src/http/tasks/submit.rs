@@ -26,7 +26,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{DeviceNeed, JobOwner, StoredJob, Work, WorkSpec};
 use riftmesh_statemachine::reply::Reply;
-use riftmesh_statemachine::roster::abilities::node_label;
+use riftmesh_statemachine::roster::abilities::{RECIPES_LABEL, node_label};
 use riftmesh_statemachine::submission::{JobOption, NewTask};
 use riftmesh_statemachine::task::{
     ArrayPart, ArraySpec, TaskInput, TaskNeeds, TaskSetup, TaskVerb, Uploader,
@@ -407,6 +407,10 @@ fn new_task(state: &State, text: &TaskText, mut setup: TaskSetup) -> Result<NewT
         };
         terms.labels.push(node_label(node));
     }
+    // Workers of the last release could not read such a job, and lack this label.
+    terms
+        .labels
+        .extend(setup.needs_level_10().then(|| RECIPES_LABEL.to_owned()));
     terms.labels.sort_unstable();
     terms.labels.dedup();
     spec.setup = Some(Box::new(setup));

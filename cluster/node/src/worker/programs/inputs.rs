@@ -119,6 +119,11 @@ impl Programs {
         let (mut own, mut sent) = (Invocation::default(), None);
         let index = setup.member.map(|member| member.index);
         if task == COMMAND_TASK {
+            // A leader of the last release does not know that this task needs a right.
+            ensure!(
+                attempt.level >= 10,
+                "commands need level 10; run `riftmesh cluster upgrade`"
+            );
             let params = serde_json::from_str::<CommandParams>(&grant.spec.payload);
             own = params
                 .context("its parameters are no command")?

@@ -179,7 +179,9 @@ impl Programs {
         let mut leavings = Leavings {
             state: (saves && attempt.workspace.has_files("state"))
                 .then(|| attempt.workspace.part("state")),
-            checkpoint: checkpoints.send_replace(None).filter(|_| !is_done),
+            checkpoint: checkpoints
+                .send_replace(None)
+                .filter(|_| !is_done && *signal.borrow() != GrantSignal::Over),
             may_lack_files: prepared.sent.is_some(),
             output: None,
         };

@@ -97,17 +97,18 @@ fn is_final(failure: &CallFailure) -> bool {
     )
 }
 
-/// Makes a call. For a job that is done it goes on until it succeeds or fails for good, because running the job again
-/// would repeat its effects and make no room. `tell` gets the first failure that it waits out.
+/// Makes a call. If it `waits`, as for finished work or a saved state, it goes on until it succeeds or fails for good,
+/// because doing that work again would repeat its effects and make no room.
+/// `tell` gets the first failure that it waits out.
 pub async fn persist<T, F: Future<Output = Result<T, CallFailure>>>(
-    is_done: bool,
+    waits: bool,
     tell: impl Fn(&CallFailure),
     call: impl Fn() -> F,
 ) -> Result<T, CallFailure> {
     let mut is_told = false;
     loop {
         match call().await {
-            Err(failure) if is_done && !is_final(&failure) => {
+            Err(failure) if waits && !is_final(&failure) => {
                 if !std::mem::replace(&mut is_told, true) {
                     tell(&failure);
                 }
@@ -139,14 +140,18 @@ impl Programs {
         );
         // A job that was stopped by its cancellation still stores its log.
         let ends_wait = |signal: &GrantSignal| {
-            matches!(signal, GrantSignal::Leaving(_)) || (is_done && *signal == GrantSignal::Over)
+            matches!(signal, GrantSignal::Leaving(_))
+                || ((is_done || has_state) && *signal == GrantSignal::Over)
         };
         let storing = async {
-            match self.store(attempt, is_done, leavings.clone()).await {
+            let has_evidence = !is_done && leavings.output.is_some();
+            let waits = is_done || (has_state && !has_evidence);
+            match self.store(attempt, waits, leavings.clone()).await {
                 // The state and the log matter more than a failure's other files.
-                Err(error) if !is_done && leavings.output.take().is_some() => {
+                Err(error) if has_evidence => {
+                    leavings.output = None;
                     attempt.tell(format_args!("cannot keep the attempt's files: {error:#}"));
-                    self.store(attempt, is_done, leavings).await
+                    self.store(attempt, has_state, leavings).await
                 }
                 stored => stored,
             }
@@ -186,15 +191,17 @@ impl Programs {
     async fn store(
         &self,
         attempt: &Attempt<'_>,
-        is_done: bool,
+        waits: bool,
         leavings: Leavings,
     ) -> anyhow::Result<StoredLeavings> {
+        let is_done = leavings.state.is_none() && leavings.checkpoint.is_none();
+        let how = if is_done { "is done" } else { "has stopped" };
         let tell = |failure: &CallFailure| {
-            let text = format!("the job is done, and waits until its files are stored: {failure}");
+            let text = format!("the job {how}, and waits until its files are stored: {failure}");
             tracing::warn!(job = %attempt.grant.job, "{text}");
             attempt.tell(text);
         };
-        let level = persist(is_done, tell, || self.client.level(10, COPY_PATIENCE)).await?;
+        let level = persist(waits, tell, || self.client.level(10, COPY_PATIENCE)).await?;
         let (workspace, mut printed) = (attempt.workspace.clone(), attempt.log.copy());
         let stored = self.blobs.new_files(move |files| {
             let mut store = |path: PathBuf| {
@@ -212,7 +219,7 @@ impl Programs {
             Ok(StoredLeavings { output, state, log })
         });
         let (stored, files) = stored.await?;
-        persist(is_done, tell, || self.enter(attempt, &files)).await?;
+        persist(waits, tell, || self.enter(attempt, &files)).await?;
         Ok(stored)
     }
 

@@ -1,5 +1,6 @@
 //! The idle reapers of a node, with their warm programs.
 
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_base::{BlobHash, LogIndex};
-use riftmesh_statemachine::job::{WorkGrant, WorkSpec};
+use riftmesh_statemachine::job::{DeviceNeed, WorkGrant, WorkSpec};
 use riftmesh_tasks::process::{Launch, ProgramSlot, Workspace, reaper};
 use riftmesh_tasks::settings::TaskSettings;
 use riftmesh_tasks::survey::{SecretModes, TaskSurvey};
@@ -91,9 +92,11 @@ impl Programs {
         let task = spec.task.name().unwrap_or_default();
         let settings = self.config.offers.tasks().get(task);
         let settings = settings.context("this node does not offer the task")?;
+        let is_unreserved = spec.needs.device != DeviceNeed::Cuda && gpus != ["cpu"];
+        let sees_gpus = settings.gpu && !(settings.gpu_on_request && is_unreserved);
         let surroundings = Surroundings {
             tenant: spec.tenant().to_owned(),
-            gpus: if settings.gpu { gpus } else { Vec::new() },
+            gpus: if sees_gpus { gpus } else { Vec::new() },
             slots: spec.needs.slots,
             has_memory_limit: spec.task_needs().memory_mib > 0,
         };
@@ -256,8 +259,10 @@ impl Programs {
         cache: Option<&PathBuf>,
     ) -> Launch {
         let (config, mut env) = (&self.config, settings.env.clone());
-        let threads = env.get(THREAD_VARIABLES[0]).cloned();
-        let threads = threads.unwrap_or_else(|| surroundings.slots.to_string());
+        let threads = env.get(THREAD_VARIABLES[0]).and_then(|it| it.parse().ok());
+        let threads = threads
+            .map_or(surroundings.slots, NonZeroU16::get)
+            .to_string();
         let mut offer = |name: &str, value: String| {
             env.entry(name.to_owned()).or_insert(value);
         };
@@ -267,7 +272,7 @@ impl Programs {
         let names = surroundings.gpus.iter();
         let numbers = names.filter_map(|name| name.strip_prefix("cuda:")?.split(':').next());
         let visible = Vec::from_iter(numbers.map(visible_gpu));
-        if !visible.is_empty() || !settings.gpu {
+        if !visible.is_empty() || surroundings.gpus.is_empty() {
             offer("CUDA_VISIBLE_DEVICES", visible.join(","));
         }
         // The GPU's number names the same card only in the same order.

@@ -78,7 +78,9 @@ impl Programs {
                     results.write(line).await?;
                     ending.result != TaskResult::Done(String::new())
                 }
-                _ if input.part.is_some() => bail!("{} has been deleted", source.id),
+                _ if input.folder.is_none() && attempt.level >= 10 => {
+                    bail!("{} has been deleted", source.id)
+                }
                 // The job keeps a single source's files itself.
                 _ => false,
             };
@@ -109,7 +111,7 @@ impl Programs {
             let request = Request::Files(FileRequest::Upstream { job, position });
             match self.client.ask_patiently(request).await {
                 Ok(Response::Files(FileResponse::Upstream(found)))
-                    if found != UpstreamResults::Moving =>
+                    if found != UpstreamResults::Later =>
                 {
                     return found;
                 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use riftmesh_statemachine::task::TaskResult;
 use riftmesh_tasks::log::OpenLog;
+use riftmesh_tasks::process::project::COMMAND_TASK;
 use riftmesh_tasks::process::{MemoryWatch, ProgramEnd, ProgramEvent, ProgramSlot, Workspace};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -20,6 +21,7 @@ use crate::worker::supervisor::{JobPace, JobTurn, SAVE_MAX, Supervisor};
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The time from SIGTERM to SIGKILL for a job that has nothing to save.
 const STOP_GRACE: Duration = Duration::from_secs(1);
+const KILLED_BY_SIGTERM: i32 = 128 + 15;
 /// At its time limit, a job has the inverse of this share of the limit to save its state.
 const OVERTIME_SHARE: u32 = 10;
 /// A job with fewer bytes than this is not blamed for a full disk.
@@ -91,6 +93,7 @@ impl Programs {
                     Some((TaskResult::TimedOut, share.clamp(STOP_GRACE, SAVE_MAX)))
                 }
                 JobTurn::Checked(_) if supervisor.is_stopping || Instant::now() < measure => None,
+                JobTurn::Checked(_) if attempt.shared.are_disturbed() => cancelled(Duration::ZERO),
                 JobTurn::Checked(_) => {
                     let began = Instant::now();
                     let mut trouble = self.check_memory(program, memory).await;
@@ -119,15 +122,18 @@ impl Programs {
             supervisor.stop_within(Some(grace));
             first_stop.get_or_insert((result, grace));
         };
+        let task = job.granted.grant.spec.task.name().unwrap_or_default();
         let Some((result, grace)) = first_stop else {
-            let task = job.granted.grant.spec.task.name().unwrap_or_default();
             return (
                 result_of(end, log, settings.is_confined().then_some(task)),
                 false,
             );
         };
         let is_preempted = result == TaskResult::Cancelled && grace == SAVE_MAX;
-        let may_save = is_preempted || result == TaskResult::TimedOut;
+        // SIGTERM may have cut a write short. Only a task that knows no checkpoints is trusted to rename its files.
+        let is_trusted = is_preempted && task != COMMAND_TASK && checkpoints.borrow().is_none();
+        let is_whole = is_trusted || program.exit_code != Some(KILLED_BY_SIGTERM);
+        let may_save = is_whole && (is_preempted || result == TaskResult::TimedOut);
         match end {
             ProgramEnd::Done(json) if is_preempted => (TaskResult::Done(json), false),
             // A program that failed, crashed or had to be killed may have left its state half written.

@@ -310,7 +310,7 @@ impl State {
         let tolerated = spec.max_fails.unwrap_or(u32::MAX).min(ARRAY_FAILS_MAX);
         match failed {
             0 => is_over.then(|| (array, JobState::Done, Note::default())),
-            _ => (is_over || failed > tolerated).then(|| {
+            _ => (is_over || (failed > tolerated && phase != JobPhase::Done)).then(|| {
                 let note = Note::Value(JobEvent::MembersFailed { failed });
                 (array, JobState::Dead, note)
             }),

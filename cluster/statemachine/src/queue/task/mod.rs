@@ -216,7 +216,7 @@ pub struct TaskSetup {
 }
 
 impl TaskSetup {
-    pub(crate) fn needs_level_10(&self) -> bool {
+    pub fn needs_level_10(&self) -> bool {
         let is_new = |input: &TaskInput| input.part.is_some() || input.into.is_some();
         self.needs != TaskNeeds::default() || self.inputs.iter().any(is_new)
     }

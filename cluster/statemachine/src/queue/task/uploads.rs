@@ -13,6 +13,7 @@ use riftmesh_base::size::parse_mebibytes;
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::TaskSetup;
 use crate::bounds::{COPIES, UPLOAD_LEASE, UPLOADS_MAX};
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::files::{FileOwner, FileRecord, OwnedFile};
@@ -528,21 +529,31 @@ impl State {
         self.files.get(file).is_some_and(FileRecord::is_private)
     }
 
-    /// True if the node holds a job whose inputs, items or saved state have this file.
+    /// True if the node holds a job whose inputs, items or saved state have this file. An input may be an array.
     pub fn is_granted_file(&self, node: NodeId, file: BlobHash) -> bool {
         let session = self.session_of(node);
         let held = session.into_iter().flat_map(|session| &session.held);
-        held.filter_map(|job| self.queue.get(*job)).any(|job| {
-            let mut folders = job.spec.setup.iter().flat_map(|setup| {
-                let inputs = setup.inputs.iter().filter_map(|input| input.folder);
-                let items = setup.member.and_then(|member| member.items);
-                inputs.chain(items).chain(setup.state)
-            });
-            let tenant = &job.terms.tenant;
-            let mut inputs = job.spec.setup.iter().flat_map(|setup| &setup.inputs);
-            folders.any(|folder| self.with_pieces(tenant, folder).any(|it| it == file))
-                || inputs.any(|input| self.is_in_array(tenant, input, file))
-        })
+        let setups = held.filter_map(|job| self.queue.get(*job)?.spec.setup.as_deref());
+        let has_it = |setup: &TaskSetup, folder| {
+            self.with_pieces(&setup.tenant, folder).any(|it| it == file)
+        };
+        let mut arrays = Vec::new();
+        for setup in setups {
+            let inputs = setup.inputs.iter().filter_map(|input| input.folder);
+            let items = setup.member.and_then(|member| member.items);
+            if inputs
+                .chain(items)
+                .chain(setup.state)
+                .any(|it| has_it(setup, it))
+            {
+                return true;
+            }
+            let sources = setup.inputs.iter().filter_map(|it| self.array(it.from?));
+            arrays.extend(sources.map(|run| (setup, &run.files)));
+        }
+        // The slow search comes last. Below level 10, an array lists its members' folders without their pieces.
+        arrays.iter().any(|(_, files)| files.contains(&file))
+            || (arrays.iter()).any(|(setup, files)| files.iter().any(|it| has_it(setup, *it)))
     }
 
     pub fn uploaded_bytes(&self, tenant: &str) -> u64 {

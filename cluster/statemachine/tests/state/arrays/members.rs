@@ -42,6 +42,16 @@ fn a_member_is_cancelled_before_its_turn_and_retried_alone() {
 }
 
 #[test]
+fn a_retried_member_runs_although_too_many_others_have_failed() {
+    let mut cluster = Cluster::new();
+    cluster.submit(array(9, Some(0)));
+    cluster.drain(|_| failed(false));
+    cluster.retry_member(8);
+    assert!(cluster.drain(|_| done()).contains(&8));
+    assert_eq!(cluster.phase(FIRST), Some(JobPhase::Dead));
+}
+
+#[test]
 fn only_the_holder_of_a_later_job_reads_an_arrays_results_and_files() {
     let mut cluster = Cluster::new();
     cluster.upload("", "piece", &[]);
@@ -67,7 +77,7 @@ fn only_the_holder_of_a_later_job_reads_an_arrays_results_and_files() {
     assert_matches!(state.upstream_results(NodeId(2), job, 0), UpstreamResults::Members(_, all) if all.len() == 2);
     assert_eq!(
         state.upstream_results(NodeId(1), job, 0),
-        UpstreamResults::Gone
+        UpstreamResults::Later
     );
     for (node, name, may_read) in [(2, "piece", true), (2, "other", false), (1, "piece", false)] {
         assert_eq!(state.is_granted_file(NodeId(node), file(name)), may_read);
