@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use self::transfer::Download;
 use super::patience::sleep;
 use super::{ApiClient, AskError, CallFailure};
 use crate::tasks::{
@@ -88,6 +89,13 @@ impl TaskClient {
         self.with_result(self.get(&path, json!({"index": job.index}), wait)?)
     }
 
+    /// Returns the item of a member, if its array has items.
+    pub fn item(&self, member: TaskRef) -> Result<Option<JsonText>, AskError> {
+        let query = json!({"index": member.index, "item": true});
+        let path = format!("/v1/tasks/{}", member.id);
+        Ok(self.get::<TaskJob>(&path, query, Duration::ZERO)?.item)
+    }
+
     /// Returns a page of jobs and arrays. Those with `result_in_file` get their result from [`Self::show`].
     pub fn list(&self, filter: &TaskFilter) -> Result<TaskList, AskError> {
         self.get("/v1/tasks", json!(filter), Duration::ZERO)
@@ -121,14 +129,31 @@ impl TaskClient {
 
     /// Cancels a job or an array.
     pub fn cancel(&self, id: JobId) -> Result<TaskJob, AskError> {
-        let path = format!("/v1/tasks/{id}/cancel");
-        self.post(&path, &json!({}), Duration::ZERO)
+        self.change(id.into(), "cancel")
     }
 
     /// Runs a failed job again, or the failed members of an array.
     pub fn retry(&self, id: JobId) -> Result<TaskJob, AskError> {
+        self.change(id.into(), "retry")
+    }
+
+    /// Cancels one member of an array.
+    pub fn cancel_member(&self, member: TaskRef) -> Result<TaskJob, AskError> {
+        self.change(member, "cancel")
+    }
+
+    /// Runs one failed member of an array again.
+    pub fn retry_member(&self, member: TaskRef) -> Result<TaskJob, AskError> {
+        self.change(member, "retry")
+    }
+
+    fn change(&self, job: TaskRef, verb: &str) -> Result<TaskJob, AskError> {
+        let (path, query) = (
+            format!("/v1/tasks/{}/{verb}", job.id),
+            json!({"index": job.index}),
+        );
         let once = json!({"client": rand::random::<u64>()});
-        self.post(&format!("/v1/tasks/{id}/retry"), &once, Duration::ZERO)
+        self.post(&url(&path, query, Duration::ZERO), &once, Duration::ZERO)
     }
 
     /// Deletes a job or an array that has ended, with its results and files.
@@ -267,13 +292,10 @@ impl TaskClient {
     }
 
     fn download_result(&self, job: TaskRef) -> Result<Vec<u8>, AskError> {
-        let (kind, mut bytes) = (FolderKind::Result, Vec::new());
+        let kind = FolderKind::Result;
         let file = self.files(job, kind)?.pop();
         let file = file.ok_or_else(|| CallFailure::Refused(format!("{job} has no result")))?;
-        self.receive(job, kind, &file, 0, &mut |chunk| {
-            bytes.extend(chunk);
-            Ok(())
-        })?;
+        let bytes = Download::new(self, job, kind, Some(&file.name)).read(0, file.bytes)?;
         if Checksum::of(&bytes) != file.sha256 {
             let why = format!("the result of {job} has a wrong SHA-256 digest; ask again");
             return Err(CallFailure::Refused(why));
