@@ -7,6 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::Context;
+use riftmesh_api::client::LOGIN_PREFIX;
 use riftmesh_api::keys::KEY_PREFIX;
 use riftmesh_node::runtime::config::JOIN_VARIABLE;
 use riftmesh_node::runtime::executable;
@@ -34,13 +35,12 @@ fn without_secrets(typed: &[OsString]) -> (Vec<OsString>, Vec<(String, OsString)
         before = text;
         let is_literal =
             !value.trim().is_empty() && !value.starts_with(['@', '-']) && value != PLACEHOLDER;
+        let is_key = value.contains(KEY_PREFIX) || value.contains(LOGIN_PREFIX);
         if is_literal && is_node && option == JOIN_OPTION {
             // A rollout passes the arguments on to any build, and all of them read this variable.
             words.truncate(words.len() - usize::from(joined.is_none()));
             variables.push((JOIN_VARIABLE.to_owned(), value.into()));
-        } else if is_literal
-            && (ADDRESS_OPTIONS.contains(&option) || (!is_node && value.contains(KEY_PREFIX)))
-        {
+        } else if is_literal && (ADDRESS_OPTIONS.contains(&option) || (!is_node && is_key)) {
             variables.push((variable(words.len()), word.clone()));
             words.push(PLACEHOLDER.into());
         } else {
@@ -101,6 +101,7 @@ mod tests {
     fn keys_and_addresses_leave_a_placeholder() {
         let (variables, words) = hide("r events publish --key=rmk_1 --webhook https://a/b");
         assert_eq!(words, "r events publish (hidden) --webhook (hidden)");
+        assert_eq!(hide("r login riftmesh-login-A").1, "r login (hidden)");
         assert_eq!(
             variables,
             "RIFTMESH_ARGUMENT_3=--key=rmk_1 RIFTMESH_ARGUMENT_5=https://a/b"

@@ -1,5 +1,6 @@
 //! `key`: manages API keys.
 
+use std::io::{IsTerminal, stderr, stdout};
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::access::AddressParser;
+use crate::cli::common::entrance::login_line;
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, ask_and_list, print_done};
 use crate::output::{
@@ -32,6 +34,7 @@ pub enum KeyCommand {
     /// Create an API key. It is printed only once
     #[command(after_help = "\
 Examples:
+  riftmesh key create --scope submit --name ana    prints her `riftmesh login`
   riftmesh key create --scope read --name grafana > grafana.key
   riftmesh key create --scope submit --tenant lab --rate 120/m --expires 90d
   riftmesh key create --scope play --simulations 200 --file keys.json
@@ -187,12 +190,26 @@ pub struct NewKeyArgs {
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
+    line: LoginLineArgs,
+    #[command(flatten)]
     store: KeyStore,
+}
+
+#[derive(Debug, Args)]
+struct LoginLineArgs {
+    /// Print the `riftmesh login` line in place of the key; a terminal and --json get both anyway
+    #[arg(long, conflicts_with = "file")]
+    login: bool,
+    /// The https:// addresses for that line [default: those of the voters' --api]
+    #[arg(long, value_name = "ADDRESSES", conflicts_with = "file")]
+    api: Option<String>,
 }
 
 #[derive(Serialize)]
 struct Created<'a> {
     key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    login: Option<String>,
     #[serde(flatten)]
     record: &'a KeyRecord,
 }
@@ -211,18 +228,35 @@ fn create(args: NewKeyArgs) -> anyhow::Result<Exit> {
         expires: args.expires.map(|lifetime| created + lifetime.into()),
         revoked: false,
     };
-    store_and_print(&args.store, KeyVerb::Create(record.clone()), &key, &record)
+    store_and_print(
+        &args.store,
+        &args.line,
+        KeyVerb::Create(record.clone()),
+        &key,
+        &record,
+    )
 }
 
 /// Applies `verb`, which adds `key`, and prints the key. It is printed after an unknown outcome too, because it may
 /// have replaced the caller's only key.
 fn store_and_print(
     store: &KeyStore,
+    line: &LoginLineArgs,
     verb: KeyVerb,
     key: &ApiKey,
     record: &KeyRecord,
 ) -> anyhow::Result<Exit> {
     prepare_for_secret()?;
+    // Anything but a terminal may be a log.
+    let is_private = stdout().is_terminal() && stderr().is_terminal();
+    let is_demanded = line.login || line.api.is_some();
+    let is_wanted = store.file.is_none() && (is_demanded || is_private || store.ask.json);
+    let login = match is_wanted.then(|| login_line(&store.ask, line.api.as_deref(), key)) {
+        Some(Err(error)) if is_demanded => {
+            return Err(error.context("there is no line to log in with"));
+        }
+        login => login,
+    };
     let outcome = match store.change(verb) {
         Err(error) if !matches!(error.downcast_ref(), Some(AskError::Unknown(_))) => {
             return Err(error);
@@ -235,10 +269,12 @@ fn store_and_print(
     let record = stored.as_ref().and_then(Option::as_ref).unwrap_or(record);
     let key = key.to_text();
     if store.ask.json {
-        json(&Created { key, record })?;
+        let login = login.and_then(Result::ok);
+        json(&Created { key, login, record })?;
         return outcome.map(|()| Exit::Ok);
     }
-    print_line(&key);
+    let instead = login.iter().flatten().find(|_| line.login);
+    print_line(instead.unwrap_or(&key));
     outcome?;
     let expires = expiry(record, record.created);
     let tenant = (record.tenant.as_ref()).map_or_default(|name| format!(" of tenant {name}"));
@@ -246,6 +282,13 @@ fn store_and_print(
         "{} key {}{tenant}, expires {expires}; it is shown only once",
         record.scope, record.id
     ));
+    match login.filter(|_| is_private && !line.login) {
+        Some(Ok(login)) => eprint_line(&format!(
+            "on any machine, this line logs in with it:\n  {login}"
+        )),
+        Some(Err(error)) => eprint_line(&format!("there is no line to log in with: {error}")),
+        None => {}
+    }
     Ok(Exit::Ok)
 }
 
@@ -256,6 +299,8 @@ pub struct RotateKeyArgs {
     /// Time for which the old key keeps working, such as 1h [default: it is revoked at once]
     #[arg(long, value_parser = parse_duration)]
     grace: Option<Duration>,
+    #[command(flatten)]
+    line: LoginLineArgs,
     #[command(flatten)]
     store: KeyStore,
 }
@@ -276,7 +321,7 @@ fn rotate(args: &RotateKeyArgs) -> anyhow::Result<Exit> {
         new: new.clone(),
         grace: args.grace.map(Into::into),
     };
-    store_and_print(&args.store, verb, &key, &new)
+    store_and_print(&args.store, &args.line, verb, &key, &new)
 }
 
 #[derive(Debug, Args)]

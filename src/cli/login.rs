@@ -3,8 +3,9 @@
 use anyhow::{Context, ensure};
 use clap::Args;
 use riftmesh_api::answers::LeaderAnswer;
-use riftmesh_api::client::{ApiClient, parse_addresses};
+use riftmesh_api::client::{ApiClient, LOGIN_PREFIX, LoginToken, parse_addresses};
 use riftmesh_node::runtime::config::name::parse_cluster_name;
+use riftmesh_userio::text::read_ascii;
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -14,19 +15,23 @@ use crate::cli::common::query::cluster_name;
 use crate::cli::common::secret::ask_secret;
 use crate::output::{Table, eprint_line, json, print_line};
 
+const LINE_BYTES_MAX: u64 = 1 << 20;
+
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  riftmesh login riftmesh-login-Uk1s...              the line from `key create`
+  riftmesh login -                                   asks for that line
   riftmesh login https://node-a:7443 --ca lab.pem    asks for the key
   riftmesh login                                     list the logins
   riftmesh login @lab                                ask that cluster from now
   riftmesh login @local                              ask this machine again
   riftmesh status --addr @lab                        ask it once
-On a voter's machine, `riftmesh key create` makes a key, and `riftmesh cert
-authority` prints the file for --ca.
+`riftmesh key create` makes a key and its line. On a voter's machine, `riftmesh
+cert authority` prints the file for --ca.
 Exit codes: 0 done, 1 refused, 3 no node answered")]
 pub struct LoginArgs {
-    /// The --api addresses of a cluster's voters, separated by commas, or @NAME of a saved login
+    /// A login token, `-` to read one, the --api addresses of a cluster's voters, or @NAME of a saved login
     cluster: Option<String>,
     /// Name of the login. Default: the cluster's own, which is its setting `cluster.name`
     #[arg(long, value_parser = parse_cluster_name, requires = "cluster")]
@@ -64,8 +69,7 @@ pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
         Some(LOCAL) => None,
         Some(name) => logins.named(name).map(|_| Some(name.to_owned()))?,
         None => {
-            let addresses = parse_addresses(cluster).map_err(anyhow::Error::msg)?;
-            let mut login = args.access.login(addresses);
+            let mut login = new_login(cluster, &args.access)?;
             // A key that is typed at the prompt stays out of the shell's history.
             if login.key.is_none() && login.addresses.iter().any(|it| it.starts_with("https://")) {
                 login.key = ask_secret("API key: ")?;
@@ -89,6 +93,26 @@ pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
         return list(&logins, true);
     }
     Ok(Exit::Ok)
+}
+
+/// Returns the login that addresses and options give, or a token. `--ca` goes before the token's authority.
+fn new_login(typed: &str, access: &AccessArgs) -> anyhow::Result<Login> {
+    let line = match typed {
+        "-" => ask_secret("Login token: ")?
+            .map_or_else(|| read_ascii("-".as_ref(), LINE_BYTES_MAX), Ok)?,
+        token if token.contains(LOGIN_PREFIX) => token.to_owned(),
+        addresses => {
+            return Ok(access.login(parse_addresses(addresses).map_err(anyhow::Error::msg)?));
+        }
+    };
+    let token = line.trim().trim_prefix("riftmesh login");
+    let token: LoginToken = token.parse().map_err(anyhow::Error::msg)?;
+    let mut login = access.login(token.addresses);
+    login.key = Some(token.key.to_text());
+    login.authority = login
+        .authority
+        .or(token.authority.map(|roots| roots.to_pem()));
+    Ok(login)
 }
 
 /// Keeps the addresses of all logins apart, because they choose the key.

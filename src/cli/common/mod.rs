@@ -1,6 +1,7 @@
 //! Helpers shared between command families.
 
 pub mod access;
+pub mod entrance;
 pub mod files;
 pub mod journal;
 pub mod logins;

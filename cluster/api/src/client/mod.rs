@@ -44,6 +44,7 @@ mod access;
 mod address;
 mod failures;
 mod http;
+mod login;
 mod patience;
 pub mod policy;
 mod tasks;
@@ -53,6 +54,7 @@ use riftmesh_statemachine::reply::Refusal;
 pub use access::{CA_VARIABLE, KEY_VARIABLE, TrustRoots, read_key};
 pub use address::parse_addresses;
 pub use http::{ApiClient, AskError};
+pub use login::{LOGIN_PREFIX, LoginToken};
 pub use patience::RatePatience;
 pub use tasks::TaskClient;
 
