@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use percent_encoding::percent_decode_str;
+use riftmesh_api::client::policy::public_tls;
 use rumqttc_v5::mqttbytes::v5::{ConnectReturnCode, PubAckReason};
 use ureq::http::Uri;
 
@@ -54,8 +55,8 @@ macro_rules! connect {
             options.set_credentials(name, password);
         }
         if is_tls {
-            let tls = $library::Transport::try_tls_with_default_config();
-            options.set_transport(tls.map_err(passing)?);
+            let tls = $library::TlsConfiguration::Rustls(public_tls().map_err(passing)?);
+            options.set_transport($library::Transport::tls_with_config(tls));
         }
         let client = $library::Client::builder(options).capacity(IN_FLIGHT_MAX);
         Box::new(client.try_build().map_err(passing)?)

@@ -49,6 +49,14 @@ pub(super) fn direct_agent(roots: Option<&TrustRoots>) -> ureq::Agent {
     connector::agent(config().build(), roots.cloned())
 }
 
+/// Returns the TLS settings for a server outside the cluster, which trust the system's authorities and Mozilla's.
+///
+/// # Errors
+/// Fails if the TLS library supports none of its own default versions.
+pub fn public_tls() -> Result<std::sync::Arc<rustls::ClientConfig>, rustls::Error> {
+    Ok(trust::ClientTrust::load(None)?.config)
+}
+
 /// Posts `body` to a server outside the cluster, without following redirects. A user and password in `url` are sent as
 /// basic authentication.
 ///
