@@ -122,6 +122,15 @@ pub fn stop_flag(say: impl FnOnce() + Send + 'static) -> anyhow::Result<Arc<Atom
     Ok(flag)
 }
 
+/// Makes the first interrupt call `say` and exit with code 130, for a command whose work goes on elsewhere.
+pub fn exit_at_interrupt(say: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
+    let say_and_exit = || {
+        say();
+        uninterruptible(|| end(INTERRUPTED));
+    };
+    stop_flag(say_and_exit).map(drop)
+}
+
 /// Runs `act` without letting a second Ctrl-C interrupt it, for example to rename files that belong together. `act`
 /// should be brief.
 pub fn uninterruptible<T>(act: impl FnOnce() -> T) -> T {

@@ -19,31 +19,47 @@ Exit codes:
   130 ended by a second Ctrl-C";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
 pub enum Exit {
-    Ok = 0,
-    Failed = 1,
-    NoQuorum = 2,
+    Ok,
+    Failed,
+    NoQuorum,
     /// No node that could handle the request was reachable. Nothing was changed.
-    Unreachable = 3,
+    Unreachable,
     /// The outcome is unknown: the change may have been applied, or may still be.
-    NotKnown = 4,
+    NotKnown,
     /// A node has left, because it had no job.
-    Idle = 5,
+    Idle,
     /// A build has passed its trial.
-    Proven = riftmesh_node::cluster::restart::PROVEN_EXIT_CODE,
-    Usage = 64,
+    Proven,
+    Usage,
+    /// The code of the command that `run` has run.
+    Command(u8),
 }
 
 impl Exit {
     pub fn of(done: bool) -> Self {
         if done { Self::Ok } else { Self::Failed }
     }
+
+    /// Returns the first failure of the two.
+    pub fn or(self, later: Self) -> Self {
+        if self == Self::Ok { later } else { self }
+    }
 }
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
-        Self::from(exit as u8)
+        Self::from(match exit {
+            Exit::Ok => 0,
+            Exit::Failed => 1,
+            Exit::NoQuorum => 2,
+            Exit::Unreachable => 3,
+            Exit::NotKnown => 4,
+            Exit::Idle => 5,
+            Exit::Proven => riftmesh_node::cluster::restart::PROVEN_EXIT_CODE,
+            Exit::Usage => 64,
+            Exit::Command(code) => code,
+        })
     }
 }
 

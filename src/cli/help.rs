@@ -33,6 +33,7 @@ Watching it:
   node list        List the nodes with their jobs, slots and load
 
 Running jobs:
+  run              Run a command in a copy of this folder on the cluster
   job submit       Add jobs; --task runs a program of your own
   job list         List jobs, newest first
   job show         Show the details of one job
@@ -58,7 +59,7 @@ const GROUPS: [(&str, &str); 7] = [
     ),
     (
         "Jobs, models and settings",
-        "learn job queue model ratings config lock",
+        "learn run job queue model ratings config lock",
     ),
     (
         "Operating a cluster",
@@ -156,7 +157,7 @@ mod tests {
         let root = Cli::command();
         let rows = MAIN_COMMANDS.lines().filter_map(|it| it.strip_prefix("  "));
         let paths: Vec<_> = rows.map(|row| row.split_once("  ").unwrap().0).collect();
-        assert!((15..=22).contains(&paths.len()), "{paths:?}");
+        assert!((15..=23).contains(&paths.len()), "{paths:?}");
         for path in paths {
             let mut names = path.split(' ');
             let command = names.try_fold(&root, |above, name| above.find_subcommand(name));

@@ -122,6 +122,8 @@ enum Command {
     /// Diagnose connections and failure detection between nodes
     #[command(subcommand)]
     Mesh(mesh::MeshCommand),
+    /// Run a command in a copy of this folder on the cluster
+    Run(Box<job::run::RunCommandArgs>),
     /// Submit, list, cancel and retry jobs
     #[command(subcommand)]
     Job(job::JobCommand),
@@ -312,6 +314,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Quorum(args) => quorum::run(&args),
         Command::Members(args) => members::run(&args),
         Command::Mesh(command) => mesh::run(&command),
+        Command::Run(args) => job::run::run(*args),
         Command::Job(command) => job::run(command),
         Command::Raft(command) => raft::run(&command),
         Command::Queue(command) => queue::run(&command),
@@ -368,7 +371,7 @@ mod tests {
     fn commands_to_a_cluster_have_examples() {
         let root = Cli::command();
         let asking = [
-            "status", "leader", "quorum", "members", "mesh", "node", "token", "cert", "job",
+            "status", "leader", "quorum", "members", "mesh", "node", "token", "cert", "job", "run",
             "queue", "model", "config", "lock", "events", "cluster",
         ];
         for family in asking {

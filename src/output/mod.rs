@@ -14,7 +14,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::sync::OnceLock;
 
 use chrono::{DateTime, Local};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressState, ProgressStyle};
 use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_base::Millis;
@@ -54,9 +54,13 @@ pub fn prepare_for_secret() -> anyhow::Result<()> {
     anyhow::Context::context(make_stdout_private(), why)
 }
 
-/// Like [`print_line`], without the line break.
+/// Writes a part of a program's output like [`print_line`]. It keeps the carriage returns of progress bars.
 pub fn print_part(text: &str) {
-    write(&escape_for_terminal(text, io::stdout().is_terminal()));
+    let is_terminal = io::stdout().is_terminal();
+    let parts = text
+        .split('\r')
+        .map(|part| escape_for_terminal(part, is_terminal));
+    write(&Vec::from_iter(parts).join("\r"));
 }
 
 /// Writes a sentence to stdout. A terminal gets it broken between words.
@@ -288,8 +292,14 @@ pub fn progress_bar(total: u64, unit: &str) -> anyhow::Result<ProgressBar> {
 
 /// Like [`progress_bar`], with a template of `indicatif` for the count.
 pub fn counting_bar(total: u64, count: &str) -> anyhow::Result<ProgressBar> {
-    let style =
-        ProgressStyle::with_template(&format!("{{bar:24}} {count}, {{eta}} left  {{msg}}"))?;
+    let left = |state: &ProgressState, to: &mut dyn std::fmt::Write| {
+        // Nothing can be estimated before the first step.
+        if state.pos() > 0 {
+            write!(to, ", {:#} left", HumanDuration(state.eta())).ok();
+        }
+    };
+    let style = ProgressStyle::with_template(&format!("{{bar:24}} {count}{{left}}  {{msg}}"))?
+        .with_key("left", left);
     Ok(ProgressBar::new(total)
         .with_style(style)
         .with_finish(ProgressFinish::AndClear))

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use rayon::ThreadPoolBuilder;
 use rayon::iter::{ParallelBridge, ParallelIterator};
-use riftmesh_api::answers::{AnyJob, Envelope};
+use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
@@ -21,7 +21,7 @@ use super::select::{JobSelection, LISTED_MAX, fetch_page, find, read_jobs};
 use super::task;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, order_client, report_failure, report_outcome};
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, print_done};
 use crate::output::{count, eprint_line, job_state, joined, print_line, tally};
 
 /// The orders that are under way at a time. The leader commits them together, and a key may have 128 requests open.
@@ -35,7 +35,7 @@ pub fn change_help(change: JobChange) -> String {
             "cancel --tenant lab --state ready    counts them and asks first",
         ],
         JobChange::Retry => [
-            "retry j42",
+            "retry j42 j43.7",
             "retry --state dead --since 2h --yes    the cause is fixed",
         ],
         JobChange::Release => [
@@ -121,8 +121,18 @@ type Sent = (OrderId, Result<Envelope<OrderAnswer>, AskError>);
 
 pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
     let ask = &args.order.ask;
+    let has_member = args.ids.iter().any(|job| job.index.is_some());
+    if has_member && change != JobChange::Release {
+        return change_with_members(change, args);
+    }
     for member in args.ids.iter().filter(|job| job.index.is_some()) {
-        check_member(change, *member, ask)?;
+        // Its own id could otherwise be any job's.
+        let phase = JobRow::from(&find(ask, *member)?.answer).phase;
+        let state = job_state(phase);
+        ensure!(
+            change.phases().contains(&phase),
+            "{member} is {state}, and `job release` does not apply to that"
+        );
     }
     if let [job] = args.ids[..] {
         return order(&args.order, change.order(job), |_| change.done(job));
@@ -154,32 +164,32 @@ pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
     change_all(change, args, &jobs)
 }
 
-/// Checks that an order for a member changes that member alone. Its own id could otherwise be any job's, and a retry
-/// goes to its whole array.
-fn check_member(change: JobChange, member: TaskRef, ask: &AskArgs) -> anyhow::Result<()> {
-    let job = JobRow::from(&find(ask, member)?.answer);
-    let (array, verb) = (member.id, change.verb().0);
-    let state = job_state(job.phase);
+/// Cancels or retries members through their arrays, because only a running member has a record for an order.
+fn change_with_members(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
+    let (ask, mut exit) = (&args.order.ask, Exit::Ok);
     ensure!(
-        change.phases().contains(&job.phase),
-        "{member} is {state}, and `job {verb}` does not apply to that"
+        args.order.repeat.is_none(),
+        "--repeat does not go with a member; `riftmesh job show` tells its state"
     );
-    if change == JobChange::Retry {
-        let whole = find(ask, array.into())?.answer;
-        let is_alone = matches!(whole, AnyJob::Task(whole)
-            if whole.array.is_some_and(|counts| counts.completed + 1 == counts.count));
-        ensure!(
-            is_alone,
-            "members are retried together, and {member} is not the only one that is not done; `riftmesh job retry \
-             {array}` runs them all"
-        );
-    } else {
-        ensure!(
-            job.node.is_some(),
-            "{member} has not started; `riftmesh job {verb} {array}` takes its whole array"
-        );
+    let (members, whole): (Vec<TaskRef>, Vec<_>) =
+        args.ids.iter().partition(|job| job.index.is_some());
+    if !whole.is_empty() {
+        exit = change_all(change, args, &whole)?;
     }
-    Ok(())
+    let client = task::client(ask);
+    for member in members {
+        let changed = match change {
+            JobChange::Retry => client.retry_member(member),
+            _ => client.cancel_member(member),
+        };
+        let own = match changed {
+            Ok(job) => print_done(ask, &job, &change.done(member))?,
+            Err(refusal @ CallFailure::Refused(_)) => report_failure(&refusal),
+            Err(error) => return Err(error.into()),
+        };
+        exit = exit.or(own);
+    }
+    Ok(exit)
 }
 
 fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {

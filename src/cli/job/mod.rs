@@ -3,6 +3,7 @@
 mod change;
 mod list;
 mod row;
+pub mod run;
 mod select;
 mod show;
 mod submit;

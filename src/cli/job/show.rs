@@ -1,7 +1,7 @@
 //! `job show` and `job why`: the details of one job, and what keeps it waiting.
 
 use riftmesh_api::answers::{AnyJob, AttemptAnswer, JobAnswer};
-use riftmesh_api::tasks::{ArrayCounts, JsonText, TaskJob, TaskRef};
+use riftmesh_api::tasks::{ArrayCounts, JsonText, TaskJob, TaskRef, TaskStatus};
 use riftmesh_base::{JobId, Millis};
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 
@@ -18,12 +18,19 @@ use crate::output::{
 const WIDTH: usize = 80;
 
 pub fn run(job: TaskRef, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let found = find(ask, job)?;
+    let (mut found, client) = (find(ask, job)?, task::client(ask));
+    if let (AnyJob::Task(member), Some(_)) = (&mut found.answer, job.index) {
+        // The rest is worth showing even if the file of items is out of reach.
+        member.item = client.item(job).unwrap_or_default();
+    }
     let lines = match &found.answer {
         AnyJob::BuiltIn(_) if ask.json => return json(&found).map(|()| Exit::Ok),
         AnyJob::Task(job) if ask.json => return json(job).map(|()| Exit::Ok),
         AnyJob::BuiltIn(job) => lines(job),
-        AnyJob::Task(job) => task_lines(job),
+        AnyJob::Task(job) if job.status == TaskStatus::Queued => {
+            task_lines(job, &task::waiting_reasons(&client, job.id))
+        }
+        AnyJob::Task(job) => task_lines(job, &[]),
     };
     lines.iter().for_each(|line| print_line(line));
     print_freshness(&found);
@@ -162,15 +169,26 @@ fn shortened(json: &JsonText) -> String {
     }
 }
 
-fn task_lines(job: &TaskJob) -> Vec<String> {
+/// True for the name that a job without one is given, which only makes its submission safe to repeat.
+fn is_random(name: &str) -> bool {
+    name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+fn task_lines(job: &TaskJob, reasons: &[String]) -> Vec<String> {
+    let asked = job.memory_mib.map(|mib| format!("{mib} MiB asked for"));
+    let peak = job
+        .peak_memory_mib
+        .map(|mib| format!("{mib} MiB at the peak"));
     let id = TaskRef::new(job.id, job.index);
     let retries = format!("{} of {}", job.retry_count, job.max_retries);
     let command = |name| format!("riftmesh job {name} {id}");
     let lost = count(job.lost_files as usize, "stored file") + "; see `riftmesh data risk`";
     let fields = [
-        ("name", job.name.clone()),
+        ("name", job.name.clone().filter(|name| !is_random(name))),
         ("tenant", non_empty(&job.tenant)),
         ("parameters", Some(shortened(&job.params))),
+        ("item", job.item.as_ref().map(shortened)),
+        ("why", non_empty(&reasons.join("; "))),
         ("submitted", Some(local_date(job.created_at))),
         ("started", job.started_at.map(local_date)),
         ("ended", job.completed_at.map(local_date)),
@@ -181,6 +199,16 @@ fn task_lines(job: &TaskJob) -> Vec<String> {
             task_progress(job).filter(|_| job.array.is_none()),
         ),
         ("retries", (job.retry_count > 0).then_some(retries)),
+        ("exit code", job.exit_code.map(|code| code.to_string())),
+        (
+            "memory",
+            non_empty(&joined(asked.into_iter().chain(peak), ", ")),
+        ),
+        (
+            "state",
+            job.has_state
+                .then(|| "saved; another attempt would go on from it".to_owned()),
+        ),
         ("result", job.result.as_ref().map(shortened)),
         ("files", job.has_files.then(|| command("fetch"))),
         ("lost", (job.lost_files > 0).then_some(lost)),

@@ -15,7 +15,7 @@ use riftmesh_statemachine::reply::Reply;
 use riftmesh_userio::json::parse;
 use riftmesh_userio::text::{named_file, read_text};
 
-use super::task::submit::TaskArgs;
+use super::task::submit::{BUILT_IN, TaskArgs, TaskOptions};
 use crate::cli::Exit;
 use crate::cli::common::access::only_as_api_key;
 use crate::cli::common::order::{OrderArgs, order, outcome_text};
@@ -26,6 +26,7 @@ pub const EXAMPLES: &str = r#"Examples:
   riftmesh job submit --task resize --param width=800 --input photo.jpg --wait
   riftmesh job submit --task blur --input j41:out.png --keep 1d
   riftmesh job submit --task simulate --items seeds.jsonl --max-fails 10
+  riftmesh job submit --task reduce --input parts=j81: --memory 6GB
   riftmesh job submit --configuration hex8_2p --priority 200 --payload \
     '{"do":"selfplay","seed":7,"games":16,"simulations":16,"shape":"tiny"}'
   riftmesh job submit --configuration hex8_2p --payload @train.json --after j41,j42 --gives-way
@@ -43,6 +44,7 @@ Exit codes: 0 submitted, 1 refused or a file that cannot be read, 3 no node answ
 #[command(mut_arg("api_key", only_as_api_key))]
 #[command(mut_arg("configuration", |arg| arg.value_parser(parse_configuration).required_unless_present_any(["file", "task"])))]
 #[command(mut_arg("payload", |arg| arg.value_parser(OsStringValueParser::new().try_map(parse_payload)).required_unless_present_any(["file", "task"])))]
+#[command(mut_group("TaskOptions", |group| group.requires("task").conflicts_with_all(BUILT_IN)))]
 pub struct SubmitArgs {
     /// JSON file of jobs; `-` reads from stdin
     #[arg(long, value_name = "FILE", conflicts_with_all = options_of_one_job())]
@@ -56,6 +58,8 @@ pub struct SubmitArgs {
     order: OrderArgs,
     #[command(flatten)]
     task: TaskArgs,
+    #[command(flatten, next_help_heading = "Tasks")]
+    options: TaskOptions,
 }
 
 /// Returns the options that a file replaces. `--key` is not among them, because it may hold an API key.
@@ -87,7 +91,9 @@ fn read_payload(text: &OsStr) -> anyhow::Result<Payload> {
 pub fn run(mut args: SubmitArgs) -> anyhow::Result<Exit> {
     args.order.ask.access.take_key(&mut args.job.key)?;
     if args.task.task.is_some() {
-        return args.task.submit(args.job, args.gives_way, &args.order.ask);
+        return args
+            .task
+            .submit(args.options, args.job, args.gives_way, &args.order.ask);
     }
     if args.file.is_some() && args.job.key.is_some() {
         eprint_line(

@@ -30,7 +30,8 @@ pub const FETCH_EXAMPLES: &str = "\
 Examples:
   riftmesh job fetch j42 --out results
   riftmesh job fetch j42 out.png
-It waits until the job has ended. The files of an array's member 7 go to the subfolder 7.
+It waits until the job has ended, and also gets what a failed job has written.
+The files of an array's member 7 go to the subfolder 7.
 The same command goes on after an interruption, and skips the files that are there.
 Exit codes: 0 fetched, 1 the job has failed, or a different file is in the way, 3 no voter answered";
 
@@ -163,55 +164,99 @@ fn chosen(mut entries: Vec<FileInfo>, names: &[String]) -> anyhow::Result<Vec<Fi
     Ok(chosen)
 }
 
+/// What to download, and where to.
+pub struct FetchPlan<'a> {
+    pub kind: FolderKind,
+    /// Empty for all files.
+    pub names: &'a [String],
+    pub out: &'a Path,
+    pub may_replace: bool,
+}
+
+impl FetchPlan<'_> {
+    /// Downloads the files of a job, or of an array's members. Returns their paths and their size.
+    pub fn fetch(
+        &self,
+        client: &TaskClient,
+        id: TaskRef,
+        is_array: bool,
+    ) -> anyhow::Result<(Vec<PathBuf>, u64)> {
+        let mut folders = vec![(id, self.out.to_owned())];
+        if is_array {
+            let folder = |index: u64| self.out.join(index.to_string());
+            let member = |index| (TaskRef::new(id.id, Some(index)), folder(index));
+            folders = Vec::from_iter(members_with_files(client, id.id)?.into_iter().map(member));
+        }
+        let mut sources = Vec::new();
+        for (job, folder) in folders {
+            let entries = client.entries(job, self.kind)?;
+            sources.push((job, folder, chosen(entries.clone(), self.names)?, entries));
+        }
+        let all = || sources.iter().flat_map(|(_, _, wanted, _)| wanted);
+        if let Some(name) = self
+            .names
+            .iter()
+            .find(|name| !all().any(|file| is_asked_for(file, name)))
+        {
+            anyhow::bail!("{id} has no file {name:?}; `riftmesh job files {id}` lists them");
+        }
+        let bytes = all().map(|file| file.bytes).sum();
+        let (bar, mut paths) = (byte_bar(bytes)?, Vec::new());
+        for (job, folder, wanted, entries) in &sources {
+            let mut missing = BTreeSet::new();
+            for file in wanted {
+                let path = folder.join(&file.name);
+                if file.folder {
+                    let made = std::fs::create_dir_all(&path);
+                    made.with_context(|| format!("cannot make the folder {}", path.display()))?;
+                    continue;
+                } else if let Some(target) = &file.link {
+                    place_link(folder, &file.name, target, self.may_replace)?;
+                } else if is_there(&path, file, self.may_replace)? {
+                    bar.inc(file.bytes);
+                } else {
+                    missing.insert(&file.name);
+                }
+                paths.push(path);
+            }
+            let place = |file: &FileInfo| {
+                missing
+                    .contains(&file.name)
+                    .then(|| folder.join(&file.name))
+            };
+            let before = bar.position();
+            client.fetch_many(*job, self.kind, entries, place, &mut |have| {
+                bar.set_position(before + have)
+            })?;
+        }
+        Ok((paths, bytes))
+    }
+
+    pub fn summary(&self, paths: &[PathBuf], bytes: u64) -> String {
+        let (files, size) = (count(paths.len(), "file"), HumanBytes(bytes));
+        format!("{files}, {size}, in {}", self.out.display())
+    }
+}
+
 pub fn fetch(args: &FetchArgs) -> anyhow::Result<Exit> {
     let (client, id, kind) = (client(&args.job.ask), args.job.id, args.job.kind());
     let job = (kind == FolderKind::Output)
         .then(|| wait_for_end(&client, id))
         .transpose()?;
-    let mut folders = vec![(id, args.out.clone())];
-    if job.as_ref().is_some_and(|job| job.array.is_some()) {
-        let folder = |index: u64| args.out.join(index.to_string());
-        let member = |index| (TaskRef::new(id.id, Some(index)), folder(index));
-        folders = Vec::from_iter(members_with_files(&client, id.id)?.into_iter().map(member));
-    }
-    let mut wanted = Vec::new();
-    for (job, folder) in folders {
-        let entries = chosen(client.entries(job, kind)?, &args.names)?;
-        wanted.extend(entries.into_iter().map(|file| (job, folder.clone(), file)));
-    }
+    let is_array = job.as_ref().is_some_and(|job| job.array.is_some());
     let failed = job.filter(|job| job.status == TaskStatus::Error);
     if let Some(job) = &failed {
         let cause = last_line(job.error.as_deref().unwrap_or_default());
         eprint_line(&format!("error: {id} has failed: {cause}"));
     }
-    let mut names = args.names.iter();
-    let missing = names.find(|name| !wanted.iter().any(|(_, _, file)| is_asked_for(file, name)));
-    if let Some(name) = missing {
-        anyhow::bail!("{id} has no file {name:?}; `riftmesh job files {id}` lists them");
-    }
-    let bar = byte_bar(wanted.iter().map(|(_, _, file)| file.bytes).sum())?;
-    let mut bytes = 0;
-    for (job, folder, file) in &wanted {
-        let path = folder.join(&file.name);
-        if let Some(target) = &file.link {
-            place_link(folder, &file.name, target, args.force)?;
-        } else if file.folder {
-            let made = std::fs::create_dir_all(&path);
-            made.with_context(|| format!("cannot make the folder {}", path.display()))?;
-        } else if !is_there(&path, file, args.force)? {
-            client.fetch(*job, kind, file, &path, &mut |have| {
-                bar.set_position(bytes + have)
-            })?;
-        }
-        bytes += file.bytes;
-    }
-    wanted.retain(|(_, _, file)| !file.folder);
-    bar.finish_and_clear();
-    let paths = wanted
-        .iter()
-        .map(|(_, folder, file)| folder.join(&file.name).display().to_string());
-    let (files, size) = (count(wanted.len(), "file"), HumanBytes(bytes));
-    let line = format!("{files}, {size}, in {}", args.out.display());
-    print_done(&args.job.ask, &Vec::from_iter(paths), &line)?;
+    let plan = FetchPlan {
+        kind,
+        names: &args.names,
+        out: &args.out,
+        may_replace: args.force,
+    };
+    let (paths, bytes) = plan.fetch(&client, id, is_array)?;
+    let shown = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
+    print_done(&args.job.ask, &shown, &plan.summary(&paths, bytes))?;
     Ok(Exit::of(failed.is_none()))
 }

@@ -14,7 +14,7 @@ use riftmesh_base::JobId;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, print_done};
-use crate::output::{counting_bar, job_state};
+use crate::output::{counting_bar, job_state, non_empty};
 
 /// Options of the commands about one whole job or array.
 #[derive(Debug, Args)]
@@ -50,6 +50,15 @@ pub fn delete(DeleteArgs { ids, ask }: &DeleteArgs) -> anyhow::Result<Exit> {
 
 fn byte_bar(total: u64) -> anyhow::Result<ProgressBar> {
     counting_bar(total, "{bytes} of {total_bytes}, {bytes_per_sec}")
+}
+
+/// Says what keeps a job waiting, and what keeps the first few workers from it if none could run it.
+pub fn waiting_reasons(client: &TaskClient, id: JobId) -> Vec<String> {
+    let why = client.why(id).unwrap_or_default();
+    let is_stuck = why.workers.iter().all(|worker| !worker.can_run);
+    let workers = why.workers.iter().filter(|_| is_stuck).take(3);
+    let reasons = workers.map(|worker| format!("{}: {}", worker.node, worker.reason));
+    non_empty(&why.summary).into_iter().chain(reasons).collect()
 }
 
 /// Waits for the end of a job, with a bar once it takes a while.

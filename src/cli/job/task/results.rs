@@ -87,7 +87,7 @@ pub const LOGS_EXAMPLES: &str = "\
 Examples:
   riftmesh job logs j42 --follow
   riftmesh job logs j42.7          member 7 of an array
-A log is that of the last attempt. A long one keeps its first 256 KiB and its last 768 KiB.
+It has the latest attempts. Each keeps its first 256 KiB and its last 768 KiB.
 Exit codes: 0 shown, 1 there is no such task, 3 no voter answered";
 
 #[derive(Debug, Args)]
@@ -111,9 +111,6 @@ pub fn logs(args: &TaskLogsArgs) -> anyhow::Result<Exit> {
     };
     loop {
         let page = client.log(args.id, last.as_ref(), wait)?;
-        if last.is_some_and(|last| last.offset > 0 && last.attempt != page.attempt) {
-            eprint_line("--- another attempt ---");
-        }
         if args.ask.json {
             print_line(&serde_json::to_string(&page)?);
         } else {
