@@ -117,6 +117,7 @@ spec:
           livenessProbe: { httpGet: { path: /healthz, port: 7780 }, timeoutSeconds: 5 }
           resources:
             # The node takes its slots from the limit. With the CUDA image, add `nvidia.com/gpu: 1`.
+            # At the limit of memory the node is killed with its job, unless the kubelet has `singleProcessOOMKill`.
             limits: { cpu: "4", memory: 8Gi }
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           volumeMounts:

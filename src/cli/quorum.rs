@@ -1,6 +1,7 @@
 //! `quorum` and `leader`: show the voters, how many may fail, and which of them leads.
 
-use riftmesh_api::answers::{LeaderAnswer, QuorumAnswer};
+use riftmesh_api::answers::{LeaderAnswer, MemberAnswer, QuorumAnswer};
+use riftmesh_base::Role;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_check};
@@ -14,12 +15,34 @@ Examples:
 Exit codes: 0 all voters are up, 1 one is down, 2 no quorum, 3 no node answered";
 
 pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_check(args, "/v1/quorum", print_quorum, |quorum: &QuorumAnswer| {
+    let print = |quorum: &QuorumAnswer| {
+        print_quorum(quorum);
+        if quorum.confirmed {
+            print_standing_by(args, quorum);
+        }
+    };
+    ask_and_check(args, "/v1/quorum", print, |quorum: &QuorumAnswer| {
         if !quorum.confirmed {
             return Exit::NoQuorum;
         }
         Exit::of(quorum.voters.iter().all(|voter| voter.up != Some(false)))
     })
+}
+
+/// Names the nodes that have joined as voters and have no vote, whose join would otherwise look failed.
+fn print_standing_by(args: &AskArgs, quorum: &QuorumAnswer) {
+    let members = args
+        .client()
+        .get::<Vec<MemberAnswer>>("/v1/members?read=stale");
+    for member in members.map_or_default(|members| members.answer) {
+        let votes = quorum.voters.iter().any(|voter| voter.node == member.node);
+        if member.role == Some(Role::Voter) && member.state == "up" && !votes {
+            print_text(&format!(
+                "{} stands by, until the voters can grow to an odd number or one is lost",
+                member.name
+            ));
+        }
+    }
 }
 
 fn print_quorum(quorum: &QuorumAnswer) {

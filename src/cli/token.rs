@@ -288,7 +288,10 @@ pub fn invite(client: &ApiClient, dir: &Path, command: Invitation) -> anyhow::Re
     ));
     // Anything but a terminal may be a log.
     if !stdout().is_terminal() {
-        print_line("`riftmesh token create --role voter` prints the command for another voter");
+        print_line(&format!(
+            "This prints the command for another voter:\n  riftmesh token create --role voter --credential {}",
+            shlex::try_quote(&dir.to_string_lossy())?
+        ));
         return Ok(());
     }
     let create = |role, uses| {

@@ -15,6 +15,7 @@ use riftmesh_learning::net::checkpoint::read_manifest_bytes;
 use riftmesh_statemachine::models::ModelState;
 
 use crate::cli::Exit;
+use crate::cli::common::members::fetch_members;
 use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::order::{OrderArgs, order, outcome_text};
 use crate::cli::common::query::{
@@ -128,7 +129,9 @@ pub struct NamedModel {
 pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
     match command {
         ModelCommand::List { configuration, ask } => list(configuration.as_ref(), ask),
-        ModelCommand::Show(args) => ask_and_print(&args.ask, &model_path(&args.model), print_model),
+        ModelCommand::Show(args) => ask_and_print(&args.ask, &model_path(&args.model), |model| {
+            print_model(model, &args.ask)
+        }),
         ModelCommand::Lineage(NamedModel { model, ask }) => {
             ask_and_list(ask, &(model_path(model) + "/lineage"), print_models)
         }
@@ -220,7 +223,7 @@ fn decide(
     Ok(exit)
 }
 
-fn print_model(model: &ModelAnswer) {
+fn print_model(model: &ModelAnswer, ask: &AskArgs) {
     let entry = &model.entry;
     let (word, reason) = state(model);
     let opponent = match (model.opponent_number, entry.evidence.opponent) {
@@ -248,7 +251,12 @@ fn print_model(model: &ModelAnswer) {
         say("evidence", &format!("against {opponent}: {score}"));
     }
     say("manifest", &record.manifest.to_string());
-    say("holders", &joined(&entry.holders, ", "));
+    let members = fetch_members(ask).map_or_default(|members| members.answer);
+    let holders = entry.holders.iter().map(|node| {
+        let member = members.iter().find(|member| member.node == *node);
+        member.map_or_else(|| node.to_string(), |member| member.name.clone())
+    });
+    say("holders", &joined(holders, ", "));
 }
 
 fn list(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
