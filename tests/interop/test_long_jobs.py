@@ -135,6 +135,11 @@ def test_a_write_that_the_time_limit_cuts_short_does_not_replace_the_checkpoint(
     assert log_of(job) == "whole\n"
 
 
+def test_a_program_without_descriptors_answers_in_a_file(cluster):
+    assert shell(cluster, """printf '{"result": 5}' > messages.jsonl""").result(TIMEOUT_SECONDS) == 5
+    assert shell(cluster, "true").result(TIMEOUT_SECONDS) is None
+
+
 def test_thread_pools_get_the_slots_and_tasks_die_before_the_node(cluster):
     script = "echo $OMP_NUM_THREADS $OPENBLAS_NUM_THREADS $(cat /proc/self/oom_score_adj)"
     for options, expected in [

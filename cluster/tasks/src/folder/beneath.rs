@@ -34,7 +34,7 @@ fn split(path: &Path) -> io::Result<(&Path, &std::ffi::OsStr)> {
 }
 
 /// Opens a file for reading. It does not wait if a FIFO has taken the file's place.
-pub(super) fn open_file(base: &Path, path: &Path) -> io::Result<File> {
+pub(crate) fn open_file(base: &Path, path: &Path) -> io::Result<File> {
     let (folder, name) = split(path)?;
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let folder = open_folder(base, folder, false)?;

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use self::layout::{below, join};
 
+pub(crate) use self::beneath::open_file;
 pub use self::beneath::{create_file, create_link};
 pub use self::layout::{FolderLayout, link_target};
 pub use self::listing::FolderListing;

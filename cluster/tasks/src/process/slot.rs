@@ -14,6 +14,7 @@ use tokio::process::{Child, Command};
 
 use super::reaper::kill_session;
 use super::{Invocation, Launch, Order, Report, Workspace, line};
+use crate::folder::open_file;
 use crate::log::OpenLog;
 
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -285,6 +286,15 @@ impl ProgramSlot {
             self.received.extend(bytes)
         });
         self.received.push(b'\n');
+        // Some languages cannot write to a descriptor, and a socket has no path.
+        if let Ok(file) = open_file(
+            self.workspace.folder(),
+            &self.workspace.part("messages.jsonl"),
+        ) {
+            let mut start = io::Read::take(file, 2 * LINE_BYTES_MAX as u64);
+            io::copy(&mut start, &mut self.received).ok();
+            self.received.push(b'\n');
+        }
         while let Some(event) = self.take_received() {
             if let ProgramEvent::Ended(end) = event {
                 self.named.get_or_insert(end);

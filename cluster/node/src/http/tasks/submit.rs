@@ -171,6 +171,23 @@ impl TaskHandler {
         patience: Duration,
         store: impl FnOnce(&mut NewFiles) -> anyhow::Result<T> + Send + 'static,
     ) -> Result<T, AnswerError> {
+        let (raft, running) = (self.raft()?, self.blobs.running_nodes());
+        let own = raft.status().node;
+        let others =
+            raft.read(|_, state| {
+                let others = state
+                    .nodes()
+                    .filter(|it| !it.draining)
+                    .map(|it| it.record.id);
+                Vec::from_iter(others.filter(|node| {
+                    *node != own && (state.is_store(*node) || state.is_voter(*node))
+                }))
+            });
+        if !others.is_empty() && !others.iter().any(|node| running.contains(node)) {
+            return Err(unavailable(
+                "no other store is up to take a second copy; `riftmesh data risk` lists them",
+            ));
+        }
         let stored = self.blobs.new_files(store).await;
         let (value, files) = stored.map_err(|error| match MachineFault::of(&error) {
             Some(_) => unavailable(error),
