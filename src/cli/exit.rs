@@ -16,7 +16,7 @@ Exit codes:
   4   outcome unknown: it may have been done; the output says how to find out
   5   `node run --leave-when-idle` has left
   64  the command line is wrong
-  130 ended by a second Ctrl-C";
+  130 ended by Ctrl-C";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {

@@ -230,3 +230,9 @@ def test_it_says_which_flag_or_right_is_missing(tmp_path: Path, launcher: Launch
     launcher.start("rental", address, "node", "run", "--join", token, "--name", "rental", "--any-code", *place)
     wait_for("its offer", lambda: any(it.get("withheld", {}).get("tasks") for it in voter.ask("/v1/members")))
     assert "riftmesh node allow rental --tasks any-command" in desk.shell("true", code=1).stderr
+
+
+def test_keys_and_the_directories_of_nodes_are_not_sent(tmp_path):
+    desk = Desk(tmp_path, None)
+    desk.write(dict.fromkeys(["a.py", ".env", "lab.key", "up/cluster.credential", "n/riftmesh.node", "n/log"], ""))
+    assert desk.type("run", "--list").stdout == "a.py\n"

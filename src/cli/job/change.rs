@@ -179,8 +179,8 @@ fn change_with_members(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exi
     let client = task::client(ask);
     for member in members {
         let changed = match change {
-            JobChange::Retry => client.retry_member(member),
-            _ => client.cancel_member(member),
+            JobChange::Retry => client.retry(member),
+            _ => client.cancel(member),
         };
         let own = match changed {
             Ok(job) => print_done(ask, &job, &change.done(member))?,

@@ -88,16 +88,8 @@ mod tests {
         assert_eq!(token.authority.as_ref().unwrap().0[0].to_vec(), b"der");
         assert_eq!(token.to_text(), GOLDEN);
         assert!((0..GOLDEN.len()).all(|end| GOLDEN[..end].parse::<LoginToken>().is_err()));
-    }
-
-    #[test]
-    fn a_later_version_is_named() {
         let later = LOGIN_PREFIX.to_owned() + &BASE64URL_NOPAD.encode(&seal(MAGIC, 2, b""));
-        assert!(
-            later
-                .parse::<LoginToken>()
-                .unwrap_err()
-                .contains("version 2")
-        );
+        let error = later.parse::<LoginToken>().unwrap_err();
+        assert!(error.contains("version 2"), "{error}");
     }
 }

@@ -144,7 +144,9 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
         result,
         result_in_file,
         error,
-        exit_code: current.and_then(|it| it.exit_code),
+        exit_code: current
+            .and_then(|it| it.exit_code)
+            .filter(|_| phase != JobPhase::Cancelled),
         memory_mib: Some(spec.task_needs().memory_mib).filter(|mib| *mib > 0),
         peak_memory_mib: ending.and_then(peak),
         has_state: spec.setup.as_ref().is_some_and(|it| it.state.is_some()),

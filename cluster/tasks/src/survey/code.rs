@@ -37,18 +37,22 @@ pub(super) fn is_code(path: &Path) -> bool {
     ending.is_some_and(|(_, ending)| CODE.contains(&ending))
 }
 
-/// True for a key, a node's directory, a hidden name, and what fewer people may read than code of the mode `usual`.
+/// True for a node's directory, and for a file with the name of a key.
+pub fn is_secret(path: &Path, is_folder: bool) -> bool {
+    if is_folder {
+        return path.join(NODE_MARKER).exists();
+    }
+    SECRET.iter().any(|ending| name_of(path).ends_with(ending))
+}
+
+/// True for a secret, a hidden name, and what fewer people may read than code of the mode `usual`.
 fn is_suspect(path: &Path, metadata: &Metadata, usual: u32) -> bool {
     let readers = [0o004, 0o040].into_iter().find(|bit| usual & bit != 0);
     let is_private = readers.is_some_and(|bit| metadata.mode() & bit == 0);
-    let is_secret = if metadata.is_dir() {
-        path.join(NODE_MARKER).exists()
-    } else {
-        SECRET.iter().any(|ending| name_of(path).ends_with(ending))
-    };
     // What this user cannot read anyway needs no rule.
     let is_dotted = name_of(path).starts_with('.');
-    (is_private || is_secret || is_dotted) && access(path, Access::READ_OK).is_ok()
+    (is_private || is_secret(path, metadata.is_dir()) || is_dotted)
+        && access(path, Access::READ_OK).is_ok()
 }
 
 impl TaskSurvey {

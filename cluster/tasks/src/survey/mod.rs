@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::code::is_secret;
 use self::command::Needs;
 use crate::settings::TaskSettings;
 

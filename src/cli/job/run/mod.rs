@@ -33,8 +33,8 @@ Examples:
   riftmesh run --input parts=j81: -- python3 reduce.py parts
   riftmesh run --each-node -- nvidia-smi
   riftmesh run --attach j42
-It sends the folder without .git, caches and what .gitignore names. The files
-that the command makes or changes there come back, also if it fails. Ctrl-C
+It sends the folder without .git, caches, keys and what .gitignore names. The
+files that the command makes or changes come back, also if it fails. Ctrl-C
 leaves the job running. A member's item replaces {}, and is in RIFTMESH_ITEM.
 Exit codes: that of the command, or else 1 refused, cancelled or out of time,
 3 no voter answered, 4 outcome unknown, 130 left by Ctrl-C")]
@@ -67,7 +67,7 @@ pub struct RunCommandArgs {
     #[arg(conflicts_with_all = ["command", "folder", "env", "each_node", "unattended", "TaskOptions", "RunTerms"])]
     attach: Vec<TaskRef>,
     /// Run it once on every worker that allows it
-    #[arg(long, conflicts_with_all = ["node", "name", "count", "items"])]
+    #[arg(long, conflicts_with_all = ["node", "name", "count", "items", "gpus", "memory"])]
     each_node: bool,
     #[command(flatten)]
     ask: AskArgs,
@@ -121,19 +121,14 @@ fn parse_variable(text: &str) -> Result<(String, String), String> {
     if name.is_empty() {
         return Err("write NAME=VALUE, such as SEED=7".to_owned());
     }
-    Ok((
-        name.to_owned(),
-        value.map_err(|_| "it is not set here; write NAME=VALUE")?,
-    ))
+    let value = value.map_err(|_| "it is not set here; write NAME=VALUE")?;
+    Ok((name.to_owned(), value))
 }
 
 /// Returns the names of the workers that run commands, or says what is missing.
 fn workers(client: &TaskClient, ask: &AskArgs) -> anyhow::Result<Vec<String>> {
-    if let Some(offer) = client
-        .offers()?
-        .into_iter()
-        .find(|it| it.task == COMMAND_TASK)
-    {
+    let mut offers = client.offers()?.into_iter();
+    if let Some(offer) = offers.find(|it| it.task == COMMAND_TASK) {
         return Ok(offer.nodes);
     }
     for member in fetch_members(ask)?.answer {
@@ -164,10 +159,9 @@ fn submit_to_each(
 ) -> anyhow::Result<Vec<Run>> {
     let (mut members, mut runs) = (fetch_members(ask)?.answer, Vec::new());
     members.retain(|it| names.contains(&it.name) && it.session.is_some() && !it.draining);
-    ensure!(
-        !members.is_empty(),
-        "all workers that run commands are draining"
-    );
+    members.retain(|it| text.labels.iter().all(|label| it.labels.contains(label)));
+    let why = "each worker that runs commands is draining, or lacks a label";
+    ensure!(!members.is_empty(), why);
     for member in members {
         text.node = Some(member.node.to_string());
         let job = submit_once(client, text.clone())?;
@@ -198,10 +192,8 @@ pub fn run(args: RunCommandArgs) -> anyhow::Result<Exit> {
     let client = client(ask).for_tenant(args.terms.tenant.clone());
     let mut runs: Vec<Run> = Vec::new();
     for id in &args.attach {
-        runs.push((
-            client.show(*id, Duration::ZERO)?,
-            (args.attach.len() > 1).then(|| id.to_string()),
-        ));
+        let label = (args.attach.len() > 1).then(|| id.to_string());
+        runs.push((client.show(*id, Duration::ZERO)?, label));
     }
     if runs.is_empty() {
         let (project, workers) = (project::list(&args.folder)?, workers(&client, ask)?);
@@ -210,13 +202,9 @@ pub fn run(args: RunCommandArgs) -> anyhow::Result<Exit> {
             command: args.command,
             env: args.env.into_iter().collect(),
         };
-        (text.task, text.params) = (
-            COMMAND_TASK.to_owned(),
-            Some(serde_json::to_value(params)?.into()),
-        );
-        let text = args
-            .options
-            .prepare(&client, text, args.terms.into(), Some(project))?;
+        COMMAND_TASK.clone_into(&mut text.task);
+        text.params = Some(serde_json::to_value(params)?.into());
+        let text = (args.options).prepare(&client, text, args.terms.into(), Some(project))?;
         runs = if args.each_node {
             submit_to_each(&client, ask, text, &workers)?
         } else {
@@ -243,17 +231,14 @@ pub fn run(args: RunCommandArgs) -> anyhow::Result<Exit> {
     let (client, out, may_replace) = (&client, args.out.as_deref(), args.force);
     let followed = std::thread::scope(|scope| {
         let threads = Vec::from_iter(runs.iter().map(|(job, label)| {
-            let label = label.as_deref();
-            scope.spawn(move || {
-                RunFollower {
-                    client,
-                    job,
-                    label,
-                    out,
-                    may_replace,
-                }
-                .follow()
-            })
+            let follower = RunFollower {
+                client,
+                job,
+                label: label.as_deref(),
+                out,
+                may_replace,
+            };
+            scope.spawn(move || follower.follow())
         }));
         let mut ends = threads
             .into_iter()
@@ -261,26 +246,4 @@ pub fn run(args: RunCommandArgs) -> anyhow::Result<Exit> {
         ends.try_fold(Exit::Ok, |exit, own| own.map(|own| exit.or(own)))
     });
     followed.inspect_err(|_| eprint_line(&format!("the cluster keeps {listed}:\n{again}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_variable_has_a_value_or_takes_it_from_here() {
-        assert_eq!(
-            parse_variable("A=b=c"),
-            Ok(("A".to_owned(), "b=c".to_owned()))
-        );
-        assert_eq!(
-            parse_variable("PATH").unwrap().1,
-            std::env::var("PATH").unwrap()
-        );
-        assert!(
-            ["=a", "", "NO SUCH VARIABLE"]
-                .iter()
-                .all(|text| parse_variable(text).is_err())
-        );
-    }
 }

@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use ignore::{DirEntry, WalkBuilder};
 use riftmesh_tasks::folder::{FILES_MAX, FolderListing, check_name, link_target};
 use riftmesh_tasks::process::project::is_cache;
+use riftmesh_tasks::survey::is_secret;
 
 /// The folder that has a subfolder for the results of each run.
 pub const RESULTS: &str = "riftmesh-results";
@@ -22,11 +23,11 @@ pub fn list(folder: &Path) -> anyhow::Result<(PathBuf, FolderListing)> {
 }
 
 fn is_sent(entry: &DirEntry) -> bool {
-    let is_linked = entry.path_is_symlink();
-    let may_be_folder = is_linked || entry.file_type().is_some_and(|kind| kind.is_dir());
-    entry.file_name() != ".git"
-        && entry.file_name() != RESULTS
-        && !(may_be_folder && is_cache(entry.path()))
+    let (name, path, is_folder) = (entry.file_name(), entry.path(), entry.path().is_dir());
+    !(name == ".git"
+        || name == RESULTS
+        || is_secret(path, is_folder)
+        || (is_folder && is_cache(path)))
 }
 
 /// Adds the contents of the real folder `top` below the name `prefix`.
@@ -49,12 +50,8 @@ fn add(listing: &mut FolderListing, prefix: &Path, top: &Path) -> anyhow::Result
         let entry = entry.context("cannot list the folder")?;
         let own = entry.path().strip_prefix(top)?;
         let added = add_entry(listing, &prefix.join(own), own, &entry);
-        added.with_context(|| {
-            format!(
-                "cannot send {}, which .gitignore could leave out",
-                own.display()
-            )
-        })?;
+        let own = own.display();
+        added.with_context(|| format!("cannot send {own}, which .gitignore could leave out"))?;
         let layout = &listing.layout;
         ensure!(
             listing.files.len() + layout.links.len() + layout.folders.len() <= FILES_MAX,
@@ -73,28 +70,22 @@ fn add_entry(
 ) -> anyhow::Result<()> {
     let text = name.to_str().context("its name is not UTF-8")?;
     check_name(text)?;
+    if name.ends_with(".gitignore") {
+        // The walk takes rules that it cannot read for none.
+        std::fs::File::open(entry.path())?;
+    }
     let (mut path, mut metadata) = (entry.path().to_owned(), entry.metadata()?);
     if metadata.is_symlink() {
         let target = path.read_link()?;
-        match target
-            .to_str()
-            .filter(|it| link_target(&own.to_string_lossy(), it).is_ok())
-        {
-            Some(target) => drop(
-                listing
-                    .layout
-                    .links
-                    .insert(text.to_owned(), target.to_owned()),
-            ),
+        let stays = |target: &&str| link_target(&own.to_string_lossy(), target).is_ok();
+        if let Some(target) = target.to_str().filter(stays) {
+            listing.layout.links.insert(text.into(), target.into());
+        } else {
             // As with `--input`, any other link stands for what it leads to.
-            None => {
-                path = path.canonicalize()?;
-                ensure!(
-                    !entry.path().starts_with(&path),
-                    "it links to a folder that contains it"
-                );
-                metadata = path.metadata()?;
-            }
+            path = path.canonicalize()?;
+            let is_circle = entry.path().starts_with(&path);
+            ensure!(!is_circle, "it links to a folder that contains it");
+            metadata = path.metadata()?;
         }
     }
     if metadata.is_dir() {

@@ -127,33 +127,26 @@ impl TaskClient {
         Ok(page)
     }
 
-    /// Cancels a job or an array.
-    pub fn cancel(&self, id: JobId) -> Result<TaskJob, AskError> {
-        self.change(id.into(), "cancel")
+    /// Cancels a job, an array or a member.
+    pub fn cancel(&self, job: impl Into<TaskRef>) -> Result<TaskJob, AskError> {
+        self.change(job.into(), "cancel")
     }
 
-    /// Runs a failed job again, or the failed members of an array.
-    pub fn retry(&self, id: JobId) -> Result<TaskJob, AskError> {
-        self.change(id.into(), "retry")
-    }
-
-    /// Cancels one member of an array.
-    pub fn cancel_member(&self, member: TaskRef) -> Result<TaskJob, AskError> {
-        self.change(member, "cancel")
-    }
-
-    /// Runs one failed member of an array again.
-    pub fn retry_member(&self, member: TaskRef) -> Result<TaskJob, AskError> {
-        self.change(member, "retry")
+    /// Runs a failed job or member again, or the failed members of an array.
+    pub fn retry(&self, job: impl Into<TaskRef>) -> Result<TaskJob, AskError> {
+        self.change(job.into(), "retry")
     }
 
     fn change(&self, job: TaskRef, verb: &str) -> Result<TaskJob, AskError> {
-        let (path, query) = (
-            format!("/v1/tasks/{}/{verb}", job.id),
-            json!({"index": job.index}),
-        );
-        let once = json!({"client": rand::random::<u64>()});
-        self.post(&url(&path, query, Duration::ZERO), &once, Duration::ZERO)
+        let mut body = json!({"client": rand::random::<u64>()});
+        if let Some(index) = job.index {
+            body["index"] = index.into();
+        }
+        self.post(
+            &format!("/v1/tasks/{}/{verb}", job.id),
+            &body,
+            Duration::ZERO,
+        )
     }
 
     /// Deletes a job or an array that has ended, with its results and files.

@@ -1,17 +1,15 @@
 //! Uploads and downloads of any size. They are checked by SHA-256, and go on from where they broke.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufRead, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
-use riftmesh_base::mutex::Mutex;
 use riftmesh_statemachine::bounds::FOLDER_PARTS_MAX;
 use riftmesh_userio::path::folder_of;
 use serde_json::json;
@@ -27,11 +25,12 @@ const CHUNK_BYTES: u64 = 256 << 10;
 const CHUNKS_AHEAD: usize = 16;
 /// From this size on, a file shares no piece and no request with others.
 const LARGE_BYTES: u64 = 1 << 20;
-const PIECES_AT_ONCE: usize = 8;
-/// The usual limit of a piece, which bounds the memory of those that are under way.
+/// The most pieces under way, which together have at most [`UPLOAD_BYTES_MAX`]. A voter takes eight.
+const PIECES_AT_ONCE: usize = 6;
+/// The usual limit of a piece. One is read and hashed while two are under way.
 const PIECE_BYTES: usize = UPLOAD_BYTES_MAX / 2;
 /// The deadline of one piece, which a line of 250 kbit/s can meet for all that are under way.
-const PIECE_DEADLINE: Duration = Duration::from_secs(600 * PIECES_AT_ONCE as u64);
+const PIECE_DEADLINE: Duration = Duration::from_secs(600);
 /// A folder's small files form at most about this many groups, because asking for each costs a commit.
 const GROUPS: usize = 32;
 
@@ -50,7 +49,8 @@ fn borders(files: &[(&str, u64)]) -> (Vec<bool>, usize) {
         files.iter().map(|it| it.1).sum::<u64>(),
     );
     let most = ends.iter().filter(|end| **end).count() as u64 + bytes / PIECE_BYTES as u64 + 1;
-    if most > FOLDER_PARTS_MAX as u64 {
+    // A worker joins this folder with other inputs, under the same limit.
+    if most > FOLDER_PARTS_MAX as u64 / 4 {
         return (vec![false; files.len()], UPLOAD_BYTES_MAX);
     }
     (ends, PIECE_BYTES)
@@ -62,9 +62,7 @@ struct PieceSender<'scope, 'env> {
     scope: &'scope Scope<'scope, 'env>,
     piece: Vec<u8>,
     piece_max: usize,
-    under_way: VecDeque<ScopedJoinHandle<'scope, Result<Checksum, AskError>>>,
-    /// Equal pieces travel only once.
-    seen: Arc<Mutex<BTreeSet<Checksum>>>,
+    under_way: VecDeque<(usize, ScopedJoinHandle<'scope, Result<Checksum, AskError>>)>,
     sent: Vec<Checksum>,
 }
 
@@ -76,7 +74,6 @@ impl<'scope, 'env> PieceSender<'scope, 'env> {
             piece: Vec::new(),
             piece_max,
             under_way: VecDeque::new(),
-            seen: Arc::default(),
             sent: Vec::new(),
         }
     }
@@ -106,23 +103,22 @@ impl<'scope, 'env> PieceSender<'scope, 'env> {
         if self.piece.is_empty() {
             return Ok(());
         }
-        self.settle(PIECES_AT_ONCE - 1)?;
-        let (client, seen) = (self.client, Arc::clone(&self.seen));
-        let piece = std::mem::take(&mut self.piece);
-        self.under_way.push_back(self.scope.spawn(move || {
+        let (client, piece) = (self.client, std::mem::take(&mut self.piece));
+        let bytes = piece.len();
+        self.settle(PIECES_AT_ONCE - 1, UPLOAD_BYTES_MAX - bytes)?;
+        let sending = self.scope.spawn(move || {
             let sha256 = Checksum::of(&piece);
-            if seen.lock().insert(sha256) {
-                client.send_piece(sha256, &piece)?;
-            }
-            Ok(sha256)
-        }));
+            client.send_piece(sha256, &piece).map(|()| sha256)
+        });
+        self.under_way.push_back((bytes, sending));
         Ok(())
     }
 
-    /// Waits until at most `left` pieces are under way.
-    fn settle(&mut self, left: usize) -> Result<(), AskError> {
-        while self.under_way.len() > left
-            && let Some(oldest) = self.under_way.pop_front()
+    /// Waits until at most so many pieces and bytes are under way.
+    fn settle(&mut self, pieces: usize, bytes: usize) -> Result<(), AskError> {
+        while (self.under_way.len() > pieces
+            || self.under_way.iter().map(|it| it.0).sum::<usize>() > bytes)
+            && let Some((_, oldest)) = self.under_way.pop_front()
         {
             self.sent.push(outcome(oldest)?);
         }
@@ -131,7 +127,7 @@ impl<'scope, 'env> PieceSender<'scope, 'env> {
 
     fn finish(mut self) -> Result<Vec<Checksum>, AskError> {
         self.cut()?;
-        self.settle(0)?;
+        self.settle(0, 0)?;
         Ok(self.sent)
     }
 }

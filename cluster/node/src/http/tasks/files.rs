@@ -191,7 +191,7 @@ fn listed(
     })
 }
 
-fn entries(manifest: &FolderManifest, has_all: bool) -> Vec<FileInfo> {
+pub(super) fn entries(manifest: &FolderManifest, has_all: bool) -> Vec<FileInfo> {
     let entry = |name: &String, file: Option<&FolderFile>| {
         let mut info = FileInfo::default();
         info.name.clone_from(name);

@@ -45,13 +45,6 @@ const EVENTS_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Member {
-    /// The index of one member of an array.
-    index: Option<u64>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 struct Shown {
     /// The index of one member of an array.
     index: Option<u64>,
@@ -73,17 +66,19 @@ struct Cursor {
 struct TaskChange {
     /// A random number that makes the request safe to repeat.
     client: Option<u64>,
+    /// The index of the only member to cancel or retry.
+    index: Option<u64>,
 }
 
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     let api = RouteMaker(Arc::clone(handler));
-    let cancel = |node, viewer, id, member, body| {
+    let cancel = |node, viewer, id, body| {
         let of_member = |array, index| TaskVerb::CancelMember { array, index };
-        change(node, viewer, id, member, body, Order::CancelJob, of_member)
+        change(node, viewer, id, body, Order::CancelJob, of_member)
     };
-    let retry = |node, viewer, id, member, body| {
+    let retry = |node, viewer, id, body| {
         let of_member = |array, index| TaskVerb::RetryMember { array, index };
-        change(node, viewer, id, member, body, Order::RetryJob, of_member)
+        change(node, viewer, id, body, Order::RetryJob, of_member)
     };
     vec![
         api.get("/v1/tasks", Read, list)
@@ -112,12 +107,10 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
             .answers::<Envelope<WhyAnswer>>(),
         api.post("/v1/tasks/{id}/cancel", Submit, cancel)
             .summary("Cancels a task, an array or a member.")
-            .query::<Member>()
             .body::<TaskChange>()
             .answers::<Envelope<TaskJob>>(),
         api.post("/v1/tasks/{id}/retry", Submit, retry)
             .summary("Runs a failed task or member again, or an array's failed members.")
-            .query::<Member>()
             .body::<TaskChange>()
             .answers::<Envelope<TaskJob>>(),
         api.post("/v1/tasks/{id}/delete", Submit, delete)
@@ -293,18 +286,15 @@ async fn change(
     Extract(node): Handler,
     viewer: Viewer,
     Path(id): Path<JobId>,
-    Query(Member { index }): Query<Member>,
     Json(body): Json<TaskChange>,
     order: fn(JobId) -> Order,
     of_member: fn(JobId, u32) -> TaskVerb,
 ) -> Answer<TaskJob> {
     let order = order(id);
-    if let Some(member) = check_index(viewer.find(&node.confirmed().await?, id)?, index)? {
+    if let Some(member) = check_index(viewer.find(&node.confirmed().await?, id)?, body.index)? {
         node.propose(Body::Task(of_member(id, member))).await?;
-        let (state, job) = (
-            node.raft()?.read(|_, state| state.clone()),
-            TaskRef::new(id, index),
-        );
+        let state = node.raft()?.read(|_, state| state.clone());
+        let job = TaskRef::new(id, body.index);
         return node.described(&viewer, &state, job, 0).await;
     }
     let number = |client| Seed(client).derive(&format!("{order:?}"), 0).0;
@@ -321,8 +311,11 @@ async fn delete(
     Extract(node): Handler,
     viewer: Viewer,
     Path(id): Path<JobId>,
-    _: Json<TaskChange>,
+    Json(body): Json<TaskChange>,
 ) -> Answer<JobId> {
+    if body.index.is_some() {
+        return Err(invalid("a member cannot be deleted; delete its array"));
+    }
     viewer.find(&node.confirmed().await?, id)?;
     node.propose(Body::Task(TaskVerb::Delete { job: id }))
         .await?;

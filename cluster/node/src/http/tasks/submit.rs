@@ -24,7 +24,7 @@ use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{Route, RouteMaker};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::job::{DeviceNeed, JobOwner, StoredJob, Work, WorkSpec};
+use riftmesh_statemachine::job::{DeviceNeed, JobOwner, Work, WorkSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::abilities::{RECIPES_LABEL, node_label};
 use riftmesh_statemachine::submission::{JobOption, NewTask};
@@ -41,6 +41,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::task::spawn_blocking;
 
+use super::files::entries;
 use super::text::{CheckedText, ItemLines};
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::files::NewFiles;
@@ -440,25 +441,27 @@ fn new_task(state: &State, text: &TaskText, mut setup: TaskSetup) -> Result<NewT
     })
 }
 
-/// True if two submissions would compute the same, and as often.
-fn is_same_work(known: &StoredJob, new: &NewTask) -> bool {
-    let work = |spec: &WorkSpec| {
-        let inputs = spec.setup.iter().flat_map(|setup| setup.inputs.clone());
-        let inputs = inputs.map(|it| {
-            let member = it.part.filter(|part| *part != ArrayPart::Whole);
-            (
-                it.folder.filter(|_| it.from.is_none()),
-                it.from,
-                member,
-                it.path,
-                it.into,
-            )
-        });
-        let array = spec.array().map(|array| (array.count, array.items));
+/// True for a job that has just been submitted, whose files then need not be read.
+fn is_identical(one: &WorkSpec, other: &WorkSpec) -> bool {
+    (&one.task, &one.payload, &one.setup) == (&other.task, &other.payload, &other.setup)
+}
+
+impl TaskHandler {
+    /// Returns what a job computes. It has the files by their contents, because clients cut them into other pieces.
+    async fn work_of(&self, spec: &WorkSpec) -> Result<impl PartialEq + use<>, AnswerError> {
+        let (array, mut sources, mut files) = (spec.array(), Vec::new(), Vec::new());
+        let mut folders = Vec::from_iter(array.and_then(|array| array.items));
+        for input in spec.setup.iter().flat_map(|setup| setup.inputs.clone()) {
+            let member = input.part.filter(|part| *part != ArrayPart::Whole);
+            folders.extend(input.folder.filter(|_| input.from.is_none()));
+            sources.push((input.from, member, input.path, input.into));
+        }
+        for folder in folders {
+            files.push(entries(&*self.manifest(folder).await?, true));
+        }
         let call = (spec.task.clone(), spec.payload.clone());
-        (call, Vec::from_iter(inputs), array)
-    };
-    work(&known.spec) == work(&new.spec) && known.terms.every == new.terms.every
+        Ok((call, sources, files, array.map(|array| array.count)))
+    }
 }
 
 async fn submit(
@@ -478,9 +481,7 @@ async fn submit(
     if text.node.is_some() || !text.input_from.is_empty() {
         node.confirmed().await?;
     }
-    let mut task = node
-        .raft()?
-        .read(|_, state| new_task(state, &text, setup))?;
+    let mut task = (node.raft()?).read(|_, state| new_task(state, &text, setup))?;
     if let Some(delay) = text.delay {
         let now = node.confirmed().await?.now() + node.raft()?.time_since_entry().into();
         task.spec.not_before = now + delay.into();
@@ -518,11 +519,13 @@ async fn submit(
         Reply::Submitted { jobs } if !jobs.is_empty() => jobs[0],
         other => return Err(AnswerError::Unknown(format!("unexpected answer {other}")).into()),
     };
-    if node.raft()?.read(|_, state| {
-        // A job that has just ended may have handed its name and its period on to its successor.
-        let job = state.job_record(id);
-        job.is_some_and(|job| job.spec.unique_key.is_some() && !is_same_work(job, &task))
-    }) {
+    // A job that has just ended may have handed its name and its period on to its successor.
+    let known = node.raft()?.read(|_, state| state.job_record(id).cloned());
+    if let Some(known) = known.filter(|job| job.spec.unique_key.is_some())
+        && (known.terms.every != task.terms.every
+            || (!is_identical(&known.spec, &task.spec)
+                && node.work_of(&known.spec).await? != node.work_of(&task.spec).await?))
+    {
         let why = format!(
             "{id} has this name, but another task, parameters, files or period; choose another name, or delete {id}"
         );
