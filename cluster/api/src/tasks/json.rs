@@ -24,7 +24,8 @@ impl JsonText {
 impl<'de> Deserialize<'de> for JsonText {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let raw = Box::<RawValue>::deserialize(from)?;
-        if !raw.get().contains(['\n', '\r']) {
+        // A search for one character is many times as fast as one for either.
+        if !raw.get().contains('\n') && !raw.get().contains('\r') {
             return Ok(Self(raw));
         }
         // Inside a string, a line break is always escaped.

@@ -23,6 +23,10 @@ pub const NESTING_MAX: usize = 100;
 /// # Errors
 /// Returns the limit in a sentence about `subject`.
 pub fn check_nesting(subject: &str, json: &str) -> Result<(), String> {
+    let mut openings = json.matches('[').chain(json.matches('{'));
+    if openings.nth(NESTING_MAX).is_none() {
+        return Ok(());
+    }
     let (mut depth, mut is_text, mut bytes) = (0_usize, false, json.bytes());
     while let Some(byte) = bytes.next() {
         match (is_text, byte) {

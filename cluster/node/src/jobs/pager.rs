@@ -18,7 +18,7 @@ use crate::runtime::background::whenever_leading;
 const INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The estimated size of a full page. A running array keeps as much again in the state, for the clients that follow it.
-const PAGE_BYTES: u64 = 1 << 20;
+const PAGE_BYTES: u64 = 2 << 20;
 /// The results of all arrays in the state, beyond which pages are stored before they are full.
 const TOTAL_BYTES_MAX: u64 = 8 << 20;
 

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use riftmesh_base::{FencingToken, JobId, SessionId};
-use riftmesh_statemachine::bounds::EXCHANGE_BYTES;
+use riftmesh_statemachine::bounds::{EXCHANGE_BYTES, RESULT_BYTES_MAX};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::form;
 use riftmesh_statemachine::reply::Refusal;
-use riftmesh_statemachine::task::{TaskEnding, TaskVerb};
+use riftmesh_statemachine::task::{TaskEnding, TaskResult, TaskVerb};
 use tokio::time::Instant;
 
 use super::grant::failure;
@@ -99,7 +99,13 @@ impl Endings {
         let (mut bodies, mut bytes) = (Vec::new(), 0);
         for ending in self.queue.iter().take(ENDINGS_MAX) {
             bodies.push(ending.body.clone());
-            bytes += form::encode(&ending.body).len();
+            bytes += match ending.of_task().map(|ending| &ending.result) {
+                // These extend the call's timeout, and each call costs a commit.
+                Some(TaskResult::Done(json)) if json.len() > RESULT_BYTES_MAX => {
+                    RESULT_BYTES_MAX + json.len() / 4
+                }
+                _ => form::encode(&ending.body).len(),
+            };
             if bytes >= EXCHANGE_BYTES {
                 break;
             }
@@ -148,7 +154,6 @@ mod tests {
     use std::assert_matches;
 
     use riftmesh_base::BlobHash;
-    use riftmesh_statemachine::task::TaskResult;
 
     use super::*;
 

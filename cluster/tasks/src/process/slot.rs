@@ -245,7 +245,10 @@ impl ProgramSlot {
     /// Parses the whole lines from the channel, up to the first that is news.
     fn take_received(&mut self) -> Option<ProgramEvent> {
         loop {
-            let newline = self.received.iter().position(|byte| *byte == b'\n');
+            let length = io::BufRead::skip_until(&mut &self.received[..], b'\n').ok()?;
+            let newline = length
+                .checked_sub(1)
+                .filter(|last| self.received[*last] == b'\n');
             let end =
                 newline.or((self.received.len() > LINE_BYTES_MAX).then_some(LINE_BYTES_MAX))?;
             let event = parse_message(&self.received[..=end]).unwrap_or_else(|error| {

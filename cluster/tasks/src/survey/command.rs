@@ -70,14 +70,21 @@ impl Needs {
             search: task.env.get("PATH").cloned().unwrap_or_default(),
             ..Self::default()
         };
+        // Python's worker knows which files it has imported, and leaves when one of those changes.
+        let minds_code = task.warm && !task.command.windows(2).any(|it| it == ["-m", "riftmesh"]);
+        if !minds_code && !task.is_confined() {
+            needs
+                .programs
+                .extend(task.command.first().map(PathBuf::from));
+            return needs;
+        }
         needs.command(&task.command);
         for (name, value) in &task.env {
             for path in std::env::split_paths(value).filter(|path| path.is_absolute()) {
                 needs.variable(name, &path);
             }
         }
-        // Python's worker knows which files it has imported, and leaves when one of those changes.
-        if task.command.windows(2).any(|it| it == ["-m", "riftmesh"]) || !task.warm {
+        if !minds_code {
             needs.code.clear();
         }
         needs
