@@ -3,6 +3,7 @@
 mod follow;
 mod project;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use riftmesh_api::tasks::{TaskJob, TaskRef, TaskText};
 use riftmesh_base::JobId;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_tasks::process::project::{COMMAND_TASK, CommandParams};
+use serde_json::json;
 
 use self::follow::RunFollower;
 use super::task::client;
@@ -178,13 +180,14 @@ pub fn run(args: RunCommandArgs) -> anyhow::Result<Exit> {
     let ask = &args.ask;
     if args.list {
         let (_, listing) = project::list(&args.folder)?;
-        let files = listing.files.into_iter().map(|(name, _)| name);
-        let mut names = Vec::from_iter(files.chain(listing.layout.links.into_keys()));
-        names.sort();
+        let (files, layout) = (BTreeMap::from_iter(listing.files), listing.layout);
+        let names = BTreeSet::from_iter(files.keys().chain(layout.links.keys()));
+        let files_json = serde_json::to_value(&files)?;
+        let all = json!({"files": files_json, "links": layout.links, "folders": layout.folders});
         if names.is_empty() && !ask.json {
             return Ok(Exit::Ok);
         }
-        return print_done(ask, &names, &names.join("\n"));
+        return print_done(ask, &all, &joined(names, "\n"));
     }
     if let Some(out) = args.out.as_ref().filter(|out| out.exists()) {
         ensure!(out.is_dir(), "--out: {} is no folder", out.display());
