@@ -4,8 +4,9 @@ cluster = riftmesh.Cluster("https://node-a:7443", key)
 print(cluster.submit("resize", {"width": 800}, files=["photo.jpg"]).result())
 """
 
+from ._options import Options
 from .array import Array
-from .cluster import Cluster, Options
+from .cluster import Cluster
 from .errors import InTheWay, Refused, RiftmeshError, TaskError, Unavailable
 from .job import Job
 from .node import local

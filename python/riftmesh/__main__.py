@@ -4,6 +4,7 @@ The command of a [task.NAME] table. A SOURCE is a file or a module with @task fu
 ComputeModule of cl_ml_tools. The task `python` needs none. --list prints the tasks' names.
 """
 
+import functools
 import importlib
 import importlib.util
 import io
@@ -51,7 +52,7 @@ def main(arguments: list[str]) -> str | None:
     if name is None or "--list" in arguments:
         print("\ntasks:", *TASKS)
         return None
-    function = TASKS.get(name, functions.run if name == functions.TASK else None)
+    function = TASKS.get(name, functools.partial(functions.run, sources) if name == functions.TASK else None)
     if function is None:
         return f"there is no @task({name!r}) in {' '.join(arguments)}; there are: {', '.join(TASKS) or 'none'}"
     serve(function, sources)

@@ -2,7 +2,7 @@
 
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
@@ -20,7 +20,8 @@ class EmptyFolder:
     """A folder that no other name implies."""
 
 
-Entry = Path | bytes | Link | EmptyFolder
+# Text is the path of a file, and bytes are its contents.
+Entry = str | bytes | Link | EmptyFolder
 
 
 def stays_inside(name: str, target: str) -> bool:
@@ -30,32 +31,39 @@ def stays_inside(name: str, target: str) -> bool:
     return up <= name.count("/") and not {"", ".", ".."} & set(parts[up:])
 
 
-def entries(name: str, path: Path) -> Iterator[tuple[str, Entry]]:
+def entries(name: str, path: str) -> Iterator[tuple[str, Entry]]:
     """Yields a file, or all in a folder in a fixed order. A link that leaves it stands for what it leads to."""
-    top = Path(os.path.realpath(path)) if path.is_dir() else path
+    prefix = str(PurePosixPath(name))
+    return _visit("" if prefix == "." else prefix, os.path.realpath(path), "", is_deep=True)
 
-    def visit(own: PurePosixPath) -> Iterator[tuple[str, Entry]]:
-        place, whole = top / own, str(name / own)
-        if own.parts and place.is_symlink():
-            if stays_inside(str(own), target := os.readlink(place)):
-                yield whole, Link(target)
-            elif (real := Path(os.path.realpath(place, strict=True))).is_relative_to(top):
-                yield whole, Link(os.path.relpath(real, place.parent))
-            elif place.is_relative_to(real):
-                raise Refused(f"{whole!r} is a link to a folder that contains it", 400)
-            else:
-                yield from entries(whole, real)
-        elif stat.S_ISREG(mode := place.stat().st_mode):
-            yield whole, place
-        elif not stat.S_ISDIR(mode):
-            raise Refused(f"{whole!r} is a FIFO, a socket or a device; only files, folders and links can be sent", 400)
-        elif inner := sorted(os.listdir(place)):
-            for part in inner:
-                yield from visit(own / part)
-        elif whole != ".":
-            yield whole, EmptyFolder()
 
-    return visit(PurePosixPath())
+def chosen_entries(top: str, names: Iterable[str]) -> Iterator[tuple[str, Entry]]:
+    """Yields just these entries of a folder, unless they have gone since they were listed."""
+    for name in names:
+        if os.path.lexists(os.path.join(top, name)):
+            yield from _visit("", top, name, is_deep=False)
+
+
+def _visit(prefix: str, top: str, own: str, is_deep: bool) -> Iterator[tuple[str, Entry]]:
+    place, whole = f"{top}/{own}" if own else top, f"{prefix}/{own}" if prefix and own else prefix or own
+    if stat.S_ISLNK(mode := os.lstat(place).st_mode):
+        if stays_inside(own, target := os.readlink(place)):
+            yield whole, Link(target)
+        elif (real := Path(os.path.realpath(place, strict=True))).is_relative_to(top):
+            yield whole, Link(os.path.relpath(real, os.path.dirname(place)))
+        elif Path(place).is_relative_to(real):
+            raise Refused(f"{whole!r} is a link to a folder that contains it", 400)
+        else:
+            yield from entries(whole, str(real))
+    elif stat.S_ISREG(mode):
+        yield whole, place
+    elif not stat.S_ISDIR(mode):
+        raise Refused(f"{whole!r} is a FIFO, a socket or a device; only files, folders and links can be sent", 400)
+    elif is_deep and (inner := sorted(os.listdir(place))):
+        for part in inner:
+            yield from _visit(prefix, top, f"{own}/{part}" if own else part, is_deep)
+    elif whole:
+        yield whole, EmptyFolder()
 
 
 def place_link(folder: Path, name: str, target: str) -> None:

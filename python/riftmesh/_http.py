@@ -14,13 +14,14 @@ from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 from . import _owner
-from ._json import decode, encode
+from ._json import decode, encode_fields
 from ._logins import resolve
 from ._process import PerProcess
 from .errors import Refused, RiftmeshError, Unavailable
 
 T = TypeVar("T")
 Query = Mapping[str, object]
+Body = bytes | memoryview | None
 
 # The time that a node has for an answer, beside the wait that was asked for.
 ANSWER_SECONDS = 20.0
@@ -72,10 +73,13 @@ class Transport:
         addresses, login = resolve(url or os.environ.get("RIFTMESH_ADDR"))
         key = key or os.environ.get("RIFTMESH_KEY") or login.get("key", "")
         self.key = (Path(key[1:]).expanduser().read_text("utf-8-sig") if key.startswith("@") else key).strip()
-        self.ca = ca or os.environ.get("RIFTMESH_CA") or None
+        self.ca = os.path.expanduser(ca or os.environ.get("RIFTMESH_CA", "")) or None
         authority = None if self.ca else login.get("authority")
         self.nodes = [_Node(address, bool(self.key)) for address in addresses]
         is_tls = any(node.is_tls for node in self.nodes)
+        if is_tls and self.ca:
+            # The error of `ssl` would not name the file.
+            os.stat(self.ca)
         self._tls = ssl.create_default_context(cafile=self.ca, cadata=authority) if is_tls else None
         self._patience = patience
         self._turn = 0
@@ -105,31 +109,52 @@ class Transport:
         query = {**(query or {}), "wait": f"{round(wait * 1000)}ms" if wait > 0 else None}
         return self.request("GET", path, query, wait=wait, read=_answer)
 
-    def post(self, path: str, body: object, wait: float = 0) -> Any:
+    def post(self, path: str, body: dict[str, Any], wait: float = 0, query: Query | None = None) -> Any:
         """Returns the answer to a POST, which must be safe to repeat."""
-        headers = {"Content-Type": "application/json"}
-        return self.request("POST", path, {}, body=encode(body), headers=lambda: headers, wait=wait, read=_answer)
+        headers, data = {"Content-Type": "application/json"}, encode_fields(body)
+        return self.request("POST", path, query or {}, body=data, headers=headers, wait=wait, read=_answer)
 
     def request(
+        self, method: str, path: str, query: Query, *, read: Callable[[http.client.HTTPResponse], T], **rest: Any
+    ) -> T:
+        """Returns what `read` makes of the whole answer."""
+        with self.opened(method, path, query, read=read, **rest) as (answer, _):
+            return answer
+
+    @contextlib.contextmanager
+    def opened(
         self,
         method: str,
         path: str,
         query: Query,
         *,
         read: Callable[[http.client.HTTPResponse], T],
-        body: bytes | bytearray | None = None,
-        headers: Callable[[], Mapping[str, str]] = dict,
+        body: Body = None,
+        headers: Mapping[str, str] | None = None,
         wait: float = 0,
-    ) -> T:
-        """Tries the nodes in turn. A cluster that has never been reached is reported after one round."""
+    ) -> Iterator[tuple[T, http.client.HTTPResponse]]:
+        """Gives what `read` makes of an answer's beginning, and the rest of it."""
         target = f"{path}?{urlencode({name: value for name, value in query.items() if value is not None})}"
+        node, (connection, answer, response) = self._at_any_node(
+            lambda node: self._send(node, method, target, body, headers or {}, wait, read)
+        )
+        try:
+            yield answer, response
+        finally:
+            if response.isclosed() and not response.length and connection.channel.sock is not None:
+                node.idle.get().append(connection)
+            else:
+                connection.channel.close()
+
+    def _at_any_node(self, send: Callable[[_Node], T]) -> tuple[_Node, T]:
+        """Tries the nodes in turn. A cluster that has never been reached is reported after one round."""
         deadline, tries, reasons = None, 0, {}
         patience, end = self._limits()
         while True:
             turn = self._turn
             node = self.nodes[turn % len(self.nodes)]
             try:
-                return self._send(node, method, target, body, headers(), wait, read)
+                return node, send(node)
             except ssl.SSLCertVerificationError as error:
                 raise Refused(f"{node.address}: {error.verify_message}; give the cluster's authority as `ca`") from None
             except Refused as error:
@@ -157,11 +182,11 @@ class Transport:
         node: _Node,
         method: str,
         target: str,
-        body: bytes | bytearray | None,
+        body: Body,
         headers: Mapping[str, str],
         wait: float,
         read: Callable[[http.client.HTTPResponse], T],
-    ) -> T:
+    ) -> tuple[_Connection, T, http.client.HTTPResponse]:
         connection, key = opened = self._connection(node)
         try:
             connection.sock.settimeout(self._at_most(wait + ANSWER_SECONDS))
@@ -175,13 +200,10 @@ class Transport:
                 time.sleep(self._at_most(min(float(response.headers.get("Retry-After", 0)), self._patience)))
                 raise Refused(message or response.reason, response.status)
             self._has_answered = True
-            answer = read(response)
+            return opened, read(response), response
         except BaseException:
             connection.close()
             raise
-        if connection.sock is not None:
-            node.idle.get().append(opened)
-        return answer
 
     def _way_in(self, node: _Node) -> tuple[str, str]:
         """Returns the host to dial, and the key that was given or else that of the node's owner."""

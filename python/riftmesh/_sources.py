@@ -39,6 +39,10 @@ def _has_outdated_cache(source: str) -> bool:
     return False
 
 
+class Outdated(BaseException):
+    """The job needs a new process."""
+
+
 class Sources:
     """The files of all modules that this process imports, except the standard library's, as they were when read."""
 
@@ -48,7 +52,21 @@ class Sources:
         self._own: dict[str, Stamp] = {}
         self._installed: dict[str, Stamp] = {}
         self._modules, self._rests_until = 0, 0.0
+        self._sent = os.path.join(self._folder, "input", "")
+        # The digest of the folder that the jobs of this process have come with, once there has been one job.
+        self._project: tuple[str | None] | None = None
         self._watch_loaders()
+
+    def enter_project(self, digest: str | None) -> None:
+        """Lets the job import from the folder that it has come with, and work in it."""
+        if self._project is None:
+            self._project = (digest,)
+            if digest:
+                sys.path.insert(0, os.path.dirname(self._sent))
+        elif self._project != (digest,):
+            raise Outdated
+        if digest:
+            os.chdir(self._sent)
 
     def _watch_loaders(self) -> None:
         """A file is noted before it is read, because it may be edited while the job that has imported it runs."""
@@ -70,6 +88,9 @@ class Sources:
         path = os.path.abspath(path)
         is_installed = "-packages" + os.sep in path
         if path.startswith(self._standard) and not is_installed:
+            return False
+        # Each job gets new copies of these files, for which the digest stands.
+        if self._project and self._project[0] and path.startswith(self._sent):
             return False
         stamps = self._installed if is_installed else self._own
         if path not in stamps and (stamp := _stamp(path)):

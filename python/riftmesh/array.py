@@ -2,16 +2,26 @@
 
 import sys
 import time
+from collections import deque
 from collections.abc import Iterator
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 
-from ._files import PathLike
+from ._json import readable, with_arrays
+from ._threads import Crew
+from ._uploads import PathLike
 from .errors import RiftmeshError, TaskError, Unavailable
 from .job import Job, Remote, Watcher
 
 # The longest wait for results, after which the progress line is drawn again.
 WAIT_SECONDS = 2.0
+FETCHES_AT_ONCE = 4
+
+
+def is_watched() -> bool:
+    """True in a terminal or a notebook."""
+    return "ipykernel" in sys.modules or (sys.stderr is not None and sys.stderr.isatty())
 
 
 class _Progress:
@@ -19,7 +29,7 @@ class _Progress:
 
     def __init__(self, name: str, is_shown: bool | None) -> None:
         self._name = name
-        self._is_shown = (sys.stderr.isatty() or "ipykernel" in sys.modules) if is_shown is None else is_shown
+        self._is_shown = is_watched() if is_shown is None else is_shown
         self._first: tuple[float, int] | None = None
         self._drawn, self._width = 0.0, 0
 
@@ -74,7 +84,10 @@ class Array(Remote):
             try:
                 if member["status"] != "completed":
                     raise TaskError(f"{self}.{index}", member["error"])
-                value = Remote(self._transport, self.id, index)._value(member)
+                if member.get("result_in_file") is False:
+                    value = with_arrays(readable(member.get("result")))
+                else:
+                    value = Remote(self._transport, self.id, index)._value(member)
             except RiftmeshError as error:
                 if isinstance(error, Unavailable) or not self._return_exceptions:
                     raise
@@ -82,7 +95,7 @@ class Array(Remote):
             yield index, value
 
     def member(self, index: int) -> Job:
-        """Returns one member, for its files and its log."""
+        """Returns one member as a job of its own."""
         return Job(self._watcher, self._transport.get(self._path, {"index": index}))
 
     def fetch(self, out: PathLike = ".", *, force: bool = False) -> list[Path]:
@@ -92,13 +105,18 @@ class Array(Remote):
         Only with `force` does it replace files that have other contents.
         """
         paths, failure = [], None
+        crew, fetching = Crew(FETCHES_AT_ONCE), deque[Future[list[Path]]]()
         for member in self._endings():
             if member["status"] != "completed":
                 failure = failure or TaskError(f"{self}.{member['index']}", member["error"])
             if member.get("has_files"):
                 folder = Path(out).expanduser() / str(member["index"])
                 remote = Remote(self._transport, self.id, member["index"])
-                paths += remote._download(folder, force)
+                if len(fetching) == FETCHES_AT_ONCE:
+                    paths += fetching.popleft().result()
+                fetching.append(crew.submit(remote._download, folder, force))
+        for fetched in fetching:
+            paths += fetched.result()
         if failure and not self._return_exceptions:
             raise failure
         return paths
@@ -112,11 +130,14 @@ class Array(Remote):
         self._change("retry")
 
     def _endings(self) -> Iterator[dict[str, Any]]:
-        seen, cursor, cause = bytearray(self._count), 0, ""
+        seen, cursor, cause, is_first = bytearray(self._count), 0, "", True
         progress = _Progress(f"{self._task} {self}", self._progress)
         try:
             while True:
                 page = self._transport.get(f"{self._path}/results", {"cursor": cursor}, WAIT_SECONDS)
+                if is_first and not page["ended"] and page["array"]["queued"] == self._count:
+                    self._warn_unless_offered(self._task)
+                is_first = False
                 progress.show(page["array"])
                 for member in page["results"]:
                     if not seen[member["index"]]:
@@ -127,6 +148,10 @@ class Array(Remote):
                 if page["ended"]:
                     break
                 cursor = page["cursor"]
+        except KeyboardInterrupt as interrupt:
+            attach, stop = f'cluster.array("{self}")', f"riftmesh job cancel {self}"
+            interrupt.add_note(f"{self} runs on; `{attach}` attaches to it again, and `{stop}` stops it")
+            raise
         finally:
             progress.clear()
         if 0 in seen:

@@ -4,57 +4,21 @@ import os
 import subprocess
 import tempfile
 import uuid
-from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor
-from datetime import timedelta
 from pathlib import Path
-from typing import Any, Self, TypedDict, Unpack
+from typing import Any, Self, Unpack
 from urllib.parse import quote
 
-from ._files import Files, PathLike, named, upload, upload_items
+from ._calls import Dispatcher
 from ._http import Transport
-from ._json import encode
+from ._json import Encoded, encode
+from ._options import Options, submission
 from ._process import PerProcess
+from ._uploads import Files, PathLike, named, send_items, upload
 from .array import Array
 from .errors import RiftmeshError
-from .job import Job, Remote, Watcher
-
-# Text such as "45m", or seconds.
-Time = str | float | timedelta
-
-
-class Options(TypedDict, total=False):
-    """What `submit` and `map` take beside the work. The names are those of `riftmesh job submit`."""
-
-    name: str
-    after: Remote | str | Iterable[Remote | str]
-    # Jobs whose output files become inputs: all files, or with a name only that one.
-    input_from: Remote | str | Iterable[Remote | str | tuple[Remote | str, str]]
-    priority: int
-    slots: int
-    device: str
-    gpu_memory_mib: int
-    labels: Sequence[str]
-    tenant: str
-    time_limit: Time
-    attempts: int
-    backoff: Time
-    backoff_max: Time
-    delay: Time
-    every: Time
-    keep: Time
-    gives_way: bool
-
-
-def _duration(time: Time) -> str:
-    seconds = time.total_seconds() if isinstance(time, timedelta) else time
-    return seconds if isinstance(seconds, str) else f"{round(seconds * 1000)}ms"
-
-
-def _listed(given: Any) -> list[Any]:
-    """A name and an array can be iterated too, but mean one thing."""
-    return [given] if isinstance(given, str | Remote) else list(given or ())
+from .job import Job, Watcher
 
 
 class Cluster:
@@ -74,9 +38,8 @@ class Cluster:
         patience: float = 60,
     ) -> None:
         self._transport = Transport(url, key, ca, patience)
-        self._watcher = Watcher(self._transport)
-        # The executors' latest jobs whose results have arrived.
-        self._received = PerProcess[deque[str]](deque)
+        self._watcher = watcher = Watcher(self._transport)
+        self._dispatcher = PerProcess(lambda: Dispatcher(watcher))
 
     def __enter__(self) -> Self:
         return self
@@ -91,13 +54,13 @@ class Cluster:
 
     def close(self) -> None:
         """Closes the connections, and fails the futures that are open. Their jobs run on."""
+        self._dispatcher.get().close()
         self._watcher.close()
         self._transport.close()
 
     def submit(self, task: str, params: object = None, *, files: Files = (), **options: Unpack[Options]) -> Job:
         """Submits one job. `files` go to its input folder."""
-        encode(params, "params")
-        return Job(self._watcher, self._submit(task, params, files, options))
+        return Job(self._watcher, self._submit(self._text(task, params, options), files))
 
     def map(
         self,
@@ -119,16 +82,13 @@ class Cluster:
         All members get `params` and `files`, and each gets `item_files(item)`. With a `name`, the same call in a later
         run attaches to the same array.
         """
-        encode(params, "params")
-        tenant, array = options.get("tenant"), dict[str, Any](max_fails=max_fails, member_events=member_events)
+        text, tenant = self._text(task, params, options), options.get("tenant")
+        text |= {"max_fails": max_fails, "member_events": member_events}
         if item_files is not None:
             items = list(items)
             own = ((f"{n}/{name}", file) for n, item in enumerate(items) for name, file in named(item_files(item)))
-            array["item_files"] = upload(self._transport, tenant, own)
-        array["items_upload"] = upload_items(self._transport, tenant, items)
-        if array["items_upload"]["count"] == 0:
-            raise ValueError("there are no items, and an array needs at least one member")
-        record = self._submit(task, params, files, options, array)
+            text["item_files"] = upload(self._transport, tenant, own)
+        record = self._submit(text | send_items(self._transport, tenant, items), files)
         return Array(self._watcher, record, ordered, return_exceptions, progress)
 
     def job(self, id: str) -> Job:
@@ -155,11 +115,17 @@ class Cluster:
         """Returns the slots that workers offer for each task."""
         return {offer["task"]: offer["slots"] for offer in self._transport.get("/v1/tasks/offers")}
 
-    def executor(self, **options: Unpack[Options]) -> Executor:
-        """Returns an executor for plain functions. Workers must offer the task `python`."""
-        from .functions import FunctionExecutor
+    def executor(
+        self, *, folder: PathLike | None = None, logs: bool | None = None, **options: Unpack[Options]
+    ) -> Executor:
+        """Returns an executor for plain functions. Workers must offer the task `python`.
 
-        return FunctionExecutor(self, options)
+        The functions run in a copy of `folder`, less what .gitignore names, and can import from it. With `logs`, what
+        a call has printed is printed here when it ends. That is the default in a terminal or a notebook.
+        """
+        from .executor import FunctionExecutor
+
+        return FunctionExecutor(self, options, folder, logs)
 
     def status(self) -> dict[str, Any]:
         """Returns what `riftmesh status` shows."""
@@ -186,19 +152,15 @@ class Cluster:
             with numpy.load(archive, allow_pickle=False) as arrays:
                 return dict(arrays)
 
-    def _submit(
-        self, task: str, params: object, files: Files, options: Options, array: Mapping[str, Any] | None = None
-    ) -> dict[str, Any]:
+    def _text(self, task: str, params: object, options: Options) -> dict[str, Any]:
+        """Returns a submission without its files, which are uploaded only after all else has been checked."""
+        if not isinstance(task, str):
+            raise TypeError("a task is given by its name; `cluster.executor()` runs plain functions")
         # A name makes the request safe to repeat.
-        text: dict[str, Any] = {"task": task, "params": params, **options, **(array or {})}
-        text["name"] = options.get("name") or uuid.uuid4().hex
-        for key in ("time_limit", "backoff", "backoff_max", "delay", "every", "keep"):
-            if text.get(key) is not None:
-                text[key] = _duration(text[key])
-        text["after"] = [str(job) for job in _listed(options.get("after"))]
-        text["labels"] = _listed(options.get("labels"))
-        sources = (one if isinstance(one, tuple) else (one, None) for one in _listed(options.get("input_from")))
-        text["input_from"] = [{"job": str(job), "name": name} for job, name in sources]
+        name = options.get("name") or uuid.uuid4().hex
+        return submission(options) | {"task": task, "params": Encoded(encode(params, "params")), "name": name}
+
+    def _submit(self, text: dict[str, Any], files: Files) -> dict[str, Any]:
         if inputs := list(named(files)):
-            text["input"] = upload(self._transport, options.get("tenant"), inputs)
+            text["input"] = upload(self._transport, text.get("tenant"), inputs)
         return dict(self._transport.post("/v1/tasks", text))

@@ -6,18 +6,20 @@ import logging
 import math
 import os
 import random
-import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+import warnings
+from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future, InvalidStateError
 from pathlib import Path
 from typing import Any, Self
 
-from ._files import PathLike, download, is_there
+from . import _downloads
 from ._http import Transport
-from ._json import readable
+from ._json import readable, with_arrays
 from ._process import PerProcess
+from ._threads import THREAD_NAME, is_background
+from ._uploads import PathLike
 from .errors import Refused, RiftmeshError, TaskError, Unavailable
 from .worker import LARGE_RESULT
 
@@ -29,15 +31,50 @@ WATCHED_MAX = 1000
 REST_SECONDS_MIN = 0.5
 REST_SECONDS_MAX = 60.0
 STAND_IN = {"$file": LARGE_RESULT}
-WATCHER_THREAD = "riftmesh-watcher"
+CANCELLED = {"status": "error", "state": "cancelled"}
+# After this long in the queue, a client looks whether any worker offers the task.
+OFFER_SECONDS = 2.0
 
 
 class Remote:
     """A job, an array or a member in the cluster."""
 
-    def __init__(self, transport: Transport, id: str, index: int | None = None) -> None:
-        self.id, self.index = id, index
-        self._transport, self._path, self._query = transport, f"/v1/tasks/{id}", {"index": index}
+    def __init__(self, transport: Transport, id: str | None, index: int | None = None) -> None:
+        self._transport, self._place = transport, None if id is None else (id, index)
+
+    def _address(self) -> tuple[str, int | None]:
+        if self._place is None:
+            raise RiftmeshError("it was never sent to the cluster")
+        return self._place
+
+    @property
+    def id(self) -> str:
+        """The id of the job or the array, such as "j42"."""
+        return self._address()[0]
+
+    @property
+    def index(self) -> int | None:
+        """The index of a member."""
+        return self._address()[1]
+
+    @property
+    def _path(self) -> str:
+        return f"/v1/tasks/{self.id}"
+
+    @property
+    def _query(self) -> dict[str, object]:
+        return {"index": self.index}
+
+    def _as_source(self) -> tuple[str, int | None]:
+        """Returns what `input_from` names."""
+        return self._address()
+
+    def _as_dependencies(self) -> list[str]:
+        """Returns what `after` names."""
+        return [str(self)]
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        raise TypeError(f"{self!r} has no pickle; pass its `id` or its result, or name it in `input_from`")
 
     def __str__(self) -> str:
         return self.id if self.index is None else f"{self.id}.{self.index}"
@@ -57,7 +94,7 @@ class Remote:
         return list(self._transport.get(f"{self._path}/files", {**self._query, "folder": "output"}))
 
     def logs(self, follow: bool = False) -> Iterator[str]:
-        """Yields what its last attempt has printed, with `follow` until it has ended."""
+        """Yields what its attempts have printed, with `follow` until it has ended."""
         place: dict[str, object] = {}
         while True:
             page = self._transport.get(f"{self._path}/log", {**self._query, **place}, WAIT_SECONDS * follow)
@@ -68,12 +105,21 @@ class Remote:
 
     def delete(self) -> None:
         """Deletes a job or an array that has ended, with its results and files."""
+        if self.index is not None:
+            raise RiftmeshError(f"{self} is a member; delete its array")
         self._change("delete")
 
     def _change(self, verb: str) -> Any:
-        if self.index is not None:
-            raise RiftmeshError(f"{self} is a member; {verb} its array")
-        return self._transport.post(f"{self._path}/{verb}", {"client": random.SystemRandom().getrandbits(63)})
+        body = {"client": random.SystemRandom().getrandbits(63)}
+        return self._transport.post(f"{self._path}/{verb}", body, query=self._query)
+
+    def _warn_unless_offered(self, task: str) -> None:
+        offered = [offer["task"] for offer in self._transport.get("/v1/tasks/offers")]
+        if task not in offered:
+            others = ", ".join(offered) or "none"
+            warnings.warn(
+                f"{self} waits, because no worker offers the task {task!r}; they offer: {others}", stacklevel=4
+            )
 
     def _download(self, folder: Path, force: bool) -> list[Path]:
         try:
@@ -81,9 +127,7 @@ class Remote:
         except Refused:
             # During a rollout, a voter of the last release knows only files. Any other refusal comes again.
             files = self.files()
-        # All places are checked first, so that a refusal leaves the folder as it was.
-        for file in [file for file in files if not is_there(file, folder, force)]:
-            download(self._transport, f"{self._path}/file", self._query, file, folder, force)
+        _downloads.download(self._transport, f"{self._path}/file", self._query, files, folder, force)
         return [folder / file["name"] for file in files if not file.get("folder")]
 
     def _read(self, kind: str, name: str | None = None) -> bytes:
@@ -91,9 +135,7 @@ class Remote:
         query = {**self._query, "folder": kind}
         for file in self._transport.get(f"{self._path}/files", query):
             if name in (None, file["name"]):
-                with tempfile.TemporaryDirectory() as folder:
-                    download(self._transport, f"{self._path}/file", query, file, Path(folder), force=True)
-                    return Path(folder, file["name"]).read_bytes()
+                return _downloads.read(self._transport, f"{self._path}/file", query, file)
         raise RiftmeshError(f"{self} has no {name or kind}")
 
     def _value(self, record: dict[str, Any]) -> Any:
@@ -104,9 +146,9 @@ class Remote:
             # During a rollout, a voter of the last release answers with what stands for the result.
             stored = self._read("output", LARGE_RESULT)
         else:
-            return readable(record.get("result"))
+            return with_arrays(readable(record.get("result")))
         try:
-            return json.loads(stored)
+            return with_arrays(json.loads(stored))
         except (RecursionError, ValueError) as error:
             raise RiftmeshError(f"Python cannot read the result of {self}: {error}") from None
 
@@ -114,14 +156,46 @@ class Remote:
 class Job(Remote, Future[Any]):
     """A submitted job. It runs on if this program ends."""
 
-    def __init__(self, watcher: "Watcher", record: dict[str, Any]) -> None:
-        Remote.__init__(self, watcher.transport, record["id"], record["index"])
+    def __init__(self, watcher: "Watcher", record: dict[str, Any] | None) -> None:
+        Remote.__init__(self, watcher.transport, None)
         Future.__init__(self)
         self._watcher = watcher
         self._rests_until, self._next_rest = 0.0, REST_SECONDS_MIN
-        self._settle(record)
+        self._is_offer_checked = False
+        if record is not None:
+            self._attach(record)
+
+    def _attach(self, record: dict[str, Any]) -> None:
+        self._place = record["id"], record["index"]
+        with contextlib.suppress(Unavailable):
+            self._settle(record)
         if not self.done():
-            watcher.add(self)
+            self._watcher.add(self)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        """Waits without blocking the event loop. Cancelling the wait cancels the job, unless it is shielded."""
+        import asyncio
+
+        def pass_on(_: object) -> None:
+            # The loop may have ended before the job.
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(ended.set)
+
+        def cancel() -> None:
+            with contextlib.suppress(RiftmeshError), self._transport.limited(patience=0):
+                self.cancel()
+
+        loop, ended = asyncio.get_running_loop(), asyncio.Event()
+        self.add_done_callback(pass_on)
+        try:
+            yield from ended.wait().__await__()
+        except asyncio.CancelledError:
+            # `asyncio.wrap_future` would make this request in the loop, and so hold up the timeout that causes it.
+            threading.Thread(target=cancel).start()
+            raise
+        if self.cancelled():
+            raise asyncio.CancelledError
+        return self.result()
 
     def __repr__(self) -> str:
         return f"<Job {self}{', ended' if self.done() else ''}>"
@@ -136,7 +210,7 @@ class Job(Remote, Future[Any]):
                     self._waiters.clear()
                     self._done_callbacks: list[Callable[[Self], object]] = []
                     self._condition = threading.Condition()
-            self._watcher.add(self)
+            self._adopt()
         return self._own_condition
 
     @_condition.setter
@@ -144,16 +218,25 @@ class Job(Remote, Future[Any]):
         self._own_condition, self._ending, self._is_awaited = condition, threading.Lock(), False
         self._process = os.getpid()
 
+    def _adopt(self) -> None:
+        self._watcher.add(self)
+
+    def _how_to_attach(self) -> str:
+        return (
+            f'{self} runs on; `cluster.job("{self}")` attaches to it again, and `riftmesh job cancel {self}` stops it'
+        )
+
     def result(self, timeout: float | None = None) -> Any:
         """Waits for the job, and returns its result or raises a `TaskError`."""
-        self._await(timeout)
+        if not self.done():
+            self._await(timeout)
         return super().result(0)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """Waits for the job, and returns what `result` would raise."""
         end = None if timeout is None else time.monotonic() + timeout
         # The watcher outlasts an outage, but cannot end a future while it runs the callback that asks.
-        if threading.current_thread().name == WATCHER_THREAD:
+        if is_background():
             self._await(timeout)
         return super().exception(None if end is None else max(0, end - time.monotonic()))
 
@@ -181,8 +264,14 @@ class Job(Remote, Future[Any]):
             while not self.done() and (left := end - time.monotonic()) > 0:
                 self._is_awaited = True
                 with self._transport.limited(end=end):
-                    record = self.info(min(left, WAIT_SECONDS))
+                    record = self.info(min(left, WAIT_SECONDS if self._is_offer_checked else OFFER_SECONDS))
+                    if record["status"] == "queued" and not self._is_offer_checked and left > OFFER_SECONDS:
+                        self._warn_unless_offered(record["task"])
+                self._is_offer_checked |= left > OFFER_SECONDS
                 self._settle(record, end=end)
+        except KeyboardInterrupt as interrupt:
+            interrupt.add_note(self._how_to_attach())
+            raise
         finally:
             self._is_awaited = False
 
@@ -195,12 +284,12 @@ class Job(Remote, Future[Any]):
                 if error.status != 409:
                     raise
                 return False
-            self._settle({"status": "error", "state": "cancelled"})
+            self._settle(CANCELLED)
         return self.cancelled()
 
     def retry(self) -> "Job":
-        """Runs a failed or cancelled job again, and returns a new future for it."""
-        return type(self)(self._watcher, self._change("retry"))
+        """Runs a failed or cancelled job or member again, and returns a new future for it."""
+        return Job(self._watcher, self._change("retry"))
 
     def fetch(self, out: PathLike = ".", *, force: bool = False) -> list[Path]:
         """Waits for the job, and downloads its output files. Only `force` replaces files that have other contents.
@@ -222,14 +311,17 @@ class Job(Remote, Future[Any]):
     def _settle(self, record: dict[str, Any], patience: float | None = None, end: float = math.inf) -> None:
         if record["status"] not in ("completed", "error"):
             return
-        if record["state"] == "cancelled":
+        if record.get("state") == "cancelled":
             # Only the first of two threads may notify the waiters.
             if self._ending.acquire(blocking=False) and Future.cancel(self):
                 self.set_running_or_notify_cancel()
             return
         try:
-            with self._transport.limited(patience=patience, end=end):
+            if patience is None and end == math.inf:
                 value, failure = self._outcome(record)
+            else:
+                with self._transport.limited(patience=patience, end=end):
+                    value, failure = self._outcome(record)
         except BaseException as error:
             is_late = isinstance(error, TimeoutError) and time.monotonic() >= end
             if is_late or isinstance(error, Unavailable) or _is_interrupt(error):
@@ -287,7 +379,7 @@ class Watcher:
             watched.jobs[job] = None
             self._added = time.monotonic()
             if not watched.is_running:
-                threading.Thread(target=self._run, args=[watched], name=WATCHER_THREAD, daemon=True).start()
+                threading.Thread(target=self._run, args=[watched], name=THREAD_NAME, daemon=True).start()
                 watched.is_running = True
 
     def _run(self, watched: _Watched) -> None:

@@ -10,8 +10,11 @@ from typing import Any, Unpack
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, SequentialBackend
 
-from .cluster import Cluster, Options
-from .functions import TASK, FunctionExecutor
+from ._options import Options
+from ._uploads import PathLike
+from .cluster import Cluster
+from .executor import FunctionExecutor
+from .functions import TASK
 
 
 class ClusterBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
@@ -21,10 +24,17 @@ class ClusterBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mi
     # Whoever names this backend and no number wants the cluster.
     default_n_jobs = -1
 
-    def __init__(self, cluster: Cluster | None = None, **options: Unpack[Options]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster | None = None,
+        *,
+        folder: PathLike | None = None,
+        logs: bool | None = None,
+        **options: Unpack[Options],
+    ) -> None:
         super().__init__(nesting_level=0)
         self._cluster = cluster or Cluster()
-        self._executor = FunctionExecutor(self._cluster, options)
+        self._executor = FunctionExecutor(self._cluster, options, folder, logs)
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         if n_jobs == 0:
@@ -54,4 +64,5 @@ class ClusterBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mi
         self._executor.cancel_calls(spare_running=False)
 
     def terminate(self) -> None:
+        self._executor.forget_arguments()
         self.reset_batch_stats()

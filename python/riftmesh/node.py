@@ -12,10 +12,12 @@ import time
 import weakref
 from importlib import metadata
 from pathlib import Path
+from typing import Any
 
-from ._files import PathLike
+from ._options import Options
+from ._uploads import PathLike
 from .cluster import Cluster
-from .errors import RiftmeshError, Unavailable
+from .errors import Refused, RiftmeshError, Unavailable
 from .functions import TASK
 
 START_SECONDS = 60
@@ -91,6 +93,7 @@ class LocalCluster(Cluster):
         with (folder / "log").open("wb") as log:
             process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True)
         super().__init__(address)
+        self._tasks = list(tables)
         # Jobs keep the transport, so the node lives for as long as they do.
         self._stop = weakref.finalize(self._transport, _stop, process, folder, os.getpid())
         # The variable's key belongs to another cluster.
@@ -101,7 +104,7 @@ class LocalCluster(Cluster):
                 printed = (folder / "log").read_text(errors="replace")[-2000:]
                 self.close()
                 raise RiftmeshError(f"the node does not start:\n{printed}")
-            time.sleep(0.05)
+            time.sleep(0.01)
         self._transport.is_gone = functools.partial(_has_ended, process, os.getpid())
 
     def _offers_all(self, names: set[str]) -> bool:
@@ -109,6 +112,13 @@ class LocalCluster(Cluster):
             return names <= self.offers().keys()
         except Unavailable:
             return False
+
+    def _text(self, task: str, params: object, options: Options) -> dict[str, Any]:
+        text = super()._text(task, params, options)
+        # No other worker will ever join.
+        if task not in self._tasks:
+            raise Refused(f"there is no task {task!r}; this node offers: {', '.join(self._tasks)}", 400)
+        return text
 
     def close(self) -> None:
         """Stops the node, and deletes its data."""

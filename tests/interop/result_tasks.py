@@ -2,6 +2,7 @@
 
 import asyncio
 import ctypes
+import signal
 import time
 from pathlib import Path
 
@@ -87,3 +88,41 @@ def raw(result, files):
 @riftmesh.task("nested")
 def nested(depth):
     raw("[" * depth + "]" * depth, {})
+
+
+@riftmesh.task("part")
+def part(number):
+    """Reads its own byte of the shared input."""
+    import numpy
+
+    job = riftmesh.current_job()
+    (job.output / "name").write_text(str(number))
+    return numpy.full(3, numpy.memmap(job.input / "data", mode="r")[number])
+
+
+@riftmesh.task("gather")
+def gather(source=None, unpickle=False):
+    job = riftmesh.current_job()
+    files = {str(path.relative_to(job.input)): path.read_text() for path in job.input.rglob("*") if path.is_file()}
+    return {"results": list(job.results(source, unpickle=unpickle)), "files": files}
+
+
+@riftmesh.task("train")
+def train():
+    """Saves once and then hangs, so that only a checkpoint gets it any further."""
+    job = riftmesh.current_job()
+    if (job.state / "epoch").exists():
+        return (job.state / "epoch").read_text(), job.attempt, job.slots
+    (job.state / "epoch").write_text("saved")
+    assert job.checkpoint()
+    # A program that is killed leaves no state of its own.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    (job.state / "epoch").write_text("torn")
+    time.sleep(600)
+
+
+@riftmesh.task("hoard")
+def hoard(mib):
+    kept = b"x" * (mib << 20)
+    time.sleep(600)
+    return len(kept)

@@ -11,7 +11,7 @@ from nodes import BINARY, TIMEOUT_SECONDS, wait_for
 from test_tasks import failing, shell, stop_learning, worker
 
 import riftmesh
-from riftmesh import _files, functions
+from riftmesh import _calls, _uploads
 
 
 @pytest.fixture(scope="module")
@@ -51,7 +51,7 @@ def test_a_stored_piece_waits_for_its_submission(cluster):
     script = "echo stored"
     first = shell(cluster, script)
     first.result(TIMEOUT_SECONDS)
-    folder = _files.upload(cluster._transport, None, [("run.sh", script.encode())])
+    folder = _uploads.upload(cluster._transport, None, [("run.sh", script.encode())])
     first.delete()
     second = cluster.job(cluster._transport.post("/v1/tasks", {"task": "shell", "input": folder})["id"])
     second.result(TIMEOUT_SECONDS)
@@ -114,7 +114,7 @@ def test_no_retry_follows_a_deleted_failure(voter, cluster):
 
 
 def test_an_executor_deletes_the_jobs_whose_results_have_arrived(cluster, monkeypatch):
-    monkeypatch.setattr(functions, "RECEIVED_KEPT", 2)
+    monkeypatch.setattr(_calls, "RECEIVED_KEPT", 2)
     for options, kept in [({}, 2), ({"keep": "1h"}, 7)]:
         with cluster.executor(**options) as executor:
             assert [executor.submit(abs, -n).result(TIMEOUT_SECONDS) for n in range(5)] == list(range(5))
@@ -139,7 +139,7 @@ def test_python_checks_its_items(cluster, items, limit):
 
 
 def test_a_voter_checks_uploaded_items(cluster):
-    folder = _files.upload(cluster._transport, None, [("items", f"1\n{nested(101)}\n".encode())])
+    folder = _uploads.upload(cluster._transport, None, [("items", f"1\n{nested(101)}\n".encode())])
     (file,) = folder["files"]
     items = {"count": 2, "bytes": file["bytes"], "sha256": file["sha256"], "pieces": folder["pieces"]}
     with pytest.raises(riftmesh.Refused, match="line 2: it nests"):

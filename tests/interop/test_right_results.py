@@ -121,6 +121,7 @@ def test_a_child_that_closes_everything_leaves_its_parents_calls_and_node(cluste
 
     executor = cluster.executor(after=gated(cluster, tmp_path / "gate"))
     call = executor.submit(abs, -2)
+    assert call.id
     in_children(child)
     (tmp_path / "gate").touch()
     assert call.result(TIMEOUT_SECONDS) == 2
@@ -359,7 +360,7 @@ def test_any_exception_comes_back_as_itself_after_one_run(cluster, error):
 
 
 def test_a_failed_call_outlasts_the_deletion_of_later_ones(cluster, monkeypatch):
-    monkeypatch.setattr("riftmesh.functions.RECEIVED_KEPT", 0)
+    monkeypatch.setattr("riftmesh._calls.RECEIVED_KEPT", 0)
     executor = cluster.executor()
     failed = executor.submit(int, "x")
     failed.exception(TIMEOUT_SECONDS)

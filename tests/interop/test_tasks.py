@@ -224,10 +224,10 @@ def test_ordinary_python_works(cluster):
 def test_a_future_outlasts_an_outage(cluster, monkeypatch):
     post, outages = cluster._transport.post, [riftmesh.Unavailable("no voter answers")] * 2
 
-    def unreliable(path, *rest):
+    def unreliable(path, *rest, **named):
         if path == "/v1/tasks/wait" and outages:
             raise outages.pop()
-        return post(path, *rest)
+        return post(path, *rest, **named)
 
     monkeypatch.setattr(cluster._transport, "post", unreliable)
     assert (shell(cluster, "sleep 1").exception(TIMEOUT_SECONDS), outages) == (None, [])
@@ -312,7 +312,7 @@ def test_the_child_of_a_shell_saves_its_state_when_it_is_preempted(cluster):
     next(text for text in job.logs(follow=True) if text)
     cluster.submit("echo", priority=200).result(TIMEOUT_SECONDS)
     job.result(TIMEOUT_SECONDS)
-    assert "".join(job.logs()) == "whole\n"
+    assert "".join(job.logs()).endswith("\nwhole\n")
 
 
 def test_a_save_that_fails_is_not_handed_on(cluster):
@@ -321,9 +321,10 @@ def test_a_save_that_fails_is_not_handed_on(cluster):
     next(text for text in job.logs(follow=True) if text)
     cluster.submit("echo", priority=200).result(TIMEOUT_SECONDS)
     wait_for("the next attempt", lambda: job.info()["state"] == "leased")
-    printed = wait_for("its line", lambda: "".join(job.logs()))
+    wait_for("its line", lambda: "".join(job.logs()).count("found") == 2)
+    printed = "".join(job.logs())
     job.cancel()
-    assert printed == "found\n"
+    assert printed.endswith("\nfound\n")
 
 
 @pytest.mark.parametrize("within", ["executor", "pool"])
@@ -416,7 +417,7 @@ def test_a_tenant_sees_only_its_own(nodes, cluster):
         assert send(f"{nodes[0].url}/v1/tasks/{job.id}{route}", headers=headers).status == 404
     assert json.load(send(f"{nodes[0].url}/v1/tasks/events?after=0", headers=headers))["answer"]["events"] == []
     for wrong, why in (
-        (lambda: bob.submit("shell", input_from=[job]), "no single task of this tenant"),
+        (lambda: bob.submit("shell", input_from=[job]), "of this tenant"),
         (lambda: bob.submit("shell", tenant="ana"), "another tenant"),
         (lambda: bob.submit("python"), "only admin keys"),
         (lambda: bob.submit("shell", files={"../a": b"a"}), "leaves its folder"),
