@@ -1,12 +1,11 @@
 """Runs the benchmarks of `tools/bench` for a moment. No figure is judged.
 
-`builtin.sh` and the peers of `task_speed.py` have no short form. `.ci/tools` does not install RabbitMQ.
+`builtin.sh` has no short form. `.ci/tools` installs neither RabbitMQ nor Dask.
 """
 
 import json
 import os
 import re
-import subprocess
 
 import pytest
 from harness import ROOT, benchmark_result, program, run_benchmark
@@ -17,7 +16,7 @@ BENCH = BINARY.with_name("riftmesh-bench")
 
 # For each script: its options, the programs that it needs, and a pattern of its last line.
 SHORT_SCRIPTS = {
-    "task_speed.py": ("--systems riftmesh --count 100 --rounds 1", "unshare ip", "riftmesh: .* ms alone"),
+    "task_speed.py": ("--systems local voters pool --scale 0.02 --rounds 1", "", r"a file in and out, /s \| \d"),
     "inference.py": (
         "{bench} --core {core} --rounds 1 --configurations hex8_2p --shapes tiny",
         "",
@@ -37,8 +36,6 @@ def test_a_script_prints_its_result(script, tmp_path):
     options, programs, result = SHORT_SCRIPTS[script]
     for name in programs.split():
         program(name)
-    if "unshare" in programs and subprocess.run(["unshare", "--mount", "--net", "true"]).returncode != 0:
-        pytest.skip("this user may not make namespaces")
     values = {"binary": BINARY, "bench": BENCH, "network": NETWORK, "port": free_port(4)}
     values["core"] = min(os.sched_getaffinity(0))
     assert re.search(result, benchmark_result(script, [word.format(**values) for word in options.split()], tmp_path))
