@@ -12,9 +12,8 @@ import os
 import sys
 from pathlib import Path
 
-from . import cl, functions
 from ._sources import Sources
-from .worker import TASKS, serve
+from .worker import PYTHON_TASK, TASKS, serve
 
 
 def load(source: str) -> None:
@@ -23,6 +22,8 @@ def load(source: str) -> None:
         name, _, member = source.partition(":")
         module = importlib.import_module(name)
         if member:
+            from . import cl
+
             cl.register(getattr(module, member)())
         return
     path = Path(source).resolve()
@@ -52,7 +53,11 @@ def main(arguments: list[str]) -> str | None:
     if name is None or "--list" in arguments:
         print("\ntasks:", *TASKS)
         return None
-    function = TASKS.get(name, functools.partial(functions.run, sources) if name == functions.TASK else None)
+    function = TASKS.get(name)
+    if function is None and name == PYTHON_TASK:
+        from . import functions
+
+        function = functools.partial(functions.run, sources)
     if function is None:
         return f"there is no @task({name!r}) in {' '.join(arguments)}; there are: {', '.join(TASKS) or 'none'}"
     serve(function, sources)

@@ -33,7 +33,7 @@ PIECES_AT_ONCE = 4
 UNASKED_BYTES_MAX = 16 << 10
 # The usual size of a piece of small files. It grows with the folder, which may have only 4,096 pieces.
 GRAIN_BYTES_MIN, GRAINS_MAX, GRAINED_BYTES_MAX = 1 << 20, 256, 16 << 30
-REMEMBERED_MAX = 4096
+REMEMBERED_FILES_MAX = 100_000
 # A file's times are coarse, so they do not show a change that comes this soon after the one before.
 SETTLED_SECONDS = 2
 # Fewer items travel in the submission, which spares commits.
@@ -188,8 +188,9 @@ def upload(
         sent, digests = known[key] = known.pop(key)
         folder["files"] += sent
         folder["pieces"] += digests
-    for key in list(itertools.islice(known, max(0, len(known) - REMEMBERED_MAX))):
-        del known[key]
+    excess = sum(map(len, known)) - REMEMBERED_FILES_MAX
+    while excess > 0:
+        excess -= len(known.pop(next(iter(known)))[0])
     return folder
 
 

@@ -28,8 +28,9 @@ from ._uploads import PathLike, Remembered, send_items, upload
 from .array import is_watched
 from .cluster import Cluster
 from .errors import Refused, RiftmeshError, Unavailable
-from .functions import TASK, VERSION, name_of
+from .functions import VERSION, name_of
 from .node import binary
+from .worker import PYTHON_TASK
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -51,10 +52,10 @@ _is_exiting = False
 
 
 def _finish_calls() -> None:
-    """`concurrent.futures` promises that a program ends only after its futures. Ctrl-C should end it at once."""
+    """`concurrent.futures` promises that a program ends only after its futures. Ctrl-C and outages end it at once."""
     global _is_exiting
     _is_exiting = True
-    if not isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
+    if not isinstance(getattr(sys, "last_value", None), KeyboardInterrupt | Unavailable):
         for executor in list(_executors):
             executor.shutdown()
 
@@ -71,7 +72,7 @@ class FunctionExecutor(Executor):
     ) -> None:
         if "name" in options:
             raise ValueError("an executor submits many jobs, so it takes no name")
-        if TASK not in cluster.offers():
+        if PYTHON_TASK not in cluster.offers():
             raise Refused("no worker offers the task `python`; start one with `--any-code`")
         self._cluster, self._tenant = cluster, options.get("tenant")
         self._text, self._deletes = submission({"keep": "1h", **options}), "keep" not in options
@@ -216,7 +217,7 @@ class FunctionExecutor(Executor):
     def _submit(self, loads: list[Load], project: list[str] | None, trusts_cluster: bool) -> dict[str, Any]:
         transport, first = self._cluster._transport, loads[0]
         name = re.sub(r"[^\w.]", "", first.name, flags=re.ASCII)
-        text = {**self._text, "task": TASK, "name": f"{name:.40}-{uuid.uuid4().hex}"}
+        text = {**self._text, "task": PYTHON_TASK, "name": f"{name:.40}-{uuid.uuid4().hex}"}
         params: dict[str, Any] = {"python": VERSION}
         in_all = set(first.blobs).intersection(*(load.blobs for load in loads))
         shared = [blob for blob in first.blobs if blob in in_all]

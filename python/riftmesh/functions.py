@@ -15,7 +15,6 @@ from ._json import Encoded
 from ._sources import Sources
 from .worker import Failure, Fatal, RunningJob, Stopping, current_job, is_stopping
 
-TASK = "python"
 VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 # The package of the last release sends a large call as this file.
 CALL_FILE = "call.pickle"

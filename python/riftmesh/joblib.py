@@ -14,7 +14,7 @@ from ._options import Options
 from ._uploads import PathLike
 from .cluster import Cluster
 from .executor import FunctionExecutor
-from .functions import TASK
+from .worker import PYTHON_TASK
 
 
 class ClusterBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
@@ -32,7 +32,7 @@ class ClusterBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mi
         logs: bool | None = None,
         **options: Unpack[Options],
     ) -> None:
-        super().__init__(nesting_level=0)
+        super().__init__()
         self._cluster = cluster or Cluster()
         self._executor = FunctionExecutor(self._cluster, options, folder, logs)
 
@@ -42,9 +42,11 @@ class ClusterBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mi
         if n_jobs is not None and n_jobs > 0:
             return n_jobs
         # With one job joblib runs everything here, which only `n_jobs=1` asks for.
-        return max(2, self._cluster.offers().get(TASK, 0))
+        return max(2, self._cluster.offers().get(PYTHON_TASK, 0))
 
-    def configure(self, n_jobs: int | None = 1, parallel: Any = None, **_: Any) -> int:
+    def configure(self, n_jobs: int | None = 1, parallel: Any = None, **settings: Any) -> int:
+        if settings.get("initializer"):
+            raise ValueError("a cluster's processes are shared, so they take no `initializer`; set up in the function")
         self.parallel = parallel
         return self.effective_n_jobs(n_jobs)
 

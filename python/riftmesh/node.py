@@ -18,7 +18,7 @@ from ._options import Options
 from ._uploads import PathLike
 from .cluster import Cluster
 from .errors import Refused, RiftmeshError, Unavailable
-from .functions import TASK
+from .worker import PYTHON_TASK
 
 START_SECONDS = 60
 
@@ -55,7 +55,7 @@ def _tables(sources: list[str]) -> dict[str, str]:
     if listed.returncode != 0:
         raise RiftmeshError(f"cannot load the tasks:\n{listed.stderr}")
     words, path = json.dumps(command, ensure_ascii=False), json.dumps(path, ensure_ascii=False)
-    names = [*listed.stdout.rpartition("tasks:")[2].split(), TASK]
+    names = [*listed.stdout.rpartition("tasks:")[2].split(), PYTHON_TASK]
     # The code is the caller's own, and so are the files that it uses.
     table = f"command = {words}\nwarm = true\nconfine = false\nenv.PYTHONPATH = {path}\n"
     return {name: f"[task.{json.dumps(name)}]\n{table}" for name in names}

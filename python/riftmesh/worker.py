@@ -1,8 +1,6 @@
 """Turns functions into tasks. A node starts them with `python -m riftmesh FILE`."""
 
-import asyncio
 import contextlib
-import contextvars
 import ctypes
 import functools
 import itertools
@@ -17,7 +15,7 @@ import threading
 import time
 import traceback
 import types
-from collections.abc import Callable, Coroutine, Generator, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType
 from typing import Any, TypeVar
@@ -34,8 +32,8 @@ CHANNEL = 3
 RESULT_BYTES_MAX = 4096
 # The output file for a result that is too large for the log.
 LARGE_RESULT = ".result.json"
-# The task of `riftmesh run`.
-COMMAND_TASK = "any-command"
+# The tasks of executors and of `riftmesh run`.
+PYTHON_TASK, COMMAND_TASK = "python", "any-command"
 PROGRESS_SECONDS = 0.1
 # The rest of a fencing token is the index of the log entry that made the grant.
 TOKEN_ORDINAL_BITS = 16
@@ -47,9 +45,8 @@ TASKS: dict[str, Callable[..., Any]] = {}
 _current: "RunningJob | None" = None
 _is_stopping = False
 _writing, _saving = PerProcess(threading.Lock), PerProcess(threading.Lock)
-# Locks and connections belong to the loop that first uses them, so all jobs of a process share one.
-_runner = asyncio.Runner()
-_awaited: "tuple[asyncio.Task[Any], Any] | None" = None
+# The task of asyncio that runs the job's coroutine, and that coroutine.
+awaited: tuple[Any, Any] | None = None
 
 
 class Stopping(BaseException):
@@ -62,10 +59,6 @@ class Fatal(Exception):
 
 class Failure(Fatal):
     """Fails the job for good, with exactly this text."""
-
-
-class _StoppingCoroutine(Stopping, asyncio.CancelledError):
-    """A stop that arrives at an `await`, where libraries expect a cancellation."""
 
 
 class RunningJob:
@@ -223,31 +216,6 @@ def is_stopping() -> bool:
     return _is_stopping
 
 
-@types.coroutine
-def _stoppable(coroutine: Coroutine[Any, Any, Any]) -> Generator[Any, Any, Any]:
-    """Runs a coroutine, and hands it the cancellation that a stop causes as `Stopping`."""
-    thrown: BaseException | None = None
-    while True:
-        try:
-            waited = coroutine.send(None) if thrown is None else coroutine.throw(thrown)
-        except StopIteration as end:
-            return end.value
-        try:
-            thrown = yield waited
-        except BaseException as error:
-            thrown = _StoppingCoroutine() if isinstance(error, asyncio.CancelledError) and is_stopping() else error
-
-
-async def _await(coroutine: Coroutine[Any, Any, Any]) -> Any:
-    global _awaited
-    if own := asyncio.current_task():
-        _awaited = own, coroutine
-    try:
-        return await _stoppable(coroutine)
-    finally:
-        _awaited = None
-
-
 def _call(function: Callable[..., Any], description: dict[str, Any]) -> Any:
     positional: list[Any] = []
     keywords = {}
@@ -262,12 +230,9 @@ def _call(function: Callable[..., Any], description: dict[str, Any]) -> Any:
     value = function(*positional, **keywords)
     if not isinstance(value, types.CoroutineType):
         return value
-    try:
-        return _runner.run(_await(value), context=contextvars.copy_context())
-    except asyncio.CancelledError:
-        if is_stopping():
-            raise Stopping from None
-        raise
+    from ._coroutines import run
+
+    return run(value)
 
 
 def _result(job: RunningJob, value: object) -> bytes:
@@ -322,9 +287,9 @@ def _stop(_: int, interrupted: FrameType | None) -> None:
         os._exit(1)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     _is_stopping = True
-    if _awaited is not None and not _awaited[1].cr_running:
+    if awaited is not None and not awaited[1].cr_running:
         # An exception from here would end the event loop, and never reach the coroutine.
-        _awaited[0].get_loop().call_soon_threadsafe(_awaited[0].cancel)
+        awaited[0].get_loop().call_soon_threadsafe(awaited[0].cancel)
         return
     _release_interrupted_lock(interrupted)
     raise Stopping

@@ -17,6 +17,7 @@ from nodes import BINARY, TIMEOUT_SECONDS, wait_for
 
 import riftmesh
 from riftmesh import _calls
+from riftmesh.job import OFFER_SECONDS
 from riftmesh.joblib import ClusterBackend
 
 
@@ -276,7 +277,7 @@ def test_mistakes_are_named(cluster, tmp_path):
     with riftmesh.Cluster(cluster.url) as remote, pytest.warns(match="no worker offers the task 'sqare'"):
         job = remote.submit("sqare")
         with pytest.raises(TimeoutError):
-            job.result(riftmesh.job.OFFER_SECONDS + 0.2)
+            job.result(OFFER_SECONDS + 0.2)
         job.cancel()
     with pytest.raises(FileNotFoundError, match="ca.pem"):
         riftmesh.Cluster("https://127.0.0.1:1", "key", ca=tmp_path / "ca.pem")
