@@ -58,23 +58,24 @@ def run(
         raise Fatal(f"the function is from Python {python}, and this worker runs Python {VERSION}")
     job, process = current_job(), os.getpid()
     sources.enter_project(folder)
-    function = None
+    if futures:
+        _pickles.result_of.set(_results_of(job, futures))
     try:
-        if futures:
-            _pickles.result_of.set(_results_of(job, futures))
-        try:
-            if call is None:
-                loaded = pickle.loads((job.input / CALL_FILE).read_bytes())
-            else:
-                loaded = _pickles.load(call, lambda: job.input)
-            function = loaded[0] if mapped is None else _pickles.load(mapped, lambda: job.input)
-        except (ImportError, AttributeError) as error:
-            cure = "install its module and cloudpickle on both sides, or send it with `executor(folder=...)`"
-            raise Failure(f"{traceback.format_exc()}cannot load the function: {error}; {cure}") from None
+        if call is None:
+            loaded = pickle.loads((job.input / CALL_FILE).read_bytes())
+        else:
+            loaded = _pickles.load(call, lambda: job.input)
+        function = loaded[0] if mapped is None else _pickles.load(mapped, lambda: job.input)
+    except (ImportError, AttributeError) as error:
+        cure = "install its module and cloudpickle on both sides, or send it with `executor(folder=...)`"
+        raise Fatal(f"cannot load the function: {error}; {cure}") from error
+    except (Exception, SystemExit) as error:
+        raise Fatal(f"cannot unpickle the call: {error!r}") from error
+    try:
         value = function(*loaded[1], **loaded[2]) if mapped is None else [function(*row) for row in loaded]
         return Encoded(b'{"returned":"%s"}' % binascii.b2a_base64(_pickles.dumps(value), newline=False))
     except BaseException as error:
-        if isinstance(error, Stopping | Failure) or is_stopping() or os.getpid() != process:
+        if isinstance(error, Stopping) or is_stopping() or os.getpid() != process:
             raise
         # The caller gets the traceback even of an exception that has no pickle.
         with contextlib.suppress(Exception):
@@ -82,4 +83,4 @@ def run(
         text = traceback.format_exc()
         # Lists of jobs show an error's last line.
         cause = traceback.format_exception_only(error)[-1 if isinstance(error, SyntaxError) else 0].splitlines()[0]
-        raise Failure(f"{text}{'unpickling' if function is None else name_of(function)} raised {cause:.120}") from None
+        raise Failure(f"{text}{name_of(function)} raised {cause:.120}") from None
