@@ -41,7 +41,10 @@ class Crew:
             thread = threading.Thread(target=self._run, name=THREAD_NAME, daemon=self._is_daemon)
         try:
             thread.start()
-        except RuntimeError:
+        except RuntimeError as error:
+            # Python 3.12.0 to 3.12.2 start no thread while a program waits for its last calls.
+            if "interpreter shutdown" in str(error):
+                return self._run()
             with self._lock:
                 self._room += 1
             raise

@@ -18,7 +18,7 @@ from . import _downloads
 from ._http import Transport
 from ._json import readable, with_arrays
 from ._process import PerProcess
-from ._threads import THREAD_NAME, is_background
+from ._threads import Crew, is_background
 from ._uploads import PathLike
 from .errors import Refused, RiftmeshError, TaskError, Unavailable
 from .worker import LARGE_RESULT
@@ -353,7 +353,7 @@ class _Watched:
     def __init__(self) -> None:
         self.lock = threading.Lock()
         self.jobs: dict[Job, None] = {}
-        self.is_running = False
+        self.crew, self.is_running = Crew(1), False
 
 
 class Watcher:
@@ -381,9 +381,9 @@ class Watcher:
         with watched.lock:
             watched.jobs[job] = None
             self._added = time.monotonic()
-            if not watched.is_running:
-                threading.Thread(target=self._run, args=[watched], name=THREAD_NAME, daemon=True).start()
-                watched.is_running = True
+            was_running, watched.is_running = watched.is_running, True
+        if not was_running:
+            watched.crew.add(lambda: self._run(watched))
 
     def _run(self, watched: _Watched) -> None:
         while True:
