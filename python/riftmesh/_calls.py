@@ -64,6 +64,8 @@ class Call(Job):
         self._dispatcher, self._shows_log, self._showing = dispatcher, shows_log, threading.Lock()
         self.load: Load | None = None
         self.batch: Batch | None = None
+        # The answer to its submission, if it was sent alone. That often has its result already.
+        self.answer: dict[str, Any] | None = None
         # True once the sender, a cancellation or an error has decided its fate.
         self.is_taken = False
         # Unlike `done`, this takes no lock.
@@ -89,6 +91,9 @@ class Call(Job):
     def _await(self, timeout: float | None) -> None:
         end = math.inf if timeout is None else time.monotonic() + timeout
         self._await_sending(timeout)
+        if answer := self.answer:
+            self.answer = None
+            self._settle(answer, end=end)
         left = None if timeout is None else max(0, end - time.monotonic())
         if self._place and (self._place[1] is None or is_background()):
             super()._await(left)
@@ -266,11 +271,14 @@ class Dispatcher:
                 call._place, call.batch, call.load = (batch.id, index if is_array else None), batch, None
             if is_array:
                 self._followed.add(batch)
+            else:
+                calls[0].answer = record
             self.changed.notify_all()
         if is_array:
             self._followers.add(functools.partial(self._follow, batch), first=True)
         else:
-            calls[0]._attach(record)
+            # This thread must not end the future, because a callback may wait for another call to be sent.
+            self.watcher.add(calls[0])
 
     def _follow(self, batch: Batch) -> None:
         """Reads one page of an array's results."""

@@ -44,6 +44,8 @@ PARAMS_BYTES_MAX, INPUTS_MAX, ARRAY_FILES_MAX = 16 << 10, 64, 50_000
 MAPPED_BYTES_MAX = 8 << 10
 # `map` hands its calls on at this interval, so that its first ones share an array too.
 HANDOVER_SECONDS = 0.02
+# The only open call waits this long for its result in the request that submits it, which spares a second request.
+LONE_WAIT = "20ms"
 
 _FIELDS = json.JSONEncoder(separators=(",", ":"))
 
@@ -240,7 +242,8 @@ class FunctionExecutor(Executor):
             own = [(f"{n}/{it.name}", it.data) for n, load in enumerate(loads) for it in load.blobs if it not in in_all]
             if own:
                 text["item_files"] = upload(transport, self._tenant, own)
-        return dict(transport.post("/v1/tasks", text | {"params": params}))
+        wait = LONE_WAIT if len(self._open.get()) == 1 else None
+        return dict(transport.post("/v1/tasks", text | {"params": params}, query={"wait": wait}))
 
     def _locate(self, futures: Sequence[Call], inputs: list[Any], blobs: list[Blob], trusts_cluster: bool) -> list[Any]:
         """Returns where the worker finds each future's result, and adds to the job's `inputs` and `blobs` for that."""

@@ -110,11 +110,9 @@ class Remote:
         self._change("delete")
 
     def _change(self, verb: str) -> Any:
-        # A voter of the last release would ignore the index, and change the whole array.
-        if self.index is not None and "result_in_file" not in self.info():
-            raise Refused(f"this cluster is too old to {verb} only the member {self}; upgrade it")
         body = {"client": random.SystemRandom().getrandbits(63)}
-        return self._transport.post(f"{self._path}/{verb}", body, query=self._query)
+        member = {} if self.index is None else {"index": self.index}
+        return self._transport.post(f"{self._path}/{verb}", body | member)
 
     def _warn_unless_offered(self, task: str) -> None:
         offered = [offer["task"] for offer in self._transport.get("/v1/tasks/offers")]

@@ -34,6 +34,8 @@ import riftmesh
 
 SLOTS = 2
 SIZES = {"10 B": 10, "100 B": 100, "1 kB": 1000, "10 kB": 10_000, "100 kB": 100_000}
+# A worker lists the folder of a confined script again whenever something changes in it.
+SOURCE = "code/tasks.py"
 TASKS = """
 import riftmesh
 
@@ -179,13 +181,13 @@ Started = Iterator[tuple[Executor, riftmesh.Cluster | None]]
 
 
 def local(folder: Path) -> Started:
-    with riftmesh.local(folder / "tasks.py", slots=SLOTS) as cluster, cluster.executor() as executor:
+    with riftmesh.local(folder / SOURCE, slots=SLOTS) as cluster, cluster.executor() as executor:
         yield executor, cluster
 
 
 def voters(folder: Path) -> Started:
     """The client talks to the leader."""
-    command = json.dumps([sys.executable, "-m", "riftmesh", str(folder / "tasks.py")])
+    command = json.dumps([sys.executable, "-m", "riftmesh", str(folder / SOURCE)])
     table = f'{{ command = {command}, warm = true, env.PYTHONPATH = "{ROOT / "python"}" }}'
     (folder / "tasks.toml").write_text("".join(f"task.{it} = {table}\n" for it in ("echo", "text", "copy", "python")))
     with contextlib.closing(Launcher(folder)) as launcher:
@@ -217,7 +219,8 @@ SYSTEMS = {"local": local, "voters": voters, "dask": dask, "pool": pool}
 
 
 def take_turn(system: str, folder: Path, rows: list[str], scale: float) -> dict[str, float | None]:
-    (folder / "tasks.py").write_text(TASKS)
+    (folder / SOURCE).parent.mkdir()
+    (folder / SOURCE).write_text(TASKS)
     start = time.perf_counter()
     with contextlib.contextmanager(SYSTEMS[system])(folder) as (executor, cluster):
         turn = Turn(folder, scale, executor, cluster)
