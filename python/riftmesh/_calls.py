@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from . import _pickles
 from ._pickles import Blob
+from ._projects import Snapshot
 from ._threads import Crew, is_background
 from .errors import Refused, RiftmeshError, TaskError, Unavailable
 from .functions import EXCEPTION_FILE
@@ -40,6 +41,7 @@ class Load(NamedTuple):
     futures: Sequence["Call"]
     # The bytes that no earlier call has.
     new_bytes: int
+    snapshot: Snapshot | None
     # Submits calls that have the same `send`, and passes each job or array to `Dispatcher.place`.
     send: Callable[[list["Call"]], None]
 
@@ -66,6 +68,8 @@ class Call(Job):
         self.batch: Batch | None = None
         # The answer to its submission, if it was sent alone. That often has its result already.
         self.answer: dict[str, Any] | None = None
+        # The pickle of its result.
+        self.returned = ""
         # True once the sender, a cancellation or an error has decided its fate.
         self.is_taken = False
         # Unlike `done`, this takes no lock.
@@ -129,6 +133,9 @@ class Call(Job):
     def cancel(self) -> bool:
         if not self.done() and not self._dispatcher.withdraw(self, None):
             self._await_sending(None)
+            if self._place is None:
+                # It was refused, and the error is on its way.
+                self._settle(CANCELLED)
         return super().cancel()
 
     def retry(self) -> Job:
@@ -141,6 +148,10 @@ class Call(Job):
         if self._shows_log and record.get("has_log"):
             self._show_log(record.get("error") or "")
         if failure is None and "returned" in result:
+            self.returned = result["returned"]
+            if self.batch and record.get("has_files"):
+                # They have yet to be fetched.
+                self.batch.is_kept = True
             try:
                 return _pickles.loads(result["returned"]), None
             except (Exception, SystemExit) as error:
@@ -160,7 +171,7 @@ class Call(Job):
 
     def _show_log(self, error: str) -> None:
         # The result must not depend on its log, and the exception has the traceback already.
-        with contextlib.suppress(RiftmeshError):
+        with contextlib.suppress(RiftmeshError, OSError, ValueError):
             text = "".join(self.logs()).removesuffix(f"{error.rstrip()}\n" if error else "")
             # The waiting thread and the watcher may both have the record.
             if self._showing.acquire(blocking=False):
@@ -239,7 +250,7 @@ class Dispatcher:
                 try:
                     send(calls)
                 except BaseException as error:
-                    self.refuse(calls, error)
+                    self.refuse_later(calls, error)
         finally:
             with self.changed:
                 self._unsent_bytes -= taken_bytes
@@ -254,6 +265,14 @@ class Dispatcher:
                 call.load = None
         with self.changed:
             self.changed.notify_all()
+
+    def refuse_later(self, calls: list[Call], error: BaseException) -> None:
+        """For the sender, which must run no callback, because that may wait for another call to be sent."""
+        with self.changed:
+            for call in calls:
+                call.load = None
+            self.changed.notify_all()
+        self._chores.add(functools.partial(self.refuse, calls, error))
 
     def withdraw(self, call: Call, error: BaseException | None) -> bool:
         """Like `refuse`, unless the sender has taken the call."""
@@ -290,7 +309,10 @@ class Dispatcher:
                 if call := batch.open.get(member["index"]):
                     # Only a member's own record tells a cancellation from a failure.
                     is_clear = member["status"] == "completed" or member.get("has_files")
-                    call._settle(member if is_clear else call.info())
+                    try:
+                        call._settle(member if is_clear else call.info())
+                    except Refused as error:
+                        call._fail(error)
             batch.cursor = page["cursor"]
             if page["ended"] and batch.open:
                 record = Remote(self._transport, batch.id).info()

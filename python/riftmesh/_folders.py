@@ -2,7 +2,7 @@
 
 import os
 import stat
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
@@ -34,17 +34,10 @@ def stays_inside(name: str, target: str) -> bool:
 def entries(name: str, path: str) -> Iterator[tuple[str, Entry]]:
     """Yields a file, or all in a folder in a fixed order. A link that leaves it stands for what it leads to."""
     prefix = str(PurePosixPath(name))
-    return _visit("" if prefix == "." else prefix, os.path.realpath(path), "", is_deep=True)
+    return _visit("" if prefix == "." else prefix, os.path.realpath(path), "")
 
 
-def chosen_entries(top: str, names: Iterable[str]) -> Iterator[tuple[str, Entry]]:
-    """Yields just these entries of a folder, unless they have gone since they were listed."""
-    for name in names:
-        if os.path.lexists(os.path.join(top, name)):
-            yield from _visit("", top, name, is_deep=False)
-
-
-def _visit(prefix: str, top: str, own: str, is_deep: bool) -> Iterator[tuple[str, Entry]]:
+def _visit(prefix: str, top: str, own: str) -> Iterator[tuple[str, Entry]]:
     place, whole = f"{top}/{own}" if own else top, f"{prefix}/{own}" if prefix and own else prefix or own
     if stat.S_ISLNK(mode := os.lstat(place).st_mode):
         if stays_inside(own, target := os.readlink(place)):
@@ -59,9 +52,9 @@ def _visit(prefix: str, top: str, own: str, is_deep: bool) -> Iterator[tuple[str
         yield whole, place
     elif not stat.S_ISDIR(mode):
         raise Refused(f"{whole!r} is a FIFO, a socket or a device; only files, folders and links can be sent", 400)
-    elif is_deep and (inner := sorted(os.listdir(place))):
+    elif inner := sorted(os.listdir(place)):
         for part in inner:
-            yield from _visit(prefix, top, f"{own}/{part}" if own else part, is_deep)
+            yield from _visit(prefix, top, f"{own}/{part}" if own else part)
     elif whole:
         yield whole, EmptyFolder()
 

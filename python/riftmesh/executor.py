@@ -1,11 +1,9 @@
 """Runs plain functions as jobs of the task `python`."""
 
-import hashlib
 import itertools
 import json
 import os
 import re
-import subprocess
 import sys
 import threading
 import time
@@ -19,17 +17,16 @@ from typing import Any, ParamSpec, TypeVar
 
 from . import _pickles
 from ._calls import Batch, Call, Load
-from ._folders import chosen_entries
-from ._json import Encoded, encode
+from ._json import Encoded
 from ._options import Options, submission
 from ._pickles import Blob, Pickled, Shelf
 from ._process import PerProcess
+from ._projects import Project, Snapshot
 from ._uploads import PathLike, Remembered, send_items, upload
 from .array import is_watched
 from .cluster import Cluster
-from .errors import Refused, RiftmeshError, Unavailable
+from .errors import Refused, Unavailable
 from .functions import VERSION, name_of
-from .node import binary
 from .worker import PYTHON_TASK
 
 P = ParamSpec("P")
@@ -72,13 +69,14 @@ class FunctionExecutor(Executor):
     def __init__(
         self, cluster: Cluster, options: Options, folder: PathLike | None = None, logs: bool | None = None
     ) -> None:
-        if "name" in options:
-            raise ValueError("an executor submits many jobs, so it takes no name")
+        if "name" in options or "every" in options:
+            raise ValueError("an executor submits many jobs, so it takes no name and repeats none")
         if PYTHON_TASK not in cluster.offers():
             raise Refused("no worker offers the task `python`; start one with `--any-code`")
         self._cluster, self._tenant = cluster, options.get("tenant")
         self._text, self._deletes = submission({"keep": "1h", **options}), "keep" not in options
-        self._folder = None if folder is None else os.path.realpath(os.path.expanduser(folder), strict=True)
+        real = None if folder is None else os.path.realpath(os.path.expanduser(folder), strict=True)
+        self._project = PerProcess(lambda: Project(real, cluster._transport, options.get("tenant")) if real else None)
         self._shows_logs = is_watched() if logs is None else logs
         # A forked child neither waits for its parent's calls nor cancels them.
         self._open = PerProcess[dict[Call, None]](dict)
@@ -88,9 +86,13 @@ class FunctionExecutor(Executor):
         _executors.add(self)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
-        """Returns at once. A future of an executor among the arguments stands for its result."""
-        call = self._call(name_of(fn), (fn, args, kwargs), None)
-        call._dispatcher.add([call])
+        """Returns without waiting for a commit. A future of an executor among the arguments stands for its result."""
+        call = self._call(name_of(fn), (fn, args, kwargs), None, self._snapshot())
+        try:
+            call._dispatcher.add([call])
+        except BaseException:
+            call._dispatcher.withdraw(call, None)
+            raise
         return call
 
     def map(
@@ -109,6 +111,7 @@ class FunctionExecutor(Executor):
                 raise ValueError(f"{name} must be >= 1")
         end = None if timeout is None else time.monotonic() + timeout
         dispatcher, name = self._cluster._dispatcher.get(), name_of(fn)
+        snapshot, process = self._snapshot(), os.getpid()
         mapped, rows = self._shelf.get().pickle(fn, (), MAPPED_BYTES_MAX), zip(*iterables, strict=False)
         chunks, calls = iter(lambda: list(itertools.islice(rows, chunksize)), []), deque[Call]()
 
@@ -116,7 +119,7 @@ class FunctionExecutor(Executor):
             new, handed = [], time.monotonic()
             try:
                 for chunk in itertools.islice(chunks, count):
-                    new.append(self._call(name, chunk, mapped))
+                    new.append(self._call(name, chunk, mapped, snapshot))
                     calls.append(new[-1])
                     if time.monotonic() - handed > HANDOVER_SECONDS:
                         dispatcher.add(new)
@@ -136,12 +139,17 @@ class FunctionExecutor(Executor):
                     while values:
                         yield values.pop()
             finally:
-                dispatcher.abandon(calls)
+                if os.getpid() == process:
+                    dispatcher.abandon(calls)
 
         submit(buffersize)
         return results()
 
-    def _call(self, name: str, value: object, mapped: Pickled | None) -> Call:
+    def _snapshot(self) -> Snapshot | None:
+        project = self._project.get()
+        return project.snapshot() if project else None
+
+    def _call(self, name: str, value: object, mapped: Pickled | None, snapshot: Snapshot | None) -> Call:
         if self._is_shut_down:
             raise RuntimeError("cannot schedule new futures after shutdown")
         if _is_exiting:
@@ -161,7 +169,7 @@ class FunctionExecutor(Executor):
         for blob in (blobs := list(dict.fromkeys(blobs))):
             new_bytes += 0 if blob.uses else len(blob.data)
             blob.uses += 1
-        call.load = Load(name, fields, blobs, inline_bytes, own.futures, new_bytes, self._send)
+        call.load = Load(name, fields, blobs, inline_bytes, own.futures, new_bytes, snapshot, self._send)
         self._open.get()[call] = None
         Future.add_done_callback(call, self._note_end)
         return call
@@ -187,36 +195,29 @@ class FunctionExecutor(Executor):
             wait_for(self._open.get().copy())
 
     def _send(self, calls: list[Call]) -> None:
-        """Runs in the sender's thread, and so sees every edit that came before these calls."""
-        dispatcher, project = calls[0]._dispatcher, self._list_project()
+        dispatcher, project = calls[0]._dispatcher, self._project.get()
         for group in _groups(calls):
             loads = [call.load for call in group if call.load]
             try:
                 try:
-                    record = self._submit(loads, project, trusts_cluster=True)
+                    record = self._submit(loads, trusts_cluster=True)
                 except Refused:
-                    if not (self._uploaded or loads[0].futures):
+                    snapshot = loads[0].snapshot
+                    if not (
+                        project.send_again(snapshot) if project and snapshot else self._uploaded or loads[0].futures
+                    ):
                         raise
                     # The cluster may no longer keep what it had. Any other refusal comes again.
                     self._uploaded.clear()
-                    record = self._submit(loads, project, trusts_cluster=False)
+                    record = self._submit(loads, trusts_cluster=False)
             except Unavailable:
                 raise
             except Exception as error:
-                dispatcher.refuse(group, error)
+                dispatcher.refuse_later(group, error)
             else:
                 dispatcher.place(group, record)
 
-    def _list_project(self) -> list[str] | None:
-        if self._folder is None:
-            return None
-        command = [binary(), "run", "--list", f"--folder={self._folder}", "--json"]
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True)
-        if done.returncode != 0:
-            raise RiftmeshError(f"cannot list {self._folder}: {done.stderr.decode(errors='replace').strip()}")
-        return list(json.loads(done.stdout))
-
-    def _submit(self, loads: list[Load], project: list[str] | None, trusts_cluster: bool) -> dict[str, Any]:
+    def _submit(self, loads: list[Load], trusts_cluster: bool) -> dict[str, Any]:
         transport, first = self._cluster._transport, loads[0]
         name = re.sub(r"[^\w.]", "", first.name, flags=re.ASCII)
         text = {**self._text, "task": PYTHON_TASK, "name": f"{name:.40}-{uuid.uuid4().hex}"}
@@ -227,9 +228,8 @@ class FunctionExecutor(Executor):
         if first.futures:
             text["input_from"] = list(text["input_from"])
             common["futures"] = self._locate(first.futures, text["input_from"], shared, trusts_cluster)
-        if self._folder is not None and project is not None:
-            text["input"] = upload(transport, self._tenant, chosen_entries(self._folder, project), self._uploaded)
-            params["folder"] = hashlib.sha256(encode(text["input"])).hexdigest()
+        if first.snapshot:
+            text["input"], params["folder"] = dict(first.snapshot.input), first.snapshot.digest
         if shared:
             files = upload(transport, self._tenant, {it.name: it.data for it in shared}.items(), self._uploaded)
             folder = text.setdefault("input", {})
@@ -263,20 +263,22 @@ class FunctionExecutor(Executor):
                     inputs.append({"job": batch.id, "index": None if is_whole else source[0].index, "into": into})
         for future in futures:
             if future not in places:
-                # Its job is gone, or the call has no room for another input.
-                result = self._shelf.get().pickle(future.result(), (), _pickles.INLINE_BYTES_MAX // len(futures))
+                # Its job is gone, or the call has no room for another input. The caller may have changed `result()`.
+                result = self._shelf.get().pickle(
+                    _pickles.loads(future.returned), (), _pickles.INLINE_BYTES_MAX // len(futures)
+                )
                 places[future] = result.form
                 blobs += result.blobs
         return [places[future] for future in futures]
 
 
 def _groups(calls: list[Call]) -> Iterator[list[Call]]:
-    """Divides calls into jobs and arrays. All members of an array get the same futures and shared blobs."""
+    """Divides calls into jobs and arrays. All members of an array get the same folder, futures and shared blobs."""
     groups: dict[object, list[tuple[Call, Load]]] = {}
     for call in calls:
         if load := call.load:
             key = (load.blobs or load.futures) and (*load.futures, *(it for it in load.blobs if it.uses > 1))
-            groups.setdefault(key or (), []).append((call, load))
+            groups.setdefault((key or (), load.snapshot and load.snapshot.digest), []).append((call, load))
     for group in groups.values():
         if len(group) < ARRAY_CALLS_MIN:
             yield from ([call] for call, _ in group)

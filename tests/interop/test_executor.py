@@ -218,6 +218,22 @@ def test_a_project_runs_as_it_is_now(cluster, sent, tmp_path):
     assert isinstance(cluster.executor().submit(look).exception(TIMEOUT_SECONDS), ModuleNotFoundError)
 
 
+def test_a_call_gets_the_project_as_it_was_when_it_was_submitted(cluster, tmp_path):
+    executor, calls = cluster.executor(folder=tmp_path), []
+    for number in "0123456":
+        (tmp_path / "config").write_text(number)
+        calls.append(executor.submit(lambda: open("config").read()))  # noqa: SIM115
+    assert results(calls) == list("0123456")
+
+
+def test_a_callback_can_cancel_the_other_calls_after_a_refusal(cluster):
+    executor = cluster.executor(after="j999999")
+    calls = [executor.submit(abs, number) for number in range(8)]
+    for call in calls:
+        call.add_done_callback(lambda _: [other.cancel() for other in calls])
+    assert not concurrent.futures.wait(calls, TIMEOUT_SECONDS).not_done
+
+
 def test_a_process_stays_warm_while_its_project_is_the_same(cluster, tmp_path):
     def count():
         import counter

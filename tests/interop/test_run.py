@@ -94,7 +94,8 @@ def test_the_list_needs_no_cluster_and_has_only_the_project(tmp_path: Path, git:
     desk.write(sent | git | dict.fromkeys(left, ""))
     (desk.folder / "link").symlink_to("a.py")
     os.mkfifo(desk.folder / "control")
-    assert json.loads(desk.type("run", "--list", "--json").stdout) == [*sent, "link"]
+    listed = json.loads(desk.type("run", "--list", "--json").stdout)
+    assert (list(listed["files"]), list(listed["links"])) == (list(sent), ["link"])
     assert desk.type("run", "--list", "--folder", "lab").stdout == ".gitignore\nkept.log\n"
 
 
