@@ -178,11 +178,7 @@ fn change_with_members(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exi
     }
     let client = task::client(ask);
     for member in members {
-        let changed = match change {
-            JobChange::Retry => client.retry(member),
-            _ => client.cancel(member),
-        };
-        let own = match changed {
+        let own = match client.change(member, change.verb().0) {
             Ok(job) => print_done(ask, &job, &change.done(member))?,
             Err(refusal @ CallFailure::Refused(_)) => report_failure(&refusal),
             Err(error) => return Err(error.into()),

@@ -127,17 +127,18 @@ impl TaskClient {
         Ok(page)
     }
 
-    /// Cancels a job, an array or a member.
-    pub fn cancel(&self, job: impl Into<TaskRef>) -> Result<TaskJob, AskError> {
-        self.change(job.into(), "cancel")
+    /// Cancels a job or an array.
+    pub fn cancel(&self, id: JobId) -> Result<TaskJob, AskError> {
+        self.change(id.into(), "cancel")
     }
 
-    /// Runs a failed job or member again, or the failed members of an array.
-    pub fn retry(&self, job: impl Into<TaskRef>) -> Result<TaskJob, AskError> {
-        self.change(job.into(), "retry")
+    /// Runs a failed job again, or the failed members of an array.
+    pub fn retry(&self, id: JobId) -> Result<TaskJob, AskError> {
+        self.change(id.into(), "retry")
     }
 
-    fn change(&self, job: TaskRef, verb: &str) -> Result<TaskJob, AskError> {
+    /// Applies the `verb` `cancel` or `retry` to a job, an array or a member.
+    pub fn change(&self, job: TaskRef, verb: &str) -> Result<TaskJob, AskError> {
         let mut body = json!({"client": rand::random::<u64>()});
         if let Some(index) = job.index {
             body["index"] = index.into();
