@@ -14,7 +14,7 @@ use rustls::pki_types::CertificateDer;
 use zeroize::Zeroizing;
 
 use crate::identity::{
-    CredentialError, NodeCredential, NodeName, TOKEN_UNIT, crypto, malformed, parse,
+    CredentialError, NodeCredential, NodeName, RESET_CONTEXT, TOKEN_UNIT, crypto, malformed, parse,
     read_certificates, read_key,
 };
 use crate::key::{KeyRequest, NodeKey};
@@ -79,7 +79,12 @@ impl ClusterAuthority {
     ) -> Result<NodeCredential, CredentialError> {
         let key = NodeKey::generate()?;
         let certificate = self.sign_params(self.node_params(node, role)?, &key.0, lifetime, now)?;
-        key.certified(&certificate, &self.certificate, now)
+        let mut credential = key.certified(&certificate, &self.certificate, now)?;
+        // Such a node has a new key in each run.
+        let mut lasting = blake3::Hasher::new_derive_key(RESET_CONTEXT);
+        lasting.update(self.key.serialized_der());
+        credential.reset_key = lasting.update(&node.0.to_be_bytes()).finalize().into();
+        Ok(credential)
     }
 
     /// Issues a DER certificate for a signing request. Only the public key is taken from the request; the caller

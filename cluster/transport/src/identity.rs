@@ -99,6 +99,7 @@ impl NodeName {
 
 /// The organizational unit of a certificate that a voter has issued for a join token.
 pub(crate) const TOKEN_UNIT: &str = "joined with a token";
+pub(crate) const RESET_CONTEXT: &str = "riftmesh 2026 QUIC stateless reset";
 
 /// The fields of a node certificate that riftmesh uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -201,6 +202,8 @@ pub struct NodeCredential {
     /// Additional trusted authorities.
     pub(crate) others: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivatePkcs8KeyDer<'static>,
+    /// Lets a restarted node reset its peers' stale connections, so it must be the same in each run.
+    pub(crate) reset_key: [u8; 32],
 }
 
 impl fmt::Debug for NodeCredential {
@@ -224,6 +227,7 @@ impl NodeCredential {
             certificate,
             authority,
             others: Vec::new(),
+            reset_key: blake3::derive_key(RESET_CONTEXT, key.secret_pkcs8_der()),
             key,
         };
         tls::check(&credential, now)?;
@@ -252,6 +256,7 @@ impl NodeCredential {
             authority: self.authority.clone(),
             others,
             key: self.key.clone_key(),
+            reset_key: self.reset_key,
         })
     }
 

@@ -188,12 +188,8 @@ pub(super) fn client(
     })
 }
 
-/// Builds the endpoint configuration. The stateless reset key is derived from the node's private key, so that a
-/// restarted node can reset its peers' stale connections.
 pub(super) fn endpoint(credential: &NodeCredential) -> Result<EndpointConfig, CredentialError> {
-    let secret = credential.key.secret_pkcs8_der();
-    let key = blake3::derive_key("riftmesh 2026 QUIC stateless reset", secret);
-    let mut config = EndpointConfig::new(Arc::new(ResetKey(key)));
+    let mut config = EndpointConfig::new(Arc::new(ResetKey(credential.reset_key)));
     config.cid_generator(|| Box::new(RandomIds));
     config
         .max_udp_payload_size(PACKET_BYTES_MAX)

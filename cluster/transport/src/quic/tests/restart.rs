@@ -55,11 +55,11 @@ impl KillableNode {
 }
 
 fn with_killable_node(
+    authority: &ClusterAuthority,
     settings: &QuicSettings,
     scene: impl AsyncFnOnce(Arc<QuicLink>, KillableNode),
 ) {
-    let authority = authority();
-    let issue = |node| issue(&authority, node, Role::Voter);
+    let issue = |node| issue(authority, node, Role::Voter);
     let bob = KillableNode::start(issue(2), settings.clone(), ANY_PORT);
     let ours = Runtime::new().unwrap();
     ours.block_on(async {
@@ -75,7 +75,7 @@ fn first_datagram_reaches_a_restarted_peer() {
         idle: Duration::from_millis(1),
         ..QuicSettings::default()
     };
-    with_killable_node(&settings, async |alice, mut bob| {
+    with_killable_node(&authority(), &settings, async |alice, mut bob| {
         let to_the_first = alice.datagram(bob.target(), "to the first".into());
         to_the_first.await.unwrap();
         assert_eq!(bob.received().await, "to the first");
@@ -88,16 +88,22 @@ fn first_datagram_reaches_a_restarted_peer() {
 }
 
 #[test]
-fn prepare_and_identify_survive_a_peer_restart() {
-    with_killable_node(&QuicSettings::default(), async |alice, bob| {
-        let (node, target) = (bob.credential.node(), bob.target());
-        alice.prepare(target, Lane::Raft, DEADLINE).await.unwrap();
-        assert_eq!(alice.identify(target, DEADLINE).await, Ok(node));
-        let bob = bob.restart().await;
-        alice.prepare(target, Lane::Raft, DEADLINE).await.unwrap();
-        assert_eq!(alice.identify(target, DEADLINE).await, Ok(node));
-        bob.runtime.shutdown_background();
-    });
+fn prepare_and_identify_survive_a_peer_restart_with_a_new_key() {
+    let authority = authority();
+    with_killable_node(
+        &authority,
+        &QuicSettings::default(),
+        async |alice, mut bob| {
+            bob.credential = issue(&authority, 2, Role::Voter);
+            let (node, target) = (bob.credential.node(), bob.target());
+            alice.prepare(target, Lane::Raft, DEADLINE).await.unwrap();
+            assert_eq!(alice.identify(target, DEADLINE).await, Ok(node));
+            let bob = bob.restart().await;
+            alice.prepare(target, Lane::Raft, DEADLINE).await.unwrap();
+            assert_eq!(alice.identify(target, DEADLINE).await, Ok(node));
+            bob.runtime.shutdown_background();
+        },
+    );
 }
 
 /// A wiped machine comes back as another node, while the pool still has a connection to the old one.
@@ -124,16 +130,20 @@ fn a_new_node_is_reached_at_the_address_of_a_killed_one() {
 
 #[test]
 fn a_poll_sends_no_pings_and_ends_when_other_traffic_finds_the_port_closed() {
-    with_killable_node(&QuicSettings::default(), async |alice, bob| {
-        let target = bob.target();
-        let dialled = alice.pool.get(target, Class::General).await.unwrap();
-        let mut poll = alice.call(target, Lane::Poll, "wait".into(), 4 * DEADLINE);
-        let early = timeout(5 * LIVENESS_CHECK_AFTER, &mut poll).await;
-        bob.runtime.shutdown_background();
-        assert!(early.is_err());
-        assert_eq!(dialled.connection.stats().frame_tx.datagram, 0);
-        assert!(alice.port_refused(target, DEADLINE).await);
-        let error = poll.await.unwrap_err().to_string();
-        assert!(error.contains("its port is closed"), "{error}");
-    });
+    with_killable_node(
+        &authority(),
+        &QuicSettings::default(),
+        async |alice, bob| {
+            let target = bob.target();
+            let dialled = alice.pool.get(target, Class::General).await.unwrap();
+            let mut poll = alice.call(target, Lane::Poll, "wait".into(), 4 * DEADLINE);
+            let early = timeout(5 * LIVENESS_CHECK_AFTER, &mut poll).await;
+            bob.runtime.shutdown_background();
+            assert!(early.is_err());
+            assert_eq!(dialled.connection.stats().frame_tx.datagram, 0);
+            assert!(alice.port_refused(target, DEADLINE).await);
+            let error = poll.await.unwrap_err().to_string();
+            assert!(error.contains("its port is closed"), "{error}");
+        },
+    );
 }
