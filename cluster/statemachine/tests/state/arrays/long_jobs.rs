@@ -196,5 +196,5 @@ fn the_new_verbs_and_fields_need_level_10_and_their_bytes_are_pinned() {
             .chain([submission(task(setup))]),
     );
     assert!(bodies.iter().all(|body| body.first_level() == 10));
-    assert_eq!(BlobHash::of(&form::encode(&bodies)).short(), "00000000");
+    assert_eq!(BlobHash::of(&form::encode(&bodies)).short(), "736dc8b2");
 }
