@@ -9,12 +9,12 @@ import time
 from pathlib import PurePosixPath
 from typing import Any, NamedTuple
 
+from ._binary import binary
 from ._folders import EmptyFolder, Entry, Link
 from ._http import Transport
 from ._json import encode
 from ._uploads import SETTLED_SECONDS, Remembered, upload
 from .errors import RiftmeshError
-from .node import binary
 
 
 class Snapshot(NamedTuple):

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Self, Unpack
 from urllib.parse import quote
 
+from ._binary import binary
 from ._calls import Dispatcher
 from ._http import Transport
 from ._json import Encoded, encode
@@ -138,8 +139,6 @@ class Cluster:
     def games(self, configuration: str, rows: int = 10_000) -> dict[str, Any]:
         """Returns the newest games as numpy arrays. The binary replays them, so it must be installed here."""
         import numpy
-
-        from .node import binary
 
         access = {"RIFTMESH_KEY": self._transport.key, "RIFTMESH_CA": os.fspath(self._transport.ca or "")}
         with tempfile.TemporaryDirectory() as folder:

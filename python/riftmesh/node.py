@@ -10,10 +10,10 @@ import sys
 import tempfile
 import time
 import weakref
-from importlib import metadata
 from pathlib import Path
 from typing import Any
 
+from ._binary import binary
 from ._options import Options
 from ._uploads import PathLike
 from .cluster import Cluster
@@ -21,23 +21,6 @@ from .errors import Refused, RiftmeshError, Unavailable
 from .worker import PYTHON_TASK
 
 START_SECONDS = 60
-
-
-def _from_wheel() -> str | None:
-    """An environment that was not activated is not in PATH."""
-    try:
-        files = metadata.files("riftmesh") or []
-    except metadata.PackageNotFoundError:
-        return None
-    return next((shutil.which(str(file.locate())) for file in files if file.name == "riftmesh"), None)
-
-
-def binary() -> str:
-    """Returns the path of the riftmesh program."""
-    path = os.environ.get("RIFTMESH_BINARY") or _from_wheel() or shutil.which("riftmesh")
-    if not path:
-        raise RiftmeshError("the program `riftmesh` is not in PATH; install it, or name it in RIFTMESH_BINARY")
-    return path
 
 
 def _free_port() -> int:
