@@ -274,6 +274,8 @@ def test_a_callback_can_wait_for_a_call_of_its_own_array(cluster, executor, tmp_
 
 
 def test_ctrl_c_says_how_to_attach_again(cluster, tmp_path):
+    # A shell starts its background jobs with the signal ignored.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     gate = {"path": tmp_path / "gate"}
     job, array = cluster.submit("gate", gate), cluster.map("gate", [gate])
     for wait, attach in ((job.result, f'cluster.job("{job}")'), (lambda: list(array), f'cluster.array("{array}")')):
