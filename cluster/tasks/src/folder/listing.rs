@@ -1,4 +1,4 @@
-//! Lists a folder on a disk, for an upload or at a job's end. `python/riftmesh/_files.py` has the same rules.
+//! Lists a folder on a disk, for an upload or at a job's end. `python/riftmesh/_folders.py` has the same rules.
 
 use std::ffi::OsStr;
 use std::fs;
