@@ -69,7 +69,8 @@ class LocalCluster(Cluster):
 
     def __init__(self, sources: list[str], slots: int | None) -> None:
         tables, address = _tables(sources), f"127.0.0.1:{_free_port()}"
-        command = [binary(), "node", "run", "--alone", "--lifeline", f"--http={address}"]
+        # Large results pass through the log, and sled takes longer for them.
+        command = [binary(), "node", "run", "--alone", "--lifeline", "--log-engine=segments", f"--http={address}"]
         folder = Path(tempfile.mkdtemp(prefix="riftmesh-"))
         (folder / "node.toml").write_text("".join(tables.values()), "utf-8")
         command += [f"--dir={folder}/data", f"--config={folder}/node.toml", *([f"--slots={slots}"] if slots else [])]
