@@ -18,8 +18,9 @@ pub struct MoveRestrictions {
     pub places_single_rings: bool,
     /// Forbids a move after which the turn must come to a line that is longer than needed.
     pub avoids_long_lines: bool,
-    /// The first of these stacks that can pay for a line or a region does so.
-    pub payers: Vec<Cell>,
+    /// Stacks with their heights. The first that can pay for a line or a region does so. One that has been captured
+    /// over since is newer than any other stack, and pays last.
+    pub payers: Vec<(Cell, u16)>,
 }
 
 impl MoveRestrictions {
@@ -38,12 +39,18 @@ impl MoveRestrictions {
         };
         require(&|action| self.offers(action));
         if matches!(position.phase(), Phase::Lines | Phase::Territory) {
-            let mut payments = self
-                .payers
-                .iter()
-                .flat_map(|&from| [Action::PayLine { from }, Action::PayTerritory { from }]);
-            if let Some(first) = payments.find(|action| choices.contains(&Choice::Act(*action))) {
-                require(&|action| action == first);
+            let payments = |is_cut: bool| {
+                let stacks = self
+                    .payers
+                    .iter()
+                    .filter(move |(cell, height)| is_cut == (position.height(*cell) < *height));
+                stacks.flat_map(|&(from, _)| {
+                    [Action::PayLine { from }, Action::PayTerritory { from }]
+                })
+            };
+            match payments(false).find(|action| choices.contains(&Choice::Act(*action))) {
+                Some(first) => require(&|action| action == first),
+                None => require(&|action| payments(true).all(|last| last != action)),
             }
         } else if is_root || position.phase() != Phase::Placement {
             require(&|action| !self.leads_to_long_line(position, action));

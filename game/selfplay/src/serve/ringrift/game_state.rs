@@ -161,8 +161,8 @@ impl ServerGame {
         if position.phase() < Phase::Lines {
             restrictions.must_take_regions = true;
             let cell = |key: &str| Coordinates::from_key(key)?.cell(position.geometry());
-            let stacks = self.board.stacks.iter();
-            restrictions.payers = stacks.filter_map(|(key, _)| cell(key)).collect();
+            let stacks = self.board.stacks.iter().filter_map(|(key, _)| cell(key));
+            restrictions.payers = stacks.map(|at| (at, position.height(at))).collect();
         }
         restrictions
     }

@@ -228,7 +228,9 @@ fn the_search_expects_that_regions_are_taken_and_the_first_stack_pays() {
                 };
                 assert_ne!(action, Action::SkipTerritory);
                 let stacks = now.stacks_of(seat);
-                let old = stacks.iter().filter(|cell| position.height(*cell) > 0);
+                let is_old =
+                    |cell: &Cell| (1..=now.height(*cell)).contains(&position.height(*cell));
+                let old = stacks.iter().filter(is_old);
                 if let (Action::PayTerritory { from }, Some(first)) = (action, old.min_by_key(key))
                 {
                     assert_eq!(from, first);
@@ -239,4 +241,28 @@ fn the_search_expects_that_regions_are_taken_and_the_first_stack_pays() {
         }
     }
     assert!(checked > 0);
+}
+
+#[test]
+#[ignore = "needs ../shared/review/inputs/payer-after-capture.jsonl"]
+fn a_stack_that_was_captured_over_pays_last() {
+    let shared = std::env::var("RIFTMESH_SHARED").unwrap();
+    let text = std::fs::read(format!("{shared}/review/inputs/payer-after-capture.jsonl"));
+    let case: Value = serde_json::from_slice(&text.unwrap()).unwrap();
+    let position = read(&case["request"]["game_state"]).unwrap();
+    let cell = |key| {
+        Coordinates::from_key(key)
+            .unwrap()
+            .cell(position.geometry())
+    };
+    let [from, over, to] = ["2,4", "4,6", "5,7"].map(|key| cell(key).unwrap());
+    let preferred = [
+        Action::Capture { from, over, to },
+        Action::PayTerritory { from: over },
+    ];
+    let line = search(&position, 32, |_, action| preferred.contains(&action));
+    assert!(
+        line.contains(&Action::PayTerritory { from: to }),
+        "{line:?}"
+    );
 }
