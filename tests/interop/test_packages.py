@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -31,6 +32,11 @@ def test_the_tarball_and_the_deb_have_the_binary_and_its_help(packages: Path, tm
         assert (prefix / "share/man/man1/riftmesh-node-run.1.gz").is_file()
         assert "rollout" in (prefix / "share/bash-completion/completions/riftmesh").read_text()
     assert "ExecStart=/usr/bin/riftmesh " in (tmp_path / "lib/systemd/system/riftmesh.service").read_text()
+
+
+def test_the_wheel_has_no_data_descriptors_which_the_package_index_refuses(packages: Path) -> None:
+    with zipfile.ZipFile(*packages.glob("*.whl")) as wheel:
+        assert {entry.flag_bits & 8 for entry in wheel.infolist()} == {0}
 
 
 def test_the_wheel_alone_runs_a_task(packages: Path, tmp_path: Path) -> None:

@@ -5,11 +5,11 @@
 
 use std::io::{self, BufWriter, Write};
 
-use flate2::write::DeflateEncoder;
-use flate2::{Compression, CrcWriter};
-use rawzip::{CompressionMethod, ZipArchiveWriter};
+use flate2::CrcWriter;
 use riftmesh_userio::output::OutputFile;
 use serde::Serialize;
+use zip::ZipWriter;
+use zip::write::{SimpleFileOptions, StreamWriter};
 
 pub const MANIFEST_NAME: &str = "manifest.json";
 
@@ -60,14 +60,14 @@ struct ArchiveManifest<'a, T> {
 
 /// Writes an archive array by array. The file appears when it is finished; dropping the writer leaves nothing behind.
 pub struct NpzWriter {
-    archive: ZipArchiveWriter<BufWriter<OutputFile>>,
+    archive: ZipWriter<StreamWriter<BufWriter<OutputFile>>>,
     arrays: Vec<ArraySummary>,
 }
 
 impl NpzWriter {
     pub fn new(file: OutputFile) -> Self {
         Self {
-            archive: ZipArchiveWriter::new(BufWriter::new(file)),
+            archive: ZipWriter::new_stream(BufWriter::new(file)),
             arrays: Vec::new(),
         }
     }
@@ -100,16 +100,17 @@ impl NpzWriter {
         shape: &[usize],
         fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (mut crc32, header) = (0, header(dtype, shape));
-        let size = member(&mut self.archive, &format!("{name}.npy"), |out| {
-            out.write_all(&header)?;
-            let mut summed = CrcWriter::new(out);
-            fill(&mut summed)?;
-            crc32 = summed.crc().sum();
-            Ok(())
-        })?;
-        let length = size as usize - header.len();
-        if length != width * shape.iter().product::<usize>() {
+        let (header, size) = (
+            header(dtype, shape),
+            width * shape.iter().product::<usize>(),
+        );
+        self.start(&format!("{name}.npy"), size)?;
+        self.archive.write_all(&header)?;
+        let mut summed = CrcWriter::new(&mut self.archive);
+        fill(&mut summed)?;
+        let (crc32, length) = (summed.crc().sum(), summed.crc().amount());
+        // The count of the checksum wraps at 4 GiB.
+        if length != size as u32 {
             let text = format!("array {name} has {length} bytes, not the {shape:?} announced");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
@@ -129,30 +130,22 @@ impl NpzWriter {
             description,
             arrays,
         })?;
-        member(&mut self.archive, MANIFEST_NAME, |out| out.write_all(&list))?;
-        let file = self.archive.finish().map_err(io::Error::other)?;
+        self.start(MANIFEST_NAME, list.len())?;
+        self.archive.write_all(&list)?;
+        let file = self.archive.finish()?.into_inner();
         let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
         Ok((self.arrays, file.finish()?))
     }
-}
 
-/// Writes a compressed member of the archive, and returns its uncompressed size.
-fn member(
-    archive: &mut ZipArchiveWriter<BufWriter<OutputFile>>,
-    name: &str,
-    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> io::Result<u64> {
-    let builder = archive
-        .new_file(name)
-        .compression_method(CompressionMethod::DEFLATE);
-    let (mut entry, config) = builder.start().map_err(io::Error::other)?;
-    let mut writer = config.wrap(DeflateEncoder::new(&mut entry, Compression::fast()));
-    fill(&mut writer)?;
-    let (encoder, descriptor) = writer.finish().map_err(io::Error::other)?;
-    encoder.finish()?;
-    let size = descriptor.uncompressed_size();
-    entry.finish(descriptor).map_err(io::Error::other)?;
-    Ok(size)
+    /// Begins a compressed member of about `size` bytes.
+    fn start(&mut self, name: &str, size: usize) -> io::Result<()> {
+        let options =
+            SimpleFileOptions::DEFAULT.compression_method(zip::CompressionMethod::Deflated);
+        let options = options
+            .compression_level(Some(1))
+            .large_file(size >= 1 << 31);
+        Ok(self.archive.start_file(name, options)?)
+    }
 }
 
 /// The header of a `.npy` array, version 1.0: magic, version, length, and a Python literal padded to a multiple of 64.

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::AtomicBool;
 
-use flate2::read::DeflateDecoder;
 use riftmesh_base::Seed;
 use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::encode::{GLOBALS, PLANES, squares_of};
@@ -33,20 +32,12 @@ fn write(segments: &[PathBuf], out: &Path) -> Result<ExportSummary, ExportError>
 
 /// Reads all members of an archive through its central directory, independently of `NpzWriter`.
 fn members(path: &Path) -> BTreeMap<String, Vec<u8>> {
-    let bytes = fs::read(path).unwrap();
-    let archive = rawzip::ZipArchive::from_slice(&bytes).unwrap();
+    let mut archive = zip::ZipArchive::new(fs::File::open(path).unwrap()).unwrap();
     let mut found = BTreeMap::new();
-    let mut entries = archive.entries();
-    while let Some(entry) = entries.next_entry().unwrap() {
-        let path = entry.file_path().try_normalize().unwrap();
-        let name: &str = path.as_ref();
-        let member = archive.get_entry(entry.wayfinder()).unwrap();
-        let mut data = Vec::new();
-        member
-            .verifying_reader(DeflateDecoder::new(member.data()))
-            .read_to_end(&mut data)
-            .unwrap();
-        found.insert(name.to_owned(), data);
+    for index in 0..archive.len() {
+        let (mut member, mut data) = (archive.by_index(index).unwrap(), Vec::new());
+        member.read_to_end(&mut data).unwrap();
+        found.insert(member.name().unwrap().into_owned(), data);
     }
     found
 }

@@ -5,17 +5,13 @@ use std::io::Write;
 
 use anyhow::{Context, ensure};
 use data_encoding::BASE64URL_NOPAD;
-use flate2::Compression;
-use flate2::write::DeflateEncoder;
-use rawzip::{CompressionMethod, ZipArchiveWriter};
 use ring::digest::{SHA256, digest};
+use zip::write::SimpleFileOptions;
+use zip::{CompressionMethod, ZipWriter};
 
 use super::binary::LinuxBinary;
 use super::tree::{PackageTree, files_in};
 use super::{Release, VERSION};
-
-/// pip keeps the mode only of entries that say that they are regular files.
-const REGULAR_FILE: u32 = 0o100_000;
 
 /// Writes the wheel, and returns its name.
 pub(super) fn pack(release: &Release, binary: &LinuxBinary) -> anyhow::Result<String> {
@@ -45,17 +41,12 @@ pub(super) fn pack(release: &Release, binary: &LinuxBinary) -> anyhow::Result<St
     tree.add(format!("{info}/RECORD"), record);
 
     let name = format!("riftmesh-{VERSION}-{tag}.whl");
-    let mut archive = ZipArchiveWriter::new(File::create(release.out.join(&name))?);
+    // The package index refuses a streamed archive, whose sizes follow the data.
+    let mut archive = ZipWriter::new(File::create(release.out.join(&name))?);
+    let options = SimpleFileOptions::DEFAULT.compression_method(CompressionMethod::Deflated);
     for (path, (mode, bytes)) in &tree.0 {
-        let builder = archive
-            .new_file(path.as_str())
-            .compression_method(CompressionMethod::DEFLATE);
-        let (mut entry, config) = builder.unix_permissions(REGULAR_FILE | mode).start()?;
-        let mut writer = config.wrap(DeflateEncoder::new(&mut entry, Compression::default()));
-        writer.write_all(bytes)?;
-        let (encoder, descriptor) = writer.finish()?;
-        encoder.finish()?;
-        entry.finish(descriptor)?;
+        archive.start_file(path, options.unix_permissions(*mode))?;
+        archive.write_all(bytes)?;
     }
     archive.finish()?;
     Ok(name)
