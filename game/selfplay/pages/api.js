@@ -1,20 +1,35 @@
 // Calls the API of the server that the page came from.
 
 const TIMEOUT_MS = 30_000;
-const KEY_ITEM = "riftmesh-key";
-/** The start of the key that a node makes for its owner. It ends when the node does. */
-const OWNER_KEY = "rmk_0000000000000000_";
+const [KEY_ITEM, ENDING_ITEM] = ["riftmesh-key", "riftmesh-key-ended"];
 
 export class ApiError extends Error {
   /**
    * @param {string} message
    * @param {number} status the HTTP status, or 0 if there was no response
+   * @param {string} code the API's name for the error, which is empty if the API itself did not answer
    * @param {number} retryMs the wait that the server asked for, or 0
    */
-  constructor(message, status, retryMs = 0) {
+  constructor(message, status, code = "", retryMs = 0) {
     super(message);
     this.status = status;
+    this.code = code;
     this.retryMs = retryMs;
+  }
+
+  /** True if the request or its answer got lost on the way. */
+  get isLost() {
+    return !this.code && (this.status === 0 || this.status >= 500);
+  }
+
+  /** True if the same request may succeed later. */
+  get isPassing() {
+    return this.isLost || [408, 429, 503, 504].includes(this.status);
+  }
+
+  /** True if the server may have done what it was asked to. */
+  get isOutcomeUnknown() {
+    return this.isLost || ["outcome-unknown", "forgotten"].includes(this.code);
   }
 }
 
@@ -22,48 +37,71 @@ export class ApiError extends Error {
 export const storedKey = {
   get: () => sessionStorage.getItem(KEY_ITEM),
   /** @param {string} key */
-  set: (key) => sessionStorage.setItem(KEY_ITEM, key),
-  clear: () => sessionStorage.removeItem(KEY_ITEM),
+  set(key) {
+    this.clear();
+    sessionStorage.setItem(KEY_ITEM, key);
+  },
+  clear() {
+    for (const item of [KEY_ITEM, ENDING_ITEM]) sessionStorage.removeItem(item);
+  },
+  /** Returns the server's reason if it has refused the last key. */
+  ending: () => sessionStorage.getItem(ENDING_ITEM),
 };
+
+/** @returns {never} */
+function throwNoAnswer() {
+  throw new ApiError(`No answer from ${location.host}`, 0);
+}
+
+/**
+ * Anything but the API's own form of an error is a page of a proxy, which is not for showing.
+ * @param {Response} response
+ */
+async function errorOf(response) {
+  const { status, headers } = response;
+  const retryMs = 1000 * Number(headers.get("Retry-After")) || 0;
+  const error = (await response.json().catch(() => null))?.error;
+  if (typeof error?.code === "string") return new ApiError(error.message, status, error.code, retryMs);
+  const what = status >= 500 ? "gets no answer from the server" : "did not pass the request on";
+  return new ApiError(`The proxy at ${location.host} ${what} (status ${status})`, status, "", retryMs);
+}
 
 /**
  * Sends a GET, or a POST if there is a body. Throws an `ApiError` unless it succeeds.
  * @param {string} path relative, so that the pages also work under a proxy's prefix
- * @param {{body?: object, accept?: string, key?: string | null, signal?: AbortSignal}} options
+ * @param {{body?: object, headers?: Record<string, string>, key?: string | null, signal?: AbortSignal}} options
  * @returns {Promise<Response>}
  */
-export async function send(path, { body, accept = "application/json", key = storedKey.get(), signal }) {
+export async function send(path, { body, headers, key = storedKey.get(), signal }) {
   const response = await fetch(path, {
     method: body ? "POST" : "GET",
     body: body && JSON.stringify(body),
     headers: {
-      Accept: accept,
+      // This selects the form of errors. Files come as they are.
+      Accept: "application/json",
+      ...headers,
       ...(body && { "Content-Type": "application/json" }),
       ...(key && { Authorization: `Bearer ${key}` }),
     },
     signal: signal ?? AbortSignal.timeout(TIMEOUT_MS),
-  }).catch(() => {
-    throw new ApiError(`no answer from ${location.host}`, 0);
-  });
+  }).catch(throwNoAnswer);
   if (response.ok) return response;
-  if (response.status === 401 && key?.startsWith(OWNER_KEY) && key === storedKey.get()) {
-    // The node has restarted. A game goes on without a key.
-    storedKey.clear();
-    dispatchEvent(new Event("keyended"));
-    return send(path, { body, accept, signal });
-  }
-  const isJson = response.headers.get("Content-Type")?.startsWith("application/json");
-  const message = isJson ? (await response.json()).error.message : await response.text();
-  const retryMs = 1000 * Number(response.headers.get("Retry-After"));
-  throw new ApiError(message || `HTTP status ${response.status}`, response.status, retryMs);
+  const error = await errorOf(response);
+  if (error.status !== 401 || !error.code || !key || key !== storedKey.get()) throw error;
+  // The key was revoked, has expired, or was the owner's of a node that has restarted. A game may go on without one.
+  storedKey.clear();
+  sessionStorage.setItem(ENDING_ITEM, error.message);
+  dispatchEvent(new Event("keyended"));
+  return send(path, { body, headers, signal });
 }
 
 /**
  * Like `send`, but returns the parsed JSON.
  * @param {string} path
  * @param {object} [body]
+ * @param {Record<string, string>} [headers]
  */
-export const call = async (path, body) => (await send(path, { body })).json();
+export const call = async (path, body, headers) => (await send(path, { body, headers })).json().catch(throwNoAnswer);
 
 /** @param {unknown} error */
 export const retryDelay = (error) => (error instanceof ApiError && error.retryMs) || 0;

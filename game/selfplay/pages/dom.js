@@ -101,7 +101,7 @@ function update(old, fresh) {
  * @param {string} title
  * @param {Child[]} content
  * @param {string} verb the label of the confirming button
- * @param {(fields: FormData) => Promise<unknown>} submit
+ * @param {(fields: FormData, report: (trouble: string) => void, closed: AbortSignal) => Promise<unknown>} submit
  */
 export function openDialog(title, content, verb, submit) {
   const error = html("p", { class: "error", role: "alert" });
@@ -109,19 +109,23 @@ export function openDialog(title, content, verb, submit) {
   const buttons = html("div", { class: "buttons" }, back, html("button", { class: "primary" }, verb));
   const form = fill(document.createElement("form"), {}, [html("h2", {}, title), ...content, error, buttons]);
   const dialog = fill(document.createElement("dialog"), { "aria-label": title }, [form]);
+  const closing = new AbortController();
   form.onsubmit = async (event) => {
     event.preventDefault();
     if (form.ariaBusy) return;
     form.ariaBusy = "true";
     try {
-      await submit(new FormData(form));
+      await submit(new FormData(form), (trouble) => render(error, trouble), closing.signal);
       dialog.close();
     } catch (failure) {
       render(error, messageOf(failure));
     }
     form.ariaBusy = null;
   };
-  dialog.onclose = () => dialog.remove();
+  dialog.onclose = () => {
+    closing.abort();
+    dialog.remove();
+  };
   document.body.append(dialog);
   dialog.showModal();
 }

@@ -1,7 +1,8 @@
 // Asks for a key where the listener needs one.
 
 import { call, send, storedKey } from "./api.js";
-import { button, byId, html, messageOf, openDialog, render } from "./dom.js";
+import { button, byId, html, openDialog, render } from "./dom.js";
+import { failureText, insist } from "./freshness.js";
 
 /** @typedef {{scope: "read" | "play" | "submit" | "admin" | null, tenant: string | null}} Caller */
 
@@ -23,21 +24,24 @@ addEventListener("hashchange", () => takeKeyOfLink() && location.reload());
  * @returns {Promise<Caller | null>}
  */
 export async function signIn(scope) {
-  render(byId("key"), storedKey.get() ? button("Forget key", forgetKey) : button("Use a key", () => askForKey(scope)));
+  const drawButton = () =>
+    render(
+      byId("key"),
+      storedKey.get() ? button("Forget key", forgetKey) : button("Use a key", () => askForKey(scope)),
+    );
+  const report = (/** @type {string} */ text) => render(byId("notice"), text);
+  drawButton();
+  addEventListener("keyended", drawButton);
   try {
     /** @type {Caller} */
-    const caller = await call("v1/whoami");
+    const caller = await insist(() => call("v1/whoami"), report);
     const isKeyless = caller.scope === "play" && !storedKey.get();
     byId("key").hidden = isKeyless && scope === "play";
     if (caller.scope && !(isKeyless && scope !== "play")) return caller;
-    render(byId("notice"), "This page needs a key.");
+    report("This page needs a key.");
     askForKey(scope);
   } catch (error) {
-    render(
-      byId("notice"),
-      messageOf(error),
-      button("Try again", () => location.reload()),
-    );
+    report(failureText(error));
   }
   return null;
 }
@@ -58,7 +62,8 @@ function askForKey(scope) {
       : [];
   const create = ["Create a key with ", code(`riftmesh key create --scope ${scope}`)];
   const help = html("p", { class: "muted" }, ...owner, ...create, ". It is kept until you close this tab.");
-  openDialog("Use a key", [html("label", {}, "Key", input), help], "Sign in", async (fields) => {
+  const ending = storedKey.ending() && html("p", {}, `Your key no longer works: ${storedKey.ending()}.`);
+  openDialog("Use a key", [ending, html("label", {}, "Key", input), help], "Sign in", async (fields) => {
     const key = String(fields.get("key")).trim();
     await send("v1/whoami", { key });
     storedKey.set(key);

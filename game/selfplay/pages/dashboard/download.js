@@ -38,7 +38,7 @@ function tarEntry(name, bytes) {
 
 /** @type {(folder: string, hash: string) => Promise<void>} */
 async function download(folder, hash) {
-  const response = await send(`v1/models/${hash}/parcel`, { accept: "*/*", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const response = await send(`v1/models/${hash}/parcel`, { signal: AbortSignal.timeout(TIMEOUT_MS) });
   // The parcel is the manifest's length, the manifest and the weights.
   const parcel = await response.arrayBuffer();
   const weightsAt = 8 + Number(new DataView(parcel).getBigUint64(0, true));
