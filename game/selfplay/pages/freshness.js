@@ -2,7 +2,7 @@
 
 import { ApiError, sleep } from "./api.js";
 import { html } from "./dom.js";
-import { duration } from "./format.js";
+import { clockTime } from "./format.js";
 
 /** An answer is overdue this long after it was expected: two missed polls of the quickest kind. */
 const GRACE_MS = 4000;
@@ -45,7 +45,7 @@ export class Freshness {
   /** Says why the latest answer may be out of date, or is empty. */
   get trouble() {
     if (this.error) return failureText(this.error);
-    return Date.now() < this.#overdueAt ? "" : `No answer from ${location.host} for ${duration(this.ageMs)}.`;
+    return Date.now() < this.#overdueAt ? "" : `No answer from ${location.host} since ${clockTime(this.#answeredAt)}.`;
   }
 
   /** The pause before a failed request is sent again. */
@@ -55,8 +55,8 @@ export class Freshness {
   }
 
   /** @param {number} ms the time within which the next answer should come */
-  expect(ms) {
-    this.#overdueAt = Date.now() + ms + GRACE_MS;
+  expect(ms, graceMs = GRACE_MS) {
+    this.#overdueAt = Date.now() + ms + graceMs;
     this.#tick();
   }
 

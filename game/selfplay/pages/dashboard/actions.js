@@ -2,35 +2,76 @@
 
 /** @import { Caller } from "../sign-in.js" */
 /** @import { Job, Member, Model } from "./types" */
-import { call } from "../api.js";
+import { ApiError, call } from "../api.js";
 import { button, byId, html, openDialog } from "../dom.js";
+import { failureText, insist } from "../freshness.js";
 import { ENDED, stateOf } from "./jobs.js";
 import { refresh } from "./sources.js";
 
 const RESULT_SHOWN_MS = 6000;
+const UNKNOWN = "Outcome unknown: the order may still take effect.";
 
-/** @param {string} text */
-export function announce(text) {
-  const result = html("p", {}, text);
+/**
+ * Tells how something has ended. What the visitor must not miss stays until it is dismissed.
+ * @param {string} text
+ */
+export function announce(text, isLasting = false) {
+  const result = html("p", {}, text, isLasting && button("Dismiss", () => result.remove()));
   byId("result").replaceChildren(result);
-  setTimeout(() => result.remove(), RESULT_SHOWN_MS);
+  if (!isLasting) setTimeout(() => result.remove(), RESULT_SHOWN_MS);
 }
 
-/** @type {(title: string, consequence: string, order: object) => void} */
-function confirmOrder(title, consequence, order) {
-  // Confirming again after a lost answer repeats the same id and mark, so the order is applied only once.
+/**
+ * Prepares an order, and returns a function that sends it and gives the cluster's words. That is safe to repeat.
+ * @typedef {() => Promise<() => Promise<string>>} Order
+ */
+
+/** @type {(order: object) => Order} */
+const clusterOrder = (order) => async () => {
+  // Each try has the same id and mark, so the order is applied only once.
   const client = Number(crypto.getRandomValues(new BigUint64Array(1))[0] >> 11n);
-  /** @type {{after: number | null} | undefined} */
-  let mark;
-  openDialog(`${title}?`, [html("p", {}, consequence)], title, async () => {
-    mark ??= (await call("v1/orders")).answer;
-    const { answer } = await call(mark?.after ? `v1/orders?after=${mark.after}` : "v1/orders", { client, order });
-    announce(`${title}: ${answer.said}`);
-    refresh();
+  const { after } = (await call("v1/orders")).answer;
+  return async () => (await call(after ? `v1/orders?after=${after}` : "v1/orders", { client, order })).answer.said;
+};
+
+/** @type {(title: string, consequence: string, order: Order) => void} */
+function confirmOrder(title, consequence, order) {
+  /** @type {Awaited<ReturnType<Order>> | undefined} */
+  let send;
+  let [isUnderWay, isLost] = [false, false];
+  const mayBeDone = () => isUnderWay || isLost;
+  const give = async (/** @type {AbortSignal} */ closed) => {
+    send ??= await order();
+    closed.throwIfAborted();
+    isUnderWay = true;
+    try {
+      const said = await send();
+      isLost = false;
+      return said;
+    } catch (error) {
+      // Only the cluster's own refusal tells that no earlier try has arrived.
+      if (error instanceof ApiError) isLost = error.isOutcomeUnknown || (isLost && error.code !== "refused");
+      throw error;
+    } finally {
+      isUnderWay = false;
+    }
+  };
+  openDialog(`${title}?`, [html("p", {}, consequence)], title, async (_, report, closed) => {
+    const verdict = () => (mayBeDone() ? UNKNOWN : "Not done.");
+    closed.onabort = () => mayBeDone() && announce(`${title}. ${UNKNOWN}`, true);
+    try {
+      const tell = (/** @type {string} */ trouble) => report(trouble && `${verdict()} ${trouble}`);
+      announce(`${title}: ${await insist(() => give(closed), tell, { signal: closed })}`);
+    } catch (error) {
+      if (!closed.aborted) throw new Error(`${verdict()} ${failureText(error)}`);
+      announce(`${title}. ${verdict()}`, mayBeDone());
+    } finally {
+      refresh();
+    }
   });
 }
 
-/** @type {(verb: string, subject: string, consequence: string, order: object) => HTMLElement} */
+/** @type {(verb: string, subject: string, consequence: string, order: Order) => HTMLElement} */
 function orderButton(verb, subject, consequence, order) {
   const title = `${verb} ${subject}`;
   return button(verb, () => confirmOrder(title, consequence, order), { "aria-label": title });
@@ -39,9 +80,10 @@ function orderButton(verb, subject, consequence, order) {
 /** @type {(caller: Caller, member: Member) => HTMLElement | null} */
 export function drainButton({ scope }, { node, name, draining, slots }) {
   if (scope !== "admin") return null;
-  if (draining) return orderButton("Undrain", name, "The node gets jobs again.", { "undrain-node": node });
+  if (draining)
+    return orderButton("Undrain", name, "The node gets jobs again.", clusterOrder({ "undrain-node": node }));
   const consequence = "The node finishes its jobs and gets no new ones.";
-  return slots ? orderButton("Drain", name, consequence, { "drain-node": { node, within: null } }) : null;
+  return slots ? orderButton("Drain", name, consequence, clusterOrder({ "drain-node": { node, within: null } })) : null;
 }
 
 /** @type {(caller: Caller, job: Job) => boolean} */
@@ -51,13 +93,23 @@ const mayChange = ({ scope, tenant }, { terms }) =>
 /** @type {(caller: Caller, job: Job) => HTMLElement | null} */
 export function cancelButton(caller, job) {
   if (!mayChange(caller, job) || ["cancelling", ...ENDED].includes(stateOf(job))) return null;
-  return orderButton("Cancel", job.id, "The job ends, and its work is discarded.", { "cancel-job": job.id });
+  return orderButton(
+    "Cancel",
+    job.id,
+    "The job ends, and its work is discarded.",
+    clusterOrder({ "cancel-job": job.id }),
+  );
 }
 
 /** @type {(caller: Caller, job: Job) => HTMLElement | null} */
 export function retryButton(caller, job) {
   if (!mayChange(caller, job) || stateOf(job) !== "dead") return null;
-  return orderButton("Retry", job.id, "The job is queued again, with all its attempts.", { "retry-job": job.id });
+  return orderButton(
+    "Retry",
+    job.id,
+    "The job is queued again, with all its attempts.",
+    clusterOrder({ "retry-job": job.id }),
+  );
 }
 
 /** @type {(caller: Caller, candidate: Model, champion: string | null) => HTMLElement | null} */
@@ -67,5 +119,5 @@ export function promoteButton({ scope }, { configuration, entry }, champion) {
     `The model becomes the champion of ${configuration} if its matches so far pass the promotion rule. ` +
     "If they fail it, the model is rejected for good.";
   const order = { "judge-model": { configuration, model: entry.record.hash, expected: champion } };
-  return orderButton("Promote", `#${entry.number}`, consequence, order);
+  return orderButton("Promote", `#${entry.number}`, consequence, clusterOrder(order));
 }

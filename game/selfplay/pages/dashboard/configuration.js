@@ -13,7 +13,7 @@ import { conditionOf } from "./learning.js";
 import { footer } from "./lists.js";
 import { modelLink, modelTable } from "./models.js";
 import { actions, badge, card, details, fields, joined, link, loaded, muted, table, titleCard } from "./parts.js";
-import { problemsOf, problemTable } from "./problems.js";
+import { problemsCard, problemsOf } from "./problems.js";
 import { HOURLY, RARELY, SOMETIMES, watch } from "./sources.js";
 
 const ROWS_SHOWN = 8;
@@ -138,7 +138,7 @@ export function configurationView({ id, status, options }) {
       curveOptions(options, changeOptions),
       loaded(curves, ([curve]) => curveCharts(curve ?? { configuration: id, points: [] }, options)),
     ),
-    problems.length > 0 && card("Problems", [], problemTable(problems)),
+    problemsCard(problems),
     modelsCard(id),
     ratingsCard(id),
     settingsCard(id),

@@ -3,12 +3,10 @@
 /** @import { Options } from "./address.js" */
 /** @import { Source } from "./sources.js" */
 /** @import { Context, EventPage, StoredEvent } from "./types" */
-import { ApiError } from "../api.js";
-import { messageOf } from "../dom.js";
 import { clockTime, count } from "../format.js";
 import { queryString } from "./address.js";
 import { filter, filters, footer, isFound, PAGE_ROWS } from "./lists.js";
-import { actions, card, link, loaded, muted, prose, table, titleCard } from "./parts.js";
+import { actions, card, link, loaded, prose, table, titleCard } from "./parts.js";
 import { RARELY, SOMETIMES, watch } from "./sources.js";
 
 const KINDS = ["cluster", "data", "job", "leader", "lock", "mesh", "model", "node", "problem", "setting", "trust"];
@@ -51,17 +49,10 @@ const eventTable = (events) =>
  */
 export function eventsCard(options, isWanted = ({ type }) => !ROUTINE_TYPES.includes(type)) {
   const source = watchEvents(options, SEARCHED, RARELY);
-  // A worker stores no events and says so, which is no failure.
-  const isRefused = source.error instanceof ApiError && source.error.status === 400;
-  const contents = isRefused
-    ? muted(`${messageOf(source.error)}.`)
-    : loaded(source, ({ events, more }) => {
-        const shown = events.filter(isWanted).slice(0, CARD_ROWS);
-        return [
-          eventTable(shown),
-          more && shown.length < CARD_ROWS && footer({}, "Older events were not searched", null),
-        ];
-      });
+  const contents = loaded(source, ({ events, more }) => {
+    const shown = events.filter(isWanted).slice(0, CARD_ROWS);
+    return [eventTable(shown), more && shown.length < CARD_ROWS && footer({}, "Older events were not searched", null)];
+  });
   return card("Recent events", [actions(link("All events", "events", "", options))], contents);
 }
 

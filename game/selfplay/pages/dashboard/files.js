@@ -7,7 +7,7 @@ import { byteSize, count, counted } from "../format.js";
 import { footer, paged } from "./lists.js";
 import { nodeLink } from "./nodes.js";
 import { actions, badge, card, joined, link, loaded, meter, table, titleCard } from "./parts.js";
-import { problemsOf, problemTable } from "./problems.js";
+import { problemsCard, problemsOf } from "./problems.js";
 import { RARELY, watch } from "./sources.js";
 
 const CARD_ROWS = 5;
@@ -88,9 +88,5 @@ export function filesView({ status, options }) {
     ),
   );
   const stores = loaded(watchRisk(), (risk) => [verdict(risk, status), ...paged(risk.stores, options, storeTable)]);
-  return [
-    titleCard("Copies of files", [], stores),
-    problems.length > 0 && card("Problems", [], problemTable(problems)),
-    card("Games", [], games),
-  ];
+  return [titleCard("Copies of files", [], stores), problemsCard(problems), card("Games", [], games)];
 }

@@ -3,8 +3,9 @@
 /** @import { Context, Status } from "./types" */
 import { html } from "../dom.js";
 import { count, counted } from "../format.js";
-import { link, muted } from "./parts.js";
+import { ageMark, link, muted } from "./parts.js";
 import { foldGoneWorkers, problemLine, problemsOf } from "./problems.js";
+import { watchStatus } from "./sources.js";
 
 /** More would push the learning off the first screen. */
 const PROBLEMS_SHOWN = 3;
@@ -39,6 +40,7 @@ export function healthCard({ status, isCurrent }) {
   return html(
     "section",
     { class: "card", id: "health", "aria-label": "Health" },
+    ageMark(watchStatus()),
     html("div", { class: "verdict" }, verdict, html("dl", {}, ...figures)),
     problems.length > 0 && html("ul", {}, ...problems.slice(0, PROBLEMS_SHOWN).map(problemLine)),
     more > 0 && html("small", {}, link(counted(more, "more problem"), "problems")),

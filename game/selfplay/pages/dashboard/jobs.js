@@ -134,8 +134,11 @@ function watchPage({ state, kind, configuration, tenant, node, search, from, sou
   // Tenants and nodes have no index, so the voter may look at every job.
   const pauseMs = tenant || node ? RARELY : OFTEN;
   /** @type {Source<Job[]>} */
-  const { answer, error } = watch(`v1/jobs${queryString({ ...filters, before: from, limit: String(limit) })}`, pauseMs);
-  return { error, answer: answer && { jobs: answer, next: answer[limit - 1]?.id ?? null } };
+  const { answer, ...rest } = watch(
+    `v1/jobs${queryString({ ...filters, before: from, limit: String(limit) })}`,
+    pauseMs,
+  );
+  return { ...rest, answer: answer && { jobs: answer, next: answer[limit - 1]?.id ?? null } };
 }
 
 /** @param {Context} context */

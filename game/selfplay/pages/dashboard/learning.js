@@ -8,9 +8,9 @@ import { overTime, ratingSeries, seriesOf } from "../curves.js";
 import { html } from "../dom.js";
 import { count, rounded } from "../format.js";
 import { modelLink } from "./models.js";
-import { actions, badge, card, link, loaded, table } from "./parts.js";
+import { actions, ageMark, badge, card, link, loaded, table } from "./parts.js";
 import { problemsOf } from "./problems.js";
-import { RARELY, watch } from "./sources.js";
+import { outage, RARELY, watch, watchStatus } from "./sources.js";
 
 const SPARKLINE_POINTS = 48;
 const TONE_ORDER = ["warning", "good", "note"];
@@ -83,7 +83,8 @@ export function learningCard({ status }) {
       html("small", { class: "wide" }, "Elo is over the first champion; curves span the whole run"),
       actions(link("All models", "models")),
     ],
+    ageMark(watchStatus()),
     table(columns, rows, "No configuration is being learned."),
-    Boolean(curves.error) && loaded(curves, () => null),
+    Boolean(curves.trouble) && !outage() && loaded(curves, () => null),
   );
 }

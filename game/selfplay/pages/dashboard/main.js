@@ -2,10 +2,9 @@
 
 /** @import { Child } from "../dom.js" */
 /** @import { Caller } from "../sign-in.js" */
-/** @import { Source } from "./sources.js" */
-/** @import { Context, Status } from "./types" */
-import { ApiError } from "../api.js";
-import { byId, html, messageOf, render } from "../dom.js";
+/** @import { Context } from "./types" */
+import { byId, html, render } from "../dom.js";
+import { loading } from "../freshness.js";
 import { signIn } from "../sign-in.js";
 import { currentAddress } from "./address.js";
 import { configurationView, gameView } from "./configuration.js";
@@ -21,7 +20,7 @@ import { nodesView, watchMembers } from "./nodes.js";
 import { overview } from "./overview.js";
 import { link, muted, titleCard } from "./parts.js";
 import { problemsView, problemView } from "./problems.js";
-import { keepDrawn, OFTEN, RARELY, watch } from "./sources.js";
+import { keepDrawn, outage, RARELY, refresh, watchStatus } from "./sources.js";
 
 const OTHER_NODES_SHOWN = 4;
 
@@ -47,35 +46,41 @@ const unknownView = () => [titleCard("No such page", [], muted(link("Go to the o
 /**
  * Says why the status is missing. If the node is gone and was reached at the address that the cluster knows, it links
  * to other nodes.
- * @param {unknown} error
+ * @param {string} trouble
  */
-function failureNotice(error) {
+function failureNotice(trouble) {
   // They must be known before the node fails.
   const members = watchMembers(RARELY).answer ?? [];
-  if (!error) return [];
-  const isUnreachable = error instanceof ApiError && error.status === 0;
-  const others = isUnreachable && members.some(({ http }) => http === location.host) ? members : [];
+  if (!trouble) return [];
+  const others = outage() && members.some(({ http }) => http === location.host) ? members : [];
   const links = others
     .filter(({ http, state }) => http && http !== location.host && state === "up")
     .slice(0, OTHER_NODES_SHOWN)
     .map(({ http, name }) => html("a", { href: `http://${http}/${location.hash}` }, `Open ${name}`));
-  return [`${messageOf(error)}.`, ...links];
+  return [`${trouble} Trying again…`, ...links];
 }
+
+/** The health at the last drawing. */
+let lastHealth = "";
 
 /** @param {Caller} caller */
 function draw(caller) {
-  /** @type {Source<Status>} */
-  const { answer: status, error } = watch("v1/status", OFTEN);
+  const { answer: status, from, trouble = "" } = watchStatus();
   // The first status must not wait behind the longer list of members.
-  if (status || error) render(byId("notice"), ...failureNotice(error));
-  if (!status) return;
+  if (!status) return trouble && render(byId("notice"), ...failureNotice(trouble));
   const { view, id, options } = currentAddress();
   const isOverview = view === "overview";
+  const isAlone = !trouble && !isOverview && status.health === "no-quorum";
+  render(byId("notice"), ...failureNotice(trouble), isAlone && `No quorum. This is the last state that ${from} knows.`);
   const show = Object.hasOwn(VIEWS, view) ? VIEWS[view] : unknownView;
-  render(byId("main"), ...show({ caller, status, isCurrent: !error, id, options }));
-  const { title, tone } = healthOf(status, !error);
+  render(byId("main"), ...show({ caller, status, isCurrent: !trouble, id, options }));
+  const { title, tone } = healthOf(status, !trouble);
+  // What changes the health also changes what is seldom read.
+  if (lastHealth && lastHealth !== title && !trouble) refresh();
+  lastHealth = title;
   render(byId("state"), !isOverview && html("a", { href: "#problems", class: `light ${tone}` }, title));
-  document.title = [!isOverview && document.querySelector("h1")?.textContent, title, "riftmesh"]
+  // A hidden tab asks nothing, so it cannot vouch for the health.
+  document.title = [!isOverview && document.querySelector("h1")?.textContent, !document.hidden && title, "riftmesh"]
     .filter(Boolean)
     .join(" · ");
   for (const tab of document.querySelectorAll("nav a")) {
@@ -83,10 +88,14 @@ function draw(caller) {
   }
 }
 
+render(byId("main"), loading());
 const caller = await signIn("read");
-if (caller) {
+if (!caller) render(byId("main"));
+else {
   const redraw = keepDrawn(() => draw(caller));
   addEventListener("optionschange", redraw);
+  // The polls that waited for the tab's return come first.
+  document.addEventListener("visibilitychange", () => setTimeout(redraw));
   addEventListener("keyended", () => location.reload());
   addEventListener("hashchange", () => {
     // Fields keep what was typed into them, so another address gets new ones.

@@ -8,8 +8,8 @@ import { eventsCard } from "./events.js";
 import { jobsCard } from "./jobs.js";
 import { logCard } from "./log.js";
 import { memoryMeter, nodeBadges, troubleOf, watchMembers } from "./nodes.js";
-import { actions, card, fields, joined, loaded, meter, muted, prose, titleCard } from "./parts.js";
-import { problemsOf, problemTable } from "./problems.js";
+import { actions, fields, joined, loaded, meter, muted, prose, titleCard } from "./parts.js";
+import { problemsCard, problemsOf } from "./problems.js";
 import { OFTEN } from "./sources.js";
 
 /** @param {Member} member */
@@ -68,7 +68,7 @@ export function nodeView(context) {
       trouble && html("p", { class: "lead failure" }, ...prose(trouble)),
       loaded(source, () => nodeFields(member)),
     ),
-    problems.length > 0 && card("Problems", [], problemTable(problems)),
+    problemsCard(problems),
     member.slots > 0 && jobsCard("Running", { node, state: "running" }, "It runs no job.", member.jobs),
     logCard(context, member),
     eventsCard({ node }),

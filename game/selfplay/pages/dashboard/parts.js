@@ -3,8 +3,11 @@
 /** @import { Child } from "../dom.js" */
 /** @import { Options } from "./address.js" */
 /** @import { Source } from "./sources.js" */
-import { html, messageOf } from "../dom.js";
+import { html } from "../dom.js";
+import { duration } from "../format.js";
+import { loading } from "../freshness.js";
 import { addressOf } from "./address.js";
+import { isRefused, outage } from "./sources.js";
 
 /** @typedef {Child | Child[] | 0} Content */
 
@@ -95,17 +98,39 @@ export function table(columns, rows, empty) {
 }
 
 /**
+ * Says how old an answer is, if it is out of date. The page's notice has the reason for an outage.
+ * @param {Source<unknown>} source
+ */
+export function ageMark({ answer, trouble, ageMs = 0 }) {
+  if (!trouble || answer === undefined) return null;
+  return html("div", { class: "old" }, `As of ${duration(ageMs)} ago. `, ...prose(outage() ? "" : trouble));
+}
+
+/**
+ * Says why there is no answer. If the request was wrong, so is the address from which it was made.
+ * @param {Source<unknown>} source
+ */
+function absence(source) {
+  const { error, trouble } = source;
+  if (!(error instanceof Error && isRefused(source, 400, 404))) {
+    return [!error && loading(), trouble && html("div", { class: "error" }, ...prose(trouble))];
+  }
+  // The words of the server's parser are for programmers.
+  const [isParser, option] = error.message.match(/^(?:Failed to deserialize query string: (\w+): |Invalid URL)/) ?? [];
+  if (!isParser) return [muted("Nothing to show: ", ...prose(error.message), ".")];
+  const part = !option ? "name" : ["before", "from", "cursor", "skip"].includes(option) ? "page" : option;
+  return [muted(`The address has a ${part} that does not exist.`)];
+}
+
+/**
  * Draws the latest answer of a source, and says so if there is none or it is out of date.
  * @template T
  * @param {Source<T>} source
  * @param {(answer: T) => Content} draw
  * @returns {Child[]}
  */
-export function loaded({ answer, error }, draw) {
-  const failure = (/** @type {string} */ start) => html("div", { class: "error" }, ...prose(start + messageOf(error)));
-  if (answer === undefined) return [error ? failure("") : html("div", { class: "muted loading" }, "Loading…")];
-  return [Boolean(error) && failure("Not up to date. "), ...children(draw(answer))];
-}
+export const loaded = (source, draw) =>
+  source.answer === undefined ? absence(source) : [ageMark(source), ...children(draw(source.answer))];
 
 /**
  * Sets the parts between backticks as code, and links the ids of jobs.

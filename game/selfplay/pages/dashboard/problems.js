@@ -1,14 +1,14 @@
 // The list of problems, worst first, and the view of one.
 
 /** @import { Context, Problem, Status } from "./types" */
-import { capitalize, html } from "../dom.js";
+import { html } from "../dom.js";
 import { clockTime, count, duration } from "../format.js";
 import { addressOf } from "./address.js";
 import { eventsCard } from "./events.js";
 import { filter, filters, isFound, meets, paged, tally } from "./lists.js";
 import { watchMembers } from "./nodes.js";
-import { badge, details, fields, link, muted, prose, table, titleCard } from "./parts.js";
-import { RARELY } from "./sources.js";
+import { ageMark, badge, card, details, fields, link, muted, prose, table, titleCard } from "./parts.js";
+import { RARELY, watchStatus } from "./sources.js";
 
 /**
  * Older voters give only summaries.
@@ -50,7 +50,7 @@ export const problemLine = (problem) =>
   );
 
 /** @param {Problem[]} problems */
-export const problemTable = (problems) =>
+const problemTable = (problems) =>
   table(
     ["Severity", "Problem|text", "For|number wide"],
     problems.map((problem) => [
@@ -61,6 +61,10 @@ export const problemTable = (problems) =>
     ]),
     "No problems.",
   );
+
+/** @param {Problem[]} problems */
+export const problemsCard = (problems) =>
+  problems.length > 0 && card("Problems", [], ageMark(watchStatus()), problemTable(problems));
 
 /** @param {Context} context */
 export function problemsView({ status, options }) {
@@ -74,7 +78,8 @@ export function problemsView({ status, options }) {
     return filter(name, options, choices);
   });
   const shown = options.code || options.search ? matching : foldGoneWorkers(matching);
-  return [titleCard("Problems", [], filters(options, "Search", ...menus), paged(shown, options, problemTable))];
+  const list = paged(shown, options, problemTable);
+  return [titleCard("Problems", [], filters(options, "Search", ...menus), ageMark(watchStatus()), list)];
 }
 
 /**
@@ -95,14 +100,16 @@ export function problemView({ status, id }) {
   const [, code, subject] = id.match(/^([^/]*)\/?(.*)$/s) ?? [];
   const problem = problemsOf(status).find((one) => one.code === code && one.subject === subject);
   const history = eventsCard({ kind: "problem" }, ({ detail }) => detail?.code === code && detail.subject === subject);
-  if (!problem) return [titleCard(`Problem ${code}`, [], muted(`${subject} does not have this problem now.`)), history];
+  const age = ageMark(watchStatus());
+  if (!problem)
+    return [titleCard(`Problem ${code}`, [], age, muted(`${subject} does not have this problem now.`)), history];
   const { summary, advice = "", since, age_ms = 0, silenced } = problem;
   const facts = fields({
-    Advice: prose(capitalize(advice)),
+    Advice: prose(advice),
     Concerns: subjectLink(subject, status),
     Since: since ? `${clockTime(since)}, for ${duration(age_ms)}` : duration(age_ms),
     Silenced: silenced && `by ${silenced.by}, for ${duration(silenced.left_ms)} more: ${silenced.reason}`,
   });
   const lead = html("p", { class: "lead" }, ...prose(summary));
-  return [titleCard(`Problem ${code}`, [severityBadge(problem)], lead, facts), history];
+  return [titleCard(`Problem ${code}`, [severityBadge(problem)], age, lead, facts), history];
 }

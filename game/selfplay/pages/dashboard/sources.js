@@ -3,7 +3,9 @@
 // Every query is polled. Its pause grows with the time that its answers take, so that a tab puts about the same load on
 // the voter of a large or busy cluster as on that of a small one.
 
-import { ApiError, call, retryDelay } from "../api.js";
+/** @import { Status } from "./types" */
+import { ApiError, call, sleep } from "../api.js";
+import { Freshness } from "../freshness.js";
 
 /**
  * @template T
@@ -11,6 +13,13 @@ import { ApiError, call, retryDelay } from "../api.js";
  * @property {T} [answer] the latest answer, which outlasts a failure
  * @property {string} [from] the name of the node that gave it
  * @property {unknown} [error] the reason why the latest read failed
+ * @property {string} [trouble] the reason why the answer is out of date or late, as a sentence
+ * @property {number} [ageMs] the time since the answer came
+ */
+
+/**
+ * @template T
+ * @typedef {(previous: T | undefined) => Promise<{answer: T, name: string, mode: string}>} Read
  */
 
 /** The least pauses: for what changes by the second, for the rest, and for what is costly. */
@@ -24,8 +33,20 @@ const STRETCH_MAX = 8;
 const ANSWERS_TIMED = 3;
 /** Keeps the queries of any view under 60 a minute, once the key has reached its rate limit. */
 const RATE_LIMITED_PAUSE_MS = 10_000;
+/** The time for which a tab that comes back into view shows what it has without a remark. */
+const RETURN_GRACE_MS = 1000;
+const STATUS = "v1/status";
 
-/** @typedef {Source<unknown> & {pauseMs: number, isUsed: boolean, waitsMs?: number, wake?: () => void}} Polled */
+/**
+ * @typedef {object} Polled
+ * @property {unknown} [answer]
+ * @property {string} [from]
+ * @property {Freshness} freshness
+ * @property {number} pauseMs
+ * @property {boolean} isUsed
+ * @property {number} [waitsMs]
+ * @property {() => void} [wake]
+ */
 
 /** @type {Map<string, Polled>} */
 const sources = new Map();
@@ -39,14 +60,30 @@ let onChange = () => {};
  * @template T
  * @param {string} path
  * @param {number} pauseMs
+ * @param {Read<T>} read a way to ask other than a plain GET; `path` then only tells the query from others
  * @returns {Source<T>}
  */
-export function watch(path, pauseMs) {
+export function watch(path, pauseMs, read = () => call(path)) {
   const known = sources.get(path);
   if (known) Object.assign(known, { pauseMs: known.isUsed ? Math.min(pauseMs, known.pauseMs) : pauseMs, isUsed: true });
-  else poll(path, pauseMs);
-  return /** @type {Source<T>} */ (sources.get(path));
+  else poll(path, pauseMs, read);
+  const { answer, from, freshness } = /** @type {Polled} */ (sources.get(path));
+  const { error, trouble, ageMs } = freshness;
+  return { answer: /** @type {T} */ (answer), from, error, trouble: outage() || trouble, ageMs };
 }
+
+/** @type {() => Source<Status>} */
+export const watchStatus = () => watch(STATUS, OFTEN);
+
+/** Says why the node does not answer, or is empty. The status tells that for the queries that are seldom asked. */
+export function outage() {
+  const { error, trouble = "" } = sources.get(STATUS)?.freshness ?? {};
+  return !error || (error instanceof ApiError && error.isLost) ? trouble : "";
+}
+
+/** @type {(source: Source<unknown>, ...statuses: number[]) => boolean} */
+export const isRefused = ({ error }, ...statuses) =>
+  error instanceof ApiError && Boolean(error.code) && statuses.includes(error.status);
 
 /** @param {number[]} timesMs */
 function stretch(timesMs) {
@@ -55,37 +92,45 @@ function stretch(timesMs) {
   return Math.min(STRETCH_MAX, Math.max(1, workMs / USUAL_ANSWER_MS));
 }
 
-/** @type {(path: string, pauseMs: number) => Promise<void>} */
-async function poll(path, pauseMs) {
+/** @type {<T>(path: string, pauseMs: number, read: Read<T>) => Promise<void>} */
+async function poll(path, pauseMs, read) {
+  const freshness = new Freshness(() => onChange());
   /** @type {Polled} */
-  const source = { pauseMs, isUsed: true };
+  const source = { pauseMs, isUsed: true, freshness };
   sources.set(path, source);
+  freshness.expect(0);
   /** @type {number[]} */
   let timesMs = [];
+  /** @type {Parameters<typeof read>[0]} */
+  let latest;
   while (sources.get(path) === source) {
     // An order that is given during a read must still lead to another.
     const woken = new Promise((resolve) => Object.assign(source, { wake: resolve, waitsMs: 0 }));
+    let usualMs = source.pauseMs;
     try {
       const asked = performance.now();
-      const { answer, name, mode } = await call(path);
+      const { answer, name, mode } = await freshness.attempt(() => read(latest));
       const tookMs = performance.now() - asked;
-      Object.assign(source, { answer, from: name, error: undefined });
+      [latest, source.answer, source.from, usualMs] = [answer, answer, name, source.pauseMs];
       roundTripMs = Math.min(roundTripMs, tookMs);
       const hasWaitedForQuorum = mode === "stale" && !path.includes("read=stale");
       if (!hasWaitedForQuorum) timesMs = [...timesMs, tookMs].slice(-ANSWERS_TIMED);
     } catch (error) {
-      source.error = error;
+      usualMs = error instanceof ApiError && error.isPassing ? 0 : Math.min(usualMs, RARELY);
       if (error instanceof ApiError && error.status === 429) leastPauseMs = RATE_LIMITED_PAUSE_MS;
     }
-    onChange();
-    const usualMs = source.error ? Math.min(source.pauseMs, RARELY) : source.pauseMs;
-    const pause = Math.max(usualMs * stretch(timesMs), leastPauseMs, retryDelay(source.error));
+    const pause = Math.max(usualMs * stretch(timesMs), leastPauseMs, freshness.error ? freshness.retryMs : 0);
+    // Only an answer has an age to count.
+    if (latest === undefined) freshness.stop();
+    else freshness.expect(pause);
     source.waitsMs = source.pauseMs;
-    await Promise.race([woken, new Promise((resolve) => setTimeout(resolve, pause))]);
+    await Promise.race([woken, sleep(pause)]);
     while (document.hidden) {
       await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+      freshness.expect(0, RETURN_GRACE_MS);
     }
   }
+  freshness.stop();
 }
 
 /** Reads everything again now. */

@@ -9,7 +9,7 @@ import type { Options } from "./address.js";
 export interface Context {
   caller: Caller;
   status: Status;
-  /** False if the last attempt to read the status failed. */
+  /** False if the next status is overdue, or could not be read. */
   isCurrent: boolean;
   id: string;
   options: Options;
