@@ -10,34 +10,15 @@ from typing import Any
 
 import pytest
 from api_client import wait_for_dates
+from dashboard_steps import card, follow, order, submit_long_job
 from harness import accessibility_findings, program
 from nodes import BINARY, Launcher, Server, free_port, riftmesh, wait_for
-from playwright.sync_api import Browser, Locator, Page, Route, expect
+from playwright.sync_api import Browser, Page, Route, expect
 from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
 from riftmesh import Cluster
 
 MARKUP = "<script>alert(1)</script>"
-
-
-def submit_long_job(node: Server, *options: str) -> str:
-    payload = json.dumps({"do": "selfplay", "seed": 1, "games": 1_000_000, "simulations": 2, "shape": "tiny"})
-    out = node.run("job", "submit", "--configuration", "hex8_2p", "--priority", "255", "--payload", payload, *options)
-    return str(re.findall(r"j\d+", out)[0])
-
-
-def order(page: Page, action: str, answer: str | None = None) -> None:
-    """Presses a button, and then one in its confirmation, by keyboard."""
-    page.get_by_role("button", name=action, exact=True).press("Enter")
-    page.get_by_role("dialog").get_by_role("button", name=answer or action).press("Enter")
-
-
-def card(page: Page, name: str) -> Locator:
-    return page.get_by_role("region", name=name, exact=True)
-
-
-def follow(page: Page, name: str) -> None:
-    page.get_by_role("link", name=name, exact=True).first.click()
 
 
 @pytest.fixture(scope="module")
