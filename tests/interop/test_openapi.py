@@ -241,6 +241,7 @@ def test_every_route_of_tasks_answers_as_described(launcher: Launcher) -> None:
     job = api.call("post", "/v1/tasks", {"task": "t", "input": folder})["answer"]["id"]
     array = api.call("post", "/v1/tasks", {"task": "t", "count": 2})["answer"]["id"]
     api.call("get", "/v1/tasks/{id}/results", id=array)
+    assert api.call("get", "/v1/tasks/{id}/members", query="skip=1", id=array)["answer"]["members"][0]["index"] == 1
     assert api.call("get", "/v1/tasks/{id}/file", query="folder=input&name=a", id=job) == b"a"
     for verb in ("cancel", "retry", "cancel"):
         api.call("post", "/v1/tasks/{id}/" + verb, {}, id=job)

@@ -38,7 +38,7 @@ use crate::jobs::task_view::{self, array_counts, check_index, describe, has_ende
 
 /// The time for which a waiting request watches a job before it asks a quorum.
 const WATCH_FIRST: Duration = Duration::from_millis(20);
-const LISTED_DEFAULT: usize = 100;
+pub(super) const LISTED_DEFAULT: usize = 100;
 
 /// The interval at which a waiting request reads the events. They are written as often.
 const EVENTS_INTERVAL: Duration = Duration::from_millis(100);
@@ -125,7 +125,7 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     ]
 }
 
-fn page_limit(limit: usize, max: usize) -> Result<usize, AnswerError> {
+pub(super) fn page_limit(limit: usize, max: usize) -> Result<usize, AnswerError> {
     let valid = (1..=max).contains(&limit).then_some(limit);
     valid.ok_or_else(|| invalid(format!("`limit` is 1 to {max}")))
 }

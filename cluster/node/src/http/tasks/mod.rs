@@ -5,6 +5,7 @@ mod jobs;
 mod lookup;
 mod results;
 mod submit;
+mod surveys;
 mod text;
 
 use std::sync::Arc;
@@ -61,7 +62,7 @@ pub struct TaskHandler {
 }
 
 pub fn routes(handler: &Arc<TaskHandler>, node: &HttpHandlers) -> Vec<Route> {
-    let groups = [submit::routes, jobs::routes, files::routes];
+    let groups = [submit::routes, jobs::routes, surveys::routes, files::routes];
     let routes = groups.iter().flat_map(|group| group(handler));
     routes.chain([lookup::route(handler, node)]).collect()
 }
