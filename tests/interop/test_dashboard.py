@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from api_client import wait_for_dates
-from dashboard_steps import card, follow, order, submit_long_job
+from dashboard_steps import card, check_views, create_key, follow, order, sign_in, submit_long_job
 from harness import accessibility_findings, program
 from nodes import BINARY, Launcher, Server, free_port, riftmesh, wait_for
 from playwright.sync_api import Browser, Page, Route, expect
@@ -42,7 +42,7 @@ def test_two_clicks_say_why_a_job_died_and_where(page: Page, learned: Server) ->
     expect(page.locator(".failure")).to_have_text(re.compile("on w1: .*longer than its time limit"))
     lines = card(page, "Log on w1").locator(".log div div")
     expect(lines.filter(has_text="WARN the job took longer")).to_be_in_viewport()
-    assert all(f"job={job}" in line for line in lines.all_inner_texts())
+    assert set(re.findall(r"\bj\d+", " ".join(lines.all_inner_texts()))) == {job}
 
     page.go_back()
     expect(page.get_by_label("state")).to_have_value("dead")
@@ -66,14 +66,7 @@ def test_every_view_is_accessible_and_fits_a_phone(page: Page, learned: Server) 
     }
     requested: list[str] = []
     page.on("request", lambda request: requested.append(request.url))
-    for address, text in views.items():
-        page.set_viewport_size({"width": 1366, "height": 768})
-        page.goto(f"{learned.url}/#{address}")
-        expect(page.locator("main")).to_contain_text(re.compile(text))
-        expect(page.locator("main .loading, main div.error")).to_have_count(0)
-        assert accessibility_findings(page) == [], address
-        page.set_viewport_size({"width": 360, "height": 740})
-        assert page.evaluate("document.documentElement.scrollWidth") == 360, address
+    check_views(page, learned.url, views)
     assert all(url.startswith(learned.url) for url in requested)
 
 
@@ -82,14 +75,68 @@ def test_a_wrong_address_says_what_is_wrong(page: Page, learned: Server) -> None
         "constructor": "No such page",
         "job/7%": "looks like j42",
         "job/j999999": "Neither the queue nor the archive",
-        "jobs?state=sleepy": "sleepy",
+        "jobs?state=sleepy": 'No job has the state "sleepy"',
+        "jobs?configuration=x&from=y": "The address has a",
+        "jobs?kind=self-play&state=dead": "1 of 1",
+        "job/j1.0": "Nothing to show",
+        "model/": "hex8_2p #1",
+        "game/": "Nodes up",
+        "game/hex9_2p": "no such configuration",
+        "game/hex8_2p/abc": "The address has a name that does not exist",
         "node/nobody": "no such node",
-        "model/999:hex8_2p": "No model of hex8_2p has the number 999",
+        "model/999:hex8_2p": "no model of hex8_2p has the number 999",
         "learning/hex9_2p": "no such configuration",
         "problem/disk-full/w1": "w1 does not have this problem now",
     }.items():
         page.goto(f"{learned.url}/#{address}")
         expect(page.locator("main")).to_contain_text(text)
+
+
+def test_a_jobs_log_keeps_up_and_has_the_lines_of_its_trace(page: Page, learned: Server) -> None:
+    job = learned.ask("/v1/jobs?state=dead")[0]
+    span = f"2030-01-01T00:00:00Z  INFO job{{trace={job['trace']}}}: riftmesh_node: "
+    lines = [f"{span}waiting for inputs", f"{span}of the same submission job=j999999"]
+    page.route(re.compile("/logs"), lambda route: route.fulfill(json={"answer": {"lines": lines}}))
+    page.clock.install()
+    page.goto(f"{learned.url}/#job/{job['id']}")
+    shown = card(page, "Log on w1").locator(".log div div")
+    expect(shown).to_contain_text(["waiting for inputs"])
+    lines.append(f"{span}died again")
+    page.clock.fast_forward(5000)
+    expect(shown).to_contain_text(["waiting for inputs", "died again"])
+    expect(shown).to_have_count(2)
+    page.unroute_all(behavior="wait")
+
+
+def test_each_link_to_the_champion_starts_a_level_without_deliberate_mistakes(page: Page, learned: Server) -> None:
+    def with_a_champion(route: Route) -> None:
+        answer = learned.ask(route.request.url.removeprefix(learned.url))
+        for progress in answer.get("progress", []):
+            progress["champion"] = {"number": 1, "model": "0" * 64, "rating_milli_elo": 0}
+        route.fulfill(json={"answer": answer | {"champion": True}})
+
+    page.route(re.compile("/v1/(status|models/)"), with_a_champion)
+    for address, name in {"learning/hex8_2p": "Play champion #1", "model/1": "Play"}.items():
+        page.goto(f"{learned.url}/#{address}")
+        page.locator("main").get_by_role("link", name=name, exact=True).click()
+        expect(page).to_have_url(re.compile("/play#hex8_2p/person/level(7|8|9|10)$"))
+    page.unroute_all(behavior="wait")
+
+
+def test_a_search_for_a_number_finds_only_that_model(page: Page, learned: Server) -> None:
+    model = learned.ask("/v1/models/1")
+    record = model["entry"]["record"] | {"hash": "a7" * 32}
+    models = [model | {"entry": model["entry"] | {"number": number, "record": record}} for number in (1, 7, 17)]
+    page.route(re.compile("/v1/models"), lambda route: route.fulfill(json={"answer": models}))
+    for search, numbers in {"7": [7], "a7a7": [1, 7, 17], "%2317+hex8": [17]}.items():
+        page.goto(f"{learned.url}/#models?search={search}")
+        expect(page.locator("tbody a")).to_have_text([f"hex8_2p #{number}" for number in numbers])
+    page.unroute_all(behavior="wait")
+
+
+def test_a_paused_configuration_has_no_length_of_jobs(page: Page, learned: Server) -> None:
+    page.goto(f"{learned.url}/#learning/hex8_2p")
+    expect(card(page, "Settings").locator("[data-key=job-time] dd")).to_have_text("auto")
 
 
 def test_charts_are_read_by_pointer_touch_and_keys(page: Page, learned: Server) -> None:
@@ -100,6 +147,7 @@ def test_charts_are_read_by_pointer_touch_and_keys(page: Page, learned: Server) 
             curve["points"][-1]
             | {"date": f"2030-01-{1 + hour // 24:02}T{hour % 24:02}:00:00", "rows": 1000 * hour}
             | {"losses": {"training_policy": 3 - hour / 100}, "champion": 1 + hour // 24, "elo": hour, "elo_error": 5}
+            | {"sampled_games": 2, "endings": {"lps_material": 1}}
             for hour in range(48)
         ]
         route.fulfill(json={"answer": [curve]})
@@ -111,6 +159,7 @@ def test_charts_are_read_by_pointer_touch_and_keys(page: Page, learned: Server) 
     expect(loss).to_contain_text("Jan 2, 23:00:00training 2.53")
     expect(loss.locator("text").first).to_have_text("2.4")
     expect(rating).to_contain_text("champion 47 (37 to 57), #2")
+    expect(page.locator("figure", has_text="Endings")).to_contain_text("last with rings 50")
     plot.hover(position={"x": 1, "y": 20})
     expect(loss).to_contain_text("Jan 1, 00:00:00training 3")
     plot.press("ArrowRight")
@@ -278,6 +327,13 @@ def test_lists_are_filtered_counted_and_cut(page: Page, voter: Server) -> None:
     page.goto(f"{voter.url}/#jobs?configuration=hex8_3p")
     rows, footer = page.locator("tbody tr"), page.locator(".footer").first
     expect(footer).to_contain_text("50 of 120; older jobs follow")
+    rows.nth(45).scroll_into_view_if_needed()
+    place = page.evaluate("scrollY")
+    follow(page, ids[74])
+    expect(card(page, "Details")).to_be_visible()
+    page.go_back()
+    expect(rows.nth(45)).to_be_in_viewport()
+    assert page.evaluate("scrollY") == place
     follow(page, "Next page")
     expect(rows.first).to_contain_text(ids[69])
     page.get_by_label("state").select_option(label="cancelled (3)")
@@ -291,10 +347,11 @@ def test_lists_are_filtered_counted_and_cut(page: Page, voter: Server) -> None:
     expect(footer).to_contain_text("1 to 50 of 61")
     expect(rows.filter(has_text="down")).to_have_count(0)
     expect(page.get_by_label("state").locator("option")).to_have_text(["Any state", "down (28)", "up (61)"])
+    page.get_by_label("Search").fill("w27")
+    expect(rows).to_contain_text(["w27down"])
+    page.get_by_label("Search").fill("")
     follow(page, "28 down")
     expect(rows.filter(has_text="down")).to_have_count(28)
-    page.get_by_label("Search").fill("w27")
-    expect(rows).to_have_count(1)
     page.unroute_all(behavior="wait")
 
 
@@ -332,21 +389,19 @@ def test_a_key_decides_what_is_shown(page: Page, launcher: Launcher) -> None:
     (voter,) = launcher.voters(1, "--api", api)
     job = submit_long_job(voter, "--tenant", "lab")
 
-    def sign_in(*options: str) -> None:
-        page.get_by_label("Key", exact=True).fill(re.findall(r"rmk_\w+", voter.run("key", "create", *options))[0])
-        page.keyboard.press("Enter")
+    def use_key(*options: str) -> None:
+        sign_in(page, create_key(voter, *options))
         expect(card(page, "Details")).to_contain_text("lab")
 
     page.goto(f"https://{api}/#job/{job}")
-    page.get_by_label("Key", exact=True).fill("wrong")
-    page.keyboard.press("Enter")
+    sign_in(page, "wrong")
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("key")
     expect(page.locator("main")).to_be_empty()
 
-    sign_in("--scope", "read")
+    use_key("--scope", "read")
     expect(page.locator("main button")).to_have_count(0)
     page.get_by_role("button", name="Forget key").click()
-    sign_in("--scope", "submit", "--tenant", "lab")
+    use_key("--scope", "submit", "--tenant", "lab")
     expect(page.locator("main button")).to_have_count(1)
     order(page, f"Cancel {job}")
     expect(page.locator("#result")).to_contain_text(job)

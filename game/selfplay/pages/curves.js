@@ -33,6 +33,17 @@ import { button, html } from "./dom.js";
 export const Z_95 = 1.96;
 /** @type {Record<string, number>} */
 const PERIODS_MS = { "1h": 3_600_000, "1d": 86_400_000 };
+/** @type {Record<string, string>} The rules by which a game ends, in a player's words. */
+const ENDINGS = {
+  ring_elimination: "rings eliminated",
+  territory_control: "territory",
+  lps_material: "last with rings",
+  lps_rounds: "last able to move",
+  stalemate_territory: "stalemate, by territory",
+  stalemate_elimination: "stalemate, by rings",
+  stalemate_markers: "stalemate, by markers",
+  stalemate_last_actor: "stalemate, by last turn",
+};
 
 /**
  * Places the points at their clock times. Cluster time stands in for a date that was not recorded.
@@ -124,7 +135,7 @@ function runCharts(points, x) {
     share(`player ${at + 1}`, (one) => one.wins_by_seat[at]),
   );
   const rules = [...new Set(points.flatMap(({ endings }) => Object.keys(endings)))].sort();
-  const endings = rules.map((rule) => share(rule.replaceAll(/[-_]/g, " "), (point) => point.endings[rule]));
+  const endings = rules.map((rule) => share(ENDINGS[rule] ?? rule, (point) => point.endings[rule]));
   const [fromZero, percent] = [{ hasZero: true }, { range: [0, 100], unit: "%" }];
   const games = seriesOf(points, "self-play", (point) => point.games_per_second, "rates");
   const rows = seriesOf(points, "self-play", (point) => point.rows_per_second, "rates");

@@ -28,7 +28,7 @@ export const html = (tag, attributes = {}, ...children) => fill(document.createE
 export const svg = (tag, attributes = {}, ...children) =>
   fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 
-/** @type {(label: string, onClick: () => void, attributes?: Attributes) => HTMLElement} */
+/** @type {(label: string, onClick: (click: MouseEvent) => void, attributes?: Attributes) => HTMLElement} */
 export const button = (label, onClick, attributes = {}) =>
   Object.assign(html("button", { type: "button", ...attributes }, label), { onclick: onClick });
 

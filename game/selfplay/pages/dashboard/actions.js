@@ -1,12 +1,12 @@
 // The buttons that change the cluster. Each appears only for a caller who may use it, and asks for a confirmation.
 
 /** @import { Caller } from "../sign-in.js" */
-/** @import { Job, Member, Model } from "./types" */
+/** @import { AnyJob, Member, Model, Task } from "./types" */
 import { ApiError, call } from "../api.js";
-import { button, byId, html, openDialog } from "../dom.js";
+import { button, byId, capitalize, html, openDialog } from "../dom.js";
 import { failureText, insist } from "../freshness.js";
-import { ENDED, stateOf } from "./jobs.js";
 import { refresh } from "./sources.js";
+import { ENDED, stateWord, summaryOf } from "./summary.js";
 
 const RESULT_SHOWN_MS = 6000;
 const UNKNOWN = "Outcome unknown: the order may still take effect.";
@@ -86,30 +86,38 @@ export function drainButton({ scope }, { node, name, draining, slots }) {
   return slots ? orderButton("Drain", name, consequence, clusterOrder({ "drain-node": { node, within: null } })) : null;
 }
 
-/** @type {(caller: Caller, job: Job) => boolean} */
-const mayChange = ({ scope, tenant }, { terms }) =>
-  scope === "admin" || (scope === "submit" && terms.tenant === tenant);
+/** @type {(verb: string, member: Task) => Order} */
+const memberOrder = (verb, member) => async () => async () => {
+  const { answer } = await call(`v1/tasks/${member.id}/${verb}`, { index: member.index });
+  return `it is ${stateWord(answer.state)}`;
+};
 
-/** @type {(caller: Caller, job: Job) => HTMLElement | null} */
-export function cancelButton(caller, job) {
-  if (!mayChange(caller, job) || ["cancelling", ...ENDED].includes(stateOf(job))) return null;
-  return orderButton(
-    "Cancel",
-    job.id,
-    "The job ends, and its work is discarded.",
-    clusterOrder({ "cancel-job": job.id }),
-  );
-}
+const CONSEQUENCES = {
+  cancel: {
+    job: "The job ends, and its work is discarded.",
+    array: "Its running members are stopped, and no more start. The results so far are kept.",
+    member: "The member ends, and counts as failed.",
+  },
+  retry: {
+    job: "The job is queued again, with all its attempts.",
+    array: "The members that failed or never ran are queued again.",
+    member: "The member is queued again, with all its attempts. So are those of its array that never ran.",
+  },
+};
 
-/** @type {(caller: Caller, job: Job) => HTMLElement | null} */
-export function retryButton(caller, job) {
-  if (!mayChange(caller, job) || stateOf(job) !== "dead") return null;
-  return orderButton(
-    "Retry",
-    job.id,
-    "The job is queued again, with all its attempts.",
-    clusterOrder({ "retry-job": job.id }),
-  );
+/**
+ * Returns Cancel or Retry, whichever the job's state allows.
+ * @type {(caller: Caller, job: AnyJob) => HTMLElement | null}
+ */
+export function jobButton(caller, job) {
+  const { id, state, tenant } = summaryOf(job);
+  const mayChange = caller.scope === "admin" || (caller.scope === "submit" && tenant === (caller.tenant ?? ""));
+  if (!mayChange || ["cancelling", "done"].includes(state)) return null;
+  const verb = ENDED.includes(state) ? "retry" : "cancel";
+  const member = "task" in job && job.index !== null && job;
+  const sort = member ? "member" : "task" in job && job.array ? "array" : "job";
+  const order = member ? memberOrder(verb, member) : clusterOrder({ [`${verb}-job`]: id });
+  return orderButton(capitalize(verb), id, CONSEQUENCES[verb][sort], order);
 }
 
 /** @type {(caller: Caller, candidate: Model, champion: string | null) => HTMLElement | null} */

@@ -38,6 +38,6 @@ export function changedAddress(changes) {
  * @param {Options} changes
  */
 export function changeOptions(changes) {
-  history.replaceState(null, "", changedAddress(changes));
+  history.replaceState(history.state, "", changedAddress(changes));
   dispatchEvent(new Event("optionschange"));
 }

@@ -8,7 +8,7 @@ import { curveCharts, curveOptions, Z_95 } from "../curves.js";
 import { html } from "../dom.js";
 import { count, counted } from "../format.js";
 import { changeOptions } from "./address.js";
-import { downloadButton } from "./download.js";
+import { networkButton } from "./download.js";
 import { conditionOf } from "./learning.js";
 import { footer } from "./lists.js";
 import { modelLink, modelTable } from "./models.js";
@@ -19,6 +19,8 @@ import { HOURLY, RARELY, SOMETIMES, watch } from "./sources.js";
 const ROWS_SHOWN = 8;
 /** @type {Record<string, string>} The sources of a setting other than the preset. */
 const SOURCES = { configuration: "set here", all: "set for all", "start-option": "from the first start" };
+/** The settings whose automatic value follows from a share of the time, which only a learning configuration has. */
+const SIZED_BY_SHARE = ["games", "job-time"];
 
 /** @type {(configuration: string) => Source<Ratings>} */
 export const watchRatings = (configuration) =>
@@ -96,10 +98,11 @@ function settingsCard(configuration) {
   /** @type {Source<Progress[]>} */
   const source = watch("v1/progress?read=stale", RARELY);
   const contents = loaded(source, (all) => {
-    const values = all.find((progress) => progress.configuration === configuration)?.learning?.values ?? [];
+    const { values = [], state } = all.find((progress) => progress.configuration === configuration)?.learning ?? {};
+    const isInUse = (/** @type {string} */ key) => state === "learning" || !SIZED_BY_SHARE.includes(key);
     const described = values.map(({ key, value, chosen, source }) => [
       key,
-      joined(value, chosen && `now ${chosen}`, SOURCES[source]),
+      joined(value, chosen && isInUse(key) && `now ${chosen}`, SOURCES[source]),
     ]);
     return values.length
       ? html("div", { class: "settings" }, fields(Object.fromEntries(described)))
@@ -108,10 +111,13 @@ function settingsCard(configuration) {
   return card("Settings", [], contents);
 }
 
+/** @param {string} name */
+const noConfiguration = (name) => [titleCard(name, [], muted("The cluster has no such configuration."))];
+
 /** @param {Context} context */
 export function configurationView({ id, status, options }) {
   const progress = status.progress.find(({ configuration }) => configuration === id);
-  if (!progress) return [titleCard(id, [], muted("The cluster has no such configuration."))];
+  if (!progress) return noConfiguration(id);
   const { champion, games, learning } = progress;
   const { word, tone, why } = conditionOf(progress, status);
   /** @type {Source<Curve[]>} */
@@ -124,7 +130,7 @@ export function configurationView({ id, status, options }) {
     link("Jobs", "jobs", "", { configuration: id }),
     games > 0 && link("Watch a recent game", "game", id),
     champion && html("a", { href: `play#${id}` }, `Play champion #${champion.number}`),
-    champion && downloadButton(id, champion.number, champion.model),
+    champion && networkButton(id, champion.number, champion.model),
   );
   return [
     titleCard(
@@ -155,8 +161,9 @@ addEventListener("hashchange", () => {
  * Leads on to the board, with a game of the given file or else of the newest.
  * @param {Context} context
  */
-export function gameView({ id }) {
+export function gameView({ id, status }) {
   const [configuration, hash] = id.split("/").map(encodeURIComponent);
+  if (!status.progress.some((progress) => progress.configuration === configuration)) return noConfiguration(id);
   /** @type {Source<{hash: string}[]>} */
   const files = hash ? { answer: [{ hash }] } : watch(`v1/data/${configuration}?read=stale&rows=1`, RARELY);
   const contents = loaded(files, (listed) => {

@@ -1,12 +1,13 @@
-// Downloads a network as a tar file of the folder that `model export` writes. A plain link could not send the key.
+// Downloads a task's file, or a network as a tar file of the folder that `model export` writes. A plain link could not
+// send the key.
 
 import { send } from "../api.js";
-import { button, html, messageOf } from "../dom.js";
+import { button, html } from "../dom.js";
+import { failureText } from "../freshness.js";
 import { announce } from "./actions.js";
 
 const BLOCK_BYTES = 512;
-/** The largest networks have 32 MiB. */
-const TIMEOUT_MS = 600_000;
+const TIMEOUT_MS = 3_600_000;
 const KEPT_MS = 60_000;
 
 /**
@@ -36,25 +37,55 @@ function tarEntry(name, bytes) {
   return [header, bytes, new Uint8Array((BLOCK_BYTES - (bytes.byteLength % BLOCK_BYTES)) % BLOCK_BYTES)];
 }
 
-/** @type {(folder: string, hash: string) => Promise<void>} */
-async function download(folder, hash) {
-  const response = await send(`v1/models/${hash}/parcel`, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+/** @param {string} path */
+const fetchFile = (path) => send(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+
+/** @type {(folder: string, hash: string) => Promise<Blob>} */
+async function networkArchive(folder, hash) {
   // The parcel is the manifest's length, the manifest and the weights.
-  const parcel = await response.arrayBuffer();
+  const parcel = await (await fetchFile(`v1/models/${hash}/parcel`)).arrayBuffer();
   const weightsAt = 8 + Number(new DataView(parcel).getBigUint64(0, true));
-  const archive = new Blob([
+  return new Blob([
     ...tarEntry(`${folder}/manifest`, parcel.slice(8, weightsAt)),
     ...tarEntry(`${folder}/weights`, parcel.slice(weightsAt)),
     new Uint8Array(2 * BLOCK_BYTES),
   ]);
-  const href = URL.createObjectURL(archive);
-  html("a", { href, download: `${folder}.tar` }).click();
-  setTimeout(() => URL.revokeObjectURL(href), KEPT_MS);
 }
 
+/** @type {Set<string>} */
+const underWay = new Set();
+
+/** @type {(name: string, read: () => Promise<Blob>) => Promise<void>} */
+async function save(name, read) {
+  announce(`Downloading ${name}…`);
+  try {
+    const href = URL.createObjectURL(await read());
+    html("a", { href, download: name }).click();
+    setTimeout(() => URL.revokeObjectURL(href), KEPT_MS);
+  } catch (error) {
+    announce(`${name} was not downloaded. ${failureText(error)}`, true);
+  }
+}
+
+/**
+ * Returns a handler that downloads once for a double click, and once for all clicks while the file is on its way.
+ * @type {(source: string, name: string, read: () => Promise<Blob>) => (click: MouseEvent) => void}
+ */
+const downloading = (source, name, read) => (click) => {
+  if (click.detail > 1 || underWay.has(source)) return;
+  underWay.add(source);
+  save(name, read).finally(() => underWay.delete(source));
+};
+
 /** @type {(configuration: string, number: number, hash: string) => HTMLElement} */
-export const downloadButton = (configuration, number, hash) =>
-  button(`Download #${number}`, () => {
-    announce(`Downloading #${number}…`);
-    download(`${configuration}-${number}`, hash).catch((error) => announce(messageOf(error)));
-  });
+export function networkButton(configuration, number, hash) {
+  const folder = `${configuration}-${number}`;
+  const read = () => networkArchive(folder, hash);
+  return button(`Download #${number}`, downloading(hash, `${folder}.tar`, read));
+}
+
+/** @type {(name: string, path: string) => HTMLElement} */
+export function fileButton(name, path) {
+  const read = async () => (await fetchFile(path)).blob();
+  return button("Download", downloading(path, name.replace(/.*\//s, ""), read), { "aria-label": `Download ${name}` });
+}

@@ -66,7 +66,7 @@ export function eventsView({ options }) {
     options.node && filter("node", options, []),
   ];
   const list = loaded(source, ({ events, more, cursor }) => {
-    const found = events.filter(({ text, type, name }) => isFound(options, text, type, name));
+    const found = events.filter(({ text, type, name }) => isFound(options, [text, type, name]));
     const shown = options.search ? `${count(found.length)} found among ${count(events.length)}` : count(events.length);
     const summary = `${shown} from the disk of ${source.from}${more ? "; older events follow" : ""}`;
     return [eventTable(found), footer(options, summary, more && String(cursor))];

@@ -1,11 +1,16 @@
 // The first card: the cluster's health, its totals and its worst problems.
 
-/** @import { Context, Status } from "./types" */
+/** @import { Source } from "./sources.js" */
+/** @import { Context, History, Status } from "./types" */
 import { html } from "../dom.js";
-import { count, counted } from "../format.js";
-import { ageMark, link, muted } from "./parts.js";
+import { clockTime, count, counted } from "../format.js";
+import { addressOf } from "./address.js";
+import { isLearning } from "./learning.js";
+import { ageMark, details, link, muted } from "./parts.js";
 import { foldGoneWorkers, problemLine, problemsOf } from "./problems.js";
-import { watchStatus } from "./sources.js";
+import { jobsIn, seesTasks, watchCounts } from "./queue.js";
+import { SOMETIMES, watch, watchStatus } from "./sources.js";
+import { stateBadge, summaryOf } from "./summary.js";
 
 /** More would push the learning off the first screen. */
 const PROBLEMS_SHOWN = 3;
@@ -20,29 +25,51 @@ const HEALTH = {
 /** @type {(status: Status, isCurrent: boolean) => {title: string, tone: string}} */
 export const healthOf = (status, isCurrent) => HEALTH[isCurrent ? status.health : "unknown"];
 
+/** A user's failure is no problem of the cluster, but must not go unnoticed either. */
+function deadTaskLine() {
+  /** @type {Source<History>} */
+  const source = watch("v1/tasks?state=dead&limit=1", SOMETIMES);
+  const [job] = source.answer?.jobs ?? [];
+  if (!job) return null;
+  const { id, work, note, changed } = summaryOf(job);
+  const text = html("a", { href: addressOf("job", id), class: "clamped" }, `${id} (${work}) has died: ${note}`);
+  return html("li", { "data-key": id }, stateBadge("dead"), text, details(clockTime(changed)));
+}
+
 /** @param {Context} context */
-export function healthCard({ status, isCurrent }) {
+export function healthCard({ caller, status, isCurrent }) {
   const { title, tone } = healthOf(status, isCurrent);
-  const { running, ready, dead } = status.jobs;
-  /** @type {(number: number, state: string) => HTMLElement} */
-  const jobs = (number, state) => link(count(number), "jobs", "", { state });
+  const { groups, hasTasks } = watchCounts();
+  /** @param {keyof Status["jobs"]} state */
+  const jobs = (state) => {
+    // The status counts an array's members, and the lists to which these figures lead count the array.
+    const listed = groups && jobsIn(groups.filter((group) => group.state === state));
+    const number = hasTasks && seesTasks(caller) ? listed : status.jobs[state];
+    const attributes = {
+      href: addressOf("jobs", "", { state }),
+      class: state === "dead" && Boolean(number) && "error",
+    };
+    return html("a", attributes, number === undefined ? "…" : count(number));
+  };
   const figures = Object.entries({
     "Nodes up": link(`${count(status.members_up)} of ${count(status.members)}`, "nodes"),
-    Running: jobs(running, "running"),
-    Ready: jobs(ready, "ready"),
-    "Dead jobs": jobs(dead, "dead"),
-    Games: count(status.progress.reduce((sum, { games }) => sum + games, 0)),
+    Running: jobs("running"),
+    Ready: jobs("ready"),
+    "Dead jobs": jobs("dead"),
+    ...(isLearning(status) && { Games: count(status.progress.reduce((sum, { games }) => sum + games, 0)) }),
   }).map(([name, value]) => html("div", {}, html("dt", {}, name), html("dd", {}, value)));
   const summary = isCurrent ? leadership(status) : "This is the last state that the node reported.";
   const verdict = html("div", {}, html("h1", { class: `light ${tone}` }, title), muted(summary));
   const problems = foldGoneWorkers(problemsOf(status));
   const more = problems.length - PROBLEMS_SHOWN;
+  const hasDeadTask = groups?.some(({ task, state }) => task && state === "dead");
+  const lines = [...problems.slice(0, PROBLEMS_SHOWN).map(problemLine), hasDeadTask && deadTaskLine()].filter(Boolean);
   return html(
     "section",
     { class: "card", id: "health", "aria-label": "Health" },
     ageMark(watchStatus()),
     html("div", { class: "verdict" }, verdict, html("dl", {}, ...figures)),
-    problems.length > 0 && html("ul", {}, ...problems.slice(0, PROBLEMS_SHOWN).map(problemLine)),
+    lines.length > 0 && html("ul", {}, ...lines),
     more > 0 && html("small", {}, link(counted(more, "more problem"), "problems")),
   );
 }

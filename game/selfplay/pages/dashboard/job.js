@@ -1,38 +1,67 @@
-// One job: what `job show` prints, and its lines in the log of the node that ran it.
+// One job, task, array or member: what `job show` prints, with its log.
 
+/** @import { Caller } from "../sign-in.js" */
 /** @import { Source } from "./sources.js" */
-/** @import { Attempt, Context, History, Job, Output } from "./types" */
-import { ApiError } from "../api.js";
+/** @import { AnyJob, Attempt, Context, History, Job, Output, Why } from "./types" */
 import { html } from "../dom.js";
 import { byteSize, clockTime, counted, duration } from "../format.js";
-import { cancelButton, retryButton } from "./actions.js";
+import { jobButton } from "./actions.js";
 import { queryString } from "./address.js";
-import { ENDED, progressOf, stateBadge, stateOf, workOf } from "./jobs.js";
-import { logCard } from "./log.js";
+import { footer } from "./lists.js";
+import { logCard, taskLogCard } from "./log.js";
+import { membersCard } from "./members.js";
 import { nodeLink } from "./nodes.js";
-import { actions, card, fields, joined, link, loaded, muted, prose, table, titleCard, withCommas } from "./parts.js";
-import { HOURLY, OFTEN, RARELY, SOMETIMES, watch } from "./sources.js";
+import {
+  actions,
+  card,
+  details,
+  fields,
+  joined,
+  link,
+  loaded,
+  muted,
+  prose,
+  table,
+  titleCard,
+  withCommas,
+} from "./parts.js";
+import { seesTasks } from "./queue.js";
+import { HOURLY, isRefused, OFTEN, SOMETIMES, watch } from "./sources.js";
+import { ENDED, stateBadge, summaryOf } from "./summary.js";
+import { callExactly, filesCard, resultCard, taskFields } from "./task.js";
 
+const WORKERS_SHOWN = 8;
 /** The pages of the archive, of up to 16 MB each, that are searched without being asked. */
 const ARCHIVE_PAGES = 4;
 
 /**
  * Looks in the archive for a job that has left the queue. `next` is the place at which the search has paused.
- * @type {(id: string, start: string | undefined) => Source<Job | null> & {next?: string}}
+ * @type {(id: string, start: string | undefined) => Source<AnyJob | null> & {next?: string}}
  */
-function watchJob(id, start) {
-  /** @type {Source<Job>} */
-  const recent = watch(`v1/jobs/${id}?read=stale`, OFTEN);
-  if (!(recent.error instanceof ApiError && recent.error.status === 404)) return recent;
+function watchArchive(id, start) {
   let from = start;
   for (let page = 0; page < ARCHIVE_PAGES; page++) {
     /** @type {Source<History>} */
-    const { answer, error } = watch(`v1/history${queryString({ read: "stale", job: id, from })}`, HOURLY);
-    if (answer?.broken) return { error: `the archive cannot be read: ${answer.broken}` };
-    if (!answer?.next || answer.jobs.length) return { error, answer: answer && (answer.jobs[0] ?? null) };
+    const { answer, ...rest } = watch(`v1/history${queryString({ read: "stale", job: id, from })}`, HOURLY);
+    if (answer?.broken) return { error: answer.broken, trouble: `The archive cannot be read: ${answer.broken}.` };
+    if (!answer?.next || answer.jobs.length) return { ...rest, answer: answer && (answer.jobs[0] ?? null) };
     from = answer.next;
   }
   return { answer: null, next: from };
+}
+
+/** @type {(caller: Caller, id: string, from?: string) => ReturnType<typeof watchArchive> & {isArchived?: true}} */
+function watchJob(caller, id, from) {
+  const path = `v1/jobs/${id}?read=stale`;
+  /** @type {Source<AnyJob>} */
+  const recent = watch(path, OFTEN, () => callExactly(path));
+  if (!isRefused(recent, 404)) return recent;
+  const says = (/** @type {Source<unknown>} */ { error }, /** @type {string} */ words) => `${error}`.includes(words);
+  // Logs name a member by an id of its own, which only the routes of tasks explain.
+  const asTask = seesTasks(caller) && !id.includes(".") ? watch(`v1/tasks/${id}`, HOURLY) : {};
+  if (says(asTask, "is a member")) return { error: asTask.error };
+  // Any other reason is about a task: it was deleted, or this key or node cannot show it.
+  return says(recent, "there is no job") ? { ...watchArchive(id, from), isArchived: true } : { error: recent.error };
 }
 
 /** @type {(output: Output, configuration: string) => HTMLElement} */
@@ -48,16 +77,19 @@ function outputLine({ segment, model, ...other }, configuration) {
 function jobFields(job) {
   const { spec, terms } = job;
   const device = spec.needs.device === "cuda" ? "a GPU" : "any device";
-  const hasEnded = ENDED.includes(stateOf(job));
+  const { state, work } = summaryOf(job);
+  const hasEnded = ENDED.includes(state);
   const until = typeof job.state === "object" && job.state.delayed?.until;
   return fields({
-    Work: link(workOf(job), "learning", spec.configuration),
+    Work: link(work, "learning", spec.configuration),
     Tenant: terms.tenant,
-    Progress: !hasEnded && job.progress[1] > 0 && progressOf(job),
     Submitted: clockTime(job.submitted_date),
     Ended: hasEnded && clockTime(job.changed_date),
     Waits: until && `${duration(until - job.changed)} from ${clockTime(job.changed_date)} on`,
-    Failures: joined(`${job.failures} of ${spec.retry.attempts_max} attempts`, job.losses && `${job.losses} lost`),
+    Failures: joined(
+      `${job.failures} of ${counted(spec.retry.attempts_max, "attempt")}`,
+      job.losses && `${job.losses} lost`,
+    ),
     "Time limit": job.time_limit_ms && `${duration(job.time_limit_ms)} for each attempt`,
     Needs: joined(
       spec.needs.slots ? counted(spec.needs.slots, "slot") : "turns on a slot",
@@ -89,42 +121,82 @@ const attemptTable = (attempts) =>
     "",
   );
 
-/** @param {Job} job */
+/** @param {AnyJob} job */
 function explanation(job) {
-  const [last, isDead] = [job.attempts?.at(-1), stateOf(job) === "dead"];
-  if (!isDead) return job.note && html("p", { class: "lead" }, ...prose(job.note));
-  const place = last ? ["Its last attempt was on ", nodeLink(last.node, last.name), ": "] : [];
-  return html("p", { class: "lead failure" }, ...place, ...prose(job.note || (last?.reason ?? "")));
+  const { state, node } = summaryOf(job);
+  const last = job.attempts?.at(-1);
+  if (state !== "dead") {
+    const note = job.note || ("task" in job && job.error);
+    return note && html("p", { class: "lead" }, ...prose(note));
+  }
+  const place = node ? ["Its last attempt was on ", nodeLink(node.id, node.name ?? last?.name), ": "] : [];
+  // What a program has printed is not set as prose.
+  const reason =
+    "task" in job ? [place.length > 0 && "\n", job.error?.trim()] : prose(job.note || (last?.reason ?? ""));
+  return html("p", { class: "lead failure" }, ...place, ...reason);
+}
+
+/** @param {string} id */
+function waitingCard(id) {
+  /** @type {Source<Why>} */
+  const source = watch(`v1/tasks/${id}/why`, SOMETIMES);
+  const contents = loaded(source, ({ summary, workers }) => [
+    html("p", { class: "lead" }, ...prose(`${summary}.`)),
+    workers.length > 0 &&
+      table(
+        ["Worker|name", "Verdict|text"],
+        workers.slice(0, WORKERS_SHOWN).map(({ node, reason }) => [node, nodeLink(node, node), prose(reason)]),
+        "",
+      ),
+    workers.length > WORKERS_SHOWN && footer({}, `${WORKERS_SHOWN} of ${workers.length}`, null),
+  ]);
+  return card("Why it waits", [], contents);
+}
+
+/** @type {(job: AnyJob, context: Context) => (HTMLElement | false | undefined)[]} */
+function cardsOf(job, context) {
+  const attempts = job.attempts ?? [];
+  const attemptsCard = attempts.length > 0 && card("Attempts", [], attemptTable(attempts));
+  if (!("task" in job)) {
+    const last = attempts.at(-1);
+    return [last && logCard(context, last, job), attemptsCard, card("Details", [], jobFields(job))];
+  }
+  return [
+    job.array ? membersCard(job, job.array, context.options) : resultCard(job),
+    filesCard(job, context.options),
+    !job.array && (job.has_log || attempts.length > 0) && taskLogCard(job),
+    attemptsCard,
+    card("Details", [], taskFields(job)),
+  ];
 }
 
 /** @param {Context} context */
-export function jobView({ id, caller, options }) {
-  const title = `Job ${id}`;
-  if (!/^j\d+$/.test(id)) return [titleCard(title, [], muted("The id of a job looks like j42."))];
-  const source = watchJob(id, options.from);
-  const missing = source.next
-    ? muted("It is not among the newer jobs. ", link("Search further", "job", id, { from: source.next }))
-    : muted("Neither the queue nor the archive has this job.");
-  const job = source.answer;
-  if (!job)
+export function jobView(context) {
+  const { id, caller, options } = context;
+  if (!/^j\d+(\.\d+)?$/.test(id)) {
     return [
-      titleCard(
-        title,
-        [],
-        loaded(source, () => missing),
-      ),
+      titleCard(`Job ${id}`, [], muted("The id of a job looks like j42, and that of an array's member like j42.7.")),
     ];
-  const attempts = job.attempts ?? [];
-  const last = attempts.at(-1);
-  const buttons = actions(retryButton(caller, job), cancelButton(caller, job));
+  }
+  const source = watchJob(caller, id, options.from);
+  const job = source.answer;
+  if (!job) {
+    const missing = source.next
+      ? muted("It is not among the newer jobs. ", link("Search further", "job", id, { from: source.next }))
+      : muted("Neither the queue nor the archive has this job.");
+    const contents = loaded(source, () => missing);
+    return [titleCard(`Job ${id}`, [], contents)];
+  }
+  const { state, work, progress } = summaryOf(job);
+  const noun = "task" in job && job.array ? "Array" : id.includes(".") ? "Member" : "Job";
+  const buttons = source.isArchived ? details("archived") : jobButton(caller, job);
   return [
     titleCard(
-      title,
-      [stateBadge(stateOf(job)), buttons],
-      loaded(source, () => explanation(job)),
+      `${noun} ${id}`,
+      [stateBadge(state), details(work), actions(buttons)],
+      loaded(source, () => [explanation(job), progress]),
     ),
-    last && logCard({ caller, options }, last, id, last.ended === null ? SOMETIMES : 3 * RARELY),
-    attempts.length > 0 && card("Attempts", [], attemptTable(attempts)),
-    card("Details", [], jobFields(job)),
+    noun !== "Member" && ["waiting", "delayed", "ready"].includes(state) && waitingCard(id),
+    ...cardsOf(job, context),
   ];
 }

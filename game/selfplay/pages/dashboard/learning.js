@@ -16,6 +16,13 @@ const SPARKLINE_POINTS = 48;
 const TONE_ORDER = ["warning", "good", "note"];
 
 /**
+ * True if a configuration is on the cluster's list, even a paused one.
+ * @param {Status} status
+ */
+export const isLearning = ({ progress }) =>
+  progress.some(({ learning }) => learning !== null && learning?.state !== "removed");
+
+/**
  * Says whether a configuration learns, and if not, why. It has stalled if a problem says that it gets nothing done, or
  * if the planner has cut its share after rejections.
  * @type {(progress: Progress, status: Status) => {word: string, tone: string, why: string}}

@@ -7,6 +7,7 @@ import { count } from "../format.js";
 import { changedAddress, changeOptions } from "./address.js";
 
 export const PAGE_ROWS = 50;
+const HASH_DIGITS_MIN = 4;
 
 /** @type {(name: string, control: HTMLElement) => HTMLElement} */
 const changing = (name, control) =>
@@ -52,17 +53,18 @@ export function tally(items, read, weigh = () => 1) {
   return [...counts].filter(([value]) => value).sort(([a], [b]) => a.localeCompare(b));
 }
 
-/** @type {(wanted: string | undefined, actual: string | null) => boolean} */
+/** @type {(wanted: string | undefined, actual: string | null | undefined) => boolean} */
 export const meets = (wanted, actual) => !wanted || wanted === actual;
 
 /**
- * True if each word of the search is in one of the texts.
- * @type {(options: Options, ...texts: (string | null | undefined)[]) => boolean}
+ * True if each word of the search is in one of the texts, or begins the hash. A few digits are in most hashes, so they
+ * do not count there.
+ * @type {(options: Options, texts: (string | null | undefined)[], hash?: string) => boolean}
  */
-export function isFound({ search = "" }, ...texts) {
+export function isFound({ search = "" }, texts, hash = "") {
   const all = search && texts.join(" ").toLowerCase();
   const words = search.toLowerCase().split(/\s+/);
-  return words.every((word) => all.includes(word));
+  return words.every((word) => all.includes(word) || (word.length >= HASH_DIGITS_MIN && hash.startsWith(word)));
 }
 
 /**
@@ -79,6 +81,21 @@ export const footer = ({ from }, summary, next) =>
   );
 
 /**
+ * Returns the place of the open page's first row, in a list whose length is known.
+ * @type {(options: Options, total: number) => number}
+ */
+export function firstOfPage({ from }, total) {
+  const asked = Math.trunc(Number(from));
+  return asked > 0 && asked < total ? asked : 0;
+}
+
+/** @type {(options: Options, first: number, end: number, total: number) => HTMLElement | false} */
+export function pageFooter(options, first, end, total) {
+  const shown = end - first < total ? `${count(first + 1)} to ${count(end)} of` : "All";
+  return end > first && footer(options, `${shown} ${count(total)}`, end < total && String(end));
+}
+
+/**
  * Draws one page of a list that is known in full.
  * @template T
  * @param {T[]} items
@@ -86,10 +103,7 @@ export const footer = ({ from }, summary, next) =>
  * @param {(page: T[]) => Child} draw
  */
 export function paged(items, options, draw) {
-  const asked = Math.trunc(Number(options.from));
-  const first = asked > 0 && asked < items.length ? asked : 0;
+  const first = firstOfPage(options, items.length);
   const end = Math.min(items.length, first + PAGE_ROWS);
-  const shown = end - first < items.length ? `${count(first + 1)} to ${count(end)} of` : "All";
-  const next = end < items.length && String(end);
-  return [draw(items.slice(first, end)), end > 0 && footer(options, `${shown} ${count(items.length)}`, next)];
+  return [draw(items.slice(first, end)), pageFooter(options, first, end, items.length)];
 }

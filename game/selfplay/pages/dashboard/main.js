@@ -19,6 +19,7 @@ import { nodeView } from "./node.js";
 import { nodesView, watchMembers } from "./nodes.js";
 import { overview } from "./overview.js";
 import { link, muted, titleCard } from "./parts.js";
+import { leavePlace, seekPlace } from "./place.js";
 import { problemsView, problemView } from "./problems.js";
 import { keepDrawn, outage, RARELY, refresh, watchStatus } from "./sources.js";
 
@@ -39,6 +40,16 @@ const VIEWS = {
   problem: problemView,
   events: eventsView,
   files: filesView,
+};
+
+/** @type {Record<string, string>} The list that stands in for a view of one thing, if the address names none. */
+const LISTS = {
+  learning: "overview",
+  game: "overview",
+  job: "jobs",
+  node: "nodes",
+  model: "models",
+  problem: "problems",
 };
 
 const unknownView = () => [titleCard("No such page", [], muted(link("Go to the overview", "overview")))];
@@ -68,7 +79,8 @@ function draw(caller) {
   const { answer: status, from, trouble = "" } = watchStatus();
   // The first status must not wait behind the longer list of members.
   if (!status) return trouble && render(byId("notice"), ...failureNotice(trouble));
-  const { view, id, options } = currentAddress();
+  const { view: named, id, options } = currentAddress();
+  const view = !id && Object.hasOwn(LISTS, named) ? LISTS[named] : named;
   const isOverview = view === "overview";
   const isAlone = !trouble && !isOverview && status.health === "no-quorum";
   render(byId("notice"), ...failureNotice(trouble), isAlone && `No quorum. This is the last state that ${from} knows.`);
@@ -83,9 +95,10 @@ function draw(caller) {
   document.title = [!isOverview && document.querySelector("h1")?.textContent, !document.hidden && title, "riftmesh"]
     .filter(Boolean)
     .join(" · ");
-  for (const tab of document.querySelectorAll("nav a")) {
+  for (const tab of document.querySelectorAll("header nav a")) {
     tab.ariaCurrent = [`#${view}`, `#${view}s`].includes(tab.getAttribute("href") ?? "") ? "page" : null;
   }
+  seekPlace();
 }
 
 render(byId("main"), loading());
@@ -97,11 +110,11 @@ else {
   // The polls that waited for the tab's return come first.
   document.addEventListener("visibilitychange", () => setTimeout(redraw));
   addEventListener("keyended", () => location.reload());
-  addEventListener("hashchange", () => {
+  addEventListener("hashchange", (event) => {
+    leavePlace(event);
     // Fields keep what was typed into them, so another address gets new ones.
     byId("main").replaceChildren();
     redraw();
     byId("main").focus({ preventScroll: true });
-    scrollTo(0, 0);
   });
 }

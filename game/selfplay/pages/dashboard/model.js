@@ -6,7 +6,7 @@ import { capitalize, html } from "../dom.js";
 import { byteSize, clockTime, count, counted } from "../format.js";
 import { promoteButton } from "./actions.js";
 import { ratingCard, ratingTable, watchRatings } from "./configuration.js";
-import { downloadButton } from "./download.js";
+import { networkButton } from "./download.js";
 import { modelBadge, modelLink, scoreOf, verdictOf } from "./models.js";
 import { nodeLink, watchMembers } from "./nodes.js";
 import { actions, fields, link, loaded, titleCard, withCommas } from "./parts.js";
@@ -55,7 +55,7 @@ export function modelView({ id, caller, status }) {
   const buttons = actions(
     model.champion && html("a", { href: `play#${configuration}` }, "Play"),
     promoteButton(caller, model, champion?.model ?? null),
-    entry.holders.length > 0 && downloadButton(configuration, entry.number, entry.record.hash),
+    entry.holders.length > 0 && networkButton(configuration, entry.number, entry.record.hash),
   );
   const ratings = loaded(watchRatings(configuration), ({ reference, players }) =>
     ratingTable(configuration, { reference, players: players.filter(({ number }) => number === entry.number) }),

@@ -55,6 +55,19 @@ export const modelTable = (models) =>
     "No models.",
   );
 
+/**
+ * A number means the model's own, and not the digits in its verdict or configuration.
+ * @type {(model: Model, options: import("./address.js").Options) => boolean}
+ */
+function isSought(model, { search = "" }) {
+  const { number, record } = model.entry;
+  return search.split(/\s+/).every((word) => {
+    const isNumber = /^#?\d+$/.test(word);
+    const texts = isNumber ? [] : [model.configuration, verdictOf(model)];
+    return word.replace("#", "") === String(number) || isFound({ search: word }, texts, record.hash);
+  });
+}
+
 /** @param {Context} context */
 export function modelsView({ options }) {
   /** @type {Source<Model[]>} */
@@ -65,8 +78,7 @@ export function modelsView({ options }) {
   const list = loaded(source, (models) => {
     const matching = models.filter(
       (model) =>
-        Object.entries(readers).every(([name, read]) => meets(options[name], read(model))) &&
-        isFound(options, model.configuration, `#${model.entry.number}`, model.entry.record.hash, verdictOf(model)),
+        Object.entries(readers).every(([name, read]) => meets(options[name], read(model))) && isSought(model, options),
     );
     return paged(
       matching.sort((a, b) => b.entry.registered - a.entry.registered),

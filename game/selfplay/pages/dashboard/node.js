@@ -5,7 +5,7 @@ import { html } from "../dom.js";
 import { count, counted, duration, rounded } from "../format.js";
 import { drainButton } from "./actions.js";
 import { eventsCard } from "./events.js";
-import { jobsCard } from "./jobs.js";
+import { runningCard } from "./jobs.js";
 import { logCard } from "./log.js";
 import { memoryMeter, nodeBadges, troubleOf, watchMembers } from "./nodes.js";
 import { actions, fields, joined, loaded, meter, muted, prose, titleCard } from "./parts.js";
@@ -69,7 +69,7 @@ export function nodeView(context) {
       loaded(source, () => nodeFields(member)),
     ),
     problemsCard(problems),
-    member.slots > 0 && jobsCard("Running", { node, state: "running" }, "It runs no job.", member.jobs),
+    member.slots > 0 && runningCard(caller, node),
     logCard(context, member),
     eventsCard({ node }),
   ];

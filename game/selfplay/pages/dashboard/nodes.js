@@ -86,7 +86,7 @@ export function nodesCard({ status }) {
     const present = sorted(members.filter((member) => !isFolded(member)));
     return [
       table(
-        ["Node|name", "|text", "Role|wide", "CPU", "Jobs"],
+        ["Node|name", "|text", "Role|wide", "CPU|wide", "Jobs"],
         present
           .slice(0, CARD_ROWS)
           .map((one) => [
@@ -109,7 +109,10 @@ export function nodesCard({ status }) {
 /** @type {(members: Member[], status: Status) => HTMLElement} */
 const nodeTable = (members, status) =>
   table(
-    ["Node|name", "|text", "Role|wide", "CPU", "Memory|wide", "GPUs|wide", "Jobs", "Done|number wide", "Version|wide"],
+    [
+      ...["Node|name", "|text", "Role|wide", "CPU|wide", "Memory|wide", "GPUs|wide"],
+      ...["Jobs", "Done|number wide", "Version|wide"],
+    ],
     members.map((member) => {
       const [report, trouble] = [loadOf(member), troubleOf(member)];
       return [
@@ -145,13 +148,11 @@ export function nodesView({ status, options }) {
     const matching = members.filter(
       (member) =>
         Object.entries(readers).every(([name, read]) => meets(options[name], read(member))) &&
-        isFound(options, member.name, member.node, member.address, member.zone, ...member.labels),
+        isFound(options, [member.name, member.address, member.zone, ...member.labels], member.node),
     );
-    const shown = sorted(options.state ? matching : matching.filter((member) => !isFolded(member)));
-    return [
-      ...paged(shown, options, (page) => nodeTable(page, status)),
-      !options.state && goneLinks(matching, options),
-    ];
+    const isAsked = options.state || options.search?.trim();
+    const shown = sorted(isAsked ? matching : matching.filter((member) => !isFolded(member)));
+    return [...paged(shown, options, (page) => nodeTable(page, status)), !isAsked && goneLinks(matching, options)];
   });
   const summary = details(`${count(status.members_up)} of ${count(status.members)} up`, counted(status.slots, "slot"));
   return [titleCard("Nodes", [summary], filters(options, "Name, address or label", ...menus), list)];

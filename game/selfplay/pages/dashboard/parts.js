@@ -36,6 +36,13 @@ export const meter = (label, value, max) =>
 /** @type {(tone: string, text: string) => HTMLElement} */
 export const badge = (tone, text) => html("span", { class: `badge ${tone}` }, text);
 
+/**
+ * Returns a box that keeps the lines of a text, and scrolls if there are many.
+ * @type {(label: string, ...text: Child[]) => HTMLElement}
+ */
+export const textBox = (label, ...text) =>
+  html("div", { class: "box", role: "group", "aria-label": label, tabindex: 0 }, ...text);
+
 /** @param {Child[]} text */
 export const muted = (...text) => html("p", { class: "muted" }, ...text);
 
@@ -75,6 +82,14 @@ export function fields(values) {
   return html("dl", { class: "fields" }, ...rows);
 }
 
+/** @type {(classes: string | undefined, contents: Child[]) => HTMLElement} */
+function cell(classes, contents) {
+  if (!classes?.includes("name")) return html("td", { class: classes }, ...contents);
+  const name = html("div", {}, ...contents);
+  name.title = name.textContent;
+  return html("td", { class: classes }, name);
+}
+
 /**
  * Each column is its title, then optionally `|` and its classes: `number`, `name` (it is cut), `text` (it wraps) or `wide`
  * (a phone leaves it out). Each row is its key and its cells.
@@ -88,11 +103,7 @@ export function table(columns, rows, empty) {
     .filter(({ at, classes }) => classes === "text" || rows.some((row) => children(row[at]).some(Boolean)));
   const head = filled.map(({ title, classes }) => html(title ? "th" : "td", { class: classes }, title));
   const body = rows.map((row) =>
-    html(
-      "tr",
-      { "data-key": row[0] },
-      ...filled.map(({ at, classes }) => html("td", { class: classes }, ...children(row[at]))),
-    ),
+    html("tr", { "data-key": row[0] }, ...filled.map(({ at, classes }) => cell(classes, children(row[at])))),
   );
   return html("table", {}, html("thead", {}, html("tr", {}, ...head)), html("tbody", {}, ...body));
 }
@@ -139,6 +150,6 @@ export const loaded = (source, draw) =>
 export function prose(text) {
   const jobLink = (/** @type {string} */ id) => html("a", { class: "prose", href: addressOf("job", id) }, id);
   const linked = (/** @type {string} */ part) =>
-    part.split(/(?<![\w-])(j\d+)(?![\w-])/).map((piece, at) => (at % 2 ? jobLink(piece) : piece));
+    part.split(/(?<![\w-])(j\d+(?:\.\d+)?)(?![\w-])/).map((piece, at) => (at % 2 ? jobLink(piece) : piece));
   return text.split(/`([^`]+)`/).flatMap((part, at) => (at % 2 ? html("code", {}, ...linked(part)) : linked(part)));
 }

@@ -71,7 +71,7 @@ export function problemsView({ status, options }) {
   const all = problemsOf(status);
   const matching = all.filter(
     ({ severity, code = "", summary }) =>
-      meets(options.severity, severity) && meets(options.code, code) && isFound(options, code, summary),
+      meets(options.severity, severity) && meets(options.code, code) && isFound(options, [code, summary]),
   );
   const menus = /** @type {const} */ (["severity", "code"]).map((name) => {
     const choices = tally(all, (problem) => problem[name] ?? "");

@@ -138,10 +138,110 @@ export interface Job {
   trace?: string | null;
 }
 
+export interface ArrayCounts {
+  count: number;
+  queued: number;
+  processing: number;
+  completed: number;
+  failed: number;
+  max_fails: number | null;
+}
+
+/** A user's task, an array or a member. */
+export interface Task {
+  id: string;
+  index: number | null;
+  task: string;
+  name: string | null;
+  tenant: string;
+  params: unknown;
+  item?: unknown;
+  priority: number;
+  state: string;
+  progress: number;
+  result: unknown;
+  result_in_file: boolean;
+  error: string | null;
+  exit_code?: number;
+  memory_mib?: number;
+  peak_memory_mib?: number;
+  has_state?: boolean;
+  note: string;
+  node: string | null;
+  created_at: number;
+  started_at: number | null;
+  completed_at: number | null;
+  max_retries: number;
+  failures: number;
+  losses: number;
+  attempts: Attempt[];
+  has_files: boolean;
+  has_log: boolean;
+  lost_files: number;
+  array: ArrayCounts | null;
+}
+
+export type AnyJob = Job | Task;
+
+/** What lists and headings show of any job. */
+export interface Summary {
+  id: string;
+  /** The id with which a list goes on after this job. */
+  cursor: string;
+  state: string;
+  work: string;
+  tenant: string;
+  node: { id: string; name?: string } | null;
+  progress: HTMLElement | null;
+  note: string;
+  changed: string | number | null | undefined;
+  /** Further text that a search finds. */
+  keywords: string;
+}
+
 export interface History {
-  jobs: Job[];
+  jobs: AnyJob[];
   next: string | null;
   broken?: string | null;
+}
+
+export interface MemberPage {
+  members: (Pick<Task, "state" | "progress" | "error" | "node" | "completed_at"> & {
+    index: number;
+    peak_memory_mib: number | null;
+  })[];
+  total: number;
+}
+
+export interface LogPage {
+  text: string;
+  offset: number;
+  attempt: number;
+  ended: boolean;
+}
+
+export interface StoredFile {
+  name: string;
+  bytes: number;
+}
+
+export interface Why {
+  summary: string;
+  workers: { node: string; reason: string }[];
+}
+
+export interface TaskCounts {
+  counts: { tenant: string; task: string; phase: string; jobs: number }[];
+  tenants: string[];
+}
+
+/** Jobs that are counted together: built-in ones by kind and configuration, and users' by task. */
+export interface Group {
+  state: string;
+  jobs: number;
+  kind?: string;
+  configuration?: string;
+  task?: string;
 }
 
 export interface Queue {

@@ -1,0 +1,81 @@
+// Reads lists and counts of jobs. Built-in jobs come from any node. Users' tasks need a key that may see them, and a
+// voter with a quorum.
+
+/** @import { Caller } from "../sign-in.js" */
+/** @import { Options } from "./address.js" */
+/** @import { Source } from "./sources.js" */
+/** @import { AnyJob, Group, History, Queue, TaskCounts } from "./types" */
+import { call } from "../api.js";
+import { queryString } from "./address.js";
+import { isRefused, OFTEN, RARELY, SOMETIMES, watch } from "./sources.js";
+import { stateWord, summaryOf } from "./summary.js";
+
+export const WITH_TASKS = { Prefer: "tasks" };
+
+/** @param {Caller} caller */
+export const seesTasks = ({ scope, tenant }) => scope === "admin" || scope === "submit" || tenant !== null;
+
+/** @param {Caller} caller */
+function hiddenByKey(caller) {
+  if (caller.scope === "admin") return "";
+  if (!seesTasks(caller)) return "Users' tasks are left out: only a key of their tenant sees them.";
+  return `Of users' tasks, this key sees only those of ${caller.tenant || "the default tenant"}.`;
+}
+
+/**
+ * Asks for a list with tasks, and for one without if the node cannot give that. `omission` says what is left out.
+ * @template T
+ * @param {Caller} caller
+ * @param {string} path
+ * @param {number} pauseMs
+ * @returns {Source<T> & {omission: string}}
+ */
+function watchWithTasks(caller, path, pauseMs) {
+  /** @type {Source<T>} */
+  const all = watch(`${path} with tasks`, pauseMs, () => call(path, undefined, WITH_TASKS));
+  if (all.answer !== undefined || !isRefused(all, 503)) return { ...all, omission: hiddenByKey(caller) };
+  const omission = `Users' tasks are left out: ${/** @type {Error} */ (all.error).message}.`;
+  return { ...watch(path, pauseMs), omission };
+}
+
+/**
+ * Returns one page of the queue or of the history, with the cursor of the next.
+ * @type {(caller: Caller, options: Options, rows: number) => Source<History> & {omission: string}}
+ */
+export function watchJobs(caller, { state, kind, configuration, task, tenant, node, from, source }, rows) {
+  const [filters, limit] = [{ read: "stale", state, kind, configuration, tenant, node }, String(rows)];
+  if (source) return watchWithTasks(caller, `v1/history${queryString({ ...filters, from, limit })}`, RARELY);
+  // Tenants and nodes have no index, so the voter may look at every job.
+  const pauseMs = tenant || (node && !state) ? RARELY : OFTEN;
+  if (task) {
+    const path = `v1/tasks${queryString({ task, state, tenant, node, before: from, limit })}`;
+    return { ...watch(path, pauseMs), omission: hiddenByKey(caller) };
+  }
+  const list = watchWithTasks(caller, `v1/jobs${queryString({ ...filters, before: from, limit })}`, pauseMs);
+  const jobs = /** @type {AnyJob[] | undefined} */ (list.answer);
+  const last = jobs?.[rows - 1];
+  return { ...list, answer: jobs && { jobs, next: last ? summaryOf(last).cursor : null } };
+}
+
+/** @type {() => Source<Queue>} */
+export const watchQueue = () => watch("v1/queue?read=stale", SOMETIMES);
+
+/**
+ * Counts the jobs that the lists show. `groups` is missing until all counts that this node can give are there.
+ * @type {() => {groups?: Group[], tenants: string[], hasTasks: boolean}}
+ */
+export function watchCounts() {
+  const queue = watchQueue().answer;
+  /** @type {Source<TaskCounts>} */
+  const { answer: tasks, error } = watch("v1/tasks/counts", SOMETIMES);
+  const counts = queue && (tasks || error) ? [...queue.counts, ...(tasks?.counts ?? [])] : undefined;
+  const tenants = [...(queue?.tenants ?? []).map(({ tenant }) => tenant), ...(tasks?.tenants ?? [])];
+  return {
+    groups: counts?.map(({ phase, ...group }) => ({ ...group, state: stateWord(phase) })),
+    tenants: [...new Set(tenants)].filter(Boolean).sort(),
+    hasTasks: !error,
+  };
+}
+
+/** @param {Group[]} groups */
+export const jobsIn = (groups) => groups.reduce((sum, { jobs }) => sum + jobs, 0);
