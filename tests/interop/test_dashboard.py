@@ -82,7 +82,7 @@ def test_a_wrong_address_says_what_is_wrong(page: Page, learned: Server) -> None
         "model/": "hex8_2p #1",
         "game/": "Nodes up",
         "game/hex9_2p": "no such configuration",
-        "game/hex8_2p/abc": "The address has a name that does not exist",
+        "game/hex8_2p/abc": "Nothing to show: abc is not",
         "node/nobody": "no such node",
         "model/999:hex8_2p": "no model of hex8_2p has the number 999",
         "learning/hex9_2p": "no such configuration",

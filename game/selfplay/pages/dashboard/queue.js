@@ -3,11 +3,11 @@
 
 /** @import { Caller } from "../sign-in.js" */
 /** @import { Options } from "./address.js" */
-/** @import { Source } from "./sources.js" */
+/** @import { Read, Source } from "./sources.js" */
 /** @import { AnyJob, Group, History, Queue, TaskCounts } from "./types" */
-import { call } from "../api.js";
+import { ApiError, call } from "../api.js";
 import { queryString } from "./address.js";
-import { isRefused, OFTEN, RARELY, SOMETIMES, watch } from "./sources.js";
+import { OFTEN, RARELY, SOMETIMES, watch } from "./sources.js";
 import { stateWord, summaryOf } from "./summary.js";
 
 export const WITH_TASKS = { Prefer: "tasks" };
@@ -31,11 +31,22 @@ function hiddenByKey(caller) {
  * @returns {Source<T> & {omission: string}}
  */
 function watchWithTasks(caller, path, pauseMs) {
-  /** @type {Source<T>} */
-  const all = watch(`${path} with tasks`, pauseMs, () => call(path, undefined, WITH_TASKS));
-  if (all.answer !== undefined || !isRefused(all, 503)) return { ...all, omission: hiddenByKey(caller) };
-  const omission = `Users' tasks are left out: ${/** @type {Error} */ (all.error).message}.`;
-  return { ...watch(path, pauseMs), omission };
+  /** @type {Read<{list: T, refusal?: string}>} */
+  const read = async (previous) => {
+    try {
+      const envelope = await call(path, undefined, WITH_TASKS);
+      return { ...envelope, answer: { list: envelope.answer } };
+    } catch (error) {
+      // An old list with its age is more use than a new one from which the tasks have vanished.
+      const hadTasks = previous && !previous.refusal;
+      if (hadTasks || !(error instanceof ApiError && error.code === "unavailable")) throw error;
+      const envelope = await call(path);
+      return { ...envelope, answer: { list: envelope.answer, refusal: error.message } };
+    }
+  };
+  const { answer, ...rest } = watch(path, pauseMs, read);
+  const omission = answer?.refusal ? `Users' tasks are left out: ${answer.refusal}.` : hiddenByKey(caller);
+  return { ...rest, answer: answer?.list, omission };
 }
 
 /**
