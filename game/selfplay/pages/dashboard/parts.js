@@ -3,8 +3,11 @@
 /** @import { Child } from "../dom.js" */
 /** @import { Options } from "./address.js" */
 /** @import { Source } from "./sources.js" */
-import { html, messageOf } from "../dom.js";
+import { html } from "../dom.js";
+import { duration } from "../format.js";
+import { loading } from "../freshness.js";
 import { addressOf } from "./address.js";
+import { isRefused, outage } from "./sources.js";
 
 /** @typedef {Child | Child[] | 0} Content */
 
@@ -32,6 +35,13 @@ export const meter = (label, value, max) =>
 
 /** @type {(tone: string, text: string) => HTMLElement} */
 export const badge = (tone, text) => html("span", { class: `badge ${tone}` }, text);
+
+/**
+ * Returns a box that keeps the lines of a text, and scrolls if there are many.
+ * @type {(label: string, ...text: Child[]) => HTMLElement}
+ */
+export const textBox = (label, ...text) =>
+  html("div", { class: "box", role: "group", "aria-label": label, tabindex: 0 }, ...text);
 
 /** @param {Child[]} text */
 export const muted = (...text) => html("p", { class: "muted" }, ...text);
@@ -72,6 +82,14 @@ export function fields(values) {
   return html("dl", { class: "fields" }, ...rows);
 }
 
+/** @type {(classes: string | undefined, contents: Child[]) => HTMLElement} */
+function cell(classes, contents) {
+  if (!classes?.includes("name")) return html("td", { class: classes }, ...contents);
+  const name = html("div", {}, ...contents);
+  name.title = name.textContent;
+  return html("td", { class: classes }, name);
+}
+
 /**
  * Each column is its title, then optionally `|` and its classes: `number`, `name` (it is cut), `text` (it wraps) or `wide`
  * (a phone leaves it out). Each row is its key and its cells.
@@ -85,13 +103,34 @@ export function table(columns, rows, empty) {
     .filter(({ at, classes }) => classes === "text" || rows.some((row) => children(row[at]).some(Boolean)));
   const head = filled.map(({ title, classes }) => html(title ? "th" : "td", { class: classes }, title));
   const body = rows.map((row) =>
-    html(
-      "tr",
-      { "data-key": row[0] },
-      ...filled.map(({ at, classes }) => html("td", { class: classes }, ...children(row[at]))),
-    ),
+    html("tr", { "data-key": row[0] }, ...filled.map(({ at, classes }) => cell(classes, children(row[at])))),
   );
   return html("table", {}, html("thead", {}, html("tr", {}, ...head)), html("tbody", {}, ...body));
+}
+
+/**
+ * Says how old an answer is, if it is out of date. The page's notice has the reason for an outage.
+ * @param {Source<unknown>} source
+ */
+export function ageMark({ answer, trouble, ageMs = 0 }) {
+  if (!trouble || answer === undefined) return null;
+  return html("div", { class: "old" }, `As of ${duration(ageMs)} ago. `, ...prose(outage() ? "" : trouble));
+}
+
+/**
+ * Says why there is no answer. If the request was wrong, so is the address from which it was made.
+ * @param {Source<unknown>} source
+ */
+function absence(source) {
+  const { error, trouble } = source;
+  if (!(error instanceof Error && isRefused(source, 400, 404))) {
+    return [!error && loading(), trouble && html("div", { class: "error" }, ...prose(trouble))];
+  }
+  // The words of the server's parser are for programmers.
+  const [isParser, option] = error.message.match(/^(?:Failed to deserialize query string: (\w+): |Invalid URL)/) ?? [];
+  if (!isParser) return [muted("Nothing to show: ", ...prose(error.message), ".")];
+  const part = !option ? "name" : ["before", "from", "cursor", "skip"].includes(option) ? "page" : option;
+  return [muted(`The address has a ${part} that does not exist.`)];
 }
 
 /**
@@ -101,11 +140,8 @@ export function table(columns, rows, empty) {
  * @param {(answer: T) => Content} draw
  * @returns {Child[]}
  */
-export function loaded({ answer, error }, draw) {
-  const failure = (/** @type {string} */ start) => html("div", { class: "error" }, ...prose(start + messageOf(error)));
-  if (answer === undefined) return [error ? failure("") : html("div", { class: "muted loading" }, "Loading…")];
-  return [Boolean(error) && failure("Not up to date. "), ...children(draw(answer))];
-}
+export const loaded = (source, draw) =>
+  source.answer === undefined ? absence(source) : [ageMark(source), ...children(draw(source.answer))];
 
 /**
  * Sets the parts between backticks as code, and links the ids of jobs.
@@ -114,6 +150,6 @@ export function loaded({ answer, error }, draw) {
 export function prose(text) {
   const jobLink = (/** @type {string} */ id) => html("a", { class: "prose", href: addressOf("job", id) }, id);
   const linked = (/** @type {string} */ part) =>
-    part.split(/(?<![\w-])(j\d+)(?![\w-])/).map((piece, at) => (at % 2 ? jobLink(piece) : piece));
+    part.split(/(?<![\w-])(j\d+(?:\.\d+)?)(?![\w-])/).map((piece, at) => (at % 2 ? jobLink(piece) : piece));
   return text.split(/`([^`]+)`/).flatMap((part, at) => (at % 2 ? html("code", {}, ...linked(part)) : linked(part)));
 }
