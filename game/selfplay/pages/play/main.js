@@ -4,13 +4,14 @@
 /** @import { Host, Place, SavedGame } from "./types" */
 import { button, byId, capitalize, messageOf, render, typedById } from "../dom.js";
 import { connect, fetchBoard, fetchPlayers } from "./backend.js";
+import { openNewGameDialog, openSaveDialog } from "./dialogs.js";
 import { Game } from "./game.js";
 import { cellOf, focusNextStep, handleKey } from "./keyboard.js";
 import { Lesson, lessonGame } from "./lessons.js";
 import { showRules } from "./panels.js";
 import { Review } from "./review.js";
 import { showProgress } from "./review-panels.js";
-import { openNewGameDialog, openSaveDialog, parseGame, parsePlace, toLink } from "./saved.js";
+import { parseGame, parsePlace, toLink } from "./saved.js";
 import { showBoard, showTable } from "./view.js";
 import { isTooSmallToTouch, toggleZoom } from "./zoom.js";
 
