@@ -104,6 +104,17 @@ impl Position {
         self
     }
 
+    /// Returns this board at the start of a turn of `seat`, to ask what that seat threatens. The game must not be over.
+    #[must_use]
+    pub fn with_turn_of(&self, seat: Seat) -> Self {
+        let mut position = self.clone();
+        on_state!(&mut position.0, state => {
+            (state.mover, state.phase) = (seat, Phase::Placement);
+            (state.anchor, state.flags) = (NO_CELL, Flags::default());
+        });
+        position
+    }
+
     /// The rounds after which the only player with real actions wins.
     #[inline]
     pub fn last_standing_rounds(&self) -> u16 {

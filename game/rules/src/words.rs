@@ -16,7 +16,7 @@ pub fn describe(position: &Position, action: Action) -> String {
         }
         Action::RecoverLineAll { from, to, pay } => {
             format!(
-                "recover: slide the marker on {from} to {to}, collapse the line, give up a ring of {pay}"
+                "recover: slide the marker on {from} to {to}, collapse the line, pay with the stack on {pay}"
             )
         }
         Action::RecoverLineWindow { from, to, .. } => {
@@ -25,32 +25,44 @@ pub fn describe(position: &Position, action: Action) -> String {
             )
         }
         Action::RecoverFallback { from, to, pay } => {
-            format!("recover: slide the marker on {from} to {to}, give up a ring of {pay}")
+            format!(
+                "recover: slide the marker on {from} to {to}, give up a ring of the stack on {pay}"
+            )
         }
         Action::RecoverStrike { from, to, pay } => {
-            format!("recover: strike the stack on {to} from {from}, give up a ring of {pay}")
+            format!(
+                "recover: strike the stack on {to} from {from}, give up a ring of the stack on {pay}"
+            )
         }
         Action::LineAll { axis, low } => {
             let length = position.line_around(axis, low).length;
             if length > position.configuration().line_length() {
-                format!("collapse all {length} cells of the line from {low} and pay a ring")
+                format!("collapse all {length} cells of the line from cell {low} and pay a ring")
             } else {
-                format!("collapse the line of {length} from {low} and pay a ring")
+                format!("collapse the line of {length} from cell {low} and pay a ring")
             }
         }
         Action::LineWindow { axis: _, low } => {
             let length = position.configuration().line_length();
-            format!("collapse only {length} cells of the line from {low} and pay nothing")
+            format!("collapse only {length} cells of the line from cell {low} and pay nothing")
         }
-        Action::PayLine { from } => format!("pay for the line with the top ring of {from}"),
+        Action::PayLine { from } => {
+            format!("pay for the line with the top ring of the stack on {from}")
+        }
         Action::Territory { wall, low } => {
             let cells = position.region_cells(wall, low).len();
             let plural = if cells == 1 { "" } else { "s" };
-            format!("take the region of {cells} cell{plural} around {low}")
+            format!("take the region of {cells} cell{plural} around cell {low}")
         }
-        Action::PayTerritory { from } => format!("pay for the region with the whole cap of {from}"),
-        Action::PayExtraction { from } => format!("pay for the region with a ring of {from}"),
-        Action::Eliminate { from } => format!("nothing else is left: give up the cap of {from}"),
+        Action::PayTerritory { from } => {
+            format!("pay for the region with the whole cap of the stack on {from}")
+        }
+        Action::PayExtraction { from } => {
+            format!("pay for the region with a ring of the stack on {from}")
+        }
+        Action::Eliminate { from } => {
+            format!("nothing else is left: give up the cap of the stack on {from}")
+        }
         Action::SkipPlacement => "place no ring".to_owned(),
         Action::NoPlacement => "no ring can be placed".to_owned(),
         Action::Swap => "take the other seat".to_owned(),
