@@ -84,7 +84,7 @@ pub(super) fn picks(action: Action) -> Vec<CellPick> {
 }
 
 /// Plays a line or region on a copy, so that the area includes the border that collapses with it.
-fn area(position: &Position, action: Action) -> Vec<Cell> {
+pub(super) fn area(position: &Position, action: Action) -> Vec<Cell> {
     let collapses = matches!(
         action,
         Action::LineAll { .. }

@@ -1,26 +1,32 @@
 //! `POST /v1/board`: replays a game and describes it for drawing, so that the page at `/play` needs no rules.
 
 mod choices;
+mod lookahead;
+mod puzzle;
+mod replay;
 #[cfg(test)]
 mod tests;
 mod view;
+mod warnings;
 
-use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation};
+use riftmesh_rules::{Configuration, Position, RuleOptions};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use self::puzzle::{PuzzleView, parse_goal};
+use self::replay::replay;
 pub use self::view::BoardView;
-use self::view::MoveView;
-
-/// The maximum length of a list of moves, which bounds the work of one request.
-const MOVES_MAX: usize = 10_000;
+use self::warnings::BoardWarnings;
+use crate::game::shorten;
 
 /// A game from its start. Moves that only say that nothing can be done, such as `nl`, may be left out.
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BoardRequest {
     /// The board and number of players, such as `hex8_2p`.
     configuration: String,
+    /// The position before the first move, if that is not the empty board.
+    start: Option<String>,
     /// The moves so far.
     #[serde(default)]
     moves: Vec<String>,
@@ -33,21 +39,41 @@ pub struct BoardRequest {
     /// Answers a bad move with the game before it and `error`, instead of refusing the request.
     #[serde(default)]
     partial: bool,
+    /// Adds `warnings` to the answer.
+    #[serde(default)]
+    warnings: bool,
+    /// Adds `puzzle` to the answer, which judges the first turn: `win`, `defend` or `win-in-two`.
+    goal: Option<String>,
 }
 
-/// The part of a list of moves that could be played.
-struct Replayed {
-    moves: Vec<MoveView>,
-    /// The position before each move, if they were asked for.
-    positions: Option<Vec<String>>,
-    error: Option<String>,
+impl BoardRequest {
+    /// True if the answer needs a search, which may take a second or two.
+    pub fn needs_search(&self) -> bool {
+        self.warnings || self.goal.is_some()
+    }
+
+    fn first_position(&self) -> Result<Position, String> {
+        let configuration = self.configuration.parse::<Configuration>();
+        let configuration = configuration.map_err(|error| error.to_string())?;
+        let Some(text) = &self.start else {
+            return Ok(Position::start(configuration, RuleOptions::default()));
+        };
+        let position = Position::parse(text.trim(), RuleOptions::default());
+        let position = position.map_err(|error| shorten(&format!("start: {error}")))?;
+        match position.configuration() {
+            found if found == configuration => Ok(position),
+            found => Err(format!(
+                "start: it is of {found}, but the configuration is {configuration}"
+            )),
+        }
+    }
 }
 
-/// Replays the game and describes its last position. An error names the configuration or the move at fault.
+/// Replays the game and describes its last position. An error names the field or the move at fault.
 pub fn describe(request: &BoardRequest) -> Result<BoardView, String> {
-    let configuration = request.configuration.parse::<Configuration>();
-    let configuration = configuration.map_err(|error| error.to_string())?;
-    let mut position = Position::start(configuration, RuleOptions::default());
+    let start = request.first_position()?;
+    let goal = request.goal.as_ref().map(|name| parse_goal(name, &start));
+    let (goal, mut position) = (goal.transpose()?, start.clone());
     let game = replay(&mut position, &request.moves, "game", request.positions)?;
     let line = match &game.error {
         Some(error) if !request.partial => return Err(error.clone()),
@@ -59,77 +85,20 @@ pub fn describe(request: &BoardRequest) -> Result<BoardView, String> {
     if let Some(error) = line.error {
         return Err(error);
     }
-    let mut view = BoardView::new(&position, game.moves, line.moves);
+    let mut view = BoardView::new(&position);
+    view.turn = game.turns + 1;
+    view.history = game.moves;
+    view.line = line.moves.into_iter().map(|it| it.action).collect();
+    view.last_region = game.region.filter(|_| view.winner.is_some());
     view.positions = game.positions.map(|mut positions| {
         positions.push(view.position.clone());
         positions
     });
+    view.warnings = request.warnings.then(|| BoardWarnings::new(&position));
+    view.puzzle = goal.map(|goal| match &game.first_end {
+        Some(end) => PuzzleView::ended(goal, &start, end),
+        None => PuzzleView::open(goal, &position),
+    });
     view.error = game.error;
     Ok(view)
-}
-
-/// Plays `moves` up to the first bad one, and the passes between and after them. Errors call the list `name`.
-fn replay(
-    position: &mut Position,
-    moves: &[String],
-    name: &str,
-    keeps_positions: bool,
-) -> Result<Replayed, String> {
-    if moves.len() > MOVES_MAX {
-        let count = moves.len();
-        return Err(format!(
-            "the {name} has {count} moves; the limit is {MOVES_MAX}"
-        ));
-    }
-    let mut replayed = Replayed {
-        moves: Vec::new(),
-        positions: keeps_positions.then(Vec::new),
-        error: None,
-    };
-    let mut legal = advance_to_decision(position);
-    for (number, text) in (1..).zip(moves) {
-        match parse_move(position, &legal, text) {
-            Ok(Some(action)) => {
-                replayed.moves.push(MoveView::new(position, action));
-                if let Some(positions) = &mut replayed.positions {
-                    positions.push(position.canonical_text());
-                }
-                position.apply(action);
-                legal = advance_to_decision(position);
-            }
-            Ok(None) => {}
-            Err(reason) => {
-                replayed.error = Some(format!("move {number} of the {name}: {reason}"));
-                break;
-            }
-        }
-    }
-    Ok(replayed)
-}
-
-/// Parses one of the `legal` moves. Returns `None` for a pass that has already been played.
-fn parse_move(position: &Position, legal: &[Action], text: &str) -> Result<Option<Action>, String> {
-    let action = notation::parse(position, text).map_err(|error| error.to_string())?;
-    match legal.first() {
-        _ if legal.contains(&action) => Ok(Some(action)),
-        _ if action.is_pass() => Ok(None),
-        Some(&other) => {
-            let example = notation::format(position, other);
-            Err(format!(
-                "`{text:.80}` is not legal here; `{example}` is one move that is"
-            ))
-        }
-        None => Err("the game is already over".to_owned()),
-    }
-}
-
-/// Plays passes until a player has something to decide, and returns the legal actions there.
-fn advance_to_decision(position: &mut Position) -> Vec<Action> {
-    loop {
-        let legal = position.legal_actions();
-        match legal[..] {
-            [only] if only.is_pass() => position.apply(only),
-            _ => return legal,
-        }
-    }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use riftmesh_rules::Cell;
+use riftmesh_rules::{Cell, notation};
 
 use super::choices::BoardChoice;
+use super::replay::MOVES_MAX;
 use super::*;
 
 fn request(configuration: &str, moves: &str, line: &str) -> BoardRequest {
@@ -13,8 +14,7 @@ fn request(configuration: &str, moves: &str, line: &str) -> BoardRequest {
         configuration: configuration.to_owned(),
         moves: list(moves),
         line: list(line),
-        positions: false,
-        partial: false,
+        ..BoardRequest::default()
     }
 }
 
@@ -22,13 +22,9 @@ fn game(configuration: &str, moves: &str, line: &str) -> Result<BoardView, Strin
     describe(&request(configuration, moves, line))
 }
 
-fn view_of(position: &Position) -> BoardView {
-    BoardView::new(position, Vec::new(), Vec::new())
-}
-
 fn choice_in(position: &str, text: &str) -> BoardChoice {
     let position = Position::parse_partial(position, RuleOptions::default()).unwrap();
-    let mut choices = view_of(&position).choices.into_iter();
+    let mut choices = BoardView::new(&position).choices.into_iter();
     choices.find(|choice| choice.action.text == text).unwrap()
 }
 
@@ -44,7 +40,7 @@ fn whole_games_replay_with_and_without_passes_and_their_choices_look_different()
         while position.outcome().is_none() {
             let legal = position.legal_actions();
             if position.geometry().cells() < 100 {
-                let choices = view_of(&position).choices;
+                let choices = BoardView::new(&position).choices;
                 let looks = choices
                     .iter()
                     .map(|one| (picked_cells(one), &one.action.words, &one.area));
@@ -59,7 +55,7 @@ fn whole_games_replay_with_and_without_passes_and_their_choices_look_different()
         assert_eq!(full.position, position.canonical_text());
         assert!(full.winner.is_some() && full.choices.is_empty());
 
-        let short: Vec<_> = full.history.into_iter().map(|played| played.text).collect();
+        let short: Vec<_> = full.history.into_iter().map(|it| it.action.text).collect();
         assert!(short.len() < moves.len());
         assert_eq!(
             game(&name, &short.join(" "), "").unwrap().position,

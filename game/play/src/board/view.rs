@@ -5,6 +5,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::choices::{self, BoardChoice};
+use super::puzzle::PuzzleView;
+use super::warnings::BoardWarnings;
 
 /// The distance between rows of hexagons, in cell widths.
 const HEX_ROW_HEIGHT: f32 = 0.866;
@@ -26,23 +28,35 @@ pub struct BoardView {
     pub territory_to_win: usize,
     /// The number of markers in a row that form a line.
     pub line_length: usize,
+    /// The number of the turn under way, from 1. Turns in which nothing can be done count too.
+    pub turn: u32,
     /// The seat that decides next, unless the game is over.
     pub to_move: Option<u8>,
     /// The stack that must act, if only one may.
     pub anchor: Option<Cell>,
     /// The winning seat, once the game is over.
     pub winner: Option<u8>,
+    /// The rule that ended the game, such as `territory_control`.
+    pub rule: Option<&'static str>,
+    /// The largest region that the game's last turn took, once it is over.
+    pub last_region: Option<TakenRegion>,
     /// The rule behind the next decision, or the reason for the victory.
     pub explanation: &'static str,
     /// The legal moves.
     pub choices: Vec<BoardChoice>,
     /// The moves so far, without passes.
-    pub history: Vec<MoveView>,
+    pub history: Vec<PlayedMove>,
     /// The requested continuation, without passes.
     pub line: Vec<MoveView>,
     /// On request, the position before each move of `history`, and then `position`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub positions: Option<Vec<String>>,
+    /// On request, the ways in which the game may soon end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warnings: Option<BoardWarnings>,
+    /// With a `goal`, how the first turn stands with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub puzzle: Option<PuzzleView>,
     /// With `partial`, the reason why the game stops before its last move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -90,8 +104,50 @@ pub struct MoveView {
     pub path: Vec<Cell>,
 }
 
+/// A move of the game.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct PlayedMove {
+    /// The move.
+    #[serde(flatten)]
+    pub action: MoveView,
+    /// The number of its turn.
+    pub turn: u32,
+}
+
+/// A region as it was when a player took it.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TakenRegion {
+    /// The cells within its wall.
+    pub cells: Vec<Cell>,
+    /// The markers that became territory with it.
+    pub wall: Vec<Cell>,
+    /// The seats with rings on the board that had no stack in it, which made it a region.
+    pub absent: Vec<u8>,
+}
+
+impl TakenRegion {
+    pub(super) fn new(position: &Position, action: Action) -> Option<Self> {
+        let Action::Territory { wall, low } = action else {
+            return None;
+        };
+        let cells = position.region_cells(wall, low);
+        let mut wall = choices::area(position, action);
+        wall.retain(|cell| !cells.contains(*cell));
+        let is_absent = |seat: &Seat| {
+            position.rings_on_board(*seat) > 0 && (position.stacks_of(*seat) & cells).is_empty()
+        };
+        let absent = position.configuration().seats().filter(is_absent);
+        Some(Self {
+            cells: cells.iter().collect(),
+            wall,
+            absent: absent.map(Seat::number).collect(),
+        })
+    }
+}
+
 impl BoardView {
-    pub(super) fn new(position: &Position, history: Vec<MoveView>, line: Vec<MoveView>) -> Self {
+    /// Describes a position as if the game began there.
+    pub(super) fn new(position: &Position) -> Self {
         let configuration = position.configuration();
         let legal = position.legal_actions().into_iter();
         let seats = configuration.seats();
@@ -104,17 +160,22 @@ impl BoardView {
             rings_to_win: configuration.elimination_threshold(),
             territory_to_win: configuration.territory_threshold(),
             line_length: configuration.eligible_length(),
+            turn: 1,
             to_move: position.to_move().map(Seat::number),
             anchor: position.anchor(),
             winner: position.outcome().map(|outcome| outcome.winner.number()),
+            rule: position.outcome().map(|outcome| outcome.rule.name()),
+            last_region: None,
             explanation: match position.outcome() {
                 Some(outcome) => explain_victory(outcome.rule),
                 None => choices::explain(position),
             },
             choices: legal.map(|it| BoardChoice::new(position, it)).collect(),
-            history,
-            line,
+            history: Vec::new(),
+            line: Vec::new(),
             positions: None,
+            warnings: None,
+            puzzle: None,
             error: None,
         }
     }
@@ -166,6 +227,17 @@ impl MoveView {
             words: words::describe(position, action),
             path: picks.iter().take(2).map(|pick| pick.cell).collect(),
         }
+    }
+
+    /// Describes actions that follow each other from `position`, without the passes.
+    pub(super) fn of_line(position: &Position, line: &[Action]) -> Vec<Self> {
+        let mut position = position.clone();
+        let play = |action: &Action| {
+            let view = (!action.is_pass()).then(|| Self::new(&position, *action));
+            position.apply(*action);
+            view
+        };
+        line.iter().filter_map(play).collect()
     }
 }
 

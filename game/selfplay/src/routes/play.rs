@@ -46,6 +46,8 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 const BOARD_BYTES_MAX: usize = 256 << 10;
+/// The most requests for a board that look ahead at once. They run in the node's own process, beside consensus.
+const BOARD_SEARCHES_MAX: usize = 2;
 
 /// Returns the routes that nodes and `riftmesh serve` share, with the given handlers.
 pub fn routes_with<A: 'static, B: 'static, C: 'static, S: Clone + Send + Sync + 'static>(
@@ -236,7 +238,7 @@ impl ServeChild {
 
 /// Returns the route from which the page at `/play` draws a game. It keeps no state.
 pub(super) fn board_route() -> Route {
-    RouteMaker(())
+    RouteMaker(Arc::new(Semaphore::new(BOARD_SEARCHES_MAX)))
         .post("/v1/board", Scope::Play, board)
         .summary("Describes a game's position and legal choices.")
         .body::<BoardRequest>()
@@ -244,8 +246,19 @@ pub(super) fn board_route() -> Route {
         .answers::<BoardView>()
 }
 
-async fn board(Json(request): Json<BoardRequest>) -> Result<Json<BoardView>, ApiError> {
-    let described = tokio::task::spawn_blocking(move || describe(&request)).await;
+async fn board(
+    State(searches): State<Arc<Semaphore>>,
+    Json(request): Json<BoardRequest>,
+) -> Result<Json<BoardView>, ApiError> {
+    let permit = match request.needs_search() {
+        true => Some(searches.acquire_owned().await),
+        false => None,
+    };
+    let described = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        describe(&request)
+    });
+    let described = described.await;
     let status = StatusCode::INTERNAL_SERVER_ERROR;
     let described = described.map_err(|why| ApiError::new(status, "internal", why.to_string()))?;
     described.map(Json).map_err(|reason| {

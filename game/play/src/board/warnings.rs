@@ -1,0 +1,167 @@
+//! Finds the ways in which a game can end in this turn or in the next one.
+
+use std::collections::BTreeMap;
+
+use riftmesh_rules::{Action, Outcome, Position, Seat, VictoryRule, notation};
+use riftmesh_search::turns::TurnWalker;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::lookahead::Lookahead;
+use super::replay::advance_to_decision;
+use super::view::MoveView;
+
+/// The most rings that one turn places.
+const PLACED_MAX: u16 = 3;
+
+/// The ways in which the game may soon end.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct BoardWarnings {
+    /// The endings that were found.
+    pub endings: Vec<NearEnding>,
+    /// False if the position had too many turns to try, so that there may be others.
+    pub is_complete: bool,
+}
+
+/// A victory that is near.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct NearEnding {
+    /// The seat that would win.
+    pub seat: u8,
+    /// The rule by which it would, as in `rule` of the board.
+    pub rule: &'static str,
+    /// What would bring it about.
+    #[serde(flatten)]
+    pub cause: EndingCause,
+}
+
+/// What brings a victory about.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(tag = "cause", rename_all = "kebab-case")]
+pub enum EndingCause {
+    /// The seat is to move, and can win in this turn.
+    Chance,
+    /// The seat could win in one turn, if the board stayed as it is.
+    Threat {
+        /// One such turn.
+        line: Vec<MoveView>,
+    },
+    /// Some choices end this turn so that the game is over, or can be after the next one.
+    Choice {
+        /// Those choices.
+        moves: Vec<String>,
+    },
+    /// Only this seat can place, move or capture.
+    Countdown {
+        /// The rounds for which that has to last before it wins.
+        rounds: u16,
+    },
+}
+
+impl NearEnding {
+    fn new(seat: Seat, rule: VictoryRule, cause: EndingCause) -> Self {
+        Self {
+            seat: seat.number(),
+            rule: rule.name(),
+            cause,
+        }
+    }
+}
+
+impl BoardWarnings {
+    pub(super) fn new(position: &Position) -> Self {
+        let mut lookahead = Lookahead::new(position);
+        let mut endings = Vec::new();
+        if let Some(mover) = position.to_move() {
+            let own = lookahead.winning_turn(position);
+            endings.extend(own.map(|(_, it)| NearEnding::new(mover, it.rule, EndingCause::Chance)));
+            endings.extend(threats(position, mover, &mut lookahead));
+            endings.extend(by_choices(position, mover, &mut lookahead));
+        }
+        // The finder sees this rule only by accident, and the countdown says more.
+        endings.retain(|ending| ending.rule != VictoryRule::LastRounds.name());
+        endings.extend(countdown(position));
+        Self {
+            endings,
+            is_complete: lookahead.is_complete(),
+        }
+    }
+}
+
+fn countdown(position: &Position) -> Option<NearEnding> {
+    let (tracker, needed) = (position.tracker(), position.last_standing_rounds());
+    let seats = position.configuration().seats();
+    let active = Vec::from_iter(seats.filter(|seat| position.has_real_action(*seat)));
+    // A row of rounds stands until a round ends, even if a rival can act in between.
+    let (seat, rounds) = match (tracker.exclusive, &active[..]) {
+        _ if position.outcome().is_some() => return None,
+        (Some(seat), _) => (seat, needed.saturating_sub(tracker.rounds).max(1)),
+        (None, &[seat]) => (seat, needed),
+        (None, _) => return None,
+    };
+    let cause = EndingCause::Countdown { rounds };
+    Some(NearEnding::new(seat, VictoryRule::LastRounds, cause))
+}
+
+/// Once the turn has changed the board, its choices say more than a threat does.
+fn threats(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Vec<NearEnding> {
+    let seats = position.configuration().seats();
+    let rivals = seats.filter(|seat| *seat != mover && !position.flags().acted);
+    let threat = |seat| {
+        let position = position.with_turn_of(seat);
+        let (line, outcome) = lookahead.winning_turn(&position)?;
+        let line = MoveView::of_line(&position, &line);
+        let cause = EndingCause::Threat { line };
+        Some(NearEnding::new(seat, outcome.rule, cause))
+    };
+    rivals.filter_map(threat).collect()
+}
+
+/// Every turn has a last decision, so looking only at the choices that end it misses no ending of the next turn.
+fn by_choices(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Vec<NearEnding> {
+    let mut found: BTreeMap<_, Vec<Action>> = BTreeMap::new();
+    let mut note = |action, outcome: &Outcome| {
+        let actions = found.entry((outcome.winner, outcome.rule)).or_default();
+        if !actions.contains(&action) {
+            actions.push(action);
+        }
+    };
+    let mut unclear = Vec::new();
+    for action in position.legal_actions() {
+        let mut next = position.clone();
+        let mut has_ended = false;
+        advance_to_decision(&mut next, Some(action), |_| has_ended = true);
+        match next.outcome() {
+            Some(outcome) if outcome.winner != mover => note(action, outcome),
+            None if has_ended => {
+                let win = lookahead.winning_turn(&next);
+                win.iter().for_each(|(_, outcome)| note(action, outcome));
+                if win.is_some() || may_end_for_another(&next) {
+                    unclear.push((action, next));
+                }
+            }
+            _ => {}
+        }
+    }
+    // The finder stops at one win, and ignores the turns with which a player ends the game for another.
+    for (action, next) in unclear {
+        lookahead.find_turn(&mut TurnWalker::default(), &next, |_, end| {
+            end.outcome().inspect(|outcome| note(action, outcome));
+            None
+        });
+    }
+    let ending = |((seat, rule), actions): (_, Vec<_>)| {
+        let moves = notation::format_all(position, &actions);
+        NearEnding::new(seat, rule, EndingCause::Choice { moves })
+    };
+    found.into_iter().map(ending).collect()
+}
+
+/// The player to move must lose its last ring for that, or leave no room for another.
+fn may_end_for_another(position: &Position) -> bool {
+    let seats = position.configuration().seats();
+    let closed = seats.map(|it| (position.territory_of(it) | position.markers_of(it)).len());
+    let is_low = |seat| position.score(seat).hand <= PLACED_MAX;
+    position.to_move().is_some_and(is_low)
+        || 2 * closed.sum::<usize>() > position.geometry().cells()
+}
