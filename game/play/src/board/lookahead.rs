@@ -3,23 +3,29 @@
 use riftmesh_rules::{Action, Outcome, Position, WinFinder};
 use riftmesh_search::turns::{TurnWalker, is_between_turns};
 
-/// The work of one request, in actions and turns times the cells of the board, which make each of them slower.
-const WORK_CELLS: u64 = 32 << 20;
 /// One position may use this part of the work, so that a chain of captures leaves some for the others.
 const POSITION_SHARE: u64 = 16;
 
 pub(super) struct Lookahead {
-    finder: WinFinder,
+    /// Finders of turns with one and with two moves or captures. They come first, because a short turn is easier to
+    /// understand, and they go on when the work is used up, because they cost little and find most wins.
+    short: [WinFinder; 2],
+    thorough: WinFinder,
+    /// The first action of the last win that was found.
+    found: Option<Action>,
     turns: u64,
     work_max: u64,
     is_complete: bool,
 }
 
 impl Lookahead {
-    pub fn new(position: &Position) -> Self {
-        let work_max = WORK_CELLS / position.geometry().cells() as u64;
+    /// `work` is in actions and turns on a small board. A large one gets fewer, because each takes longer.
+    pub fn new(position: &Position, work: u64) -> Self {
+        let work_max = work * 64 / position.geometry().cells() as u64;
         Self {
-            finder: WinFinder::new(u16::MAX, work_max / POSITION_SHARE),
+            short: [WinFinder::new(1, 160), WinFinder::new(2, 400)],
+            thorough: WinFinder::new(u16::MAX, work_max / POSITION_SHARE),
+            found: None,
             turns: 0,
             work_max,
             is_complete: true,
@@ -34,16 +40,22 @@ impl Lookahead {
     /// Counts one turn, and returns whether any work is left.
     pub fn spend(&mut self) -> bool {
         self.turns += 1;
-        let has_work = self.turns + self.finder.steps() < self.work_max;
+        let steps: u64 = self.short.iter().map(WinFinder::steps).sum();
+        let has_work = self.turns + steps + self.thorough.steps() < self.work_max;
         self.is_complete &= has_work;
         has_work
     }
 
     /// Returns whether the player to move can win in this turn, or `None` if that takes too much work.
     pub fn can_win(&mut self, position: &Position) -> Option<bool> {
-        let before = self.finder.steps();
-        let can_win = self.spend().then(|| self.finder.can_win(position))?;
-        let is_sure = can_win || self.finder.steps() - before < self.work_max / POSITION_SHARE;
+        let find = |finder: &mut WinFinder| finder.can_win(position).then(|| finder.found())?;
+        self.found = self.short.iter_mut().find_map(find);
+        let before = self.thorough.steps();
+        if self.found.is_none() {
+            self.found = self.spend().then(|| find(&mut self.thorough))?;
+        }
+        let can_win = self.found.is_some();
+        let is_sure = can_win || self.thorough.steps() - before < self.work_max / POSITION_SHARE;
         self.is_complete &= is_sure;
         is_sure.then_some(can_win)
     }
@@ -52,8 +64,8 @@ impl Lookahead {
     pub fn winning_turn(&mut self, position: &Position) -> Option<(Vec<Action>, Outcome)> {
         let (mut position, mut line) = (position.clone(), Vec::new());
         loop {
-            let can_win = self.can_win(&position)?;
-            let action = self.finder.found().filter(|_| can_win)?;
+            self.can_win(&position)?;
+            let action = self.found?;
             position.apply(action);
             line.push(action);
             if is_between_turns(&position) {

@@ -9,6 +9,9 @@ use serde::Serialize;
 use super::lookahead::Lookahead;
 use super::view::MoveView;
 
+/// The work for a solution or a reply, which is as much as a proof may take.
+const WORK: u64 = 2_000_000;
+
 /// How the first turn stands with its goal.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct PuzzleView {
@@ -52,7 +55,7 @@ impl PuzzleView {
 }
 
 fn solution(goal: TurnGoal, position: &Position) -> Option<Vec<Action>> {
-    let (seat, mut lookahead) = (position.to_move()?, Lookahead::new(position));
+    let (seat, mut lookahead) = (position.to_move()?, Lookahead::new(position, WORK));
     let win = lookahead.winning_turn(position).map(|(line, _)| line);
     if win.is_some() || goal == TurnGoal::Win {
         return win;
@@ -67,7 +70,7 @@ fn solution(goal: TurnGoal, position: &Position) -> Option<Vec<Action>> {
 }
 
 fn refutation(goal: TurnGoal, start: &Position, end: &Position) -> Option<Vec<Action>> {
-    let (seat, mut lookahead) = (start.to_move()?, Lookahead::new(end));
+    let (seat, mut lookahead) = (start.to_move()?, Lookahead::new(end, WORK));
     end.to_move().filter(|next| *next != seat)?;
     match goal {
         TurnGoal::Win => None,

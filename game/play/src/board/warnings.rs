@@ -11,6 +11,8 @@ use super::lookahead::Lookahead;
 use super::replay::advance_to_decision;
 use super::view::MoveView;
 
+/// The work for the warnings of a position. Every move of a game waits for it.
+const WORK: u64 = 500_000;
 /// The most rings that one turn places.
 const PLACED_MAX: u16 = 3;
 
@@ -70,7 +72,7 @@ impl NearEnding {
 
 impl BoardWarnings {
     pub(super) fn new(position: &Position) -> Self {
-        let mut lookahead = Lookahead::new(position);
+        let mut lookahead = Lookahead::new(position, WORK);
         let mut endings = Vec::new();
         if let Some(mover) = position.to_move() {
             let own = lookahead.winning_turn(position);
