@@ -9,6 +9,7 @@ import { piecesOf } from "./steps.js";
  * @typedef {object} Overlay what is drawn besides the position
  * @property {Record<string, number[]>} marks the cells that get each CSS class; those of `target` can be chosen
  * @property {number[]} area the cells that would become territory
+ * @property {number[]} wall the cells of the wall that decided the game
  * @property {number[]} named the cells whose numbers are shown even on a small board
  * @property {Move[]} recent
  * @property {Suggestion[]} suggestions
@@ -16,6 +17,8 @@ import { piecesOf } from "./steps.js";
  * @property {Step} [last] the step to prepare for an animation
  */
 
+/** What a screen reader says of a choice that has dashes around it. */
+export const RISKY = "Lets another player win";
 /** The width of a cell in SVG units. */
 export const CELL = 100;
 /** A cell is tinted if one seat's chance to own it is this far ahead of the next seat's. */
@@ -40,6 +43,7 @@ function drawCells({ cells, hexagonal }, marks) {
       role: "button",
       tabindex: index === cursor ? 0 : -1,
       "aria-disabled": classes.includes("target") ? null : "true",
+      "aria-description": classes.includes("risky") && RISKY,
       "data-cell": index,
     };
     const outline = tileOutline(hexagonal);
@@ -140,13 +144,13 @@ const drawNumbers = (cells, named) =>
   });
 
 /** @type {(board: Board, overlay: Overlay) => SVGElement} */
-export function drawBoard(board, { marks, area, named, recent, suggestions, territory = [], last }) {
+export function drawBoard(board, { marks, area, wall, named, recent, suggestions, territory = [], last }) {
   const { cells, hexagonal } = board;
   const [left, width] = extent(cells.map(({ x }) => x));
   const [top, height] = extent(cells.map(({ y }) => y));
   const { flat, stacks } = drawPieces(board, last);
   const hatching = { id: "hatching", width: 16, height: 16, patternUnits: "userSpaceOnUse" };
-  const hatch = (/** @type {number} */ index) =>
+  const outline = (/** @type {number} */ index) =>
     svg("path", { d: tileOutline(hexagonal), transform: at(cells[index]) });
   return svg(
     "svg",
@@ -158,8 +162,10 @@ export function drawBoard(board, { marks, area, named, recent, suggestions, terr
     ),
     svg("g", {}, ...drawCells(board, marks)),
     layer("expected", drawTerritory(board, territory)),
-    layer("area", [...new Set(area)].map(hatch)),
+    layer("area", [...new Set(area)].map(outline)),
     layer("pieces", flat),
+    layer("wall", wall.map(outline)),
+    layer("risks", marks.risky.map(outline)),
     layer(
       "recent",
       recent.map((move) => move.path.length === 2 && drawPointer(board, move, `seat-${move.seat}`)),

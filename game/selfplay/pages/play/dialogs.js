@@ -1,9 +1,11 @@
-// The dialogs that start, share and load games.
+// The dialogs that start, share and load games, and list lessons and puzzles.
 
-/** @import { SavedGame } from "./types" */
-import { html, openDialog } from "../dom.js";
+/** @import { Place, SavedGame } from "./types" */
+import { button, byId, html, openDialog, render, typedById } from "../dom.js";
 import { seatName } from "./pieces.js";
-import { PLAYERS, parseGame, toLink, toWords } from "./saved.js";
+import { PLAYERS, parseGame, parsePlace, toLink, toWords } from "./saved.js";
+
+/** @typedef {(place: Place, closed: AbortSignal) => Promise<void>} Start */
 
 const BOARDS = {
   hex8: "Small hexagon, 61 cells",
@@ -12,19 +14,50 @@ const BOARDS = {
   hexagonal: "Large hexagon, 469 cells",
 };
 
-/** @type {(game: SavedGame, start: (game: SavedGame) => Promise<void>) => void} */
-export function openSaveDialog(game, start) {
-  const text = html("textarea", { name: "text", rows: 6, spellcheck: "false" }, toWords(game).join(" "));
+/**
+ * Copies the text of a field, and returns whether the browser did.
+ * @param {HTMLInputElement} field
+ */
+async function copy(field) {
+  field.select();
+  // A page on plain HTTP has no `clipboard`, unless it comes from this machine.
+  if (!navigator.clipboard) return document.execCommand("copy");
+  const [{ status }] = await Promise.allSettled([navigator.clipboard.writeText(field.value)]);
+  return status === "fulfilled";
+}
+
+/** @type {(place: Place, start: Start) => void} */
+export function openSaveDialog(place, start) {
+  const status = html("span", { role: "status" });
+  const copyLink = async () => {
+    const isCopied = await copy(typedById("link", HTMLInputElement));
+    render(status, isCopied ? "Copied." : "The browser refused. Copy the selected link yourself.");
+  };
   const content = [
-    html("label", {}, "Link", html("input", { readonly: true, value: toLink(game) })),
-    html("label", {}, "Text", text),
+    html("label", {}, "Link", html("input", { id: "link", readonly: true, value: toLink(place) })),
+    html("p", { class: "copy" }, button("Copy link", copyLink), status),
     html(
-      "p",
-      { class: "muted" },
-      "Copy either one to keep or send this game. To load another, paste it in place of the text.",
+      "label",
+      {},
+      "Text",
+      html("textarea", { name: "text", rows: 4, spellcheck: "false" }, toWords(place).join(" ")),
     ),
+    html("p", { class: "muted" }, "To load another game or a puzzle, paste it in place of the text."),
   ];
-  openDialog("Share or load", content, "Load", (fields) => start(parseGame(String(fields.get("text")))));
+  openDialog("Share or load", content, "Load", (fields, _, closed) =>
+    start(parsePlace(String(fields.get("text"))), closed),
+  );
+}
+
+/** @type {(title: string, entries: {title: string, place: Place}[]) => void} */
+export function openList(title, entries) {
+  const dialog = typedById("list", HTMLDialogElement);
+  const links = entries.map(({ title, place }) =>
+    Object.assign(html("a", { href: toLink(place) }, title), { onclick: () => dialog.close() }),
+  );
+  render(byId("list-title"), title);
+  render(byId("links"), ...links.map((link) => html("li", {}, link)));
+  dialog.showModal();
 }
 
 /** @type {(name: string, options: string[][], chosen: string) => HTMLElement} */
@@ -33,7 +66,7 @@ function select(name, options, chosen) {
   return html("label", {}, name, html("select", { name }, ...items));
 }
 
-/** @type {(last: SavedGame, start: (game: SavedGame) => Promise<void>) => void} */
+/** @type {(last: SavedGame, start: Start) => void} */
 export function openNewGameDialog({ configuration, levels }, start) {
   const players = PLAYERS.map((word, level) => [word, level ? `Engine, level ${level}` : "Person"]);
   const seats = [1, 2, 3, 4].map(seatName);
@@ -44,8 +77,8 @@ export function openNewGameDialog({ configuration, levels }, start) {
     ),
     html("p", { class: "muted" }, "Levels 1 to 6 make mistakes on purpose. Level 10 is the strongest."),
   ];
-  openDialog("New game", content, "Start", (fields) => {
+  openDialog("New game", content, "Start", (fields, _, closed) => {
     const chosen = seats.map((name) => fields.get(name)).filter(Boolean);
-    return start(parseGame(`${fields.get("Board")}_${chosen.length}p ${chosen.join(" ")}`));
+    return start(parseGame(`${fields.get("Board")}_${chosen.length}p ${chosen.join(" ")}`), closed);
   });
 }

@@ -3,6 +3,7 @@
 /** @import { Board, Choice } from "./types" */
 import { capitalize } from "../dom.js";
 import { phaseOf } from "./steps.js";
+import { riskyMoves } from "./warnings.js";
 import { counted } from "./words.js";
 
 export const SKIP_PLACEMENT = "sp";
@@ -20,6 +21,16 @@ const QUESTIONS = {
 /** @param {Choice} choice */
 const movesStack = ({ move }) => /^[MCK]/.test(move);
 
+/** @param {Choice} choice */
+const takesRegion = ({ move }) => move.startsWith("T");
+
+/**
+ * Regions with walls of different colours may differ only in which markers are inside. Taking them comes to the same.
+ * @type {(choice: Choice, index: number, all: Choice[]) => boolean}
+ */
+const isNew = (choice, index, all) =>
+  !takesRegion(choice) || all.findIndex(({ area }) => `${area}` === `${choice.area}`) === index;
+
 export class Entry {
   /** @type {number[]} The cells picked so far. */
   picked = [];
@@ -36,7 +47,9 @@ export class Entry {
   constructor(board, isOpen) {
     this.board = board;
     this.isPlacing = phaseOf(board.position) === "RP";
-    this.#choices = isOpen ? [...stacksToMove(board), ...board.choices] : [];
+    this.#choices = isOpen ? [...stacksToMove(board), ...board.choices.filter(isNew)] : [];
+    /** The moves after which another player can win. */
+    this.risky = isOpen ? riskyMoves(board) : new Set();
     const first = new Set(this.targets);
     const landsAtOnce = this.#choices.some((choice) => movesStack(choice) && choice.picks.length === 1);
     if (first.size === 1 && !this.isPlacing && !landsAtOnce) this.#given = [...first];
@@ -57,16 +70,28 @@ export class Entry {
     return this.candidates.flatMap(({ picks }) => picks[this.picked.length]?.cell ?? []);
   }
 
+  /** The targets from which only risky moves go on. */
+  get riskyTargets() {
+    const isSafe = (/** @type {Choice} */ { move }) => !this.risky.has(move);
+    const safe = new Set(this.candidates.filter(isSafe).map(({ picks }) => picks[this.picked.length]?.cell));
+    return this.targets.filter((cell) => !safe.has(cell));
+  }
+
   /** The choices that need no further cell. */
   get complete() {
     const skips = this.hasBegun ? [] : this.#choices.filter(({ picks }) => !picks.length);
     return [...this.candidates.filter(({ picks }) => picks.length && picks.length === this.picked.length), ...skips];
   }
 
-  /** The move that is fully entered, unless it should be confirmed because it costs or places a ring. */
+  /** The move that is fully entered, unless it should be confirmed because it costs or places a ring, or is risky. */
   get harmlessMove() {
     const [choice] = this.complete;
-    return choice && movesStack(choice) && this.board.cells[choice.path[1]].content === "empty" ? choice.move : null;
+    return choice && this.#landsFreely(choice) && !this.risky.has(choice.move) ? choice.move : null;
+  }
+
+  /** @param {Choice} choice */
+  #landsFreely(choice) {
+    return movesStack(choice) && this.board.cells[choice.path[1]].content === "empty";
   }
 
   /** @param {number[]} cells */
@@ -105,6 +130,7 @@ export class Entry {
     if (next) return { heading: next.picks[this.picked.length].prompt, text };
     const [choice] = this.complete;
     if (!choice?.picks.length) return { heading: "Choose what to do", text };
+    if (this.#landsFreely(choice)) return { heading: "Land there all the same?", text: "This is one of those moves." };
     if (movesStack(choice)) {
       return { heading: "Land on the marker?", text: "That removes it and your top ring. The ring scores for you." };
     }
@@ -125,6 +151,10 @@ export class Entry {
   labelOf(choice) {
     const twins = this.#twinsOf(choice);
     if (!twins.length) return this.#shortLabel(choice);
+    if (takesRegion(choice)) {
+      const own = choice.area.filter((cell) => !twins.every(({ area }) => area.includes(cell)));
+      return `${this.#shortLabel(choice)}, among them ${own.join(", ")}`;
+    }
     const needsCells = twins.some(({ words }) => words === choice.words);
     return capitalize(needsCells ? `${choice.words}: ${choice.area.join(", ")}` : choice.words);
   }
@@ -149,7 +179,7 @@ export class Entry {
     if (move.startsWith("P")) return cell.content === "stack" ? "Add a ring" : counted(Number(move.at(-1)), "ring");
     if (/^L|=all$/.test(move)) return `Collapse ${area.length} for a ring`;
     if (move.startsWith("O")) return `Collapse ${area.length} for free`;
-    if (move.startsWith("T")) return `Take ${counted(area.length, "cell")}`;
+    if (takesRegion(choice)) return `Take ${counted(area.length, "cell")}`;
     if (move.startsWith("EL")) return "Give up the top ring";
     if (move.startsWith("ER")) return "Give up a buried ring";
     if (/^(ET|F)/.test(move)) return `Give up ${counted(cell.cap, "ring")}`;

@@ -4,9 +4,13 @@
 import { sleep } from "../api.js";
 import { prefersStillness } from "./animation.js";
 import { fetchBoard, fetchMove } from "./backend.js";
+import { hasSeenLessons, lessonOn } from "./lessons.js";
 import { seatName } from "./pieces.js";
+import { toRequest } from "./saved.js";
+import { pointOut } from "./steps.js";
 import { Table } from "./table.js";
-import { describeLastTurn, describeVictory } from "./words.js";
+import { drawnThreat } from "./warnings.js";
+import { describeFinish, describeLastTurn, describeVictory } from "./words.js";
 
 /** The least time for an engine's move, in which the animation of the one before it ends. */
 const ENGINE_PACE_MS = 750;
@@ -17,7 +21,6 @@ export class Game extends Table {
   /** @type {Move[]} The line that the engine expects from this position. */
   line = [];
   #wantsHint = false;
-  #isPaused = false;
 
   /** The level of the engine that is to move, or 0. */
   get #level() {
@@ -41,12 +44,13 @@ export class Game extends Table {
     const { to_move, winner } = this.board;
     if (winner) return this.#ending(winner);
     if (this.#level) {
-      const heading = this.#isPaused ? "Paused" : `${seatName(to_move ?? 1)} is thinking…`;
+      const heading = this.isPaused ? "Paused" : `${seatName(to_move ?? 1)} is thinking…`;
       return { heading, news: describeLastTurn(this.steps), actions: [] };
     }
-    const prompt = super.prompt;
-    if (!this.entry.hasBegun && !this.steps.some(({ seat }) => !this.levels[seat - 1])) {
-      prompt.actions.push({ label: "New here? Take five short lessons", run: () => this.host.start({ lesson: 1 }) });
+    const prompt = { ...super.prompt, whose: `${seatName(to_move ?? 1)}'s turn` };
+    const hasPlayed = this.start || this.entry.hasBegun || this.steps.some(({ seat }) => !this.levels[seat - 1]);
+    if (!hasPlayed && !hasSeenLessons()) {
+      prompt.actions.push({ label: "New here? Take the lessons", run: () => this.host.start({ lesson: 1 }) });
     }
     return this.#hint ? { ...prompt, text: `Hint: ${this.#hint.words}.`, tone: "advice" } : prompt;
   }
@@ -54,14 +58,14 @@ export class Game extends Table {
   /** @type {(winner: number) => Prompt} */
   #ending(winner) {
     const isOnlyPerson = this.levels.every((level, index) => !level === (index + 1 === winner));
-    const lastTurn = this.steps.at(-1)?.seat === winner ? describeLastTurn(this.steps) : "";
     return {
       heading: isOnlyPerson ? "You win!" : `${seatName(winner)} wins`,
-      news: describeVictory(this.board, winner),
-      text: lastTurn && `In the last turn, ${lastTurn}`,
+      news: describeVictory(this.board),
+      text: describeFinish(this.board, this.steps),
       actions: [
         { label: "Review the game", isPrimary: true, run: () => this.#review() },
-        { label: "Rematch", run: () => this.host.start({ ...this.saved, moves: [] }) },
+        { label: "Rematch", run: () => this.host.start({ ...this.saved, isPaused: false, moves: [] }) },
+        { label: "Learn why", run: () => this.host.start(lessonOn(this.board)) },
       ],
     };
   }
@@ -73,7 +77,7 @@ export class Game extends Table {
     return [
       { label: "Undo", shortcut: "U", isDisabled: undoPoint < 0, run: () => this.#undo(undoPoint) },
       this.#hasOnlyEngines
-        ? { label: this.#isPaused ? "Resume" : "Pause", shortcut: "K", isDisabled: isOver, run: () => this.#pause() }
+        ? { label: this.isPaused ? "Resume" : "Pause", shortcut: "K", isDisabled: isOver, run: () => this.#pause() }
         : { label: "Hint", shortcut: "H", isDisabled: Boolean(this.obstacle), run: () => this.#showHint() },
       { label: "Review", shortcut: "R", isDisabled: !this.steps.length, run: () => this.#review() },
     ];
@@ -81,17 +85,17 @@ export class Game extends Table {
 
   /** @returns {Suggestion[]} */
   get suggestions() {
-    return this.#hint ? [{ move: this.#hint, kind: "best", label: "" }] : [];
+    return this.#hint ? pointOut([this.#hint], "best", "") : drawnThreat(this.board);
   }
 
   /** @param {number} count the number of steps to keep */
   #undo(count) {
-    this.#isPaused ||= this.#hasOnlyEngines;
+    this.isPaused ||= this.#hasOnlyEngines;
     this.goTo(this.steps.slice(0, count));
   }
 
   #pause() {
-    this.#isPaused = !this.#isPaused;
+    this.isPaused = !this.isPaused;
     this.resume();
   }
 
@@ -102,7 +106,7 @@ export class Game extends Table {
   }
 
   #review() {
-    this.host.open({ ...this.saved, review: this.steps.length });
+    this.host.start({ ...this.saved, review: this.steps.length });
   }
 
   reset() {
@@ -113,7 +117,7 @@ export class Game extends Table {
   /** @param {() => boolean} isCurrent */
   async follow(isCurrent) {
     if (this.board.winner) return;
-    await (this.#level && !this.#isPaused ? this.#playEngineMove(isCurrent) : this.#consultEngine(isCurrent));
+    await (this.#level && !this.isPaused ? this.#playEngineMove(isCurrent) : this.#consultEngine(isCurrent));
   }
 
   /** @param {() => boolean} isCurrent */
@@ -133,8 +137,7 @@ export class Game extends Table {
   async #consultEngine(isCurrent) {
     const analysis = await this.searchInTurn(isCurrent, () => fetchMove({ position: this.board.position, seed: 1 }));
     if (!analysis || !isCurrent()) return;
-    const { configuration, moves } = this.saved;
-    const { line } = await fetchBoard({ configuration, moves, line: analysis.line });
+    const { line } = await fetchBoard({ ...toRequest(this.saved), line: analysis.line });
     if (!isCurrent()) return;
     this.analysis = analysis;
     this.line = line;

@@ -6,7 +6,7 @@ import { Review } from "./review.js";
 
 /** @type {Record<string, [number, number]>} */
 const ARROWS = { arrowleft: [-1, 0], arrowright: [1, 0], arrowup: [0, -1], arrowdown: [0, 1] };
-/** @type {Record<string, string>} In a review, outside the board and its buttons, these keys stand for the shortcuts of back and forward. */
+/** @type {Record<string, string>} In a review, outside the board and its buttons, these keys go back and forward. */
 const ALIASES = { arrowleft: "b", arrowright: "f" };
 
 /** @param {string} selector */
@@ -61,8 +61,6 @@ export function handleKey(table, event) {
   const key = event.key.toLowerCase();
   const cell = cellOf(event.target);
   const { cells } = table.board;
-  // The focus jumps to the button that confirms a move, which a held key must not press.
-  if (event.repeat && (key === "enter" || key === " ")) return event.preventDefault();
   const isBrowsing = table instanceof Review && !document.activeElement?.closest("#choices");
   const shortcut = ((isBrowsing && ALIASES[key]) || key).toUpperCase();
   const tool = focusable("#tools button").find(({ ariaKeyShortcuts }) => ariaKeyShortcuts === shortcut);

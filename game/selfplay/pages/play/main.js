@@ -4,23 +4,26 @@
 /** @import { Host, Place, SavedGame } from "./types" */
 import { button, byId, capitalize, messageOf, render, typedById } from "../dom.js";
 import { connect, fetchBoard, fetchPlayers } from "./backend.js";
-import { openNewGameDialog, openSaveDialog } from "./dialogs.js";
+import { openList, openNewGameDialog, openSaveDialog } from "./dialogs.js";
+import { Exercise, extrasOf } from "./exercise.js";
 import { Game } from "./game.js";
 import { cellOf, focusNextStep, handleKey } from "./keyboard.js";
-import { Lesson, lessonGame } from "./lessons.js";
+import { LESSON_LIST, lessonPlan, noteLessonsSeen } from "./lessons.js";
 import { showRules } from "./panels.js";
+import { PUZZLE_LIST, puzzlePlan } from "./puzzles.js";
 import { Review } from "./review.js";
 import { showProgress } from "./review-panels.js";
-import { parseGame, parsePlace, toLink } from "./saved.js";
+import { parseGame, parsePlace, toLink, toRequest, toWords } from "./saved.js";
+import { ignoreSlips } from "./slips.js";
 import { showBoard, showTable } from "./view.js";
 import { isTooSmallToTouch, toggleZoom } from "./zoom.js";
 
 const DEFAULT_CONFIGURATION = "hex8_2p";
+/** The tab's latest game or review. Lessons and puzzles return to it, also after a reload. */
+const GAME_ITEM = "riftmesh-game";
 
 /** @type {Table | undefined} */
 let current;
-/** @type {SavedGame | undefined} The latest game or review, to which the lessons return. */
-let lastGame;
 /** Counts the places that were asked for, so that only the latest one opens. */
 let requests = 0;
 /** What went wrong when a place was last opened. */
@@ -37,8 +40,11 @@ const host = {
   showProgress: () => current instanceof Review && showProgress(current),
   open: (place) => open(place).catch(showFailure),
   start: (place) => start(place).catch(showFailure),
-  leaveLessons: () => (lastGame ? host.start(lastGame) : openAddress("")),
+  warns: () => typedById("warns", HTMLInputElement).checked,
+  returnToGame: () => openAddress(sessionStorage.getItem(GAME_ITEM) ?? "", { isNew: true }),
 };
+
+const lastGame = () => parseGame(sessionStorage.getItem(GAME_ITEM) ?? DEFAULT_CONFIGURATION);
 
 /** @param {unknown} error */
 function showFailure(error) {
@@ -63,13 +69,13 @@ function show() {
   const table = current;
   if (!table) return;
   const { place, error, board, entry } = table;
-  if (!("lesson" in place)) lastGame = place;
-  showTable(table, () => lastGame && openSaveDialog(lastGame, start));
+  if ("moves" in place) sessionStorage.setItem(GAME_ITEM, toWords(place).join(" "));
+  showTable(table, () => openSaveDialog(table.place, start));
   const dismiss = () => {
     fault = "";
     show();
   };
-  const remedy = error ? button("Try again", () => table.resume()) : fault && button("Close", dismiss);
+  const remedy = error ? button("Try again", () => table.repeat()) : fault && button("Close", dismiss);
   render(byId("notice"), error || fault, remedy);
   writeAddress();
   const step = `${board.position} ${entry.picked} ${byId("choices").textContent}`;
@@ -81,29 +87,45 @@ function show() {
 }
 
 /**
+ * Returns the table of a place, and the server's complaint about a move that it has left out.
+ * @type {(place: Place, partial?: boolean) => Promise<[Table, string | undefined]>}
+ */
+async function load(place, partial) {
+  if (!("moves" in place)) {
+    const plan = "lesson" in place ? lessonPlan(place.lesson) : puzzlePlan(place.puzzle);
+    const board = await fetchBoard({ ...toRequest(plan.game), ...extrasOf(plan), positions: true });
+    return [new Exercise(plan, board, host), undefined];
+  }
+  const options = { warnings: host.warns(), positions: true, partial };
+  const board = await fetchBoard({ ...toRequest(place), ...options });
+  if (place.review === undefined) return [new Game(place, board, host), board.error];
+  const trunk = board.history.slice(0, place.review).map(({ move }) => move);
+  const moves = place.variation?.length ? [...trunk, ...place.variation] : undefined;
+  const branch = moves && (await fetchBoard({ ...toRequest(place, moves), ...options }));
+  return [new Review(place, board, host, branch), board.error ?? branch?.error];
+}
+
+/**
  * Replaces what is on the page, unless the server refuses the new game.
  * @param {Place} place
- * @param {{isNew?: boolean, partial?: boolean}} [options] `isNew` adds an entry to the browser's history, and `partial`
- *   accepts a game up to its first bad move
+ * @param {{isNew?: boolean, partial?: boolean, closed?: AbortSignal}} [options] `isNew` adds an entry to the browser's
+ *   history, `partial` accepts a game up to its first bad move, and `closed` tells that the person no longer waits
  */
-async function open(place, { isNew, partial } = {}) {
+async function open(place, { isNew, partial, closed } = {}) {
   const request = ++requests;
-  const saved = "lesson" in place ? lessonGame(place.lesson) : place;
-  const board = await fetchBoard({ configuration: saved.configuration, moves: saved.moves, positions: true, partial });
-  if (request !== requests) return;
-  const Kind = saved.review === undefined ? Game : Review;
-  const table = "lesson" in place ? new Lesson(place.lesson, board, host) : new Kind(saved, board, host);
+  const [table, error] = await load(place, partial);
+  if (request !== requests || closed?.aborted) return;
   current?.close();
   current = table;
-  fault = board.error ? `${capitalize(board.error)}. The game goes on from before that move.` : "";
+  fault = error ? `${capitalize(error)}. The game goes on from before that move.` : "";
   if (isNew) history.pushState(null, "", toLink(table.place));
-  showRules(board);
+  if ("lesson" in place) noteLessonsSeen();
   scrollTo(0, 0);
   table.resume();
 }
 
-/** @param {Place} place */
-const start = (place) => open(place, { isNew: true });
+/** @type {(place: Place, closed?: AbortSignal) => Promise<void>} */
+const start = (place, closed) => open(place, { isNew: true, closed });
 
 /** Returns a configuration for which there is a trained network, if there is one. */
 async function firstConfiguration() {
@@ -111,10 +133,10 @@ async function firstConfiguration() {
   return trained.includes(DEFAULT_CONFIGURATION) ? DEFAULT_CONFIGURATION : (trained.at(0) ?? DEFAULT_CONFIGURATION);
 }
 
-/** @param {string} hash */
-async function openAddress(hash) {
+/** @type {(hash: string, options?: {isNew?: boolean}) => Promise<void>} */
+async function openAddress(hash, { isNew } = {}) {
   try {
-    await open(hash ? parsePlace(hash) : parseGame(await firstConfiguration()), { partial: true });
+    await open(hash ? parsePlace(hash) : parseGame(await firstConfiguration()), { isNew, partial: true });
   } catch (error) {
     showFailure(error);
   }
@@ -122,12 +144,15 @@ async function openAddress(hash) {
 
 function connectControls() {
   const rules = typedById("rules", HTMLDialogElement);
-  byId("new").onclick = () => openNewGameDialog(lastGame ?? parseGame(DEFAULT_CONFIGURATION), start);
-  byId("learn").onclick = () => {
-    byId("learn").blur();
-    host.start({ lesson: 1 });
+  byId("new").onclick = () => openNewGameDialog(lastGame(), start);
+  byId("learn").onclick = () => openList("Lessons", LESSON_LIST);
+  byId("puzzles").onclick = () => openList("Puzzles", PUZZLE_LIST);
+  byId("close-list").onclick = () => typedById("list", HTMLDialogElement).close();
+  byId("warns").onchange = () => current?.goTo(current.steps);
+  byId("show-rules").onclick = () => {
+    showRules(current?.board);
+    rules.showModal();
   };
-  byId("show-rules").onclick = () => rules.showModal();
   byId("close-rules").onclick = () => rules.close();
   byId("board").onclick = ({ target }) => {
     const cell = cellOf(target);
@@ -149,6 +174,7 @@ function connectControls() {
     if (current) handleKey(current, event);
   };
   window.onresize = show;
+  ignoreSlips();
 }
 
 connectControls();

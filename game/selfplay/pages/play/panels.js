@@ -4,8 +4,10 @@
 /** @import { Table } from "./table.js" */
 /** @import { Action, Board, Piece, Step } from "./types" */
 import { button, byId, html, render, svg } from "../dom.js";
+import { RISKY } from "./board.js";
 import { pieceIcon, seatIcon, seatName } from "./pieces.js";
-import { describeChances, describeEffects } from "./words.js";
+import { describeWarnings } from "./warnings.js";
+import { describeChances, describeEffects, describeModel } from "./words.js";
 
 /** @type {[Piece, string][]} */
 const LEGEND = [
@@ -15,13 +17,26 @@ const LEGEND = [
   [{ content: "territory", seat: 1, rings: [] }, "Territory"],
 ];
 
+/** The highest level that makes mistakes on purpose. */
+const ERRING_LEVEL_MAX = 6;
+
+/**
+ * Wraps the action of a button that changes the board, and may lie a screen below it.
+ * @type {(run: () => void) => () => void}
+ */
+export const inView = (run) => () => {
+  run();
+  scrollTo(0, 0);
+};
+
 /** @type {(action: Action, isHinted?: boolean) => HTMLElement} */
-export function actionButton({ label, run, move, shortcut, icon, isPrimary, isDisabled }, isHinted) {
+export function actionButton({ label, run, move, shortcut, icon, isPrimary, isRisky, isDisabled }, isHinted) {
   // A `disabled` button would lose the focus.
   const element = button(icon ? "" : label, () => isDisabled || run(), {
-    class: [isPrimary && "primary", isHinted && "hinted"].filter(Boolean).join(" "),
+    class: [isPrimary && "primary", isRisky && "risky", isHinted && "hinted"].filter(Boolean).join(" "),
     title: icon && label,
     "aria-label": icon && label,
+    "aria-description": isRisky && RISKY,
     "aria-disabled": isDisabled && "true",
     "aria-keyshortcuts": shortcut,
     "data-key": shortcut ?? label,
@@ -32,13 +47,19 @@ export function actionButton({ label, run, move, shortcut, icon, isPrimary, isDi
 }
 
 /** @type {(table: Table, seat: number) => void} */
-export function showPrompt({ prompt, refusal, suggestions }, seat) {
-  const { heading, news, actions } = prompt;
+export function showPrompt({ board, obstacle, prompt, refusal, suggestions }, seat) {
+  const { heading, whose, news, actions } = prompt;
   const { text, tone } = refusal ? { text: refusal, tone: "refusal" } : prompt;
+  const warnings = describeWarnings(board).map(({ seat, sentence }) => {
+    const isOwn = seat === board.to_move && !obstacle;
+    return html("p", { class: isOwn ? "warning own" : "warning", "data-key": "warning" }, sentence);
+  });
   render(
     byId("prompt"),
+    whose && html("small", { class: "whose" }, whose),
     html("h1", {}, seatIcon(seat), heading),
     news && html("p", { "data-key": "news" }, news),
+    ...warnings,
     text && html("p", { class: tone ?? "muted" }, text),
   );
   const hint = suggestions.find(({ kind }) => kind === "best")?.move.move;
@@ -73,7 +94,7 @@ export function showScores({ seats, to_move, winner, rings_to_win, territory_to_
 }
 
 /** @param {Game} game */
-export function showEvaluation({ analysis, line }) {
+export function showEvaluation({ analysis, line, levels }) {
   render(byId("line"), ...line.map(({ seat, words }) => html("li", {}, seatIcon(seat), words)));
   if (!analysis) return render(byId("evaluation"));
   const { values, model } = analysis;
@@ -83,9 +104,13 @@ export function showEvaluation({ analysis, line }) {
     left += value;
     return svg("rect", { class: `seat-${index + 1}`, x, width: `${100 * value}%`, height: "100%" });
   });
-  const engine = model.hash ? model.name : `${model.name}, no trained network`;
-  const caption = html("small", {}, `${describeChances(values)} · Engine: ${engine}`);
-  render(byId("evaluation"), svg("svg", { "aria-hidden": true }, ...parts), caption);
+  const caption = html("small", {}, `${describeChances(values)} · Estimated by ${describeModel(model)}`);
+  const engine = model.hash ? model.name : `the ${model.name}`;
+  const opponents = levels.map((level, index) => {
+    const handicap = level <= ERRING_LEVEL_MAX ? ", with mistakes on purpose" : "";
+    return level > 0 && html("small", {}, `${seatName(index + 1)} is ${engine} at level ${level} of 10${handicap}.`);
+  });
+  render(byId("evaluation"), svg("svg", { "aria-hidden": true }, ...parts), caption, ...opponents);
 }
 
 /**
@@ -103,7 +128,11 @@ export function showMoves(steps, shown, review) {
       // One stop for the Tab key is enough: in a review, the arrow keys go on from there.
       tabindex: number === (shown || steps.length) ? 0 : -1,
     };
-    const item = button("", () => review(number), attributes);
+    const item = button(
+      "",
+      inView(() => review(number)),
+      attributes,
+    );
     const words = html("span", {}, step.words, effects && html("small", {}, effects));
     item.append(html("small", {}, `${number}`), seatIcon(step.seat), words);
     return html("li", {}, item);
@@ -120,12 +149,13 @@ export function scrollMoves() {
 }
 
 /**
- * Fills in the parts of the rules that depend on the board.
- * @param {Board} board
+ * Fills in the parts of the rules that depend on the board, if there is one.
+ * @param {Board} [board]
  */
-export function showRules({ hexagonal, rings_to_win, territory_to_win, line_length }) {
-  const territory = `${territory_to_win} cells of territory and more than all others together`;
-  render(byId("victory"), `Score ${rings_to_win} rings, or hold ${territory}.`);
-  render(byId("line-length"), `${line_length}`);
+export function showRules(board) {
+  render(byId("rings-to-win"), `${board?.rings_to_win ?? "enough"}`);
+  render(byId("territory-to-win"), `${board?.territory_to_win ?? "enough"}`);
+  render(byId("line-length"), `${board?.line_length ?? "Enough"}`);
+  const hexagonal = board?.hexagonal ?? true;
   render(byId("legend"), ...LEGEND.map(([piece, name]) => html("li", {}, pieceIcon(piece, hexagonal), name)));
 }

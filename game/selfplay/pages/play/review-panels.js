@@ -1,12 +1,13 @@
-// The panels of a review: the graph of the chances to win, the best moves, and the costliest ones.
+// The panels of a review: the graph of the chances to win, the best moves, and the costliest turns.
 
 /** @import { Review } from "./review.js" */
 /** @import { Mistake } from "./types" */
 import { chart } from "../chart.js";
 import { button, byId, capitalize, html, render, typedById } from "../dom.js";
 import { analysisOf, chancesOf } from "./evaluations.js";
+import { inView } from "./panels.js";
 import { seatIcon, seatName } from "./pieces.js";
-import { percent } from "./words.js";
+import { describeTurn, percent } from "./words.js";
 
 /** @param {Review} review */
 function drawChances(review) {
@@ -23,9 +24,7 @@ function drawChances(review) {
     name: seatName(seat),
     points: positions.flatMap((_, x) => pointAt(x, seat)),
   }));
-  const dots = (mistakes ?? []).flatMap(({ index, played }) =>
-    pointAt(index, seats.length > 1 ? played.seat : seats[0]),
-  );
+  const dots = (mistakes ?? []).flatMap(({ index, seat }) => pointAt(index, seats.length > 1 ? seat : seats[0]));
   return chart({
     title: "Chance to win",
     series: [...lines, { name: "Costly", mark: "dots", points: dots.sort((a, b) => a.x - b.x) }],
@@ -39,16 +38,15 @@ function drawChances(review) {
 
 /** @type {(review: Review, mistake: Mistake) => HTMLElement} */
 function mistakeItem(review, mistake) {
-  const { index, played, playedChance, better, betterChance } = mistake;
+  const { index, seat, played, playedChance, better, betterChance } = mistake;
   /** @type {(label: string, run: () => void) => HTMLElement} */
   const action = (label, run) => {
-    const runInView = () => {
+    const runAndLeave = () => {
       run();
       // The keyboard goes on at the board.
       element.blur();
-      scrollTo(0, 0);
     };
-    const element = button(label, runInView, { "aria-label": `${label}: move ${index + 1}` });
+    const element = button(label, inView(runAndLeave), { "aria-label": `${label}: move ${index + 1}` });
     return element;
   };
   const isSecret = review.trial === mistake;
@@ -58,15 +56,15 @@ function mistakeItem(review, mistake) {
     html(
       "p",
       {},
-      seatIcon(played.seat),
+      seatIcon(seat),
       html("strong", {}, `Move ${index + 1}`),
       html("small", {}, `${percent(playedChance)} to win instead of ${percent(betterChance)}`),
     ),
     html(
       "div",
       {},
-      html("small", {}, capitalize(played.words)),
-      html("small", { class: "advice" }, isSecret ? "Better: hidden while you try" : `Better: ${better.words}`),
+      html("small", {}, capitalize(describeTurn(played))),
+      html("small", { class: "advice" }, isSecret ? "Better: hidden while you try" : `Better: ${describeTurn(better)}`),
     ),
     html(
       "div",
@@ -84,7 +82,7 @@ function mistakeList(review) {
     const text = html("small", {}, `Searching the game: move ${searched} of ${game.length}`);
     return html("label", {}, text, html("progress", { value: searched, max: game.length }));
   }
-  if (!mistakes.length) return html("p", { class: "muted" }, "The engine found no move that cost anything.");
+  if (!mistakes.length) return html("p", { class: "muted" }, "The engine found no turn that cost anything.");
   return html("ol", {}, ...mistakes.map((mistake) => mistakeItem(review, mistake)));
 }
 
@@ -92,9 +90,13 @@ function mistakeList(review) {
 function bestMoveList(review) {
   if (review.board.winner) return html("p", { class: "muted" }, "The game is over.");
   if (review.isGuessing) return html("p", { class: "muted" }, "Hidden while you try.");
-  const items = review.bestMoves.map(({ choice, probability }) => {
-    const item = button("", () => review.play(choice.move), { title: choice.move });
-    item.append(html("b", {}, percent(probability)), html("span", {}, choice.words));
+  const items = review.bestMoves.map(({ choice, label }) => {
+    const item = button(
+      "",
+      inView(() => review.play(choice.move)),
+      { title: choice.move },
+    );
+    item.append(html("b", {}, label), html("span", {}, choice.words));
     return html("li", {}, item);
   });
   return items.length ? html("ol", { class: "moves" }, ...items) : html("p", { class: "muted" }, "Searching…");

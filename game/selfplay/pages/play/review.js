@@ -1,14 +1,14 @@
-// The review of a game: stepping through it, trying other moves, and a second chance at its costliest ones.
+// The review of a game: stepping through it, trying other moves, and a second chance at its costliest turns.
 
 /** @import { Action, Board, Host, Mistake, Prompt, SavedGame, Suggestion } from "./types" */
 import { sleep } from "../api.js";
-import { SKIP_PLACEMENT } from "./entry.js";
 import { analyse, analysisOf, chancesOf, estimate, evaluate, forgetEvaluations } from "./evaluations.js";
 import { ICONS } from "./icons.js";
 import { findMistakes } from "./mistakes.js";
 import { seatName } from "./pieces.js";
+import { pointOut, stepsOf } from "./steps.js";
 import { Table } from "./table.js";
-import { describeChances, describeEffects, describeVictory, percent } from "./words.js";
+import { describeChances, describeEffects, describeTurn, describeVictory, percent } from "./words.js";
 
 const BEST_MOVES_SHOWN = 3;
 const REPLAY_PACE_MS = 900;
@@ -31,8 +31,9 @@ export class Review extends Table {
    * @param {SavedGame} saved
    * @param {Board} board the server's description of the whole game, with its positions
    * @param {Host} host
+   * @param {Board} [branch] its description of the variation to show
    */
-  constructor(saved, board, host) {
+  constructor(saved, board, host, branch) {
     super(saved, board, host);
     // The champion may have changed, and costs must not compare two of them.
     forgetEvaluations();
@@ -40,6 +41,7 @@ export class Review extends Table {
     this.end = board;
     /** The number of the game's moves that are on the board, or on their way to it. */
     this.cursor = Math.min(saved.review ?? 0, this.game.length);
+    if (branch) [this.board, this.steps] = [branch, stepsOf(branch)];
   }
 
   /** The positions of the game, from its start to its end. */
@@ -58,24 +60,20 @@ export class Review extends Table {
     return branch < 0 ? [] : this.steps.slice(branch);
   }
 
-  /** True while the person looks for a better move, which the page must not give away. */
+  /** True while the person looks for a better turn, which the page must not give away. */
   get isGuessing() {
-    return Boolean(this.trial) && this.#guess?.length === 0;
+    return this.board.turn === this.trial?.played[0].turn;
   }
 
-  /** The steps since the trial began, without a skipped placement, which is only half a move. */
-  get #guess() {
-    if (!this.trial) return undefined;
-    const tried = this.steps.slice(this.trial.index);
-    return tried.at(0)?.move === SKIP_PLACEMENT ? tried.slice(1) : tried;
-  }
-
-  /** The engine's favourite moves, each with its share of the search's preference. */
+  /** The engine's move and its other favourites, each with its share of the search's preference. */
   get bestMoves() {
-    const favourites = analysisOf(this.board.position)?.probabilities.slice(0, BEST_MOVES_SHOWN) ?? [];
-    return favourites.flatMap(({ move, probability }) => {
+    const analysis = analysisOf(this.board.position);
+    // The move that the engine plays need not have the largest share, and the others are not what it advises.
+    const isPlayed = (/** @type {{move: string}} */ { move }) => Number(move === analysis?.move);
+    const ranked = analysis?.probabilities.toSorted((a, b) => isPlayed(b) - isPlayed(a)) ?? [];
+    return ranked.slice(0, BEST_MOVES_SHOWN).flatMap(({ move, probability }, rank) => {
       const choice = this.board.choices.find((choice) => choice.move === move);
-      return choice && probability >= 0.005 ? { choice, probability } : [];
+      return choice && (!rank || probability >= 0.005) ? { choice, label: rank ? percent(probability) : "best" } : [];
     });
   }
 
@@ -93,7 +91,10 @@ export class Review extends Table {
   }
 
   get place() {
-    return { ...this.#wholeGame, review: this.cursor };
+    const { variation, steps, cursor } = this;
+    // On the way to another move, the old variation is still on the board.
+    const moves = cursor + variation.length === steps.length ? variation.map(({ move }) => move) : [];
+    return { ...this.#wholeGame, review: cursor, variation: moves };
   }
 
   get goal() {
@@ -106,25 +107,21 @@ export class Review extends Table {
 
   /** The moves that the prompt puts into words. */
   get namedMoves() {
-    if (this.trial && this.isGuessing) return [this.trial.played];
+    if (this.trial && this.isGuessing) return this.trial.played;
     const mistake = this.#mistakeHere;
-    return mistake ? [mistake.played, mistake.better] : this.recentSteps;
+    return mistake ? [...mistake.played, ...mistake.better] : this.recentSteps;
   }
 
   /** @returns {Suggestion[]} */
   get suggestions() {
     if (this.isGuessing || this.#isReplaying) return [];
     const mistake = this.#mistakeHere;
-    if (mistake) {
-      return [
-        { move: mistake.better, kind: "best", label: "better" },
-        { move: mistake.played, kind: "mistake", label: "played" },
-      ];
-    }
-    return (this.showsBestMoves ? this.bestMoves : []).map(({ choice, probability }, rank) => ({
+    if (mistake)
+      return [...pointOut(mistake.better, "best", "better"), ...pointOut(mistake.played, "mistake", "played")];
+    return (this.showsBestMoves ? this.bestMoves : []).map(({ choice, label }, rank) => ({
       move: choice,
       kind: rank ? "other" : "best",
-      label: percent(probability),
+      label,
     }));
   }
 
@@ -135,14 +132,14 @@ export class Review extends Table {
     const [trial, mistake] = [this.trial, this.#mistakeHere];
     if (trial && this.isGuessing) {
       const actions = [...entering.actions, { label: "Show it", run: () => this.seek(trial.index) }];
-      return { heading: "Find a better move", text: `${entering.heading}. ${describePlayed(trial)}`, actions };
+      return { heading: "Find a better turn", text: `${entering.heading}. ${describePlayed(trial)}`, actions };
     }
-    if (trial && this.#guess?.length === 1) return this.#verdict(trial);
+    if (trial && this.steps.at(-1)?.turn === trial.played[0].turn) return this.#verdict(trial);
     if (!mistake) return this.#commentary(entering.actions);
     return {
-      heading: `Move ${mistake.index + 1} was costly`,
+      heading: `The turn from move ${mistake.index + 1} was costly`,
       news: describePlayed(mistake),
-      text: `Better: ${mistake.better.words} (${percent(mistake.betterChance)}).`,
+      text: `Better: ${describeTurn(mistake.better)} (${percent(mistake.betterChance)}).`,
       tone: "advice",
       actions: [{ label: "Try again", isPrimary: true, run: () => this.retry(mistake) }],
     };
@@ -160,30 +157,30 @@ export class Review extends Table {
     if (variation.length) actions.push({ label: "Back to the game", run: () => this.seek(this.cursor) });
     if (variation.length && board.to_move) actions.push({ label: "Play on", run: () => this.host.start(this.saved) });
     if (costliest && !variation.length && steps.length === this.game.length) {
-      actions.push({ label: "Show the costliest move", isPrimary: true, run: () => this.seek(costliest.index) });
+      actions.push({ label: "Show the costliest turn", isPrimary: true, run: () => this.seek(costliest.index) });
     }
     const heading = last ? `Move ${steps.length} of ${this.game.length}` : "The start";
     return {
       heading: variation.length ? "Your variation" : heading,
       news: last && `${seatName(last.seat)}: ${last.words}${effects && `; ${effects}`}.`,
-      text: board.winner ? describeVictory(board, board.winner) : `${seatName(board.to_move ?? 1)} to move.${outlook}`,
+      text: board.winner ? describeVictory(board) : `${seatName(board.to_move ?? 1)} to move.${outlook}`,
       actions,
     };
   }
 
   /** @type {(trial: Mistake) => Prompt} */
   #verdict(trial) {
-    const { index, played, playedChance, better, betterChance } = trial;
+    const { index, seat, played, playedChance, betterEnd, betterChance } = trial;
     const isSearched = this.board.winner || analysisOf(this.board.position);
-    const chance = chancesOf(this.board.position)?.[played.seat - 1];
-    if (!isSearched || chance === undefined) return { heading: "Checking your move…", actions: [] };
-    const isRepeat = !this.variation.length;
-    const isBest = this.#guess?.[0].move === better.move || (!isRepeat && chance > betterChance - CHANCE_TOLERANCE);
+    const chance = chancesOf(this.board.position)?.[seat - 1];
+    if (!isSearched || chance === undefined) return { heading: "Checking your turn…", actions: [] };
+    const isRepeat = this.board.position === played.at(-1)?.after;
+    const isBest = this.board.position === betterEnd || (!isRepeat && chance > betterChance - CHANCE_TOLERANCE);
     const lesser = chance > playedChance + CHANCE_TOLERANCE ? "Better, but not the best" : "That is no better";
     return {
-      heading: isBest ? "Well found" : isRepeat ? "That was the game's move" : lesser,
-      news: `${seatName(played.seat)}'s chance is now ${percent(chance)}.`,
-      text: `It was ${percent(playedChance)} in the game, and is ${percent(betterChance)} with the engine's move.`,
+      heading: isBest ? "Well found" : isRepeat ? "That was the game's turn" : lesser,
+      news: `${seatName(seat)}'s chance is now ${percent(chance)}.`,
+      text: `It was ${percent(playedChance)} in the game, and is ${percent(betterChance)} with the engine's turn.`,
       actions: isBest
         ? [
             { label: "Play on", isPrimary: true, run: () => this.host.start(this.saved) },
@@ -205,7 +202,7 @@ export class Review extends Table {
       { label: "Previous move", icon: ICONS.back, shortcut: "B", isDisabled: isAtStart, run: () => this.#stepBack() },
       { ...replay, shortcut: "K", run: () => this.#toggleReplay() },
       { label: "Next move", icon: ICONS.forward, shortcut: "F", isDisabled: isAtEnd, run: () => this.#stepOn() },
-      { label: "Leave", shortcut: "R", run: () => this.host.open(this.#wholeGame) },
+      { label: "Leave", shortcut: "R", run: () => this.host.start(this.#wholeGame) },
     ];
   }
 
@@ -281,7 +278,8 @@ export class Review extends Table {
         if (this.isClosed) return;
         this.host.showProgress();
       }
-      this.mistakes = await findMistakes(this.configuration, this.game, this.seats, () => this.isClosed);
+      const judged = { seats: this.seats, turn: this.end.turn };
+      this.mistakes = await findMistakes(this.saved, this.game, judged, () => this.isClosed);
       this.host.show();
     } catch (error) {
       this.fail(error);
@@ -292,4 +290,5 @@ export class Review extends Table {
 }
 
 /** @param {Mistake} mistake */
-const describePlayed = ({ played, playedChance }) => `Played: ${played.words} (${percent(playedChance)} to win).`;
+const describePlayed = ({ played, playedChance }) =>
+  `Played: ${describeTurn(played)} (${percent(playedChance)} to win).`;

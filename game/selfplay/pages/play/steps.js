@@ -1,6 +1,6 @@
 // Finds out what a move did, by comparing the texts of the positions before and after it.
 
-/** @import { Board, Effects, Move, Piece, Step } from "./types" */
+/** @import { Board, Effects, Move, Piece, PlayedMove, Step, Suggestion } from "./types" */
 
 /** The places of fields in a position's text. */
 const FIELDS = { phase: 5, scores: 10, stacks: 11, marker: 12, territory: 13 };
@@ -46,7 +46,7 @@ function scoreOf(position, seat) {
   return { eliminated, territory };
 }
 
-/** @type {(move: Move, before: string, after: string) => Step} */
+/** @type {(move: PlayedMove, before: string, after: string) => Step} */
 export function toStep(move, before, after) {
   const [old, fresh] = [piecesOf(before), piecesOf(after)];
   const turned = [...old].filter(
@@ -72,10 +72,21 @@ export function stepsOf({ history, positions }) {
 }
 
 /**
- * Returns the steps at the end that one seat made.
+ * Returns the steps of the latest turn.
  * @param {Step[]} steps
  */
-export const lastTurn = (steps) => steps.slice(steps.findLastIndex(({ seat }) => seat !== steps.at(-1)?.seat) + 1);
+export const lastTurn = (steps) => steps.filter(({ turn }) => turn === steps.at(-1)?.turn);
+
+/**
+ * Returns the pointers for the moves of a turn. The label goes where its stack ends.
+ * @type {(moves: Move[], kind: Suggestion["kind"], label: string) => Suggestion[]}
+ */
+export function pointOut(moves, kind, label) {
+  // Lines, regions and their prices would mark cells that say nothing about where the stack goes.
+  const drawn = moves.filter(({ move }, index) => !index || /^[PMCKR]/.test(move));
+  const labelled = drawn.findLast(({ path }) => path.length);
+  return drawn.map((move) => ({ move, kind, label: move === labelled ? label : "" }));
+}
 
 /** @type {(steps: Step[]) => Effects} */
 export function totalEffects(steps) {

@@ -1,13 +1,16 @@
-// What games, reviews and lessons share: a position on the board, the steps that led to it, and a move being entered.
+// What games, reviews and exercises share: a position on the board, the steps that led to it, and a move being entered.
 
-/** @import { Action, Board, Host, Place, Prompt, SavedGame, Step, Suggestion } from "./types" */
+/** @import { Action, Board, BoardRequest, Host, Place, Prompt, SavedGame, Step, Suggestion } from "./types" */
 import { messageOf } from "../dom.js";
 import { fetchBoard } from "./backend.js";
 import { Entry, SKIP_PLACEMENT } from "./entry.js";
 import { seatName } from "./pieces.js";
 import { whyNot } from "./reasons.js";
+import { toRequest } from "./saved.js";
 import { stepsOf, toStep } from "./steps.js";
 import { describeLastTurn } from "./words.js";
+
+/** @typedef {(isCurrent: () => boolean) => Promise<void>} Load */
 
 export class Table {
   /** Why the last cell could not be chosen. */
@@ -21,15 +24,19 @@ export class Table {
   #request = Promise.resolve();
   /** @type {Promise<unknown>} The latest search of a shown position. */
   #search = Promise.resolve();
+  /** @type {Load | null} The change that has not reached the board yet, such as a person's move. */
+  #pending = null;
 
   /**
    * @param {SavedGame} saved
    * @param {Board} board the server's description of `saved`, with its positions
    * @param {Host} host
    */
-  constructor({ configuration, levels }, board, host) {
+  constructor({ configuration, levels, start, isPaused }, board, host) {
     this.configuration = configuration;
     this.levels = levels;
+    this.start = start;
+    this.isPaused = Boolean(isPaused) && levels.every(Boolean);
     this.host = host;
     this.board = board;
     this.steps = stepsOf(board);
@@ -38,7 +45,13 @@ export class Table {
 
   /** @returns {SavedGame} The game up to the position on the board. */
   get saved() {
-    return { configuration: this.configuration, levels: this.levels, moves: this.steps.map(({ move }) => move) };
+    const { configuration, levels, isPaused, start, steps } = this;
+    return { configuration, levels, isPaused, start, moves: steps.map(({ move }) => move) };
+  }
+
+  /** @returns {Partial<BoardRequest>} What each request asks for besides the board. */
+  get extras() {
+    return { warnings: this.host.warns() };
   }
 
   /** @returns {Place} */
@@ -67,6 +80,7 @@ export class Table {
     const actions = entry.complete.map((choice, index) => ({
       label: entry.labelOf(choice),
       move: choice.move,
+      isRisky: entry.risky.has(choice.move),
       isPrimary: choice.picks.length > 0 && (index === 0 || choice.move[0] === entry.complete[0].move[0]),
       run: () => this.play(choice.move, choice.move === SKIP_PLACEMENT ? choice.picks.at(0)?.cell : undefined),
     }));
@@ -143,9 +157,15 @@ export class Table {
     });
   }
 
-  /** Starts work on the position that is on the board, or starts it again after a failure. */
+  /** Starts work on the position that is on the board. */
   resume() {
     this.#change(async () => this.#arrive(this.board, this.steps));
+  }
+
+  /** Does again what has failed. */
+  repeat() {
+    if (this.#pending) this.#change(this.#pending);
+    else this.resume();
   }
 
   /** Drops the answers that are still on their way. */
@@ -168,12 +188,13 @@ export class Table {
     this.host.show();
   }
 
-  /** @param {(isCurrent: () => boolean) => Promise<void>} load */
+  /** @param {Load} load */
   async #change(load) {
     const version = ++this.#version;
     const isCurrent = () => version === this.#version && !this.isClosed;
     this.error = "";
     this.isLoading = true;
+    this.#pending = load;
     this.host.show();
     try {
       await load(isCurrent);
@@ -189,7 +210,7 @@ export class Table {
   async #fetch(moves, isCurrent) {
     await Promise.allSettled([this.#request]);
     if (!isCurrent()) return null;
-    const request = fetchBoard({ configuration: this.configuration, moves });
+    const request = fetchBoard({ ...toRequest(this.saved, moves), ...this.extras });
     this.#request = request;
     const board = await request;
     return isCurrent() ? board : null;
@@ -201,6 +222,7 @@ export class Table {
     this.steps = steps;
     this.refusal = "";
     this.isLoading = false;
+    this.#pending = null;
     this.reset();
     this.entry = new Entry(board, !this.obstacle);
     this.host.show();

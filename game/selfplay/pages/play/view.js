@@ -1,16 +1,16 @@
-// Shows a game, a review or a lesson on the page.
+// Shows a game, a review or an exercise on the page.
 
 /** @import { Table } from "./table.js" */
 /** @import { Action } from "./types" */
 import { byId, render } from "../dom.js";
 import { animateStep, stopAnimations } from "./animation.js";
 import { drawBoard } from "./board.js";
+import { Exercise } from "./exercise.js";
 import { Game } from "./game.js";
-import { Lesson } from "./lessons.js";
 import { actionButton, scrollMoves, showEvaluation, showMoves, showPrompt, showScores } from "./panels.js";
 import { Review } from "./review.js";
 import { showReview } from "./review-panels.js";
-import { canZoom, isZoomed, keepInView, measureBoard, toggleZoom } from "./zoom.js";
+import { canZoom, fitBoard, isZoomed, keepInView, toggleZoom } from "./zoom.js";
 
 /** What was shown last, so that only changes animate and scroll. */
 let shown = { position: "", centre: -1 };
@@ -20,7 +20,9 @@ let shown = { position: "", centre: -1 };
  * @param {Table} table
  */
 function centreOfPlay({ board, entry, steps, suggestions }) {
-  const hint = suggestions.find(({ label }) => !label || label === "better")?.move.path.at(-1);
+  const hint = suggestions
+    .find(({ kind, label }) => kind === "best" && (!label || label === "better"))
+    ?.move.path.at(-1);
   const last = steps.findLast(({ path }) => path.length)?.path.at(-1);
   return hint ?? entry.picked.at(-1) ?? board.anchor ?? last ?? Math.floor(board.cells.length / 2);
 }
@@ -43,15 +45,17 @@ export function showBoard(table, preview) {
     // A review has enough on the board without that.
     lit: entry.isPlacing && !entry.hasBegun && (!review || review.isGuessing) ? entry.targets : [],
     next: entry.isPlacing ? [] : entry.targets,
+    risky: entry.riskyTargets,
     picked: board.anchor === null ? picked : [board.anchor, ...picked],
   };
   const spokenOf = [
-    ...suggestions.filter(({ label }) => !label).map(({ move }) => move),
+    ...(review ? [] : suggestions.filter(({ kind }) => kind === "best" || table.obstacle).map(({ move }) => move)),
     ...(review?.namedMoves ?? []),
   ];
   const drawing = drawBoard(board, {
     marks,
     area,
+    wall: board.last_region?.wall ?? [],
     named: [...spokenOf.flatMap(({ path }) => path), ...entry.namedCells],
     recent: recentSteps,
     suggestions,
@@ -69,7 +73,7 @@ function commonTools(table, share) {
   };
   return [
     ...(canZoom() ? [{ label: isZoomed() ? "Fit" : "Zoom", shortcut: "Z", run: zoom }] : []),
-    ...(table instanceof Lesson ? [] : [{ label: "Share", run: share }]),
+    ...("lesson" in table.place ? [] : [{ label: "Share", run: share }]),
   ];
 }
 
@@ -80,13 +84,15 @@ function showSide(table) {
   const players = levels.map((level) => (level ? `level ${level}` : isAlone ? "you" : ""));
   showScores(board, players);
   // The old prompt stays while a move is on its way, which avoids flicker.
-  if (!table.isLoading) showPrompt(table, table instanceof Lesson ? 1 : (board.to_move ?? board.winner ?? 1));
+  if (!table.isLoading)
+    showPrompt(table, table instanceof Exercise ? table.seat : (board.to_move ?? board.winner ?? 1));
   byId("prompt").ariaBusy = table.isLoading ? "true" : null;
   byId("turn").className = table instanceof Game && board.winner ? `card won seat-${board.winner}` : "card";
   byId("outlook").hidden = !(table instanceof Game && board.to_move);
+  byId("unchecked").hidden = board.warnings?.is_complete ?? true;
   if (table instanceof Game) {
     showEvaluation(table);
-    showMoves(steps, null, (review) => table.host.open({ ...table.saved, review }));
+    showMoves(steps, null, (review) => table.host.start({ ...table.saved, review }));
   } else if (table instanceof Review) {
     showReview(table);
     showMoves(table.game, table.cursor, (count) => table.seek(count));
@@ -98,13 +104,13 @@ export function showTable(table, share) {
   const { board, steps } = table;
   const main = byId("main");
   main.hidden = false;
-  main.className = table instanceof Review ? "review" : table instanceof Lesson ? "lesson" : "game";
+  main.className = table instanceof Review ? "review" : table instanceof Exercise ? "exercise" : "game";
   render(byId("goal"), table.goal);
   const hasMoved = board.position !== shown.position;
   if (hasMoved) stopAnimations();
   showBoard(table);
   showSide(table);
-  measureBoard();
+  fitBoard();
   render(byId("tools"), ...[...table.tools, ...commonTools(table, share)].map((tool) => actionButton(tool)));
   const [last, centre] = [steps.at(-1), centreOfPlay(table)];
   if (hasMoved && last?.before === shown.position) animateStep(board.cells, last);

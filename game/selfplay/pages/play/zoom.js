@@ -22,7 +22,7 @@ export const canZoom = () => fittedCellPx() < READABLE_PX;
 export const isTooSmallToTouch = () => !isZoomed() && fittedCellPx() < TOUCHABLE_PX;
 
 /** Tells the style sheet how large the cells are, so that text keeps a readable size. */
-export function measureBoard() {
+function measureBoard() {
   const box = frame.querySelector("svg")?.viewBox.baseVal;
   if (!box || !frame.offsetWidth) return;
   if (!canZoom()) frame.classList.remove("zoomed");
@@ -31,6 +31,15 @@ export function measureBoard() {
   frame.style.setProperty("--zoomed-width", `${(box.width / CELL) * ZOOMED_PX}px`);
   frame.classList.toggle("small", cellPx < READABLE_PX);
   frame.classList.toggle("tiny", cellPx < TOUCHABLE_PX);
+}
+
+/** Tells the style sheet how far the prompt ends below the first screen. On a phone, the board gives that up. */
+export function fitBoard() {
+  const { style } = byId("main");
+  style.removeProperty("--excess");
+  const excess = byId("turn").getBoundingClientRect().bottom + scrollY - document.documentElement.clientHeight;
+  style.setProperty("--excess", `${excess}px`);
+  measureBoard();
 }
 
 /** @type {(cell: number, behavior: ScrollBehavior, marginPx: number) => void} */
