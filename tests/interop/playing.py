@@ -10,6 +10,8 @@ CHOICES = "#prompt:not([aria-busy]) + #choices"
 OFFERED = f"#board .target, {CHOICES} [data-move]"
 STEPS_MAX = 1000
 PHONE: ViewportSize = {"width": 390, "height": 664}
+# Tests are quicker than people. A tap elsewhere tells the page that the next one is not the rest of a double tap.
+TAP_ELSEWHERE = 'dispatchEvent(new MouseEvent("click", { detail: 1, clientX: -100 }))'
 # Playwright's own waits poll up to half a second apart, which a game would pay at every turn.
 COUNT_OFFERED = """([offered, goal, timeoutMs]) => new Promise((resolve, reject) => {
     const check = () => {
@@ -26,10 +28,10 @@ COUNT_OFFERED = """([offered, goal, timeoutMs]) => new Promise((resolve, reject)
 })"""
 
 
-def start_heuristic(launcher: Launcher) -> Server:
+def start_heuristic(launcher: Launcher, *options: str) -> Server:
     """Starts a server whose answers depend only on the requests."""
     address = f"127.0.0.1:{free_port()}"
-    server = launcher.start("heuristic", address, "serve", "heuristic", "--listen", address)
+    server = launcher.start("heuristic", address, "serve", "heuristic", "--listen", address, *options)
     wait_for("the players", lambda: server.request("/v1/players"))
     return server
 
@@ -39,6 +41,7 @@ def button(page: Page, name: str) -> Locator:
 
 
 def press(page: Page, name: str) -> None:
+    page.evaluate(TAP_ELSEWHERE)
     button(page, name).click()
 
 
@@ -46,16 +49,22 @@ def cell(page: Page, number: int) -> Locator:
     return page.locator(f'[data-cell="{number}"]')
 
 
+def open_game(page: Page, server: Server, game: str) -> None:
+    """Opens a game of two people on the small hexagon, or whatever else an address with a `#` names."""
+    page.goto(f"{server.url}/play{game if '#' in game else f'#hex8_2p/person/person/{game}'}")
+
+
 def moves_in_link(page: Page) -> list[str]:
-    return [word for word in page.url.split("#")[1].split("/")[1:] if not word.startswith(("person", "level", "rev"))]
+    words = page.url.split("/review")[0].split("#")[1].split("/")[1:]
+    return [word for word in words if not word.startswith(("person", "level"))]
 
 
 class Finger:
     """Uses a phone without scrolling, so whatever it taps must be on the first screen and uncovered."""
 
-    def __init__(self, page: Page) -> None:
+    def __init__(self, page: Page, size: ViewportSize = PHONE) -> None:
         self.page = page
-        page.set_viewport_size(PHONE)
+        page.set_viewport_size(size)
 
     def use(self, target: Locator) -> None:
         target.wait_for(state="attached")
@@ -65,11 +74,12 @@ class Finger:
         # Unlike `evaluate`, this takes a single call to the browser.
         x, y, is_hit = target.evaluate_all(
             """([element]) => {
+              TAP_ELSEWHERE;
               window.tapped = new Promise((resolve) => addEventListener("click", () => resolve(), { once: true }));
               const box = element.getBoundingClientRect();
               const [x, y] = [box.x + box.width / 2, box.y + box.height / 2];
               return [x, y, scrollY === 0 && element.contains(document.elementFromPoint(x, y))];
-            }"""
+            }""".replace("TAP_ELSEWHERE", TAP_ELSEWHERE)
         )
         assert is_hit, f"{target} is out of reach"
         self.page.touchscreen.tap(x, y)
@@ -94,7 +104,8 @@ class Keys:
         key = "Tab" if number is None else "n"
         for _ in range(100):
             if target.evaluate_all("([element]) => element === document.activeElement"):
-                self.page.keyboard.press("Enter")
+                # Enter twice in a row would be a slip.
+                self.page.keyboard.press("Shift+Enter")
                 return
             self.page.keyboard.press(key)
         pytest.fail(f"{key} does not reach {target}")

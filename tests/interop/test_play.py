@@ -68,40 +68,35 @@ def assert_named_cells_are_numbered(page: Page) -> None:
 def test_a_whole_game_against_the_champions_of_a_node(page: Page, node: Server) -> None:
     page.goto(f"{node.url}/play")
     new_game(page, "hex8", "person", "level7", "level7")
-    expect(page.locator("#evaluation")).to_contain_text("Engine: champion")
+    expect(page.locator("#evaluation")).to_contain_text(re.compile(r"Orange is champion #\d+ at level 7 of 10\."))
     hands = Keys(page)
     play_to_the_end(hands, node, "hex8_3p")
     choose(hands, "Rematch")
     expect(page).to_have_url(f"{node.url}/play#hex8_3p/person/level7/level7")
 
 
-@pytest.mark.parametrize("kind", [Finger, Keys])
-def test_the_five_lessons(page: Page, heuristic: Server, kind: type[Hands]) -> None:
-    hands = kind(page)
-    page.goto(f"{heuristic.url}/play")
-    expect(page.locator("#goal")).to_have_text("You are Blue. Score 18 rings or 31 cells to win.")
-    choose(hands, "New here? Take five short lessons")
-    lessons: list[tuple[list[int | str], str]] = [
-        ([1, "2 rings", 3], "That was a whole turn"),
-        ([32], "You turned 1 marker and gained 1 cell."),
-        ([32], "You captured 1 ring."),
-        ([48, "Collapse 4 for a ring", "Give up the top ring"], "You gained 4 cells and scored 1 ring."),
-        ([46, "Take 9 cells", "Give up 2 rings"], "You gained 9 cells and scored 4 rings."),
-    ]
-    for number, (steps, result) in enumerate(lessons, 1):
-        expect(page.locator("#goal")).to_contain_text(f"Lesson {number} of 5")
-        if number == 2:
-            choose(hands, 44)
-            expect(page.locator("h1")).to_have_text("Not quite")
-            choose(hands, "Try again")
-        expect(page.locator(OFFERED).first).to_be_visible()
-        hands.use(button(page, "Hint"))
-        expect(page.locator(".pointer.best")).to_have_count(1)
-        choose(hands, *steps)
-        expect(page.locator("h1")).to_have_text("Well done")
-        expect(page.locator("#prompt")).to_contain_text(result)
-        choose(hands, "Next lesson" if number < 5 else "Play an easy game")
-    expect(page).to_have_url(f"{heuristic.url}/play#hex8_2p/person/level3")
+def test_each_link_starts_the_opponent_that_the_page_names(page: Page, node: Server) -> None:
+    champion = next(one for one in node.request("/v1/players")["players"] if one["configuration"] == "hex8_2p")
+
+    def assert_opponent(level: int, handicap: str = "") -> None:
+        expect(page).to_have_url(f"{node.url}/play#hex8_2p/person/level{level}")
+        with page.expect_response(lambda answer: '"level"' in (answer.request.post_data or "")) as reply:
+            choose(Keys(page), 0, "1 ring", 1)
+        assert reply.value.request.post_data_json["level"] == level
+        assert reply.value.json()["model"] == champion
+        named = f"Orange is {champion['name']} at level {level} of 10{handicap}."
+        expect(page.locator("#evaluation")).to_contain_text(named)
+
+    # The dashboard's links to a champion name only its configuration.
+    for link in ("", "#hex8_2p"):
+        page.goto("about:blank")
+        page.goto(f"{node.url}/play{link}")
+        assert_opponent(7)
+    for label, *opponent in (("Play an easy game", 3, ", with mistakes on purpose"), ("Play a hard one", 8)):
+        page.goto(f"{node.url}/play#lesson11")
+        expect(page.locator("#goal")).to_contain_text("Stalemate")
+        choose(Keys(page), 29, "Land there", label)
+        assert_opponent(*opponent)
 
 
 @pytest.mark.parametrize(("kind", "seed"), [(Finger, 1), (Keys, 10)])
@@ -118,7 +113,7 @@ def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[H
     hands.use(button(page, "Previous move"))
     expect(page).to_have_url(re.compile(f"/review{len(game) - 1}$"))
     hands.use(button(page, "Next move"))
-    choose(hands, "Show the costliest move")
+    choose(hands, "Show the costliest turn")
     expect(heading).to_contain_text("was costly")
     assert_named_cells_are_numbered(page)
     expect(page.locator("#mistakes li")).to_have_count(3)
@@ -127,10 +122,10 @@ def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[H
     assert [int(played) < int(better) for played, better in chances] == [True] * 3
 
     choose(hands, "Try again")
-    expect(heading).to_have_text("Find a better move")
+    expect(heading).to_have_text("Find a better turn")
     expect(page.locator(".suggested *")).to_have_count(0)
     assert_named_cells_are_numbered(page)
-    play_until(hands, "Checking your move|chance is now")
+    play_until(hands, "Checking your turn|chance is now")
     expect(page.locator("#prompt")).to_contain_text(re.compile(r"Blue's chance is now \d+%"))
     expect(page.locator("#mistakes li").first).to_contain_text("hidden while you try")
     assert moves_in_link(page) == game
@@ -149,9 +144,9 @@ def test_a_review_draws_the_engines_view_and_tries_other_moves(page: Page, heuri
     analysis = heuristic.request(
         "/v1/move", {"configuration": "hex8_2p", "moves": ["P30x2"], "seed": 1, "territory": True}
     )
-    expect(page.locator("#best button").first).to_have_attribute("title", analysis["probabilities"][0]["move"])
+    expect(page.locator("#best button").first).to_have_attribute("title", analysis["move"])
     expect(page.locator(".pointer.best")).to_have_count(1)
-    expect(page.locator(".label.best")).to_have_text(re.compile(r"\d+%"))
+    expect(page.locator(".label.best")).to_have_text("best")
     expect(page.locator(".expected path")).to_have_count(sum(abs(a - b) >= 0.05 for a, b in analysis["territory"]))
     page.get_by_label("Draw expected territory").uncheck()
     page.get_by_label("Draw them").uncheck()
@@ -172,7 +167,7 @@ def test_a_review_draws_the_engines_view_and_tries_other_moves(page: Page, heuri
     press(page, "Play on")
     expect(page).to_have_url(f"{heuristic.url}/play#{game}/P60x3")
     page.go_back()
-    expect(heading).to_have_text("Move 4 of 4")
+    expect(heading).to_have_text("Your variation")
 
 
 def test_no_ring_is_spent_without_a_question(page: Page, heuristic: Server) -> None:
@@ -235,8 +230,11 @@ def test_every_legal_move_can_be_entered(page: Page, heuristic: Server) -> None:
               for (const choice of board.choices) {
                 const entry = new Entry(board, true);
                 for (const { cell } of choice.picks.slice(entry.picked.length)) entry.pick(cell);
-                const twins = entry.complete.filter((other) => entry.labelOf(other) === entry.labelOf(choice));
-                if (twins.length !== 1 || twins[0] !== choice || !entry.question.heading) faults.push(choice.move);
+                const isSame = (other) =>
+                  other === choice || (other.move[0] === "T" && `${other.area}` === `${choice.area}`);
+                const label = entry.labelOf(entry.complete.find(isSame));
+                const twins = entry.complete.filter((other) => entry.labelOf(other) === label);
+                if (twins.length !== 1 || !entry.question.heading) faults.push(choice.move);
                 kinds.add(choice.move[0]);
               }
               moves = [...moves, board.choices[dice % board.choices.length].move];
@@ -307,7 +305,7 @@ def test_lessons_and_dialogs_are_accessible(page: Page, heuristic: Server) -> No
     press(page, "Hint")
     expect(page.locator(".advice")).to_be_visible()
     assert not accessibility_findings(page)
-    for dialog in ("Rules", "New game", "Share"):
+    for dialog in ("Lessons", "Puzzles", "Rules", "New game", "Share"):
         press(page, dialog)
         assert not accessibility_findings(page)
         page.keyboard.press("Escape")
@@ -348,8 +346,8 @@ def test_a_link_with_a_bad_move_shows_the_game_before_it(page: Page, heuristic: 
     page.goto(f"{heuristic.url}/play#hex8_2p/person/person/P30x2/M30-32/P0x1/M0-60x/P5x1")
     expect(page.locator("#notice")).to_contain_text("Move 4 of the game")
     expect(page.locator("#history li")).to_have_count(3)
-    page.goto(f"{heuristic.url}/play#lesson6")
-    expect(page.locator("#notice")).to_contain_text("The lessons are numbered from 1 to 5")
+    page.goto(f"{heuristic.url}/play#lesson12")
+    expect(page.locator("#notice")).to_contain_text("The lessons are numbered from 1 to 11")
 
 
 def test_engines_and_people_share_every_board(page: Page, serve: Server) -> None:
@@ -364,7 +362,7 @@ def test_engines_and_people_share_every_board(page: Page, serve: Server) -> None
 def test_random_text_is_refused_or_survives_a_link(page: Page, serve: Server) -> None:
     dice = random.Random(1)
     parts = ["hex8_2p ", "square8_3p/", "person ", "level3 ", "level11", "R1-2L@3", "%40", "%", "#", "\r\n", "\ufeff"]
-    parts.append("review7")
+    parts += ["review7", "/review7/", "paused ", "RR1;hex8;2;A;1;RP;-;-;0::0:0;0;18,0,0/18,0,0;;/;/"]
     texts = ["".join(dice.choices(parts, k=dice.randrange(8))) for _ in range(1000)]
     page.goto(f"{serve.url}/play")
     outcomes = page.evaluate(

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use riftmesh_rules::{Cell, notation};
+use rand::SeedableRng;
+use rand_xoshiro::Xoshiro256PlusPlus;
+use riftmesh_rules::{Cell, Seat, VictoryRule, notation};
+use riftmesh_search::random_action;
 
 use super::choices::BoardChoice;
-use super::replay::MOVES_MAX;
+use super::replay::{MOVES_MAX, advance_to_decision};
 use super::*;
 
 fn request(configuration: &str, moves: &str, line: &str) -> BoardRequest {
@@ -118,4 +121,46 @@ fn a_partial_game_ends_before_its_bad_move_and_lists_its_positions() {
     let views = ["", "P30x2", "P30x2 M30-32"].map(|moves| game("hex8_2p", moves, "").unwrap());
     assert!(views[2].positions.is_none() && views[2].error.is_none());
     assert_eq!(view.positions.unwrap(), views.map(|view| view.position));
+}
+
+fn is_warned(position: &Position, seat: Seat, rule: VictoryRule) -> bool {
+    let endings = BoardWarnings::new(position).endings;
+    let mut endings = endings.iter();
+    endings.any(|ending| ending.seat == seat.number() && ending.rule == rule.name())
+}
+
+#[test]
+fn the_turn_before_the_last_one_warns_of_the_winner_and_the_rule() {
+    let small = Configuration::ALL.into_iter();
+    for configuration in small.filter(|it| it.board().cells() < 100) {
+        for seed in 0..4 {
+            let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+            let mut position = Position::start(configuration, RuleOptions::default());
+            let (mut legal, mut last_decisions) = (position.legal_actions(), Vec::new());
+            while position.outcome().is_none() {
+                let (before, mut has_ended) = (position.clone(), false);
+                let action = Some(random_action(&legal, &mut rng));
+                legal = advance_to_decision(&mut position, action, |_| has_ended = true);
+                last_decisions.extend(has_ended.then_some(before));
+            }
+            let (before, outcome) = (last_decisions.iter().nth_back(1), position.outcome());
+            let (before, outcome) = (before.unwrap(), outcome.unwrap());
+            assert!(is_warned(before, outcome.winner, outcome.rule), "{before}");
+        }
+    }
+}
+
+#[test]
+fn a_move_that_ends_the_game_for_another_is_warned_of() {
+    let stalemate =
+        "RR1;square8;2;A;1;MV;-;-;0::0:0;0;0,16,29/2,17,31;27:1;28/29;0-6,8-26,32-34/30-31,35-63";
+    // After any move of player 2, player 1 can land its last ring on a marker.
+    let last_ring = "RR1;hex8;2;A;2;MV;0;a;0::0:0;0;0,14,0/6,14,0;0:2,58:1;60/;/";
+    for (text, rule) in [
+        (stalemate, VictoryRule::StalemateTerritory),
+        (last_ring, VictoryRule::LastMaterial),
+    ] {
+        let position = Position::parse(text, RuleOptions::default()).unwrap();
+        assert!(is_warned(&position, Seat(1), rule), "{text}");
+    }
 }

@@ -25,6 +25,9 @@ const endingsOf = (board) => board.warnings?.endings ?? [];
 /** @type {(endings: NearEnding[]) => Set<string>} */
 const movesOf = (endings) => new Set(endings.flatMap(({ moves }) => moves ?? []));
 
+/** @param {NearEnding[]} endings */
+const waysOf = (endings) => EITHER.format(new Set(endings.map(({ rule }) => WAYS[rule])));
+
 /**
  * Returns the choices after which another player can win, unless that is true of them all.
  * @param {Board} board
@@ -44,9 +47,12 @@ export const drawnThreat = (board) =>
 /** @type {(board: Board, seat: number, endings: NearEnding[]) => string} */
 function describeWins(board, seat, endings) {
   const [name, mover] = [seatName(seat), seatName(board.to_move ?? seat)];
-  const ways = EITHER.format(new Set(endings.map(({ rule }) => WAYS[rule])));
-  const count = movesOf(endings).size;
-  if (endings.some(({ cause }) => cause === "chance")) return `${name} can win in this turn, ${ways}.`;
+  const [ways, count] = [waysOf(endings), movesOf(endings).size];
+  const chance = endings.find(({ cause }) => cause === "chance");
+  if (chance) {
+    const later = waysOf(endings.filter(({ rule }) => rule !== chance.rule));
+    return `${name} can win in this turn, ${WAYS[chance.rule]}${later && `, or soon ${later}`}.`;
+  }
   if (seat === board.to_move) return `${name} may soon win ${ways}.`;
   if (!count) return `${name} threatens to win ${ways}.`;
   if (count === board.choices.length) return `Whatever ${mover} does now, ${name} can win ${ways}.`;
