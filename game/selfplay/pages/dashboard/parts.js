@@ -91,9 +91,8 @@ function cell(classes, contents) {
 }
 
 /**
- * Each column is its title, then optionally `|` and its classes: `number`, `name` (it is cut), `text` (it wraps) or `wide`
- * (a phone leaves it out). Each row is its key and its cells.
- * Empty columns are left out.
+ * Each column is its title, then optionally `|` and its classes: `number`, `name` (it is cut), `text` (it wraps) or
+ * `wide` (a phone leaves it out). Each row is its key and its cells. Empty columns are left out.
  * @type {(columns: string[], rows: [string, ...Content[]][], empty: string) => HTMLElement}
  */
 export function table(columns, rows, empty) {
