@@ -202,10 +202,9 @@ class FunctionExecutor(Executor):
                 try:
                     record = self._submit(loads, trusts_cluster=True)
                 except Refused:
-                    snapshot = loads[0].snapshot
-                    if not (
-                        project.send_again(snapshot) if project and snapshot else self._uploaded or loads[0].futures
-                    ):
+                    if project:
+                        project.send_again()
+                    elif not (self._uploaded or loads[0].futures):
                         raise
                     # The cluster may no longer keep what it had. Any other refusal comes again.
                     self._uploaded.clear()

@@ -220,10 +220,11 @@ def test_a_project_runs_as_it_is_now(cluster, sent, tmp_path):
 
 def test_a_call_gets_the_project_as_it_was_when_it_was_submitted(cluster, tmp_path):
     executor, calls = cluster.executor(folder=tmp_path), []
-    for number in "0123456":
-        (tmp_path / "config").write_text(number)
-        calls.append(executor.submit(lambda: open("config").read()))  # noqa: SIM115
-    assert results(calls) == list("0123456")
+    with pytest.warns(match="config keeps changing"):
+        for number in "0123456789":
+            (tmp_path / "config").write_text(number)
+            calls.append(executor.submit(lambda: open("config").read()))  # noqa: SIM115
+    assert results(calls) == list("0123456789")
 
 
 def test_a_callback_can_cancel_the_other_calls_after_a_refusal(cluster):
