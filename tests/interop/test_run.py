@@ -117,6 +117,12 @@ def test_an_ignored_file_travels_only_as_an_input(desk: Desk) -> None:
     assert done.stdout.split() == ["./.gitignore", "./data/a"]
 
 
+def test_an_input_is_found_through_a_link_in_the_project(desk: Desk) -> None:
+    desk.write({".gitignore": "*.npy\n", "sets/v2/a.npy": "a"})
+    (desk.folder / "data").symlink_to("sets/v2")
+    assert desk.shell("cat data/a.npy", "--input", "data/a.npy").stdout == "a"
+
+
 def test_a_failure_keeps_its_code_and_its_files(desk: Desk) -> None:
     done = desk.shell("echo half > part; echo why >&2; exit 7", "--memory", "100MiB", code=7)
     assert (done.stdout, desk.results(done)) == ("why\n", {"part": "half\n"})

@@ -134,15 +134,12 @@ fn input_name(path: &Path, project: Option<&Path>) -> anyhow::Result<String> {
     // The name is empty for `.` and `..`, whose files then go to the top of the input folder.
     let own = Path::new(path.file_name().unwrap_or_default());
     let place = path.file_name().and(project).and_then(|project| {
+        let folder = folder_of(path);
         // A link on the way, such as `data`, may lead out of the project, and still names a place in it.
-        let is_below = path
-            .components()
-            .all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
-        let folder = match is_below {
-            true => std::path::absolute(folder_of(path)).ok()?,
-            false => folder_of(path).canonicalize().ok()?,
-        };
-        Some(folder.strip_prefix(project).ok()?.join(own))
+        let typed = std::path::absolute(folder).ok();
+        let typed = typed.filter(|it| !it.components().any(|part| part == Component::ParentDir));
+        let mut folders = folder.canonicalize().into_iter().chain(typed);
+        folders.find_map(|it| Some(it.strip_prefix(project).ok()?.join(own)))
     });
     let name = place.as_deref().unwrap_or(own).to_str().map(str::to_owned);
     name.with_context(|| format!("the name {} is not UTF-8", path.display()))
