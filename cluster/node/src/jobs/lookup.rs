@@ -33,10 +33,7 @@ pub fn built_in(state: &State, live: &LiveProgress, id: JobId) -> Result<JobAnsw
             if let Some(answer) = records::job(state, live, job) {
                 return Ok(answer);
             }
-            let (task, phase) = (&job.spec.task, job.state.phase());
-            format!(
-                "{id} ({task}, {phase}) is a task; ask a voter about it, with a key of its tenant"
-            )
+            format!("{id} is a task; ask a voter about it, with a key of its tenant")
         }
         (None, Some(label)) => label.fate(),
         (None, None) => format!(
