@@ -9,7 +9,7 @@ import pytest
 from api_client import wait_for_dates
 from dashboard_steps import card, follow, order, submit_long_job
 from harness import accessibility_findings
-from nodes import Launcher, Server
+from nodes import Launcher, Server, wait_for
 from playwright.sync_api import Page, Route, expect
 
 
@@ -96,8 +96,8 @@ def test_an_order_is_repeated_until_its_outcome_is_known(page: Page, node: Serve
     order(page, f"Cancel {job}")
 
     def try_number(number: int) -> Route:
-        while len(held) <= number:
-            page.wait_for_timeout(20)
+        # Playwright calls the handler only while it is itself called.
+        wait_for("the next try", lambda: page.wait_for_timeout(20) or len(held) > number)
         return held[number]
 
     try_number(0).fetch()

@@ -18,7 +18,7 @@ from dashboard_steps import (
 )
 from harness import task_options
 from nodes import Launcher, free_port, wait_for
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, Route, expect
 
 WORKER = "ip-10-120-33-207.eu-central-1.compute.internal.example"
 SEED = str(2**64 - 1)
@@ -27,7 +27,7 @@ ENDLESS = """echo '{"progress": [4, 10]}' >&3; while :; do echo line $((n += 1))
 RESULT = f"""
 echo '<b>printed</b>'; printf '\\033[31m10%%\\r100%%\\033[0m\\n'
 mkdir output/plots; printf picture >output/plots/a.png
-sleep 0.5
+sleep 3
 echo '{{"result": {{"seed": {SEED}}}}}' >&3
 """
 
@@ -148,9 +148,19 @@ def test_an_array_shows_its_failed_member_first(page: Page, lab: SimpleNamespace
     expect(rows).to_have_count(1)
     follow(page, f"{lab.array}.23")
     expect(card(page, "Log")).to_contain_text("tried")
+    member = f"/v1/tasks/{lab.array}?index=23"
+    ended, retries = lab.voter.ask(member)["completed_at"], []
+
+    def lose_the_answer(route: Route) -> None:
+        retries.append(route.fetch())
+        route.abort()
+
+    page.route(re.compile("/retry$"), lose_the_answer)
     order(page, f"Retry {lab.array}.23")
     expect(page.locator("#result")).to_contain_text(f"Retry {lab.array}.23: it is")
+    wait_for("its second run", lambda: lab.voter.ask(member)["completed_at"] not in (None, ended))
     wait_for_state(lab.voter, lab.array, "dead")
+    assert len(retries) == 1
 
     page.goto(f"{lab.voter.url}/#job/j{int(lab.array[1:]) + 24}")
     expect(page.locator("main").get_by_role("link", name=f"{lab.array}.23")).to_be_visible()

@@ -103,8 +103,5 @@ export async function send(path, { body, headers, key = storedKey.get(), signal 
  */
 export const call = async (path, body, headers) => (await send(path, { body, headers })).json().catch(throwNoAnswer);
 
-/** @param {unknown} error */
-export const retryDelay = (error) => (error instanceof ApiError && error.retryMs) || 0;
-
 /** @param {number} ms */
 export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));

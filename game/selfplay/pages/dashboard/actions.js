@@ -17,7 +17,8 @@ const UNKNOWN = "Outcome unknown: the order may still take effect.";
  */
 export function announce(text, isLasting = false) {
   const result = html("p", {}, text, isLasting && button("Dismiss", () => result.remove()));
-  byId("result").replaceChildren(result);
+  for (const passing of byId("result").querySelectorAll("p:not(:has(button))")) passing.remove();
+  byId("result").append(result);
   if (!isLasting) setTimeout(() => result.remove(), RESULT_SHOWN_MS);
 }
 
@@ -87,9 +88,17 @@ export function drainButton({ scope }, { node, name, draining, slots }) {
 }
 
 /** @type {(verb: string, member: Task) => Order} */
-const memberOrder = (verb, member) => async () => async () => {
-  const { answer } = await call(`v1/tasks/${member.id}/${verb}`, { index: member.index });
-  return `it is ${stateWord(answer.state)}`;
+const memberOrder = (verb, { id, index, completed_at }) => {
+  return async () => {
+    let tries = 0;
+    return async () => {
+      // This order has no id. If the member has moved on, an earlier try has arrived.
+      const now = tries++ > 0 && (await call(`v1/tasks/${id}?index=${index}`));
+      const hasArrived = now && now.answer.completed_at !== completed_at;
+      const { answer } = hasArrived ? now : await call(`v1/tasks/${id}/${verb}`, { index });
+      return `it is ${stateWord(answer.state)}`;
+    };
+  };
 };
 
 const CONSEQUENCES = {

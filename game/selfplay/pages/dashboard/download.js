@@ -2,12 +2,13 @@
 // send the key.
 
 import { send } from "../api.js";
-import { button, html } from "../dom.js";
-import { failureText } from "../freshness.js";
+import { button, byId, html } from "../dom.js";
+import { failureText, insist } from "../freshness.js";
 import { announce } from "./actions.js";
 
 const BLOCK_BYTES = 512;
-const TIMEOUT_MS = 3_600_000;
+/** A large file may take this long before the page doubts that it comes. */
+const USUAL_MS = 600_000;
 const KEPT_MS = 60_000;
 
 /**
@@ -37,13 +38,10 @@ function tarEntry(name, bytes) {
   return [header, bytes, new Uint8Array((BLOCK_BYTES - (bytes.byteLength % BLOCK_BYTES)) % BLOCK_BYTES)];
 }
 
-/** @param {string} path */
-const fetchFile = (path) => send(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
-
-/** @type {(folder: string, hash: string) => Promise<Blob>} */
-async function networkArchive(folder, hash) {
+/** @type {(folder: string, hash: string, signal: AbortSignal) => Promise<Blob>} */
+async function networkArchive(folder, hash, signal) {
   // The parcel is the manifest's length, the manifest and the weights.
-  const parcel = await (await fetchFile(`v1/models/${hash}/parcel`)).arrayBuffer();
+  const parcel = await (await send(`v1/models/${hash}/parcel`, { signal })).arrayBuffer();
   const weightsAt = 8 + Number(new DataView(parcel).getBigUint64(0, true));
   return new Blob([
     ...tarEntry(`${folder}/manifest`, parcel.slice(8, weightsAt)),
@@ -55,21 +53,35 @@ async function networkArchive(folder, hash) {
 /** @type {Set<string>} */
 const underWay = new Set();
 
-/** @type {(name: string, read: () => Promise<Blob>) => Promise<void>} */
+/** @typedef {(signal: AbortSignal) => Promise<Blob>} ReadFile */
+
+/** @type {(name: string, read: ReadFile) => Promise<void>} */
 async function save(name, read) {
-  announce(`Downloading ${name}…`);
+  const [stop, trouble] = [new AbortController(), html("span", {})];
+  const { signal } = stop;
+  const line = html(
+    "p",
+    {},
+    `Downloading ${name}… `,
+    trouble,
+    button("Stop", () => stop.abort()),
+  );
+  byId("result").append(line);
   try {
-    const href = URL.createObjectURL(await read());
+    const report = (/** @type {string} */ text) => trouble.replaceChildren(text);
+    const href = URL.createObjectURL(await insist(() => read(signal), report, { usualMs: USUAL_MS, signal }));
     html("a", { href, download: name }).click();
     setTimeout(() => URL.revokeObjectURL(href), KEPT_MS);
   } catch (error) {
-    announce(`${name} was not downloaded. ${failureText(error)}`, true);
+    if (!signal.aborted) announce(`${name} was not downloaded. ${failureText(error)}`, true);
+  } finally {
+    line.remove();
   }
 }
 
 /**
  * Returns a handler that downloads once for a double click, and once for all clicks while the file is on its way.
- * @type {(source: string, name: string, read: () => Promise<Blob>) => (click: MouseEvent) => void}
+ * @type {(source: string, name: string, read: ReadFile) => (click: MouseEvent) => void}
  */
 const downloading = (source, name, read) => (click) => {
   if (click.detail > 1 || underWay.has(source)) return;
@@ -80,12 +92,14 @@ const downloading = (source, name, read) => (click) => {
 /** @type {(configuration: string, number: number, hash: string) => HTMLElement} */
 export function networkButton(configuration, number, hash) {
   const folder = `${configuration}-${number}`;
-  const read = () => networkArchive(folder, hash);
+  /** @type {ReadFile} */
+  const read = (signal) => networkArchive(folder, hash, signal);
   return button(`Download #${number}`, downloading(hash, `${folder}.tar`, read));
 }
 
 /** @type {(name: string, path: string) => HTMLElement} */
 export function fileButton(name, path) {
-  const read = async () => (await fetchFile(path)).blob();
+  /** @type {ReadFile} */
+  const read = async (signal) => (await send(path, { signal })).blob();
   return button("Download", downloading(path, name.replace(/.*\//s, ""), read), { "aria-label": `Download ${name}` });
 }

@@ -1,7 +1,7 @@
 // The first card: the cluster's health, its totals and its worst problems.
 
 /** @import { Source } from "./sources.js" */
-/** @import { Context, History, Status } from "./types" */
+/** @import { Context, Status, Task } from "./types" */
 import { html } from "../dom.js";
 import { clockTime, count, counted } from "../format.js";
 import { addressOf } from "./address.js";
@@ -25,12 +25,14 @@ const HEALTH = {
 /** @type {(status: Status, isCurrent: boolean) => {title: string, tone: string}} */
 export const healthOf = (status, isCurrent) => HEALTH[isCurrent ? status.health : "unknown"];
 
-/** A user's failure is no problem of the cluster, but must not go unnoticed either. */
-function deadTaskLine() {
-  /** @type {Source<History>} */
-  const source = watch("v1/tasks?state=dead&limit=1", SOMETIMES);
-  const [job] = source.answer?.jobs ?? [];
-  if (!job) return null;
+/**
+ * A user's failure is no problem of the cluster, but must not go unnoticed either.
+ * @param {string} lastDead
+ */
+function deadTaskLine(lastDead) {
+  /** @type {Source<Task>} */
+  const { answer: job } = watch(`v1/tasks/${lastDead}`, SOMETIMES);
+  if (job?.state !== "dead") return null;
   const { id, work, note, changed } = summaryOf(job);
   const text = html("a", { href: addressOf("job", id), class: "clamped" }, `${id} (${work}) has died: ${note}`);
   return html("li", { "data-key": id }, stateBadge("dead"), text, details(clockTime(changed)));
@@ -39,7 +41,7 @@ function deadTaskLine() {
 /** @param {Context} context */
 export function healthCard({ caller, status, isCurrent }) {
   const { title, tone } = healthOf(status, isCurrent);
-  const { groups, hasTasks } = watchCounts();
+  const { groups, hasTasks, lastDead, sources } = watchCounts();
   /** @param {keyof Status["jobs"]} state */
   const jobs = (state) => {
     // The status counts an array's members, and the lists to which these figures lead count the array.
@@ -62,12 +64,13 @@ export function healthCard({ caller, status, isCurrent }) {
   const verdict = html("div", {}, html("h1", { class: `light ${tone}` }, title), muted(summary));
   const problems = foldGoneWorkers(problemsOf(status));
   const more = problems.length - PROBLEMS_SHOWN;
-  const hasDeadTask = groups?.some(({ task, state }) => task && state === "dead");
-  const lines = [...problems.slice(0, PROBLEMS_SHOWN).map(problemLine), hasDeadTask && deadTaskLine()].filter(Boolean);
+  const lines = [...problems.slice(0, PROBLEMS_SHOWN).map(problemLine), lastDead && deadTaskLine(lastDead)].filter(
+    Boolean,
+  );
   return html(
     "section",
     { class: "card", id: "health", "aria-label": "Health" },
-    ageMark(watchStatus()),
+    [watchStatus(), ...sources].map(ageMark).find(Boolean),
     html("div", { class: "verdict" }, verdict, html("dl", {}, ...figures)),
     lines.length > 0 && html("ul", {}, ...lines),
     more > 0 && html("small", {}, link(counted(more, "more problem"), "problems")),

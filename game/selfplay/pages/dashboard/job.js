@@ -140,6 +140,8 @@ function explanation(job) {
 function waitingCard(id) {
   /** @type {Source<Why>} */
   const source = watch(`v1/tasks/${id}/why`, SOMETIMES);
+  // A worker never has this answer.
+  if (!source.answer && isRefused(source, 503)) return card("Why it waits", [], muted(source.trouble));
   const contents = loaded(source, ({ summary, workers }) => [
     html("p", { class: "lead" }, ...prose(`${summary}.`)),
     workers.length > 0 &&
@@ -189,6 +191,8 @@ export function jobView(context) {
   }
   const { state, work, progress } = summaryOf(job);
   const noun = "task" in job && job.array ? "Array" : id.includes(".") ? "Member" : "Job";
+  // An array counts as running from its first member on.
+  const isStuck = state === "running" && "task" in job && job.array?.processing === 0 && job.array.queued > 0;
   const buttons = source.isArchived ? details("archived") : jobButton(caller, job);
   return [
     titleCard(
@@ -196,7 +200,7 @@ export function jobView(context) {
       [stateBadge(state), details(work), actions(buttons)],
       loaded(source, () => [explanation(job), progress]),
     ),
-    noun !== "Member" && ["waiting", "delayed", "ready"].includes(state) && waitingCard(id),
+    (isStuck || ["waiting", "delayed", "ready"].includes(state)) && waitingCard(job.id),
     ...cardsOf(job, context),
   ];
 }

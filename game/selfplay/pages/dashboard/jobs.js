@@ -8,7 +8,7 @@ import { html } from "../dom.js";
 import { clockTime, count } from "../format.js";
 import { filter, filters, footer, isFound, meets, PAGE_ROWS, tally } from "./lists.js";
 import { nodeLink, watchMembers } from "./nodes.js";
-import { actions, card, details, link, loaded, muted, table, titleCard } from "./parts.js";
+import { actions, ageMark, card, details, link, loaded, muted, table, titleCard } from "./parts.js";
 import { jobsIn, watchCounts, watchJobs, watchQueue } from "./queue.js";
 import { RARELY } from "./sources.js";
 import { ENDED, KINDS, STATES, stateBadge, stateWord, summaryOf } from "./summary.js";
@@ -79,10 +79,10 @@ export const newestJobsCard = (caller) => listCard("Jobs", caller, {}, jobTable,
 
 /**
  * Returns the menus, each with the counts under the other choices, and the number of jobs that match.
- * @type {(options: Options) => {menus: (Node | null)[], total: number | undefined}}
+ * @type {(options: Options) => {menus: (Node | null)[], total: number | undefined, age?: Node | null}}
  */
 function menusOf(options) {
-  const { groups, tenants } = watchCounts();
+  const { groups, tenants, sources } = watchCounts();
   const matching = (/** @type {string} */ except) =>
     (groups ?? []).filter((group) => COUNTED.every((name) => name === except || meets(options[name], group[name])));
   // The queue counts neither by tenant or node, nor in the archive.
@@ -101,7 +101,7 @@ function menusOf(options) {
   });
   menus.push(filter("tenant", options, plain(tenants)), filter("node", options, []));
   menus.push(filter("source", options, [["history", undefined, "Ended, with the archive"]], "Queued and recent"));
-  return { menus, total: isCounted ? jobsIn(matching("")) : undefined };
+  return { menus, total: isCounted ? jobsIn(matching("")) : undefined, age: sources.map(ageMark).find(Boolean) };
 }
 
 /**
@@ -149,12 +149,13 @@ function jobList(caller, options, total) {
 export function jobsView({ caller, options: given }) {
   // The API takes two spellings of each of these.
   const options = { ...given, state: stateWord(given.state ?? ""), kind: given.kind?.replace("self-play", "selfplay") };
-  const [{ menus, total }, flaw, queue] = [menusOf(options), flawOf(options), watchQueue().answer];
+  const [{ menus, total, age }, flaw, queue] = [menusOf(options), flawOf(options), watchQueue().answer];
   const id = given.search?.trim().match(/^j\d+(\.\d+)?$/)?.[0];
   return [
     titleCard(
       "Jobs",
       [details(queue && `${count(queue.slots_used)} of ${count(queue.slots)} slots in use`)],
+      age,
       filters(options, "Id, task, name, label or error", ...menus),
       id && muted(link(`Open ${id}`, "job", id)),
       flaw ? muted(flaw) : jobList(caller, options, total),

@@ -55,11 +55,10 @@ export function logCard({ caller, options }, { node, name }, job) {
   const title = job ? `Log on ${name ?? node}` : "Log";
   if (caller.scope !== "admin") return card(title, [], muted("Logs need a key with the scope admin."));
   const isSearch = job || options.search;
+  const path = `v1/nodes/${encodeURIComponent(node)}/logs?lines=${isSearch ? LINES_KEPT : LINES_SHOWN}`;
+  // A job that changes has new lines, which must not wait for the end of a long pause.
   /** @type {Source<{lines: string[]}>} */
-  const source = watch(
-    `v1/nodes/${encodeURIComponent(node)}/logs?lines=${isSearch ? LINES_KEPT : LINES_SHOWN}`,
-    SOMETIMES,
-  );
+  const source = watch(`${path} at ${job?.changed}`, SOMETIMES, () => call(path));
   const contents = loaded(source, ({ lines }) => {
     const found = lines.filter((line) => (job ? isAbout(line, job) : isFound(options, [line])));
     const shown = found.slice(-LINES_SHOWN);

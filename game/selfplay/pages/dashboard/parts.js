@@ -111,8 +111,8 @@ export function table(columns, rows, empty) {
  * Says how old an answer is, if it is out of date. The page's notice has the reason for an outage.
  * @param {Source<unknown>} source
  */
-export function ageMark({ answer, trouble, ageMs = 0 }) {
-  if (!trouble || answer === undefined) return null;
+export function ageMark({ answer, isOld, trouble = "", ageMs = 0 }) {
+  if (!isOld || answer === undefined) return null;
   return html("div", { class: "old" }, `As of ${duration(ageMs)} ago. `, ...prose(outage() ? "" : trouble));
 }
 

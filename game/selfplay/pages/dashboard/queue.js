@@ -56,7 +56,7 @@ function watchWithTasks(caller, path, pauseMs) {
 export function watchJobs(caller, { state, kind, configuration, task, tenant, node, from, source }, rows) {
   const [filters, limit] = [{ read: "stale", state, kind, configuration, tenant, node }, String(rows)];
   if (source) return watchWithTasks(caller, `v1/history${queryString({ ...filters, from, limit })}`, RARELY);
-  // Tenants and nodes have no index, so the voter may look at every job.
+  // Tenants and nodes have no index, so the voter may look at every built-in job too.
   const pauseMs = tenant || (node && !state) ? RARELY : OFTEN;
   if (task) {
     const path = `v1/tasks${queryString({ task, state, tenant, node, before: from, limit })}`;
@@ -73,18 +73,22 @@ export const watchQueue = () => watch("v1/queue?read=stale", SOMETIMES);
 
 /**
  * Counts the jobs that the lists show. `groups` is missing until all counts that this node can give are there.
- * @type {() => {groups?: Group[], tenants: string[], hasTasks: boolean}}
+ * `sources` has the answers that they are made of.
+ * @type {() => {groups?: Group[], tenants: string[], hasTasks: boolean, lastDead?: string | null,
+ *   sources: Source<unknown>[]}}
  */
 export function watchCounts() {
-  const queue = watchQueue().answer;
-  /** @type {Source<TaskCounts>} */
-  const { answer: tasks, error } = watch("v1/tasks/counts", SOMETIMES);
+  /** @type {[Source<Queue>, Source<TaskCounts>]} */
+  const sources = [watchQueue(), watch("v1/tasks/counts", SOMETIMES)];
+  const [{ answer: queue }, { answer: tasks, error }] = sources;
   const counts = queue && (tasks || error) ? [...queue.counts, ...(tasks?.counts ?? [])] : undefined;
   const tenants = [...(queue?.tenants ?? []).map(({ tenant }) => tenant), ...(tasks?.tenants ?? [])];
   return {
     groups: counts?.map(({ phase, ...group }) => ({ ...group, state: stateWord(phase) })),
     tenants: [...new Set(tenants)].filter(Boolean).sort(),
     hasTasks: !error,
+    lastDead: tasks?.last_dead,
+    sources,
   };
 }
 

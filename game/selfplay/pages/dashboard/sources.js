@@ -15,6 +15,7 @@ import { Freshness } from "../freshness.js";
  * @property {unknown} [error] the reason why the latest read failed
  * @property {string} [trouble] the reason why the answer is out of date or late, as a sentence
  * @property {number} [ageMs] the time since the answer came
+ * @property {boolean} [isOld] true if the answer is out of date, or has waited long because the query is costly
  */
 
 /**
@@ -29,6 +30,8 @@ export const HOURLY = 3_600_000;
 /** An answer that takes twice as long doubles its pause, and so on up to a limit. */
 const USUAL_ANSWER_MS = 10;
 const STRETCH_MAX = 8;
+/** An answer whose pause has grown by more than this shows its age. */
+const UNMARKED_DELAY_MS = 10_000;
 /** The quickest of this many answers counts, because a busy moment of the browser says nothing about the voter. */
 const ANSWERS_TIMED = 3;
 /** Keeps the queries of any view under 60 a minute, once the key has reached its rate limit. */
@@ -69,7 +72,8 @@ export function watch(path, pauseMs, read = () => call(path)) {
   else poll(path, pauseMs, read);
   const { answer, from, freshness } = /** @type {Polled} */ (sources.get(path));
   const { error, trouble, ageMs } = freshness;
-  return { answer: /** @type {T} */ (answer), from, error, trouble: outage() || trouble, ageMs };
+  const isOld = Boolean(outage() || trouble) || ageMs > pauseMs + UNMARKED_DELAY_MS;
+  return { answer: /** @type {T} */ (answer), from, error, trouble: outage() || trouble, ageMs, isOld };
 }
 
 /** @type {() => Source<Status>} */

@@ -233,6 +233,7 @@ export interface Why {
 export interface TaskCounts {
   counts: { tenant: string; task: string; phase: string; jobs: number }[];
   tenants: string[];
+  last_dead: string | null;
 }
 
 /** Jobs that are counted together: built-in ones by kind and configuration, and users' by task. */

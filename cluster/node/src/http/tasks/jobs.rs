@@ -291,18 +291,18 @@ async fn change(
     of_member: fn(JobId, u32) -> TaskVerb,
 ) -> Answer<TaskJob> {
     let order = order(id);
+    let unknown = |error: AnswerError| AnswerError::Unknown(error.to_string());
     if let Some(member) = check_index(viewer.find(&node.confirmed().await?, id)?, body.index)? {
         node.propose(Body::Task(of_member(id, member))).await?;
         let state = node.raft()?.read(|_, state| state.clone());
-        let job = TaskRef::new(id, body.index);
-        return node.described(&viewer, &state, job, 0).await;
+        let job = node.described(&viewer, &state, TaskRef::new(id, body.index), 0);
+        return job.await.map_err(unknown);
     }
     let number = |client| Seed(client).derive(&format!("{order:?}"), 0).0;
     let client = body.client.map_or_else(rand::random, number);
     let (request, mark) = (OrderRequest { client, order }, OrderMark { after: None });
     node.commands.order(request, mark).await?;
-    let state = node.confirmed().await;
-    let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
+    let state = node.confirmed().await.map_err(unknown)?;
     let job = node.with_result(&state, viewer.find(&state, id)?).await?;
     Ok(node.responder.linearizable(job))
 }

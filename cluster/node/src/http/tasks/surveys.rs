@@ -17,7 +17,7 @@ use riftmesh_statemachine::job::{JobPhase, StoredJob};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::jobs::{LISTED_DEFAULT, page_limit};
 use super::{Answer, Handler, TaskHandler, Viewer, invalid, unavailable};
@@ -34,6 +34,8 @@ struct TaskCounts {
     counts: Vec<TaskCount>,
     /// The tenants of those, and of the built-in jobs that have ended.
     tenants: Vec<String>,
+    /// The dead task or array that has died last.
+    last_dead: Option<JobId>,
 }
 
 /// The number of jobs of one tenant and task in one state.
@@ -111,7 +113,7 @@ async fn counts(Extract(node): Handler, viewer: Result<Viewer, AnswerError>) -> 
 }
 
 fn count_tasks(state: &State, viewer: Option<&Viewer>) -> TaskCounts {
-    let mut groups = BTreeMap::<_, u64>::new();
+    let (mut groups, mut last_dead) = (BTreeMap::<_, u64>::new(), None);
     if let Some(viewer) = viewer {
         let tasks = state.kept_tasks(JobId(u64::MAX));
         for job in tasks.filter(|job| viewer.sees(&job.terms.tenant)) {
@@ -119,6 +121,7 @@ fn count_tasks(state: &State, viewer: Option<&Viewer>) -> TaskCounts {
             let tenant = Some(job.terms.tenant.as_str()).filter(|name| !name.is_empty());
             let group = (tenant, job.spec.task.name(), shown_phase(state, job));
             *groups.entry(group).or_default() += 1;
+            last_dead = last_dead.max((group.2 == JobPhase::Dead).then_some((job.changed, job.id)));
         }
     }
     let built_in = state.ended().filter(|job| job.spec.setup.is_none());
@@ -135,7 +138,11 @@ fn count_tasks(state: &State, viewer: Option<&Viewer>) -> TaskCounts {
         });
     }
     let tenants = tenants.into_iter().map(str::to_owned).collect();
-    TaskCounts { counts, tenants }
+    TaskCounts {
+        counts,
+        tenants,
+        last_dead: last_dead.map(|(_, id)| id),
+    }
 }
 
 async fn members(
@@ -153,7 +160,15 @@ async fn members(
     let (indexes, total) = selected.ok_or_else(|| invalid(format!("{id} is no array")))?;
     let (end, mut members) = (Instant::now() + PAGE_TIME, Vec::new());
     for index in indexes.into_iter().map(u64::from) {
-        let found = node.locate(&state, array, Some(index)).await?;
+        let finding = node.locate(&state, array, Some(index));
+        let found = match members.is_empty() {
+            true => finding.await?,
+            // The next page begins with this member, and reports its trouble.
+            false => match timeout_at(end, finding).await {
+                Ok(Ok(found)) => found,
+                Ok(Err(_)) | Err(_) => break,
+            },
+        };
         let member = describe_found(&state, &node.progress, array, Some(index), &found);
         members.push(MemberSummary {
             index,
@@ -164,9 +179,6 @@ async fn members(
             peak_memory_mib: member.peak_memory_mib,
             completed_at: member.completed_at,
         });
-        if Instant::now() >= end {
-            break;
-        }
     }
     Ok(node.responder.linearizable(MemberPage { members, total }))
 }
