@@ -92,6 +92,16 @@ def test_try_again_plays_the_move_that_failed(page: Page, heuristic: Server) -> 
     expect(page.locator("#history li")).to_have_count(2)
 
 
+def test_a_refused_move_asks_for_a_key(page: Page, heuristic: Server) -> None:
+    open_game(page, heuristic, "P30x2")
+    expect(page.locator("#line li").first).to_be_attached()
+    refusal = {"error": {"code": "unauthorized", "message": "this route needs a key"}}
+    page.route("**/v1/board", lambda route: route.fulfill(status=401, json=refusal))
+    page.route("**/v1/whoami", lambda route: route.fulfill(json={"scope": None, "tenant": None}))
+    cell(page, 32).click()
+    expect(page.get_by_role("dialog", name="Use a key")).to_be_visible()
+
+
 def test_a_variation_is_in_the_address_and_is_shared(page: Page, heuristic: Server) -> None:
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     open_game(page, heuristic, f"{GAME}/review1")
