@@ -132,7 +132,7 @@ pub struct RunArgs {
     /// Run code that comes with jobs: the commands of `riftmesh run`, and Python functions
     #[arg(long)]
     any_code: bool,
-    /// Run --any-code and the [task.NAME] tables of --config although this node is a voter, whose keys control the cluster
+    /// Run --any-code and the [task.NAME] tables of --config even on a voter, whose keys control the cluster
     #[arg(long)]
     tasks_on_voter: bool,
     /// GPUs to spread jobs over: `all`, `cuda:0`, `cuda:0,cuda:1` or `wgpu:0`; append `:bf16` for mixed precision with

@@ -113,8 +113,8 @@ struct Link {
 }
 
 impl SharedUses {
-    /// Makes `path` a name of the shared `file`, which `fill` writes for the first job. Returns false if the job needs a
-    /// copy instead.
+    /// Makes `path` a name of the shared `file`, which `fill` writes for the first job. Returns false if the job needs
+    /// a copy instead.
     pub(super) fn link(
         &self,
         file: &FolderFile,

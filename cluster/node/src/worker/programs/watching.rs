@@ -50,7 +50,7 @@ const HINTS: [(&[&str], &str); 2] = [
 ];
 
 impl Programs {
-    /// Runs a program under its supervisor: reports its progress, limits its files and its memory, and stops it with signals.
+    /// Runs a program under its supervisor, which reports its progress, limits its files and memory, and stops it.
     ///
     /// Returns the job's outcome, and true if it has stopped in time to go on from its `state` folder.
     pub(super) async fn supervise(
