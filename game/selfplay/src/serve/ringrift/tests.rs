@@ -149,13 +149,23 @@ fn search(
     simulations: u32,
     preferred: impl Fn(&Position, Action) -> bool,
 ) -> Vec<Action> {
-    let game = ServerGame::deserialize(game_state(position, &[])).unwrap();
+    search_later(position, position, simulations, preferred)
+}
+
+/// Searches `position` under the restrictions that the server's state at `start` imposes.
+fn search_later(
+    start: &Position,
+    position: &Position,
+    simulations: u32,
+    preferred: impl Fn(&Position, Action) -> bool,
+) -> Vec<Action> {
+    let game = ServerGame::deserialize(game_state(start, &[])).unwrap();
     let effort = SearchEffort {
         simulations,
         ..SearchEffort::default()
     };
     let mut analysis = Analysis::new(AnalysisSpec {
-        restrictions: game.restrictions(position),
+        restrictions: game.restrictions(start),
         ..AnalysisSpec::new(position.clone(), effort, 1)
     });
     while analysis.step(Duration::ZERO) == Step::Evaluate {
@@ -256,13 +266,11 @@ fn a_stack_that_was_captured_over_pays_last() {
             .cell(position.geometry())
     };
     let [from, over, to] = ["2,4", "4,6", "5,7"].map(|key| cell(key).unwrap());
-    let preferred = [
-        Action::Capture { from, over, to },
-        Action::PayTerritory { from: over },
-    ];
-    let line = search(&position, 32, |_, action| preferred.contains(&action));
-    assert!(
-        line.contains(&Action::PayTerritory { from: to }),
-        "{line:?}"
-    );
+    let (mut now, cut_pays) = (position.clone(), Action::PayTerritory { from: over });
+    now.apply(Action::Capture { from, over, to });
+    while !now.legal_actions().contains(&cut_pays) {
+        now.apply(now.legal_actions()[0]);
+    }
+    let line = search_later(&position, &now, 0, |_, action| action == cut_pays);
+    assert_eq!(line[0], Action::PayTerritory { from: to });
 }
