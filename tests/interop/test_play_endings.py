@@ -22,7 +22,7 @@ from playing import (
     press,
     start_heuristic,
 )
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 # Orange is one move from walling itself into the corner.
 WALL = "#square8_2p/person/person/P36x2/M36-38/P1x1/M1-8"
@@ -78,6 +78,8 @@ PLAY_AND_REVIEW = """async ([configuration, levels, seed]) => {
         await until(review, () => !review.prompt.heading.startsWith("Checking"));
         // The review of the game that goes on from the advice must not list that turn either.
         const board = await boardOf(review.saved.moves);
+        for await (const _ of page.estimate(board.positions.slice(0, -1)));
+        await page.evaluate(board);
         const judged = { seats: [mistake.seat], turn: board.turn };
         const again = await page.findMistakes(saved, page.stepsOf(board), judged, () => false);
         verdicts.push(again.some(({ index }) => index === mistake.index) ? "costly again" : review.prompt.heading);
@@ -222,6 +224,24 @@ def test_regions_that_come_to_the_same_have_one_button(page: Page, heuristic: Se
     expect(page.locator("#history li")).to_have_count(len(moves.split()))
     expect(page.locator(f"{CHOICES} button")).to_have_text(["Take 7 cells", "Take none"])
     expect(page.locator(".area path")).to_have_count(7)
+
+
+def test_a_lessons_hint_does_not_deny_another_way(page: Page, heuristic: Server) -> None:
+    open_game(page, heuristic, "#lesson1")
+    choose(Keys(page), 1, "2 rings")
+    expect(page.locator("h1")).to_have_text("Choose where the stack lands")
+    press(page, "Hint")
+    expect(page.locator(".refusal")).to_have_text("The hints follow another first move.")
+
+
+def test_a_search_that_was_cut_short_says_so_in_the_prompt(page: Page, heuristic: Server) -> None:
+    def cut_short(route: Route) -> None:
+        route.fulfill(json={**route.fetch().json(), "warnings": {"endings": [], "is_complete": False}})
+
+    page.route("**/v1/board", cut_short)
+    open_game(page, heuristic, "P30x2")
+    expect(page.locator("#prompt")).to_contain_text("a warning may be missing")
+    page.unroute_all(behavior="ignoreErrors")
 
 
 def test_every_puzzle_has_a_link_and_its_hints_solve_it(page: Page, heuristic: Server) -> None:

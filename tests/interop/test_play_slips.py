@@ -92,14 +92,60 @@ def test_try_again_plays_the_move_that_failed(page: Page, heuristic: Server) -> 
     expect(page.locator("#history li")).to_have_count(2)
 
 
-def test_a_refused_move_asks_for_a_key(page: Page, heuristic: Server) -> None:
+def test_a_refused_move_asks_for_a_key_and_is_then_played(page: Page, heuristic: Server) -> None:
+    def without_key(route: Route) -> None:
+        route.continue_(headers={"content-type": "application/json"})
+
     open_game(page, heuristic, "P30x2")
     expect(page.locator("#line li").first).to_be_attached()
     refusal = {"error": {"code": "unauthorized", "message": "this route needs a key"}}
     page.route("**/v1/board", lambda route: route.fulfill(status=401, json=refusal))
     page.route("**/v1/whoami", lambda route: route.fulfill(json={"scope": None, "tenant": None}))
     cell(page, 32).click()
-    expect(page.get_by_role("dialog", name="Use a key")).to_be_visible()
+    page.get_by_role("dialog", name="Use a key").get_by_label("Key").fill("rmk_new")
+    page.unroute("**/v1/board")
+    page.route("**/v1/board", without_key)
+    press(page, "Sign in")
+    expect(page.locator("#history li")).to_have_count(2)
+
+
+def hold_boards(page: Page) -> list[Route]:
+    held: list[Route] = []
+    page.route("**/v1/board", lambda route: held.append(route), times=1)
+    return held
+
+
+def test_turning_the_warnings_off_keeps_a_move_that_is_on_its_way(page: Page, heuristic: Server) -> None:
+    open_game(page, heuristic, "P30x2")
+    expect(page.locator("#line li").first).to_be_attached()
+    held = hold_boards(page)
+    with page.expect_request("**/v1/board"):
+        cell(page, 32).click()
+    page.get_by_label("Warn before the game can end").uncheck()
+    held[0].continue_()
+    expect(page.locator("#history li")).to_have_count(2)
+
+
+def test_a_link_that_is_loading_says_so_and_stays_in_the_address(page: Page, heuristic: Server) -> None:
+    open_game(page, heuristic, "P30x2")
+    expect(page.locator("#line li").first).to_be_attached()
+    held = hold_boards(page)
+    open_game(page, heuristic, "#lesson2")
+    expect(page.locator("#opening")).to_have_text("Loading…")
+    page.evaluate("dispatchEvent(new Event('resize'))")
+    assert page.evaluate("location.hash") == "#lesson2"
+    held[0].continue_()
+    expect(page.locator("#opening")).to_be_empty()
+
+
+def test_a_held_enter_undoes_once(page: Page, heuristic: Server) -> None:
+    open_game(page, heuristic, GAME)
+    button(page, "Undo").focus()
+    page.keyboard.down("Enter")
+    expect(page.locator("#history li")).to_have_count(3)
+    page.keyboard.down("Enter")
+    assert page.locator("#prompt").get_attribute("aria-busy") is None
+    expect(page.locator("#history li")).to_have_count(3)
 
 
 def test_a_variation_is_in_the_address_and_is_shared(page: Page, heuristic: Server) -> None:

@@ -52,7 +52,7 @@ pub fn describe(position: &Position, action: Action) -> String {
         Action::Territory { wall, low } => {
             let cells = position.region_cells(wall, low).len();
             let plural = if cells == 1 { "" } else { "s" };
-            format!("take the region of {cells} cell{plural} around cell {low}")
+            format!("take the region of {cells} cell{plural} around cell {low}, with its wall")
         }
         Action::PayTerritory { from } => {
             format!("pay for the region with the whole cap of the stack on {from}")

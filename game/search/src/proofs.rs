@@ -37,14 +37,19 @@ impl TurnGoal {
 
     /// Returns whether the turn from `position` to `end` meets the goal, or `None` if there are too many turns.
     pub fn is_met(self, position: &Position, end: &Position) -> Option<bool> {
-        let mut solver = Solver::default();
+        self.is_met_within(position, end, TURNS_MAX)
+    }
+
+    /// As [`is_met`](Self::is_met), but gives up after this many turns.
+    pub fn is_met_within(self, position: &Position, end: &Position, turns: u64) -> Option<bool> {
+        let mut solver = Solver::new(turns);
         let is_met = solver.is_met(self, position.to_move()?, end);
         solver.has_time().then_some(is_met)
     }
 
     /// Returns whether any turn of `position` meets the goal, or `None` if there are too many turns.
     pub fn can_be_met(self, position: &Position) -> Option<bool> {
-        let (seat, mut solver) = (position.to_move()?, Solver::default());
+        let (seat, mut solver) = (position.to_move()?, Solver::new(TURNS_MAX));
         let is_found = TurnWalker::default().find(position, keep_all, |_, end| {
             solver.turns += 1;
             solver.is_met(self, seat, end) || !solver.has_time()
@@ -92,16 +97,24 @@ fn random_turn(position: &Position, rng: &mut impl Rng) -> Position {
 
 fn keep_all(_: &Position, _: &mut Vec<Action>) {}
 
-/// The solver's answers mean nothing once it has tried more than [`TURNS_MAX`] turns.
-#[derive(Default)]
+/// The solver's answers mean nothing once it has tried more than `turns_max` turns.
 struct Solver {
     wins: TurnWalker,
     turns: u64,
+    turns_max: u64,
 }
 
 impl Solver {
+    fn new(turns_max: u64) -> Self {
+        Self {
+            wins: TurnWalker::default(),
+            turns: 0,
+            turns_max,
+        }
+    }
+
     fn has_time(&self) -> bool {
-        self.turns <= TURNS_MAX
+        self.turns <= self.turns_max
     }
 
     fn is_met(&mut self, goal: TurnGoal, seat: Seat, end: &Position) -> bool {
@@ -126,7 +139,7 @@ impl Solver {
             || position.to_move() == Some(seat)
                 && self.wins.find(position, keep_all, |_, end| {
                     self.turns += 1;
-                    has_won(end) || self.turns > TURNS_MAX
+                    has_won(end) || self.turns > self.turns_max
                 })
     }
 }

@@ -31,7 +31,7 @@ export async function signIn(scope) {
     );
   const report = (/** @type {string} */ text) => render(byId("notice"), text);
   drawButton();
-  addEventListener("keyended", drawButton);
+  for (const type of ["keyended", "keygiven"]) addEventListener(type, drawButton);
   try {
     /** @type {Caller} */
     const caller = await insist(() => call("v1/whoami"), report);
@@ -67,6 +67,6 @@ function askForKey(scope) {
     const key = String(fields.get("key")).trim();
     await send("v1/whoami", { key });
     storedKey.set(key);
-    location.reload();
+    if (dispatchEvent(new Event("keygiven", { cancelable: true }))) location.reload();
   });
 }

@@ -5,6 +5,13 @@ use riftmesh_search::turns::{TurnWalker, is_between_turns};
 
 /// One position may use this part of the work, so that a chain of captures leaves some for the others.
 const POSITION_SHARE: u64 = 16;
+/// The finders of short turns stop at this multiple of the work.
+const OVERRUN_MAX: u64 = 4;
+
+/// Converts `work`, in actions and turns on a small board. A large one gets fewer, because each takes longer.
+pub(super) fn work_on(position: &Position, work: u64) -> u64 {
+    work * 64 / position.geometry().cells() as u64
+}
 
 pub(super) struct Lookahead {
     /// Finders of turns with one and with two moves or captures. They come first, because a short turn is easier to
@@ -19,9 +26,8 @@ pub(super) struct Lookahead {
 }
 
 impl Lookahead {
-    /// `work` is in actions and turns on a small board. A large one gets fewer, because each takes longer.
     pub fn new(position: &Position, work: u64) -> Self {
-        let work_max = work * 64 / position.geometry().cells() as u64;
+        let work_max = work_on(position, work);
         Self {
             short: [WinFinder::new(1, 160), WinFinder::new(2, 400)],
             thorough: WinFinder::new(u16::MAX, work_max / POSITION_SHARE),
@@ -37,17 +43,25 @@ impl Lookahead {
         self.is_complete
     }
 
+    fn work(&self) -> u64 {
+        let steps: u64 = self.short.iter().map(WinFinder::steps).sum();
+        self.turns + steps + self.thorough.steps()
+    }
+
     /// Counts one turn, and returns whether any work is left.
     pub fn spend(&mut self) -> bool {
         self.turns += 1;
-        let steps: u64 = self.short.iter().map(WinFinder::steps).sum();
-        let has_work = self.turns + steps + self.thorough.steps() < self.work_max;
+        let has_work = self.work() < self.work_max;
         self.is_complete &= has_work;
         has_work
     }
 
     /// Returns whether the player to move can win in this turn, or `None` if that takes too much work.
     pub fn can_win(&mut self, position: &Position) -> Option<bool> {
+        if self.work() >= OVERRUN_MAX * self.work_max {
+            self.is_complete = false;
+            return None;
+        }
         let find = |finder: &mut WinFinder| finder.can_win(position).then(|| finder.found())?;
         self.found = self.short.iter_mut().find_map(find);
         let before = self.thorough.steps();

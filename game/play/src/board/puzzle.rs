@@ -6,10 +6,10 @@ use riftmesh_search::turns::TurnWalker;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::lookahead::Lookahead;
+use super::lookahead::{Lookahead, work_on};
 use super::view::MoveView;
 
-/// The work for a solution or a reply, which is as much as a proof may take.
+/// The work for a verdict, a solution or a reply.
 const WORK: u64 = 2_000_000;
 
 /// How the first turn stands with its goal.
@@ -44,7 +44,7 @@ impl PuzzleView {
 
     /// Judges the turn from `start` to `end`.
     pub(super) fn ended(goal: TurnGoal, start: &Position, end: &Position) -> Self {
-        let (state, reply) = match goal.is_met(start, end) {
+        let (state, reply) = match goal.is_met_within(start, end, work_on(start, WORK)) {
             Some(true) => ("met", None),
             Some(false) => ("missed", refutation(goal, start, end)),
             None => ("undecided", None),

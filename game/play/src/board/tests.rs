@@ -164,3 +164,26 @@ fn a_move_that_ends_the_game_for_another_is_warned_of() {
         assert!(is_warned(&position, Seat(1), rule), "{text}");
     }
 }
+
+#[test]
+fn a_move_is_marked_if_it_loses_whatever_follows_in_its_turn() {
+    // Player 2 is one move from the corner. After `M20-22`, player 1 may capture its own stack or not.
+    let text = "RR1;square8;2;A;1;MV;20;a;0::0:0;0;15,0,0/17,0,0;8:2,20:1,38:1,63:1;36/1;/";
+    let position = Position::parse(text, RuleOptions::default()).unwrap();
+    let mut next = position.clone();
+    let action = notation::parse(&position, "M20-22").unwrap();
+    advance_to_decision(&mut next, Some(action), |_| panic!("the turn goes on"));
+    let warnings = serde_json::to_value(BoardWarnings::new(&position)).unwrap();
+    let moves = warnings["endings"][0]["moves"].as_array().unwrap();
+    assert!(moves.contains(&"M20-22".into()), "{warnings}");
+}
+
+#[test]
+fn a_row_of_rounds_that_a_rival_has_broken_is_not_counted_down() {
+    for (round, is_counted) in [("1:1+:1:2", true), ("1:1+2+:1:2", false)] {
+        let text = format!("RR1;hex8;2;A;2;RP;-;-;{round};0;5,12,0/0,16,0;28:11,50:2;/;/");
+        let position = Position::parse(&text, RuleOptions::default()).unwrap();
+        let is_warned = is_warned(&position, Seat(0), VictoryRule::LastRounds);
+        assert_eq!(is_warned, is_counted, "{text}");
+    }
+}

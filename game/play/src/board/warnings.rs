@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_rules::{Action, Outcome, Position, Seat, VictoryRule, notation};
+use riftmesh_rules::{Action, Outcome, Phase, Position, Seat, VictoryRule, notation};
 use riftmesh_search::turns::TurnWalker;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -94,8 +94,15 @@ fn countdown(position: &Position) -> Option<NearEnding> {
     let (tracker, needed) = (position.tracker(), position.last_standing_rounds());
     let seats = position.configuration().seats();
     let active = Vec::from_iter(seats.filter(|seat| position.has_real_action(*seat)));
-    // A row of rounds stands until a round ends, even if a rival can act in between.
-    let (seat, rounds) = match (tracker.exclusive, &active[..]) {
+    let has_rings = |seat| position.score(seat).hand + position.rings_on_board(seat) > 0;
+    // A rival's turn with a real action breaks the row when the round ends. A row that is long enough may win before.
+    let is_broken = |seat: Seat| {
+        let mut rivals = position.configuration().seats().filter(|it| *it != seat);
+        rivals.any(|it| tracker.had_action[it.index()] == Some(true) && has_rings(it))
+    };
+    let leader = tracker.exclusive;
+    let leader = leader.filter(|seat| tracker.rounds >= needed || !is_broken(*seat));
+    let (seat, rounds) = match (leader, &active[..]) {
         _ if position.outcome().is_some() => return None,
         (Some(seat), _) => (seat, needed.saturating_sub(tracker.rounds).max(1)),
         (None, &[seat]) => (seat, needed),
@@ -119,7 +126,8 @@ fn threats(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Vec<N
     rivals.filter_map(threat).collect()
 }
 
-/// Every turn has a last decision, so looking only at the choices that end it misses no ending of the next turn.
+/// Every turn has a last decision, so the choices that end it show every ending of the next turn. An earlier move is
+/// named too if every way to go on from it loses, because the last decision then comes too late.
 fn by_choices(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Vec<NearEnding> {
     let mut found: BTreeMap<_, Vec<Action>> = BTreeMap::new();
     let mut note = |action, outcome: &Outcome| {
@@ -128,7 +136,7 @@ fn by_choices(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Ve
             actions.push(action);
         }
     };
-    let mut unclear = Vec::new();
+    let (mut unclear, mut going_on) = (Vec::new(), Vec::new());
     for action in position.legal_actions() {
         let mut next = position.clone();
         let mut has_ended = false;
@@ -142,8 +150,12 @@ fn by_choices(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Ve
                     unclear.push((action, next));
                 }
             }
+            None if position.phase() > Phase::Placement => going_on.push((action, next)),
             _ => {}
         }
+    }
+    for (action, next) in going_on {
+        sure_loss(&next, mover, lookahead).inspect(|outcome| note(action, outcome));
     }
     // The finder stops at one win, and ignores the turns with which a player ends the game for another.
     for (action, next) in unclear {
@@ -157,6 +169,18 @@ fn by_choices(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Ve
         NearEnding::new(seat, rule, EndingCause::Choice { moves })
     };
     found.into_iter().map(ending).collect()
+}
+
+/// Returns how another player wins, if one can after every rest of the turn.
+fn sure_loss(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Option<Outcome> {
+    let mut loss = None;
+    TurnWalker::default().find_end(position, |end| {
+        let win = || lookahead.winning_turn(end).map(|(_, outcome)| outcome);
+        let outcome = end.outcome().copied().or_else(win);
+        loss = outcome.filter(|it| it.winner != mover && lookahead.spend());
+        loss.is_none()
+    });
+    loss
 }
 
 /// The player to move must lose its last ring for that, or leave no room for another.

@@ -159,6 +159,15 @@ export class Entry {
     return capitalize(needsCells ? `${choice.words}: ${choice.area.join(", ")}` : choice.words);
   }
 
+  /**
+   * Returns the move that is offered for `move`, which is another one if two regions come to the same.
+   * @param {string} [move]
+   */
+  offeredFor(move) {
+    const wanted = this.board.choices.find((choice) => choice.move === move && takesRegion(choice));
+    return wanted ? this.board.choices.find(({ area }) => `${area}` === `${wanted.area}`)?.move : move;
+  }
+
   /** The cells by which the buttons' labels tell choices apart. */
   get namedCells() {
     return this.complete.flatMap((choice) => (this.#twinsOf(choice).length ? [...choice.path, ...choice.area] : []));

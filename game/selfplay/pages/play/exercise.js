@@ -73,7 +73,8 @@ export class Exercise extends Table {
     if (this.#wantsHint && this.#hint) return { ...prompt, text: `Hint: ${this.#hint.words}.`, tone: "advice" };
     if (this.#wantsHint) {
       const actions = [...prompt.actions, this.#again];
-      return { ...prompt, text: "No solution was found from here.", tone: "refusal", actions };
+      const text = this.plan.solution ? "The hints follow another first move." : "No solution was found from here.";
+      return { ...prompt, text, tone: "refusal", actions };
     }
     const isUntouched = !this.#turn.length && !this.entry.hasBegun;
     return isUntouched ? { ...prompt, heading: this.plan.heading, text: this.plan.rule } : prompt;

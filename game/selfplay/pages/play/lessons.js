@@ -1,6 +1,7 @@
 // Lessons of one turn each: the moves first, and then every way in which a game ends. Blue is to move in all of them.
 
 /** @import { Board, Place, Plan, Rule } from "./types" */
+import { recall, remember } from "./memory.js";
 import { parseGame } from "./saved.js";
 import { totalEffects } from "./steps.js";
 
@@ -162,9 +163,9 @@ const SEQUELS = {
 };
 const SEEN_ITEM = "riftmesh-lessons";
 
-export const hasSeenLessons = () => localStorage.getItem(SEEN_ITEM) !== null;
+export const hasSeenLessons = () => recall("localStorage", SEEN_ITEM) !== null;
 
-export const noteLessonsSeen = () => localStorage.setItem(SEEN_ITEM, "seen");
+export const noteLessonsSeen = () => remember("localStorage", SEEN_ITEM, "seen");
 
 /** @type {{title: string, place: Place}[]} */
 export const LESSON_LIST = LESSONS.map(({ title }, index) => ({ title, place: { lesson: index + 1 } }));

@@ -3,12 +3,14 @@
 /** @import { Table } from "./table.js" */
 /** @import { Host, Place, SavedGame } from "./types" */
 import { button, byId, capitalize, messageOf, render, typedById } from "../dom.js";
+import { loading } from "../freshness.js";
 import { connect, fetchBoard, fetchPlayers } from "./backend.js";
 import { openList, openNewGameDialog, openSaveDialog } from "./dialogs.js";
 import { Exercise, extrasOf } from "./exercise.js";
 import { Game } from "./game.js";
 import { cellOf, focusNextStep, handleKey } from "./keyboard.js";
 import { LESSON_LIST, lessonPlan, noteLessonsSeen } from "./lessons.js";
+import { recall, remember } from "./memory.js";
 import { showRules } from "./panels.js";
 import { PUZZLE_LIST, puzzlePlan } from "./puzzles.js";
 import { Review } from "./review.js";
@@ -26,6 +28,8 @@ const GAME_ITEM = "riftmesh-game";
 let current;
 /** Counts the places that were asked for, so that only the latest one opens. */
 let requests = 0;
+/** True while the address may already name a place that is not shown yet. */
+let isOpening = false;
 /** What went wrong when a place was last opened. */
 let fault = "";
 let lastInput = "mouse";
@@ -41,10 +45,10 @@ const host = {
   open: (place) => open(place).catch(showFailure),
   start: (place) => start(place).catch(showFailure),
   warns: () => typedById("warns", HTMLInputElement).checked,
-  returnToGame: () => openAddress(sessionStorage.getItem(GAME_ITEM) ?? "", { isNew: true }),
+  returnToGame: () => openAddress(recall("sessionStorage", GAME_ITEM) ?? "", { isNew: true }),
 };
 
-const lastGame = () => parseGame(sessionStorage.getItem(GAME_ITEM) ?? DEFAULT_CONFIGURATION);
+const lastGame = () => parseGame(recall("sessionStorage", GAME_ITEM) ?? DEFAULT_CONFIGURATION);
 
 /** @param {unknown} error */
 function showFailure(error) {
@@ -56,7 +60,7 @@ function showFailure(error) {
 /** Keeps the place in the address bar. Some browsers refuse many changes in a row, so a refused one is repeated. */
 function writeAddress() {
   clearTimeout(addressTimer);
-  if (!current || location.href === toLink(current.place)) return;
+  if (!current || isOpening || location.href === toLink(current.place)) return;
   addressTimer = setTimeout(writeAddress, 1000);
   try {
     history.replaceState(null, "", toLink(current.place));
@@ -69,7 +73,7 @@ function show() {
   const table = current;
   if (!table) return;
   const { place, error, board, entry } = table;
-  if ("moves" in place) sessionStorage.setItem(GAME_ITEM, toWords(place).join(" "));
+  if ("moves" in place) remember("sessionStorage", GAME_ITEM, toWords(place).join(" "));
   showTable(table, () => openSaveDialog(table.place, start));
   const dismiss = () => {
     fault = "";
@@ -105,6 +109,12 @@ async function load(place, partial) {
   return [new Review(place, board, host, branch), board.error ?? branch?.error];
 }
 
+/** @param {boolean} value */
+function markOpening(value) {
+  isOpening = value;
+  render(byId("opening"), value && loading());
+}
+
 /**
  * Replaces what is on the page, unless the server refuses the new game.
  * @param {Place} place
@@ -113,7 +123,8 @@ async function load(place, partial) {
  */
 async function open(place, { isNew, partial, closed } = {}) {
   const request = ++requests;
-  const [table, error] = await load(place, partial);
+  markOpening(true);
+  const [table, error] = await load(place, partial).finally(() => request === requests && markOpening(false));
   if (request !== requests || closed?.aborted) return;
   current?.close();
   current = table;
@@ -138,6 +149,7 @@ async function openAddress(hash, { isNew } = {}) {
   try {
     await open(hash ? parsePlace(hash) : parseGame(await firstConfiguration()), { isNew, partial: true });
   } catch (error) {
+    markOpening(false);
     showFailure(error);
   }
 }
@@ -148,7 +160,7 @@ function connectControls() {
   byId("learn").onclick = () => openList("Lessons", LESSON_LIST);
   byId("puzzles").onclick = () => openList("Puzzles", PUZZLE_LIST);
   byId("close-list").onclick = () => typedById("list", HTMLDialogElement).close();
-  byId("warns").onchange = () => current?.goTo(current.steps);
+  byId("warns").onchange = () => current?.refresh();
   byId("show-rules").onclick = () => {
     showRules(current?.board);
     rules.showModal();
@@ -174,11 +186,20 @@ function connectControls() {
     if (current) handleKey(current, event);
   };
   window.onresize = show;
+  addEventListener("keygiven", (event) => {
+    if (!current?.error) return;
+    // A reload would lose the move that was refused.
+    event.preventDefault();
+    current.repeat();
+  });
   ignoreSlips();
 }
 
 connectControls();
-if (await connect()) {
+markOpening(true);
+const isConnected = await connect();
+markOpening(isConnected);
+if (isConnected) {
   // An answer for the old game may rewrite the address before this event arrives, so only the event has the new one.
   window.onhashchange = ({ newURL }) => openAddress(new URL(newURL).hash);
   await openAddress(location.hash);

@@ -17,6 +17,7 @@ const LEGEND = [
   [{ content: "territory", seat: 1, rings: [] }, "Territory"],
 ];
 
+const UNCHECKED = "Too many turns to check: a warning may be missing.";
 /** The highest level that makes mistakes on purpose. */
 const ERRING_LEVEL_MAX = 6;
 
@@ -47,7 +48,7 @@ export function actionButton({ label, run, move, shortcut, icon, isPrimary, isRi
 }
 
 /** @type {(table: Table, seat: number) => void} */
-export function showPrompt({ board, obstacle, prompt, refusal, suggestions }, seat) {
+export function showPrompt({ board, entry, obstacle, prompt, refusal, suggestions }, seat) {
   const { heading, whose, news, actions } = prompt;
   const { text, tone } = refusal ? { text: refusal, tone: "refusal" } : prompt;
   const warnings = describeWarnings(board).map(({ seat, sentence }) => {
@@ -60,9 +61,10 @@ export function showPrompt({ board, obstacle, prompt, refusal, suggestions }, se
     html("h1", {}, seatIcon(seat), heading),
     news && html("p", { "data-key": "news" }, news),
     ...warnings,
+    board.warnings?.is_complete === false && html("small", { "data-key": "unchecked" }, UNCHECKED),
     text && html("p", { class: tone ?? "muted" }, text),
   );
-  const hint = suggestions.find(({ kind }) => kind === "best")?.move.move;
+  const hint = entry.offeredFor(suggestions.find(({ kind }) => kind === "best")?.move.move);
   render(byId("choices"), ...actions.map((action) => actionButton(action, Boolean(hint) && action.move === hint)));
 }
 

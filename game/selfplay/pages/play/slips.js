@@ -6,8 +6,9 @@ const SAME_PLACE_PX = 24;
 
 /** @param {Event} event */
 function swallowOnBoard(event) {
-  // The tools are left alone, because people press Undo and Next several times in a row.
-  const isAnswer = event.target instanceof Element && event.target.closest("#board, #choices");
+  // People press Undo and Next several times in a row, so there only a held key is a slip.
+  const places = event instanceof KeyboardEvent && event.repeat ? "#board, #choices, #tools" : "#board, #choices";
+  const isAnswer = event.target instanceof Element && event.target.closest(places);
   if (!isAnswer) return false;
   event.preventDefault();
   event.stopPropagation();

@@ -168,6 +168,12 @@ export class Table {
     else this.resume();
   }
 
+  /** Asks for the board again, with the move that is on its way. */
+  refresh() {
+    if (this.#pending) this.repeat();
+    else this.goTo(this.steps);
+  }
+
   /** Drops the answers that are still on their way. */
   close() {
     this.isClosed = true;

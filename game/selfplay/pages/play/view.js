@@ -89,7 +89,6 @@ function showSide(table) {
   byId("prompt").ariaBusy = table.isLoading ? "true" : null;
   byId("turn").className = table instanceof Game && board.winner ? `card won seat-${board.winner}` : "card";
   byId("outlook").hidden = !(table instanceof Game && board.to_move);
-  byId("unchecked").hidden = board.warnings?.is_complete ?? true;
   if (table instanceof Game) {
     showEvaluation(table);
     showMoves(steps, null, (review) => table.host.start({ ...table.saved, review }));

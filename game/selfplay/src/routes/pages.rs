@@ -77,6 +77,7 @@ const ASSETS: &[(&str, &str, &str)] = assets![
     JAVASCRIPT "play/keyboard.js",
     JAVASCRIPT "play/lessons.js",
     JAVASCRIPT "play/main.js",
+    JAVASCRIPT "play/memory.js",
     JAVASCRIPT "play/mistakes.js",
     JAVASCRIPT "play/panels.js",
     CSS "play/phone.css",

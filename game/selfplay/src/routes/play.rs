@@ -48,6 +48,7 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 const BOARD_BYTES_MAX: usize = 256 << 10;
 /// The most requests for a board that look ahead at once. They run in the node's own process, beside consensus.
 const BOARD_SEARCHES_MAX: usize = 2;
+const BOARD_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the routes that nodes and `riftmesh serve` share, with the given handlers.
 pub fn routes_with<A: 'static, B: 'static, C: 'static, S: Clone + Send + Sync + 'static>(
@@ -251,7 +252,11 @@ async fn board(
     Json(request): Json<BoardRequest>,
 ) -> Result<Json<BoardView>, ApiError> {
     let permit = match request.needs_search() {
-        true => Some(searches.acquire_owned().await),
+        true => Some(
+            timeout(BOARD_WAIT_MAX, searches.acquire_owned())
+                .await
+                .map_err(|_| try_later("busy", "this server is looking at other positions"))?,
+        ),
         false => None,
     };
     let described = tokio::task::spawn_blocking(move || {
