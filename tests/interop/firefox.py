@@ -13,6 +13,18 @@ from nodes import Launcher, free_port, wait_for
 # The page may draw an element anew between finding and using it.
 NOT_YET = (errors.NoSuchElementException, errors.StaleElementException)
 
+# A card that arrives may move the element away from under the mouse. Such a click is swallowed, and made again.
+AIM = """const [element] = arguments;
+element.scrollIntoView({ block: "center" });
+const { dataset } = document.documentElement;
+dataset.missed = "yes";
+const check = (event) => {
+    if (element.contains(event.target)) return delete dataset.missed;
+    event.preventDefault();
+    event.stopImmediatePropagation();
+};
+window.addEventListener("click", check, { capture: true, once: true });"""
+
 
 class Firefox:
     """One tab without a window. The launcher stops it, and its profile and downloads are in the launcher's folder."""
@@ -41,10 +53,10 @@ class Firefox:
         def has_clicked() -> bool:
             with suppress(*NOT_YET):
                 element = self.tab.find_element(by, selector)
-                self.tab.execute_script("arguments[0].scrollIntoView({ block: 'center' })", [element])
+                self.tab.execute_script(AIM, [element])
                 # WebDriver's own click refuses the groups of an SVG, such as the cells of the board.
                 self.tab.actions.sequence("pointer", "mouse", {"pointerType": "mouse"}).click(element).perform()
-                return True
+                return not self.tab.execute_script("return document.documentElement.dataset.missed")
             return False
 
         wait_for(selector, has_clicked)
@@ -53,7 +65,14 @@ class Firefox:
         self.click(text, By.LINK_TEXT)
 
     def sees(self, text: str) -> None:
-        wait_for(text, lambda: text in self.tab.execute_script("return document.body?.innerText ?? ''"))
+        def has_text() -> bool:
+            return text in self.tab.execute_script("return document.body?.innerText ?? ''")
+
+        try:
+            wait_for(text, has_text)
+        except AssertionError as error:
+            error.add_note(self.tab.execute_script("return `${location.hash}\\n${document.body?.innerText}`"))
+            raise
 
     def sign_in(self, key: str) -> None:
         self.sees("Use a key")
