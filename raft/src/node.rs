@@ -282,6 +282,10 @@ impl RaftNode {
 
     /// Waits until this node's state meets a condition. Returns false if it does not `within` that time.
     pub async fn wait_until(&self, within: Duration, is_met: impl Fn(&State) -> bool) -> bool {
+        // Even a timer of zero would wait for the runtime's next millisecond.
+        if within.is_zero() {
+            return self.read(|_, state| is_met(state));
+        }
         let mut applied = self.applied();
         let met = async {
             while !self.read(|_, state| is_met(state)) {

@@ -69,6 +69,11 @@ impl RaftNode {
         has_responded && self.0.death.borrow().is_none() && !self.is_superseded()
     }
 
+    /// Returns [`RaftStatus::members`] without the cost of a full status.
+    pub fn members(&self) -> Vec<MemberStatus> {
+        member_statuses(&self.0.core.metrics().borrow_watched())
+    }
+
     /// Returns the current term if this node is the leader, even without a confirmed quorum.
     pub fn leader_term(&self) -> Option<Term> {
         let metrics = self.0.core.metrics();

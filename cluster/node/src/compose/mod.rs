@@ -487,7 +487,7 @@ impl Node {
 
     async fn reaches_quorum(&self) -> bool {
         if let Some(raft) = &self.raft
-            && let members = raft.status().members
+            && let members = raft.members()
             && members.iter().any(|member| member.node == raft.node())
         {
             // Another voter would answer a query in its place.

@@ -237,7 +237,7 @@ impl VoterService {
         seen: Option<LogIndex>,
     ) -> Checked<Response> {
         // Raft has its own answers for the last voter, and for a node that is no member.
-        let members = self.raft.status().members;
+        let members = self.raft.members();
         if let MemberOrder::Remove { node } = order
             && members.len() > 1
             && members.iter().any(|it| it.node == node)

@@ -443,7 +443,7 @@ impl ClientFactory {
 impl VoterDirectory for ClientFactory {
     fn voters(&self) -> Vec<Target> {
         let mut targets = self.mesh.voters();
-        for member in self.own.iter().flat_map(|(_, raft)| raft.status().members) {
+        for member in self.own.iter().flat_map(|(_, raft)| raft.members()) {
             if member.voter
                 && self.mesh.address_of(member.node).is_none()
                 && let Ok(address) = member.address.parse()
