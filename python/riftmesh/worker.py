@@ -316,6 +316,8 @@ def serve(function: Callable[..., Any], sources: Sources) -> None:
     os.set_inheritable(CHANNEL, False)
     signal.signal(signal.SIGTERM, _stop)
     sources.forget_deleted()
+    # Once glibc has seen a block of this size freed, it keeps smaller ones, and does not map them anew for each result.
+    bytes(4 << 20)
     checked: int | None = None
     with contextlib.suppress(Stopping), open(CHANNEL if is_warm else "job.json", "rb") as jobs:
         for line in itertools.chain(handed_over(), jobs):

@@ -9,13 +9,15 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::bounds::UNPAGED_BYTES_MIN;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::task::{TaskVerb, Uploader, encode_page};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::files::BlobAccess;
 use crate::peers::client::{NodeClient, deadlines};
 use crate::runtime::background::whenever_leading;
 
 const INTERVAL: Duration = Duration::from_millis(100);
+/// Large results would fill their room within the usual interval, and their array would stop.
+const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The estimated size of a full page. A running array keeps as much again in the state, for the clients that follow it.
 const PAGE_BYTES: u64 = 2 << 20;
@@ -24,12 +26,14 @@ const TOTAL_BYTES_MAX: u64 = 8 << 20;
 
 pub async fn run(raft: RaftNode, blobs: Arc<BlobAccess>, client: NodeClient) {
     let lead = || async {
+        let mut busy_until = Instant::now();
         loop {
-            let mut pause = INTERVAL;
+            let is_busy = Instant::now() < busy_until;
+            let mut pause = if is_busy { BUSY_INTERVAL } else { INTERVAL };
             for array in raft.read(|_, state| due_arrays(state)) {
                 match store_page(&raft, &blobs, &client, array).await {
                     // An array stops while too many of its results wait.
-                    Ok(()) => pause = Duration::ZERO,
+                    Ok(()) => (pause, busy_until) = (Duration::ZERO, Instant::now() + INTERVAL),
                     Err(error) => {
                         tracing::warn!(%array, "cannot store results; retrying: {error:#}");
                         sleep(RETRY_PAUSE).await;
