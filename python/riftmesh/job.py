@@ -86,7 +86,7 @@ class Remote:
 
     def why(self) -> str:
         """Says for each worker what keeps it waiting."""
-        answer = self._transport.get(f"{self._path}/why")
+        answer = self._transport.get(f"{self._path}/why", self._query)
         return "\n".join([answer["summary"], *(f"  {one['node']} {one['reason']}" for one in answer["workers"])])
 
     def files(self) -> list[dict[str, Any]]:

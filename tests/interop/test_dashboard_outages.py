@@ -80,6 +80,7 @@ def test_an_order_to_a_frozen_node_has_an_unknown_outcome(page: Page, node: Serv
 
     node.process.send_signal(signal.SIGCONT)
     expect(page.locator("#result")).to_contain_text(f"Cancel {job}:")
+    assert "unknown" not in page.locator("#result").inner_text()
     expect(page.locator(".heading .badge")).to_have_text("cancelled")
     page.unroute_all(behavior="wait")
 

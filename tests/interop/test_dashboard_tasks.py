@@ -54,8 +54,10 @@ def lab(module_launcher: Launcher) -> SimpleNamespace:
     voter.run("job", "cancel", built_in)
     done = submit_script(voter, RESULT, "--param", f"seed={SEED}", "--memory", "64MiB", "--tenant", "lab")
     array = submit_script(voter, ONE_FAILS, "--count", "25")
+    # The first screen shows the job that died last.
+    wait_for_state(voter, array, "dead")
     dead = submit_script(voter, "echo 'out of cheese' >&2; exit 3")
-    for job, ending in ((done, "done"), (array, "dead"), (dead, "dead")):
+    for job, ending in ((done, "done"), (dead, "dead")):
         wait_for_state(voter, job, ending)
     return SimpleNamespace(voter=voter, worker=worker, api=api, built_in=built_in, done=done, array=array, dead=dead)
 
@@ -192,6 +194,16 @@ def test_a_job_says_why_it_waits(page: Page, lab: SimpleNamespace) -> None:
     expect(card(page, "Why it waits")).to_contain_text(re.compile(f"no worker offers.*{WORKER}"))
     lab.voter.run("job", "cancel", lab.built_in)
 
+    # Without a script, the member fails.
+    retry = ("--attempts", "2", "--backoff", "1h")
+    array = lab.voter.run("job", "submit", "--task", "shell", "--count", "1", *retry).strip()
+    for job in (f"{array}.0", array):
+        page.goto(f"{lab.voter.url}/#job/{job}")
+        expect(page.locator("h1")).to_have_text(re.compile(f" {job}$"))
+        expect(card(page, "Why it waits")).to_contain_text(re.compile(rf"{array}\.0 waits .* before its next attempt"))
+    lab.voter.run("job", "cancel", array)
+    wait_for_state(lab.voter, array, "cancelled")
+
 
 def test_tasks_that_cannot_be_shown_are_not_denied(page: Page, lab: SimpleNamespace) -> None:
     main = page.locator("main")
@@ -211,6 +223,9 @@ def test_tasks_that_cannot_be_shown_are_not_denied(page: Page, lab: SimpleNamesp
     follow(page, "Jobs")
     expect(page.get_by_label("task").locator("option")).to_have_text(["Any task", "shell (1)"])
     expect(row(page, lab.dead)).to_have_count(0)
+    ask = "async (path) => (await import('/assets/api.js')).call(path).catch((error) => error.status)"
+    assert page.evaluate(ask, f"v1/tasks/{lab.array}/members") == page.evaluate(ask, "v1/tasks/j999999/members") == 404
+    assert page.evaluate(ask, "v1/tasks/counts")["answer"].get("last_dead") is None
 
 
 def test_the_views_of_tasks_are_accessible_and_have_room_for_a_long_name(page: Page, lab: SimpleNamespace) -> None:

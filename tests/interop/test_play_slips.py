@@ -2,9 +2,11 @@
 
 import re
 import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
-from nodes import Launcher, Server
+from nodes import Launcher, Server, wait_for
 from playing import CHOICES, Finger, button, cell, moves_in_link, open_game, press, start_heuristic
 from playwright.sync_api import Browser, Page, Route, ViewportSize, expect
 
@@ -109,33 +111,42 @@ def test_a_refused_move_asks_for_a_key_and_is_then_played(page: Page, heuristic:
     expect(page.locator("#history li")).to_have_count(2)
 
 
-def hold_boards(page: Page) -> list[Route]:
+@contextmanager
+def held_board(page: Page) -> Iterator[None]:
+    """Holds the next request for a board until the block has ended."""
     held: list[Route] = []
     page.route("**/v1/board", lambda route: held.append(route), times=1)
-    return held
+    yield
+    # Playwright calls the handler only while it is itself called.
+    wait_for("the request", lambda: page.wait_for_timeout(20) or held)[0].continue_()
 
 
 def test_turning_the_warnings_off_keeps_a_move_that_is_on_its_way(page: Page, heuristic: Server) -> None:
     open_game(page, heuristic, "P30x2")
     expect(page.locator("#line li").first).to_be_attached()
-    held = hold_boards(page)
-    with page.expect_request("**/v1/board"):
+    with held_board(page):
         cell(page, 32).click()
-    page.get_by_label("Warn before the game can end").uncheck()
-    held[0].continue_()
+        page.get_by_label("Warn before the game can end").uncheck()
     expect(page.locator("#history li")).to_have_count(2)
 
 
 def test_a_link_that_is_loading_says_so_and_stays_in_the_address(page: Page, heuristic: Server) -> None:
     open_game(page, heuristic, "P30x2")
     expect(page.locator("#line li").first).to_be_attached()
-    held = hold_boards(page)
-    open_game(page, heuristic, "#lesson2")
-    expect(page.locator("#opening")).to_have_text("Loading…")
-    page.evaluate("dispatchEvent(new Event('resize'))")
-    assert page.evaluate("location.hash") == "#lesson2"
-    held[0].continue_()
+    with held_board(page):
+        open_game(page, heuristic, "#lesson2")
+        expect(page.locator("#opening")).to_have_text("Loading…")
+        page.evaluate("dispatchEvent(new Event('resize'))")
+        assert page.evaluate("location.hash") == "#lesson2"
     expect(page.locator("#opening")).to_be_empty()
+
+
+def test_a_browser_that_blocks_storage_plays(page: Page, heuristic: Server) -> None:
+    page.add_init_script("""for (const name of ["localStorage", "sessionStorage"])
+        Object.defineProperty(window, name, { get() { throw new DOMException("denied", "SecurityError"); } });""")
+    open_game(page, heuristic, "P30x2")
+    cell(page, 32).click()
+    expect(page.locator("#history li")).to_have_count(2)
 
 
 def test_a_held_enter_undoes_once(page: Page, heuristic: Server) -> None:

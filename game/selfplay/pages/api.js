@@ -1,5 +1,7 @@
 // Calls the API of the server that the page came from.
 
+import { recall, remember } from "./memory.js";
+
 const TIMEOUT_MS = 30_000;
 const [KEY_ITEM, ENDING_ITEM] = ["riftmesh-key", "riftmesh-key-ended"];
 
@@ -35,21 +37,21 @@ export class ApiError extends Error {
 
 /** The visitor's key, which is kept only for this tab. */
 export const storedKey = {
-  get: () => sessionStorage.getItem(KEY_ITEM),
+  get: () => recall("sessionStorage", KEY_ITEM),
   /** @param {string} key */
   set(key) {
     this.clear();
-    sessionStorage.setItem(KEY_ITEM, key);
+    remember("sessionStorage", KEY_ITEM, key);
   },
   clear() {
-    for (const item of [KEY_ITEM, ENDING_ITEM]) sessionStorage.removeItem(item);
+    for (const item of [KEY_ITEM, ENDING_ITEM]) remember("sessionStorage", item, null);
   },
   /** Returns the server's reason if it has refused the last key. */
-  ending: () => sessionStorage.getItem(ENDING_ITEM),
+  ending: () => recall("sessionStorage", ENDING_ITEM),
 };
 
 /** @returns {never} */
-function throwNoAnswer() {
+export function throwNoAnswer() {
   throw new ApiError(`No answer from ${location.host}`, 0);
 }
 
@@ -90,7 +92,7 @@ export async function send(path, { body, headers, key = storedKey.get(), signal 
   if (error.status !== 401 || !error.code || !key || key !== storedKey.get()) throw error;
   // The key was revoked, has expired, or was the owner's of a node that has restarted. A game may go on without one.
   storedKey.clear();
-  sessionStorage.setItem(ENDING_ITEM, error.message);
+  remember("sessionStorage", ENDING_ITEM, error.message);
   dispatchEvent(new Event("keyended"));
   return send(path, { body, headers, signal });
 }

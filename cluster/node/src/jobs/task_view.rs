@@ -220,7 +220,16 @@ pub fn describe_result(result: &MemberEnding) -> MemberResult {
     view
 }
 
-pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
+/// Explains a job or a member. An array that has given out all its members waits for the same as those.
+pub fn why(state: &State, asked: &StoredJob, index: Option<u32>) -> WhyAnswer {
+    let member = match index {
+        Some(index) => member_record(state, asked, index),
+        None => (state.live_members(asked))
+            .take_while(|_| asked.state == JobState::Waiting)
+            .find(|member| member.state.lease().is_none()),
+    };
+    let name = TaskRef::new(asked.id, member.map(|it| it.id.0 - asked.id.0 - 1));
+    let job = member.unwrap_or(asked);
     let obstacles = state.obstacles(job);
     let unfinished = job.spec.after.iter().filter(|other| {
         let other = state.job_record(**other);
@@ -271,7 +280,7 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
     };
     let mut workers = Vec::from_iter(obstacles.into_iter().filter(|_| is_waiting).map(verdict));
     workers.sort_by(|a, b| a.node.cmp(&b.node));
-    let summary = format!("{} {summary}", job.id);
+    let summary = format!("{name} {summary}");
     WhyAnswer { summary, workers }
 }
 

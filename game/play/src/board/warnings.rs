@@ -81,8 +81,10 @@ impl BoardWarnings {
             endings.extend(by_choices(position, mover, &mut lookahead));
         }
         // The finder sees this rule only by accident, and the countdown says more.
-        endings.retain(|ending| ending.rule != VictoryRule::LastRounds.name());
-        endings.extend(countdown(position));
+        if let Some(countdown) = countdown(position) {
+            endings.retain(|ending| (ending.seat, ending.rule) != (countdown.seat, countdown.rule));
+            endings.push(countdown);
+        }
         Self {
             endings,
             is_complete: lookahead.is_complete(),

@@ -20,6 +20,7 @@ export function announce(text, isLasting = false) {
   for (const passing of byId("result").querySelectorAll("p:not(:has(button))")) passing.remove();
   byId("result").append(result);
   if (!isLasting) setTimeout(() => result.remove(), RESULT_SHOWN_MS);
+  return result;
 }
 
 /**
@@ -59,13 +60,20 @@ function confirmOrder(title, consequence, order) {
   };
   openDialog(`${title}?`, [html("p", {}, consequence)], title, async (_, report, closed) => {
     const verdict = () => (mayBeDone() ? UNKNOWN : "Not done.");
-    closed.onabort = () => mayBeDone() && announce(`${title}. ${UNKNOWN}`, true);
+    /** @type {HTMLElement | undefined} */
+    let said;
+    /** @type {(text: string, isLasting?: boolean) => void} */
+    const say = (text, isLasting) => {
+      said?.remove();
+      said = announce(text, isLasting);
+    };
+    closed.onabort = () => mayBeDone() && say(`${title}. ${UNKNOWN}`, true);
     try {
       const tell = (/** @type {string} */ trouble) => report(trouble && `${verdict()} ${trouble}`);
-      announce(`${title}: ${await insist(() => give(closed), tell, { signal: closed })}`);
+      say(`${title}: ${await insist(() => give(closed), tell, { signal: closed })}`);
     } catch (error) {
       if (!closed.aborted) throw new Error(`${verdict()} ${failureText(error)}`);
-      announce(`${title}. ${verdict()}`, mayBeDone());
+      say(`${title}. ${verdict()}`, mayBeDone());
     } finally {
       refresh();
     }

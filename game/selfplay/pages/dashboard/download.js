@@ -1,7 +1,7 @@
 // Downloads a task's file, or a network as a tar file of the folder that `model export` writes. A plain link could not
 // send the key.
 
-import { send } from "../api.js";
+import { send, throwNoAnswer } from "../api.js";
 import { button, byId, html } from "../dom.js";
 import { failureText, insist } from "../freshness.js";
 import { announce } from "./actions.js";
@@ -41,7 +41,7 @@ function tarEntry(name, bytes) {
 /** @type {(folder: string, hash: string, signal: AbortSignal) => Promise<Blob>} */
 async function networkArchive(folder, hash, signal) {
   // The parcel is the manifest's length, the manifest and the weights.
-  const parcel = await (await send(`v1/models/${hash}/parcel`, { signal })).arrayBuffer();
+  const parcel = await (await send(`v1/models/${hash}/parcel`, { signal })).arrayBuffer().catch(throwNoAnswer);
   const weightsAt = 8 + Number(new DataView(parcel).getBigUint64(0, true));
   return new Blob([
     ...tarEntry(`${folder}/manifest`, parcel.slice(8, weightsAt)),
@@ -100,6 +100,6 @@ export function networkButton(configuration, number, hash) {
 /** @type {(name: string, path: string) => HTMLElement} */
 export function fileButton(name, path) {
   /** @type {ReadFile} */
-  const read = async (signal) => (await send(path, { signal })).blob();
+  const read = async (signal) => (await send(path, { signal })).blob().catch(throwNoAnswer);
   return button("Download", downloading(path, name.replace(/.*\//s, ""), read), { "aria-label": `Download ${name}` });
 }

@@ -9,7 +9,7 @@ import { isLearning } from "./learning.js";
 import { ageMark, details, link, muted } from "./parts.js";
 import { foldGoneWorkers, problemLine, problemsOf } from "./problems.js";
 import { jobsIn, seesTasks, watchCounts } from "./queue.js";
-import { SOMETIMES, watch, watchStatus } from "./sources.js";
+import { RARELY, watch, watchStatus } from "./sources.js";
 import { stateBadge, summaryOf } from "./summary.js";
 
 /** More would push the learning off the first screen. */
@@ -31,7 +31,7 @@ export const healthOf = (status, isCurrent) => HEALTH[isCurrent ? status.health 
  */
 function deadTaskLine(lastDead) {
   /** @type {Source<Task>} */
-  const { answer: job } = watch(`v1/tasks/${lastDead}`, SOMETIMES);
+  const { answer: job } = watch(`v1/tasks/${lastDead}`, RARELY);
   if (job?.state !== "dead") return null;
   const { id, work, note, changed } = summaryOf(job);
   const text = html("a", { href: addressOf("job", id), class: "clamped" }, `${id} (${work}) has died: ${note}`);

@@ -28,7 +28,7 @@ import {
 import { seesTasks } from "./queue.js";
 import { HOURLY, isRefused, OFTEN, SOMETIMES, watch } from "./sources.js";
 import { ENDED, stateBadge, summaryOf } from "./summary.js";
-import { callExactly, filesCard, resultCard, taskFields } from "./task.js";
+import { callExactly, filesCard, resultCard, taskFields, taskPath } from "./task.js";
 
 const WORKERS_SHOWN = 8;
 /** The pages of the archive, of up to 16 MB each, that are searched without being asked. */
@@ -136,10 +136,11 @@ function explanation(job) {
   return html("p", { class: "lead failure" }, ...place, ...reason);
 }
 
-/** @param {string} id */
-function waitingCard(id) {
+/** @param {AnyJob} job */
+function waitingCard(job) {
+  const path = "task" in job ? taskPath(job, "/why") : `v1/tasks/${job.id}/why`;
   /** @type {Source<Why>} */
-  const source = watch(`v1/tasks/${id}/why`, SOMETIMES);
+  const source = watch(path, SOMETIMES);
   // A worker never has this answer.
   if (!source.answer && isRefused(source, 503)) return card("Why it waits", [], muted(source.trouble));
   const contents = loaded(source, ({ summary, workers }) => [
@@ -200,7 +201,7 @@ export function jobView(context) {
       [stateBadge(state), details(work), actions(buttons)],
       loaded(source, () => [explanation(job), progress]),
     ),
-    (isStuck || ["waiting", "delayed", "ready"].includes(state)) && waitingCard(job.id),
+    (isStuck || ["waiting", "delayed", "ready"].includes(state)) && waitingCard(job),
     ...cardsOf(job, context),
   ];
 }

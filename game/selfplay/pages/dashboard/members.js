@@ -60,7 +60,8 @@ export function membersCard(array, counts, options) {
   const { members: chosen = "" } = options;
   const links = groupLinks(array, counts, chosen);
   if (chosen && !Object.hasOwn(GROUPS, chosen)) return card("Members", [links], muted(`No member is "${chosen}".`));
-  const first = firstOfPage(options, chosen ? counts[GROUPS[chosen].counted] : counts.count);
+  const total = chosen ? counts[GROUPS[chosen].counted] : counts.count;
+  const first = firstOfPage(options, total);
   const query = { status: GROUPS[chosen]?.status, skip: String(first), limit: String(MEMBER_ROWS) };
   /** @type {Source<MemberPage>} */
   const source = watch(taskPath(array, "/members", query), OFTEN);
@@ -68,5 +69,7 @@ export function membersCard(array, counts, options) {
     memberTable(array.id, members),
     pageFooter(options, first, first + members.length, total),
   ]);
-  return card("Members", [links], contents);
+  // A member whose file is lost must not hide those after it.
+  const onward = Boolean(source.error) && !source.answer && pageFooter(options, first, first + 1, total);
+  return card("Members", [links], contents, onward);
 }

@@ -1,7 +1,7 @@
 // Lessons of one turn each: the moves first, and then every way in which a game ends. Blue is to move in all of them.
 
 /** @import { Board, Place, Plan, Rule } from "./types" */
-import { recall, remember } from "./memory.js";
+import { recall, remember } from "../memory.js";
 import { parseGame } from "./saved.js";
 import { totalEffects } from "./steps.js";
 

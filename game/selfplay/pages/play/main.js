@@ -4,13 +4,13 @@
 /** @import { Host, Place, SavedGame } from "./types" */
 import { button, byId, capitalize, messageOf, render, typedById } from "../dom.js";
 import { loading } from "../freshness.js";
+import { recall, remember } from "../memory.js";
 import { connect, fetchBoard, fetchPlayers } from "./backend.js";
 import { openList, openNewGameDialog, openSaveDialog } from "./dialogs.js";
 import { Exercise, extrasOf } from "./exercise.js";
 import { Game } from "./game.js";
 import { cellOf, focusNextStep, handleKey } from "./keyboard.js";
 import { LESSON_LIST, lessonPlan, noteLessonsSeen } from "./lessons.js";
-import { recall, remember } from "./memory.js";
 import { showRules } from "./panels.js";
 import { PUZZLE_LIST, puzzlePlan } from "./puzzles.js";
 import { Review } from "./review.js";
@@ -123,8 +123,10 @@ function markOpening(value) {
  */
 async function open(place, { isNew, partial, closed } = {}) {
   const request = ++requests;
+  const stopOpening = () => request === requests && markOpening(false);
   markOpening(true);
-  const [table, error] = await load(place, partial).finally(() => request === requests && markOpening(false));
+  closed?.addEventListener("abort", stopOpening);
+  const [table, error] = await load(place, partial).finally(stopOpening);
   if (request !== requests || closed?.aborted) return;
   current?.close();
   current = table;

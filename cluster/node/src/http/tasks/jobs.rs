@@ -55,6 +55,13 @@ struct Shown {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+struct Explained {
+    /// The index of one member of an array.
+    index: Option<u64>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 struct Cursor {
     /// The `cursor` of the previous page.
     cursor: Option<u64>,
@@ -104,6 +111,7 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
             .answers::<Envelope<ResultPage>>(),
         api.get("/v1/tasks/{id}/why", Read, why)
             .summary("Says for each worker what keeps a job waiting.")
+            .query::<Explained>()
             .answers::<Envelope<WhyAnswer>>(),
         api.post("/v1/tasks/{id}/cancel", Submit, cancel)
             .summary("Cancels a task, an array or a member.")
@@ -275,11 +283,13 @@ async fn why(
     Extract(node): Handler,
     viewer: Result<Viewer, AnswerError>,
     Path(id): Path<JobId>,
+    Query(Explained { index }): Query<Explained>,
 ) -> Answer<WhyAnswer> {
     let state = node.confirmed().await?;
     let built_in = state.job_record(id).filter(|job| job.spec.setup.is_none());
     let job = built_in.map_or_else(|| viewer?.find(&state, id), Ok)?;
-    Ok(node.responder.linearizable(task_view::why(&state, job)))
+    let answer = task_view::why(&state, job, check_index(job, index)?);
+    Ok(node.responder.linearizable(answer))
 }
 
 async fn change(

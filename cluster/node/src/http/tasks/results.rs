@@ -67,7 +67,7 @@ impl TaskHandler {
         let record = viewer.find(state, job.id)?;
         let found = self.locate(state, record, job.index).await?;
         let mut view = describe_found(state, &self.progress, record, job.index, &found);
-        view.lost_files = self.lost_files(state, record, &found);
+        view.lost_files = self.lost_files(state, record, &found).await?;
         self.fill((&mut view).into(), found.ending(), room).await?;
         Ok(self.responder.linearizable(view))
     }
@@ -329,16 +329,33 @@ impl TaskHandler {
     }
 
     /// Counts the files of a job, or of one of its members, that no running node has.
-    pub(super) fn lost_files(&self, state: &State, job: &StoredJob, found: &Found<'_>) -> u64 {
-        let files: BTreeSet<_> = match found {
-            Found::Job(job) => state.uploads_of(job).collect(),
-            _ => (found.ending().into_iter().flat_map(TaskEnding::files))
-                .flat_map(|file| state.with_pieces(&job.terms.tenant, file))
-                .collect(),
+    async fn lost_files(
+        &self,
+        state: &State,
+        job: &StoredJob,
+        found: &Found<'_>,
+    ) -> Result<u64, AnswerError> {
+        let blobs = Arc::clone(&self.blobs);
+        let count = move |state: &State, files: BTreeSet<BlobHash>| {
+            let running = LazyCell::new(|| blobs.running_nodes());
+            let is_held = |file| state.holders(file).iter().any(|it| running.contains(it));
+            files.into_iter().filter(|file| !is_held(*file)).count() as u64
         };
-        let running = LazyCell::new(|| self.blobs.running_nodes());
-        let is_lost = |file: &BlobHash| !state.holders(*file).iter().any(|it| running.contains(it));
-        files.into_iter().filter(is_lost).count() as u64
+        Ok(match found {
+            // An array may keep 250,000 files.
+            Found::Job(array) if array.spec.array().is_some() => {
+                let (state, array) = (state.clone(), (*array).clone());
+                let counted =
+                    spawn_blocking(move || count(&state, state.uploads_of(&array).collect()));
+                counted.await.map_err(unavailable)?
+            }
+            Found::Job(job) => count(state, state.uploads_of(job).collect()),
+            _ => {
+                let files = found.ending().into_iter().flat_map(TaskEnding::files);
+                let pieces = files.flat_map(|file| state.with_pieces(&job.terms.tenant, file));
+                count(state, pieces.collect())
+            }
+        })
     }
 
     /// Reads and decodes a small file of the cluster. A worker may have registered anything as such.

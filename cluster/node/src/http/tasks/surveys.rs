@@ -163,6 +163,7 @@ async fn members(
         let finding = node.locate(&state, array, Some(index));
         let found = match members.is_empty() {
             true => finding.await?,
+            false if Instant::now() >= end => break,
             // The next page begins with this member, and reports its trouble.
             false => match timeout_at(end, finding).await {
                 Ok(Ok(found)) => found,
