@@ -37,10 +37,8 @@ impl RunFollower<'_> {
             self.print_log(id, self.label)?;
             let job = self.client.show(id, Duration::ZERO)?;
             let name = self.label.map_or_else(|| id.to_string(), str::to_owned);
-            let error = job
-                .error
-                .as_deref()
-                .filter(|_| job.status != TaskStatus::Completed);
+            let has_failed = job.status != TaskStatus::Completed;
+            let error = job.error.as_deref().filter(|_| has_failed);
             (report(&name, error, job.exit_code), job.has_files)
         };
         if has_files {
@@ -82,14 +80,11 @@ impl RunFollower<'_> {
         loop {
             for result in &page.results {
                 let member = TaskRef::new(id, Some(result.index));
+                let name = member.to_string();
                 if result.has_log {
-                    self.print_log(member, Some(&member.to_string()))?;
+                    self.print_log(member, Some(&name))?;
                 }
-                exit = exit.or(report(
-                    &member.to_string(),
-                    result.error.as_deref(),
-                    result.exit_code,
-                ));
+                exit = exit.or(report(&name, result.error.as_deref(), result.exit_code));
                 has_files |= result.has_files;
             }
             if page.ended {
@@ -148,9 +143,8 @@ fn take_lines(pending: &mut String, label: Option<&str>, is_last: bool) -> Strin
         return std::mem::take(pending);
     };
     let whole = pending.rfind(['\n', '\r']).map_or(0, |end| end + 1);
-    let text: String = pending
-        .drain(..if is_last { pending.len() } else { whole })
-        .collect();
+    let end = if is_last { pending.len() } else { whole };
+    let text = String::from_iter(pending.drain(..end));
     text.lines()
         .map(|line| format!("[{label}] {line}\n"))
         .collect()

@@ -212,22 +212,13 @@ impl Programs {
         if !is_short {
             return;
         }
-        for entry in self
-            .config
-            .dir
-            .join(CACHE_DIR)
-            .read_dir()
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
+        let folder = self.config.dir.join(CACHE_DIR);
+        for entry in folder.read_dir().into_iter().flatten().flatten() {
             // It moves away first, so that a job which starts meanwhile finds no half of it.
             let (path, caches) = (entry.path(), self.caches.lock());
             let aside = self.config.dir.join(WORK_DIR).join(entry.file_name());
-            let is_used = caches
-                .get(&path)
-                .is_some_and(|it| Arc::strong_count(it) > 1);
-            if !is_used && std::fs::rename(&path, &aside).is_ok() {
+            let users = caches.get(&path).map_or(0, |it| Arc::strong_count(it) - 1);
+            if users == 0 && std::fs::rename(&path, &aside).is_ok() {
                 drop(caches);
                 tracing::info!("the disk is nearly full; emptying a task's cache");
                 // The node's next start removes what is left.
@@ -260,14 +251,12 @@ impl Programs {
     ) -> Launch {
         let (config, mut env) = (&self.config, settings.env.clone());
         let threads = env.get(THREAD_VARIABLES[0]).and_then(|it| it.parse().ok());
-        let threads = threads
-            .map_or(surroundings.slots, NonZeroU16::get)
-            .to_string();
+        let threads = threads.map_or(surroundings.slots, NonZeroU16::get);
         let mut offer = |name: &str, value: String| {
             env.entry(name.to_owned()).or_insert(value);
         };
         for name in THREAD_VARIABLES {
-            offer(name, threads.clone());
+            offer(name, threads.to_string());
         }
         let names = surroundings.gpus.iter();
         let numbers = names.filter_map(|name| name.strip_prefix("cuda:")?.split(':').next());
@@ -282,10 +271,8 @@ impl Programs {
         let mut allowed = settings.is_confined().then(|| survey.allowed.clone());
         if let Some(cache) = cache {
             offer("XDG_CACHE_HOME", cache.display().to_string());
-            offer(
-                "UV_PYTHON_INSTALL_DIR",
-                cache.join("python").display().to_string(),
-            );
+            let pythons = cache.join("python");
+            offer("UV_PYTHON_INSTALL_DIR", pythons.display().to_string());
             if let Some(allowed) = &mut allowed {
                 allowed.write.insert(cache.into());
             }

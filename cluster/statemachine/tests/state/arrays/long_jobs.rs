@@ -11,11 +11,8 @@ use super::*;
 impl Cluster {
     /// Uploads a folder of one piece for an attempt, and saves it with a log of the same name.
     fn save(&mut self, granted: &GrantedJob, name: &str) -> Reply {
-        let (job, token, piece) = (
-            granted.grant.job,
-            granted.grant.token,
-            format!("{name} piece"),
-        );
+        let (job, token) = (granted.grant.job, granted.grant.token);
+        let piece = format!("{name} piece");
         self.apply(Body::Task(TaskVerb::Upload {
             by: Uploader::Attempt { job, token },
             files: vec![new_upload(&piece, &[]), new_upload(name, &[&piece])],
@@ -49,55 +46,37 @@ impl Cluster {
     }
 }
 
+fn is_fenced(reply: Reply) -> bool {
+    matches!(reply, Reply::Refused(Refusal::Fenced { .. }))
+}
+
 #[test]
 fn the_last_checkpoint_and_its_log_outlive_the_worker() {
     let (mut cluster, first) = Cluster::started();
     for name in ["one", "two", "three"] {
         assert_eq!(cluster.save(&first, name), Reply::Done);
-        assert_eq!(
-            cluster.state.uploaded_bytes(""),
-            20,
-            "an earlier one is kept"
-        );
+        let kept = cluster.state.uploaded_bytes("");
+        assert_eq!(kept, 20, "an earlier one is kept");
     }
     cluster.open(1, None);
-    assert_matches!(
-        cluster.save(&first, "late"),
-        Reply::Refused(Refusal::Fenced { .. })
-    );
+    assert!(is_fenced(cluster.save(&first, "late")));
     let second = cluster.claim(2, 0).remove(0);
-    assert_eq!(
-        second.grant.spec.setup.as_ref().unwrap().state,
-        Some(file("three"))
-    );
+    let setup = second.grant.spec.setup.as_ref().unwrap();
+    assert_eq!(setup.state, Some(file("three")));
     let [earlier, last] = ["three", "end"].map(|text| EndingLog::Text(text.to_owned()));
-    cluster.end(
-        &second,
-        TaskEnding {
-            log: Some(last.clone()),
-            ..done()
-        },
-    );
-    let ending = cluster
-        .state
-        .job_record(FIRST)
-        .unwrap()
-        .ending
-        .as_ref()
-        .unwrap();
+    let log = Some(last.clone());
+    cluster.end(&second, TaskEnding { log, ..done() });
+    let record = cluster.state.job_record(FIRST).unwrap();
+    let ending = record.ending.as_ref().unwrap();
     let logs = [(first.grant.token, &earlier), (second.grant.token, &last)];
     assert_eq!(Vec::from_iter(ending.logs()), logs);
     cluster.after(Millis(1), Body::Tick);
-    assert_eq!(
-        cluster.state.uploaded_bytes(""),
-        0,
-        "a job that is done needs no state"
-    );
+    let kept = cluster.state.uploaded_bytes("");
+    assert_eq!(kept, 0, "a job that is done needs no state");
 }
 
 #[test]
 fn a_task_is_resumed_only_where_it_was_cut_off_and_before_another_grant() {
-    let is_fenced = |reply| matches!(reply, Reply::Refused(Refusal::Fenced { .. }));
     let (mut cluster, first) = Cluster::started();
     cluster.open(1, None);
     assert!(is_fenced(cluster.resume(2, &first)));
@@ -146,11 +125,8 @@ fn tasks_share_a_workers_memory_and_gpus() {
             cluster.submit(task);
         }
         let grants = [cluster.claim(1, 3), cluster.claim(1, 3)].concat();
-        assert_eq!(
-            Vec::from_iter(grants.iter().map(|it| it.grant.job.0)),
-            at_once,
-            "{needs:?}"
-        );
+        let granted = Vec::from_iter(grants.iter().map(|it| it.grant.job.0));
+        assert_eq!(granted, at_once, "{needs:?}");
     }
 }
 
@@ -189,12 +165,8 @@ fn the_new_verbs_and_fields_need_level_10_and_their_bytes_are_pinned() {
         },
         ..TaskSetup::default()
     };
-    let bodies = Vec::from_iter(
-        verbs
-            .map(Body::Task)
-            .into_iter()
-            .chain([submission(task(setup))]),
-    );
+    let mut bodies = Vec::from(verbs.map(Body::Task));
+    bodies.push(submission(task(setup)));
     assert!(bodies.iter().all(|body| body.first_level() == 10));
     assert_eq!(BlobHash::of(&form::encode(&bodies)).short(), "736dc8b2");
 }

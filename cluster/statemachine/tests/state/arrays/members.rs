@@ -58,16 +58,10 @@ fn only_the_holder_of_a_later_job_reads_an_arrays_results_and_files() {
     cluster.upload("", "folder", &["piece"]);
     cluster.upload("", "other", &[]);
     cluster.submit(array(2, None));
-    assert_matches!(
-        cluster.submit(reading(None, Some(FIRST))),
-        Reply::Refused(_)
-    );
-    assert!(
-        Cluster::at(9)
-            .state
-            .check_level(&submission(reading_part(ArrayPart::Whole)))
-            .is_err()
-    );
+    let without_part = cluster.submit(reading(None, Some(FIRST)));
+    assert_matches!(without_part, Reply::Refused(_));
+    let whole = submission(reading_part(ArrayPart::Whole));
+    assert!(Cluster::at(9).state.check_level(&whole).is_err());
     cluster.submit(reading_part(ArrayPart::Whole));
     for member in cluster.claim(1, 0) {
         cluster.end(&member, output("folder"));
