@@ -21,6 +21,8 @@ from .errors import Refused, RiftmeshError, Unavailable
 from .worker import PYTHON_TASK
 
 START_SECONDS = 60
+# Dask leaves a small threshold in its caller's variables, with which glibc would map each large result anew.
+MALLOC = {"MALLOC_MMAP_THRESHOLD_": str(8 << 20), "MALLOC_TRIM_THRESHOLD_": str(32 << 20)}
 
 
 def _free_port() -> int:
@@ -72,12 +74,15 @@ class LocalCluster(Cluster):
     def __init__(self, sources: list[str], slots: int | None) -> None:
         tables, address = _tables(sources), f"127.0.0.1:{_free_port()}"
         # Large results pass through the log, and sled takes longer for them.
-        command = [binary(), "node", "run", "--alone", "--lifeline", "--log-engine=segments", f"--http={address}"]
+        options = ["--alone", "--lifeline", "--throwaway", "--log-engine=segments", f"--http={address}"]
+        command = [binary(), "node", "run", *options]
         folder = Path(tempfile.mkdtemp(prefix="riftmesh-"))
         (folder / "node.toml").write_text("".join(tables.values()), "utf-8")
         command += [f"--dir={folder}/data", f"--config={folder}/node.toml", *([f"--slots={slots}"] if slots else [])]
         with (folder / "log").open("wb") as log:
-            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True)
+            process = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=log, stderr=log, env=os.environ | MALLOC, start_new_session=True
+            )
         super().__init__(address)
         self._tasks = list(tables)
         # Jobs keep the transport, so the node lives for as long as they do.

@@ -5,6 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -107,6 +108,19 @@ fn retry_until_descriptor_free<T>(open: impl Fn() -> io::Result<T>) -> io::Resul
     retry(DESCRIPTOR_WAIT_MAX, is_busy, open)
 }
 
+static IS_THROWAWAY: AtomicBool = AtomicBool::new(false);
+
+/// Makes every later sync of [`HostDisk`] do nothing, for a process whose files nobody opens after it has ended.
+pub fn skip_syncs() {
+    IS_THROWAWAY.store(true, Ordering::Relaxed);
+}
+
+fn unless_throwaway(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    (!IS_THROWAWAY.load(Ordering::Relaxed))
+        .then(sync)
+        .unwrap_or(Ok(()))
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HostDisk;
 
@@ -152,7 +166,7 @@ impl FileSystem for HostDisk {
     }
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        retry_until_descriptor_free(|| File::open(path))?.sync_all()
+        unless_throwaway(|| retry_until_descriptor_free(|| File::open(path))?.sync_all())
     }
 
     fn modified(&self, path: &Path) -> io::Result<Millis> {
@@ -186,7 +200,7 @@ impl DiskFile for File {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.sync_data()
+        unless_throwaway(|| self.sync_data())
     }
 }
 

@@ -193,6 +193,9 @@ pub struct RunArgs {
     /// Exit when stdin closes (used by `up`)
     #[arg(long, hide = true)]
     lifeline: bool,
+    /// Sync nothing, because the parent deletes --dir afterwards (used by `riftmesh.local`)
+    #[arg(long, hide = true, requires_all = ["alone", "lifeline"])]
+    throwaway: bool,
 }
 
 impl RunArgs {
@@ -330,6 +333,9 @@ pub fn cores() -> u16 {
 
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let (lifeline, only_checks, is_alone) = (args.lifeline || args.trial, args.check, args.alone);
+    if args.throwaway {
+        riftmesh_storage::disk::skip_syncs();
+    }
     let has_default_slots = args.slots.is_none();
     let (file, tasks_on_voter) = (args.config.clone(), args.tasks_on_voter || args.alone);
     let runs_any_code = args.any_code;
