@@ -2,15 +2,16 @@
 
 import binascii
 import contextvars
+import functools
 import io
 import itertools
 import mmap
+import os
 import pickle
 import threading
-import uuid
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 # The folder in `input` for these files.
 FOLDER = ".riftmesh"
@@ -24,11 +25,16 @@ SHELF_BYTES, SHELF_BLOBS = 256 << 20, 4096
 met_futures = contextvars.ContextVar[dict[Any, int]]("met_futures")
 result_of = contextvars.ContextVar[Callable[[int], Any]]("result_of")
 
-try:
-    from cloudpickle import Pickler
-except ImportError:
-    # Without it, only what the other side can import has a pickle.
-    from pickle import Pickler
+
+@functools.cache
+def _pickler() -> type[pickle.Pickler]:
+    """Importing cloudpickle takes a quarter of a worker's start, and many results do without it."""
+    try:
+        from cloudpickle import Pickler
+    except ImportError:
+        # Without it, only what the other side can import has a pickle.
+        return pickle.Pickler
+    return cast("type[pickle.Pickler]", Pickler)
 
 
 def text(data: bytes) -> str:
@@ -39,7 +45,7 @@ def dumps(value: object) -> bytes:
     if type(value) in (type(None), bool, int, float, str, bytes):
         return pickle.dumps(value, 5)
     file = io.BytesIO()
-    Pickler(file, 5).dump(value)
+    _pickler()(file, 5).dump(value)
     return file.getvalue()
 
 
@@ -56,7 +62,7 @@ class Blob:
     """A large part of a pickle, as it was when its call was submitted."""
 
     def __init__(self, data: bytes) -> None:
-        self.data, self.name = data, f"{FOLDER}/{uuid.uuid4().hex}"
+        self.data, self.name = data, f"{FOLDER}/{os.urandom(16).hex()}"
         self.uses = 0
 
 
@@ -98,7 +104,7 @@ class Shelf:
 
         before = met_futures.set(futures)
         try:
-            Pickler(writer, 5, buffer_callback=is_in_band).dump(value)
+            _pickler()(writer, 5, buffer_callback=is_in_band).dump(value)
         finally:
             met_futures.reset(before)
         first = writer.parts[0]
